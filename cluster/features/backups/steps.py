@@ -115,6 +115,12 @@ class DropBackup(BackupStep, frozen=True, kw_only=True, tag="drop"):
     """Removes a backup."""
 
 
+class MeasureBackups(NodeStep, frozen=True, kw_only=True, tag="measure backups"):
+    """Returns how many bytes the removal of all these backups would free."""
+
+    records: tuple[VolumeBackup, ...] = ()
+
+
 class VerifyChecksums(NodeStep, frozen=True, kw_only=True, tag="verify"):
     """Reads the newest backup of the record's generation; returns the names of damaged files."""
 

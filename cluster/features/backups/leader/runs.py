@@ -394,7 +394,7 @@ class BackupRuns:
             except ClusterError as error:
                 if not older or not plans.is_lack_of_room(error):
                     raise
-                expendable_bytes = sum(backup.size_bytes for run in older for backup in run)
+                expendable_bytes = await self._held_by(node, [one for run in older for one in run])
                 if await self._room_on(node) + expendable_bytes < growth_bytes:
                     raise  # even without all of them, the new backups would not fit
             await self._drop_for_room(node, older.pop(0), report)
@@ -413,6 +413,13 @@ class BackupRuns:
             node, Measure(volumes=()), Measures, timeout_s=NODE_TIMEOUT_S
         )
         return found.room_bytes
+
+    async def _held_by(self, node: Node, backups: Sequence[VolumeBackup]) -> int:
+        """Return the room that a node would gain without these backups, or else a bound of it."""
+        if not any(backup.is_blockwise for backup in backups):
+            return sum(backup.size_bytes for backup in backups)
+        step = steps.MeasureBackups(records=tuple(backups))
+        return await self._requests.ask(node, step, int, timeout_s=NODE_TIMEOUT_S)
 
     async def _drop_for_room(
         self, node: Node, backups: Sequence[VolumeBackup], report: Report

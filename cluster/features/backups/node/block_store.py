@@ -17,11 +17,12 @@ import contextlib
 import ctypes
 import errno
 import fcntl
+import hashlib
 import os
 import stat
 import struct
-from collections import defaultdict
-from collections.abc import Iterator
+from collections import Counter, defaultdict
+from collections.abc import Collection, Iterator
 from itertools import chain, count, islice
 from pathlib import Path
 from typing import Final, NamedTuple
@@ -44,6 +45,7 @@ _INDEX: Final = ".index"
 _SLOTS: Final = struct.Struct(f"<{SEGMENT_BLOCKS}i")
 _NO_SLOT: Final = -2  # of a block that has only zeros; unlike -1, it is in no run with a slot
 _READ_AHEAD_BYTES: Final = 128 * 1024  # Linux may cut a longer request short
+_DISK_BLOCK_BYTES: Final = 512
 _PUNCH_HOLE: Final = 0x03  # FALLOC_FL_PUNCH_HOLE | FALLOC_FL_KEEP_SIZE of <linux/falloc.h>
 
 _libc = ctypes.CDLL(None, use_errno=True)
@@ -161,7 +163,8 @@ class SegmentWriter:
             index = _write(file, index, changed, free)
             if segments.segment_digest(index.digests) != digest:
                 return False
-            new.index_path.write_bytes(index.digests + _SLOTS.pack(*index.slots))
+            packed = _SLOTS.pack(*index.slots)
+            new.index_path.write_bytes(index.digests + packed + hashlib.sha256(packed).digest())
         return True
 
     def _add_link(self, file: int, existing: Segment | None, new: Segment) -> None:
@@ -193,6 +196,33 @@ def remove_backup(backup: Path) -> None:
             _punch_holes(file, _free_slots(file, links[inode]))
 
 
+def own_bytes(backups: Collection[Path]) -> int:
+    """Return the room that removing these complete backups would free, as others share the rest."""
+    found = Counter[int]()
+    freed = 0
+    for backup in backups:
+        for parent, _, names in os.walk(backup):
+            for name in names:
+                status = Path(parent, name).lstat()
+                found[status.st_ino] += 1
+                if found[status.st_ino] == status.st_nlink:
+                    freed += status.st_blocks * _DISK_BLOCK_BYTES
+    for volume in {backup.parent for backup in backups}:
+        for inode, links in _links_below(volume).items():
+            staying = [link for link in links if link.parent.parent not in backups]
+            if found[inode] and staying:
+                with contextlib.suppress(OSError):  # then none of its slots would be freed
+                    freed += len(_named_slots(links) - _named_slots(staying)) * BLOCK_BYTES
+    return freed
+
+
+def _named_slots(links: list[Path]) -> set[int]:
+    named = set[int]()
+    for link in links:
+        named.update(_read_index(link.with_suffix(_INDEX)).slots)
+    return named - {_NO_SLOT}
+
+
 def _write(file: int, index: _Index, changed: Blocks, free: list[int]) -> _Index:
     """Write blocks to free or new slots, and return the index that has them as they were stored."""
     end = _slot_count(file)
@@ -212,15 +242,14 @@ def _write(file: int, index: _Index, changed: Blocks, free: list[int]) -> _Index
 def _free_slots(file: int, links: list[Path]) -> list[int]:
     """Return the slots of a locked file that no index names; none if `links` lacks a link."""
     status = os.fstat(file)
-    free = set(range(_slot_count(file)))
     try:
-        for link in links:
-            if not os.path.samestat(status, link.stat()):
-                return []
-            free.difference_update(_read_index(link.with_suffix(_INDEX)).slots)
+        are_its_links = all(os.path.samestat(status, link.stat()) for link in links)
+        named = _named_slots(links)
     except OSError:
         return []
-    return sorted(free) if len(links) == status.st_nlink else []
+    if not are_its_links or len(links) != status.st_nlink:
+        return []
+    return [slot for slot in range(_slot_count(file)) if slot not in named]
 
 
 def _punch_holes(file: int, slots: list[int]) -> None:
@@ -244,10 +273,11 @@ def _links_below(volume: Path) -> defaultdict[int, list[Path]]:
 def _read_index(path: Path) -> _Index:
     stored = path.read_bytes()
     digests = stored[: len(ZERO_DIGESTS)]
-    is_whole = len(stored) == len(ZERO_DIGESTS) + _SLOTS.size
+    packed = stored[len(digests) : len(digests) + _SLOTS.size]
+    is_whole = stored[len(digests) + _SLOTS.size :] == hashlib.sha256(packed).digest()
     if not is_whole or segments.segment_digest(digests).hex() != path.stem:
         raise OSError(errno.EBADMSG, "an index of the backup is damaged")
-    return _Index(digests, _SLOTS.unpack_from(stored, len(digests)))
+    return _Index(digests, _SLOTS.unpack(packed))
 
 
 def _copy_range(source: int, target: int, length: int, start: int, offset: int) -> None:

@@ -9,6 +9,7 @@ target checks every segment against its digest. For a restore, all blocks are se
 """
 
 import contextlib
+import hashlib
 from collections.abc import Iterator, Sequence
 from pathlib import Path
 from typing import Annotated, Any, Final, NamedTuple
@@ -19,7 +20,7 @@ from cluster.errors import FailedPrecondition, Unavailable
 from cluster.features.backups.node import segments
 from cluster.features.backups.node.block_store import Segment, SegmentWriter
 from cluster.features.backups.node.large_files import LargeFile, create_empty, filling, write_list
-from cluster.features.backups.node.mirror_digests import MirrorDigests
+from cluster.features.backups.node.mirror_digests import AUDIT_LISTINGS, MirrorDigests
 from cluster.features.backups.node.segments import SEGMENT_BYTES, ZERO_DIGESTS, Blocks
 from cluster.features.backups.node.stored_backup import LARGE_FILES, StoredBackup
 from cluster.features.volumes.node.files import in_thread
@@ -30,6 +31,7 @@ from cluster.task_group import run_beside
 _LENGTH_BYTES: Final = 4
 _PART_BYTES: Final = 1024 * 1024  # of a message, as it is sent
 _LARGEST_MESSAGE_BYTES: Final = 4 * SEGMENT_BYTES  # enough to describe a file of 16 TiB
+_ALL_DESCRIPTIONS_BYTES: Final = 2 * _LARGEST_MESSAGE_BYTES  # they are kept in memory
 
 
 class _Request(msgspec.Struct, array_like=True, frozen=True):
@@ -56,6 +58,7 @@ class Messages:
         self._received = received
         self._send = send
         self._buffer = bytearray()
+        self.received_bytes = 0
 
     async def send(self, message: object) -> None:
         """Send a message."""
@@ -84,6 +87,7 @@ class Messages:
             if part is None:
                 raise Unavailable("the other node has ended the transfer early")
             self._buffer += part
+        self.received_bytes += length
         taken = self._buffer
         self._buffer = taken[length:]
         del taken[length:]
@@ -110,6 +114,19 @@ async def send_changes(digests: MirrorDigests, other: Messages) -> None:
     if not has_arrived:
         digests.distrust()
         raise FailedPrecondition("a large file differs from its checksums after the transfer")
+
+
+def audit(basis: StoredBackup, run_id: str) -> bool:
+    """Read a share of the segments that a run would build on, and return whether they are whole.
+
+    The ID of the run draws the share. The run sends a damaged segment anew.
+    """
+    digests = set[bytes]()
+    with contextlib.suppress(OSError):  # then no changed segment builds on it
+        digests = {digest for file in basis.large_files() for digest in file.segments.values()}
+    drawn = sorted(digests, key=lambda digest: hashlib.sha256(run_id.encode() + digest).digest())
+    results = [basis.segment(digest).check() for digest in drawn[::AUDIT_LISTINGS]]
+    return all(results)
 
 
 async def receive_changes(incoming: Path, basis: StoredBackup | None, other: Messages) -> None:
@@ -174,6 +191,8 @@ async def _send_descriptions(files: Sequence[LargeFile], other: Messages) -> Non
 async def _receive_descriptions(other: Messages) -> list[LargeFile]:
     files = []
     while file := await other.receive(LargeFile | None):
+        if other.received_bytes > _ALL_DESCRIPTIONS_BYTES:
+            raise _invalid("it describes too many large files")
         files.append(file)
     return files
 

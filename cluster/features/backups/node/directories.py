@@ -10,12 +10,13 @@ again. Files and blocks that have not changed are shared with the previous backu
 
 import asyncio
 from collections.abc import AsyncIterator, Callable
-from contextlib import asynccontextmanager
+from contextlib import asynccontextmanager, suppress
 from pathlib import Path
 from typing import Final, NamedTuple
 from weakref import WeakValueDictionary
 
 import msgspec
+from msgspec.structs import replace
 
 from cluster.durable_files import replace_file
 from cluster.engine.engine import Engine
@@ -87,6 +88,14 @@ class BackupDirectories:
         """Replace the record of a complete backup."""
         await in_thread(_write, await self.directory(backup.volume, backup.id), backup)
         self.on_change()
+
+    async def mark_shared_damage(self, volume: str) -> None:
+        """Mark the backups that share damaged blocks with another one; none may be `held`."""
+        for backup in await self.list(volume):
+            with suppress(NotFound, OSError):  # its own restore test or restore finds the damage
+                async with self.held(volume, backup.id) as (record, stored):
+                    if not record.is_damaged and await in_thread(stored.shares_damage):
+                        await self.write(replace(record, is_damaged=True))
 
     async def publish(self, incoming: Path, backup: VolumeBackup) -> None:
         """Make a complete backup of a directory with files and checksums."""

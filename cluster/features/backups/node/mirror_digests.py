@@ -80,10 +80,8 @@ class MirrorDigests:
             is_trusted = self._is_trusted
             self._is_trusted = False  # stays so after a failure, as the changes are taken
             changes = self._mirror.take_changes()
-            if is_trusted:
-                listing = self._list(changes)
-                is_trusted = self._passes_audit()
-            if not is_trusted:
+            listing = self._list(changes) if is_trusted else None
+            if listing is None or not self._passes_audit():
                 self._forget()
                 listing = self._list({})
             self._is_trusted = True

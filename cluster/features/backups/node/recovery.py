@@ -46,12 +46,13 @@ async def take_backup(directories: BackupDirectories, step: RestoreBackup, stage
         if names := await _clone_and_check(stored, staged):
             with contextlib.suppress(OSError):
                 await directories.write(replace(backup, is_damaged=True))
-            damaged = name_some((repr(name[:_SHOWN_NAME_CHARACTERS]) for name in names), 1)
-            raise FailedPrecondition(
-                f"the backup of volume {step.volume} is damaged ({damaged}), and"
-                " nothing was changed",
-                f"{RUN_AGAIN}, which names other backups",
-            )
+    if names:
+        await directories.mark_shared_damage(step.volume)
+        damaged = name_some((repr(name[:_SHOWN_NAME_CHARACTERS]) for name in names), 1)
+        raise FailedPrecondition(
+            f"the backup of volume {step.volume} is damaged ({damaged}), and nothing was changed",
+            f"{RUN_AGAIN}, which names other backups",
+        )
     if backup.is_dump:
         await in_thread(stage_dump, staged, step.service)
 

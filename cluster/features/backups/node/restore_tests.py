@@ -78,6 +78,7 @@ class RestoreTests:
             if not names:
                 return ""
             await directories.write(replace(backup, is_damaged=True))
+        await directories.mark_shared_damage(step.volume)
         return name_some(names, _NAMED_FILES)
 
     async def _run_test(self, received: AsyncIterator[bytes]) -> RestoreTestResult:

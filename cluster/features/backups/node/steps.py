@@ -22,7 +22,7 @@ from cluster.errors import DiskFull, FailedPrecondition, NotFound, PermissionDen
 from cluster.executor.volume_contents import content_now
 from cluster.features.backups import steps
 from cluster.features.backups.node import block_transfer
-from cluster.features.backups.node.block_store import remove_backup
+from cluster.features.backups.node.block_store import own_bytes, remove_backup
 from cluster.features.backups.node.block_transfer import Messages
 from cluster.features.backups.node.checksums import (
     Known,
@@ -96,6 +96,7 @@ class BackupSteps:
             plain(steps.PublishBackup, self._publish),
             plain(steps.RenewBackup, self._renew),
             plain(steps.DropBackup, lambda step: self.directories.remove(step.record)),
+            plain(steps.MeasureBackups, self._measure),
             plain(steps.RestoreBackup, self._restore),
             streaming(steps.SendLargeFiles, self._send_large_files),
             streaming(steps.StageLargeFiles, self._stage_large_files),
@@ -245,6 +246,8 @@ class BackupSteps:
         basis = await self._basis(step.volume, step.replaces)
         if basis is None:
             _check_room(f"a backup of {step.volume}", step.record.size_bytes, incoming)
+        elif not await in_thread(block_transfer.audit, basis, step.transfer_id):
+            await self.directories.mark_shared_damage(step.volume)
         work = block_transfer.receive_changes(incoming, basis, Messages(received, send))
         await run_beside(work, watch_room(incoming, step.volume))
 
@@ -299,6 +302,10 @@ class BackupSteps:
                 await self.directories.write(replace(kept, is_damaged=True))
                 raise FailedPrecondition(f"the backup of volume {step.volume} is damaged")
             await self.directories.write(step.record)
+
+    async def _measure(self, step: steps.MeasureBackups) -> int:
+        paths = [await self.directories.directory(one.volume, one.id) for one in step.records]
+        return await in_thread(own_bytes, paths)
 
     async def _incoming(self, volume: str, transfer_id: str) -> Path:
         """Return the directory of a backup that is not complete yet."""

@@ -5,8 +5,10 @@ from __future__ import annotations
 import asyncio
 import os
 import random
+from concurrent.futures import ThreadPoolExecutor
 from functools import partial
 from pathlib import Path
+from tempfile import TemporaryDirectory
 from typing import Any
 from unittest.mock import Mock
 
@@ -17,7 +19,7 @@ from cluster.clock import SystemClock
 from cluster.dispatcher.node_requests import NodeRequests
 from cluster.features.backups.findings import backup_findings
 from cluster.features.backups.leader.runs import BackupRuns
-from cluster.features.backups.node.checksums import damaged_files
+from cluster.features.backups.node.stored_backup import StoredBackup
 from cluster.features.backups.rules.groups import (
     Group,
     backup_sets,
@@ -134,9 +136,9 @@ class Lab:
     def newest(self) -> list[Any]:
         """The digests of the newest backups of one moment; they agree with their checksums."""
         found = backup_sets(self.store.view(), self.names)[0]
-        directories = [self.files(found.node.id, backup) for backup in found.backups]
-        assert not any(damaged_files(one, one.with_name("checksums")) for one in directories)
-        return [digest(one) for one in directories]
+        stored = [StoredBackup(self.files(found.node.id, one).parent) for one in found.backups]
+        assert not any(one.damaged_files() for one in stored)
+        return [_digest_of(one) for one in stored]
 
     def present(self) -> list[Any]:
         return [digest(self.a.data(name)) for name in self.names]
@@ -153,3 +155,11 @@ class Lab:
             one.text
             for one in backup_findings(self.store.view(), now, self.runs.turns.backup_delay)
         ]
+
+
+def _digest_of(backup: StoredBackup) -> Any:
+    if not backup.is_blockwise:
+        return digest(backup.tree)
+    with TemporaryDirectory() as clone, ThreadPoolExecutor(1) as thread:
+        thread.submit(asyncio.run, backup.clone(Path(clone))).result()
+        return digest(Path(clone))

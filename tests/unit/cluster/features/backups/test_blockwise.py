@@ -21,7 +21,7 @@ import pytest
 from msgspec.structs import replace
 
 from cluster.clock import SystemClock
-from cluster.errors import FailedPrecondition
+from cluster.errors import DiskFull, FailedPrecondition
 from cluster.features.backups.leader.restores import BackupRestores
 from cluster.features.backups.node import block_store, block_transfer, segments
 from cluster.features.backups.node.recovery import take_backup
@@ -160,7 +160,7 @@ async def test_sending_and_storing_follow_the_changes(lab: Lab, size_bytes: int)
     assert used_bytes(lab) < 2 * BLOCK_BYTES
 
 
-async def test_only_changed_blocks_and_one_audited_segment_are_hashed(
+async def test_each_node_hashes_the_changed_blocks_and_audits_one_segment(
     lab: Lab, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     def counting(digests: bytes, blocks: segments.Blocks) -> bytes:
@@ -173,7 +173,8 @@ async def test_only_changed_blocks_and_one_audited_segment_are_hashed(
     monkeypatch.setattr(segments, "with_blocks", counting)
     scatter(lab, 20)
     await back_up(lab)
-    assert sum(hashed) == 2 * 20 + segments.SEGMENT_BLOCKS
+    changed = [count for count in hashed if count <= 20]
+    assert (sum(changed), len(hashed) - len(changed)) == (2 * 20, 2)
 
 
 async def test_files_of_every_shape_come_back_on_both_nodes(lab: Lab) -> None:
@@ -318,7 +319,7 @@ async def test_rot_is_found_and_the_next_run_does_not_inherit_it(lab: Lab, part:
     with pytest.raises(FailedPrecondition, match="is damaged"):
         await taken(lab, tested)
     assert await verify(lab, tested) == "file"
-    assert [backup.is_damaged for _, backup in lab.backups()] == [False, True]
+    assert [backup.is_damaged for _, backup in lab.backups()] == ["*" in part, True]
     assert await taken(lab, await back_up(lab)) == digest(lab.a.data())
 
 
@@ -328,9 +329,36 @@ async def test_a_later_backup_with_the_same_rot_is_not_renewed(lab: Lab) -> None
     write(lab.a.data() / "file", 0, b"changed")
     await back_up(lab)
     write(largest(lab, tested, "segments/*.blocks"), MIB, b"rot")
-    assert await verify(lab, tested) == "file"
+    assert stored(lab, tested).damaged_files() == ["file"]  # as before the later one is complete
     assert "is damaged" in await lab.back_up()
     assert await taken(lab, await back_up(lab)) == digest(lab.a.data())
+
+
+@pytest.mark.parametrize("size_bytes", [LARGE_BYTES])
+@pytest.mark.parametrize(("part", "offset"), [("blocks", MIB), ("index", 40_000)])
+async def test_a_run_finds_and_heals_rot_without_a_restore_test(
+    lab: Lab, part: str, offset: int
+) -> None:
+    write(largest(lab, await back_up(lab), f"segments/*.{part}"), offset, b"rot")
+    (lab.a.data() / "small").write_text("new")
+    assert await taken(lab, await back_up(lab)) == digest(lab.a.data())
+
+
+@pytest.mark.usefixtures("keeps_all")
+async def test_older_backups_stay_if_their_own_blocks_would_not_make_room(
+    lab: Lab, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    older = await back_up(lab)
+    scatter(lab, 100)
+    await back_up(lab)
+    freed = await lab.runs._held_by(lab.store.view().node(NodeId("b")), [older])
+    assert 100 * BLOCK_BYTES < freed < 120 * BLOCK_BYTES
+    (lab.a.data() / "imported").write_bytes(os.urandom(2 * MIB))
+    monkeypatch.setattr(retention, "expendable", lambda *_: [[older]])
+    monkeypatch.setattr(lab.runs, "_room_on", AsyncMock(return_value=0))
+    monkeypatch.setattr(lab.runs, "_deliver", AsyncMock(side_effect=DiskFull("no room")))
+    assert "no room" in await lab.back_up()
+    assert len(lab.backups()) == 2
 
 
 async def test_a_backup_that_is_being_read_holds_up_no_run(lab: Lab) -> None:
