@@ -82,6 +82,16 @@ def follow_deployment(
         keep_preview(tx, name, wanted, new_id, lease=lease)
 
 
+def check_not_preview(state: ClusterState, name: str) -> None:
+    """Refuse the files of an ordinary stack, whose user does not expect its data to expire."""
+    preview = preview_of(state, name)
+    if preview is not None and not preview.has_ended:
+        raise FailedPrecondition(
+            f"stack {name} is a preview, and is deleted with its data when it expires",
+            hint="deploy it with --preview, or choose another name",
+        ).naming_no_others()
+
+
 def older_managers(state: ClusterState) -> list[Node]:
     """Return the managers that would neither guard nor remove a preview."""
     managers = state.nodes.find("role", "manager")
@@ -135,6 +145,9 @@ def _taken_names(state: ClusterState, name: str) -> Iterator[str]:
     for kind, called, stack in _named_things(state):
         if stack == name or called.startswith(f"{name}_"):
             yield f"{kind} {called}"
+    for other in state.stacks:
+        if name.startswith(f"{plain_name(other.name)}_"):
+            yield f"stack {plain_name(other.name)}, which may need them"
 
 
 def _named_things(state: ClusterState) -> Iterator[tuple[str, str, str]]:

@@ -15,7 +15,7 @@ from cluster.commands.files import FileKind, FileSpec, files_of_kind, kind_of, w
 from cluster.commands.leases import check_lease, release_lease
 from cluster.commands.lookup import find_each, find_network, find_service
 from cluster.commands.networks import create_network
-from cluster.commands.previews import WantedPreview, follow_deployment
+from cluster.commands.previews import WantedPreview, check_not_preview, follow_deployment
 from cluster.commands.removed_stacks import restore_archive
 from cluster.commands.second_writers import (
     SecondWriter,
@@ -241,6 +241,8 @@ def deploy_stack(
 def _begin_request(tx: Transaction, name: str, wanted: Deployment, new_id: NewId) -> None:
     """Check the lease, and move the expiry of a preview."""
     check_lease(tx, name, wanted.lease)
+    if wanted.preview is None and wanted.named is not None and wanted.services:
+        check_not_preview(tx.state, name)
     follow_deployment(tx, name, wanted.preview, new_id, lease=wanted.lease)
 
 

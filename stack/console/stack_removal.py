@@ -30,7 +30,8 @@ def remove_stacks(
     its data.
     """
     poller = Poller()
-    previews = {stack: found for stack in stacks if (found := find_preview(client, stack))}
+    looked_up = {stack: find_preview(client, stack) for stack in stacks}
+    previews = {stack: preview for stack, preview in looked_up.items() if preview}
     services = {stack: len(client.services({"label": stack_label(stack)})) for stack in stacks}
     listed = ", ".join(
         f"{stack} ({counted(number, 'service')})" for stack, number in services.items()

@@ -29,6 +29,7 @@ from cluster.store.change import Created
 from cluster.store.previews import being_removed, is_preview, preview_of, preview_owning
 from cluster.store.state import Admission, ClusterState, Leaving, Writer
 from stack.engine_api.extensions import routes_of
+from stack.engine_api.proxy import WILDCARD
 from stack.engine_api.well_known import NAMESPACE_LABEL
 
 KEPT_DOMAINS: Final = 250
@@ -133,6 +134,8 @@ def _check_settings(stack: str, spec: ServiceSpec) -> None:
     """Refuse what reaches beyond a preview, or would outlive it."""
     if spec.ports:
         raise _refusal(stack, "publish a port", "EndpointSpec.Ports[0]")
+    if any(route.name.startswith(WILDCARD) for route in routes_of(spec.labels)):
+        raise _refusal(stack, "have a wildcard domain", "Labels")
     if schedule_of(spec.labels) is not None:
         raise _refusal(stack, "have a schedule", "Labels")
     for number, mount in enumerate(mounts_of(spec.task_template)):

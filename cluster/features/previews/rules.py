@@ -72,7 +72,9 @@ def end_preview(tx: Transaction, name: str) -> None:
             tx.update(with_desired_state(task, TaskState.REMOVE, tx.now))
     stack = tx.state.stack_by_name(name)
     assert stack is not None, "it has the preview"
-    tx.update(replace(stack, rollout=None, preview=replace(preview, ended_at=tx.now)))
+    untouched = tuple(node.id for node in tx.state.nodes if _has_missed(node, name, preview))
+    ended = replace(preview, ended_at=tx.now, cleaned_nodes=untouched)
+    tx.update(replace(stack, rollout=None, preview=ended))
     archive_if_empty(tx, name)
 
 
@@ -223,6 +225,13 @@ def list_for_logs(tx: Transaction) -> None:
     cluster = the_cluster(tx.state)
     retention = replace(cluster.log_retention, previews=_names(tx.state))
     tx.update(replace(cluster, log_retention=retention))
+
+
+def _has_missed(node: Node, name: str, preview: Preview) -> bool:
+    """Whether a node has been down since before a preview began, and has nothing of it."""
+    was_down = node.status.state == "down" and 0 < node.status.since < preview.began_at
+    has_volumes = any(one.name.startswith(f"{name}_") for one in node.volumes or ())
+    return was_down and not has_volumes and not preview.images
 
 
 def _names(state: ClusterState) -> tuple[str, ...]:

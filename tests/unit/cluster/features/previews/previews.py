@@ -80,7 +80,11 @@ class Model:
 
     def set_node(self, node_id: str, state: str) -> None:
         node = self.state.node(node_id)
-        self.write(lambda tx: tx.update(replace(node, status=replace(node.status, state=state))))
+        self.write(
+            lambda tx: tx.update(
+                replace(node, status=replace(node.status, state=state, since=tx.now))
+            )
+        )
 
     def stack(self, name: str) -> Stack:
         return self.state.stack_by_name(name)

@@ -110,3 +110,13 @@ def test_an_older_manager_and_a_wrong_lifetime_are_refused(model: Model) -> None
     model.write(lambda tx: tx.create(make_node("h3", role="manager")))
     with pytest.raises(FailedPrecondition, match="upgrade h3 first"):
         model.begin("new")
+
+
+def test_a_preview_takes_no_names_that_an_ordinary_stack_may_need(model: Model) -> None:
+    with pytest.raises(FailedPrecondition, match="there is stack shop, which may need"):
+        model.begin("shop_db")
+
+
+def test_the_files_of_an_ordinary_stack_are_refused_for_a_preview(model: Model) -> None:
+    with pytest.raises(FailedPrecondition, match="is a preview, and is deleted"):
+        model.deploy("pr", service("pr", name="pr_api"), named=("pr_api",))

@@ -143,3 +143,10 @@ def test_only_images_that_were_pushed_for_the_preview_alone_go(model: Model) -> 
     for name, used in (("a", staying[0]), ("b", staying[4])):
         model.deploy(name, service(name, image=f"{used.name}@{used.digest}"))
     assert rules.images_to_remove(model.state, "pr", [*going, *staying]) == going
+
+
+def test_a_node_that_was_down_all_the_time_is_not_waited_for(model: Model) -> None:
+    model.set_node("h2", "down")
+    model.begin("late")
+    model.remove("late", "h1")
+    assert model.stack("late") is None
