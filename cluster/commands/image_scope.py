@@ -161,15 +161,14 @@ def check_push(
                 raise _other_stack_error(token, name)
 
 
-def stacks_for_push(token: DeployToken, state: ClusterState, image: str) -> tuple[str, ...]:
-    """Return the stacks that may use an image which a token pushes under a name of its own.
+def preview_for_push(token: DeployToken, state: ClusterState, image: str, built_for: str) -> str:
+    """Return the one preview for which a token for previews pushes an image, after `check_push`.
 
-    The patterns of a token for previews may match ordinary stacks, so it pushes only for the
-    previews that the image is named after.
+    The token's patterns may match ordinary stacks. So the image counts as a build for the preview
+    that it is named after, is used by no other stack, and is removed with that preview.
     """
-    if token.previews is None:
-        return token.stacks
-    return _previews_in_name(token, state, repository(image))
+    previews = _previews_in_name(token, state, repository(image))
+    return built_for if built_for in previews else max(previews, key=len)
 
 
 def owner_of_image(state: ClusterState, image: str) -> str:

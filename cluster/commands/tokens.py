@@ -40,6 +40,7 @@ _DOMAIN: Final = re.compile(rf"{HTTP}(?:\*\.)?[a-z0-9][a-z0-9.-]{{,126}}[a-z0-9]
 _SOURCE: Final = re.compile(DATA_FROM + _NAME.pattern)
 _HOST: Final = re.compile(r"(?ai)[\w-]{1,63}(\.[\w-]{1,63}){,9}|([\da-f]{,4}:){2,7}[\da-f]{,4}")
 _NO_DIGEST: Final = hashlib.sha256(b"").hexdigest()
+_HARMLESS_TO_OTHERS: Final = frozenset({"exec"})  # the permissions that a token for previews gets
 _LEAST_MEMORY_BYTES: Final = 6 << 20  # the engine refuses a lower limit
 
 
@@ -125,11 +126,13 @@ def limit_to_previews(tx: Transaction, text: str, limits: PreviewLimits) -> None
         InvalidArgument: a limit is invalid, or a permission would reach other stacks.
     """
     token = find_token(tx.state, text)
-    if token.is_read_only or token.networks or "volumes" in token.allowed:
-        raise InvalidArgument(
-            "Previews: a preview shares nothing with other stacks: leave out ReadOnly, Networks and"
-            " the permission volumes"
-        )
+    if token.is_read_only or token.networks:
+        raise InvalidArgument("Previews: they share nothing: leave out ReadOnly and Networks")
+    for word in token.allowed:
+        if word in GRANTABLE and word not in _HARMLESS_TO_OTHERS:
+            raise InvalidArgument(
+                f"Allow: {word!r} lets a preview reach other stacks: leave it out"
+            )
     if limits.most_previews < 1:
         raise InvalidArgument(f"Previews.MaxCount: {limits.most_previews} is below 1")
     if not _LEAST_MEMORY_BYTES <= limits.default_memory_bytes <= limits.most_memory_bytes:

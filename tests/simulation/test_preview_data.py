@@ -137,6 +137,21 @@ def test_a_volume_that_another_stack_writes_to_is_not_the_sources_to_give(shop: 
     assert "stack staging has no backup" in said
 
 
+def test_a_removed_stacks_volume_is_not_the_sources_to_give(shop: Shop) -> None:
+    shop.deploy("staging", files={"external": True, "name": "all-files"})
+    shop.stack("rm shop")
+    said = shop.deploy("--preview --data-from staging pr", code=1, files={})
+    assert "stack staging has no backup" in said
+
+
+def test_a_volume_that_still_lacks_its_backup_is_refused(shop: Shop) -> None:
+    for host in shop.cluster.hosts.values():
+        host.delays_volumes = True
+    shop.deploy("late", rows=SAVED)
+    said = shop.deploy("--preview --data-from late pr", code=1, rows={})
+    assert "run `stack backup run late_rows`" in said
+
+
 def test_an_ordinary_stack_is_never_filled(shop: Shop) -> None:
     assert "--data-from is for previews" in shop.deploy("--data-from shop other", code=2)
     assert shop.cluster.answer("POST", "/stacks/shop/data-from/shop", b"{}", {}).status >= 400

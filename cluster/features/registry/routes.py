@@ -28,7 +28,7 @@ from cluster.commands.image_scope import (
     check_push,
     is_open_to,
     owner_of_image,
-    stacks_for_push,
+    preview_for_push,
     stacks_of_image,
 )
 from cluster.commands.stack_revisions import check_stack_name
@@ -179,9 +179,10 @@ async def push(api: RequestContext, request: ApiRequest) -> web.StreamResponse:
     token = api.caller.token
     before = images.images
     stacks = () if token is None else token.stacks
-    if token is not None and not is_copy:
-        stacks = stacks_for_push(token, api.node.replica().view(), name)
     built_for = _stack_of_build(api, request)
+    if token is not None and token.previews is not None and not is_copy:
+        built_for = preview_for_push(token, api.node.replica().view(), name, built_for)
+        stacks = (built_for,)
     lending = _lending(await _known_images(api), wanted.digest) if token else ()
     pushing = images.push(name, wanted.digest, who, stacks, built_for, lending=lending)
     result = await api.run_to_completion(pushing)

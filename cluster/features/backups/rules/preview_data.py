@@ -313,22 +313,28 @@ def _why_not_copied(
     one moment.
 
     Raises:
-        FailedPrecondition: the backup is damaged, or its node is not ready.
+        FailedPrecondition: a wanted backup is missing or damaged, or its node is not ready.
     """
     if not part.source:
         return "that stack has no such volume"
     if _is_written_by_others(state, source, part.source):
         return f"another stack also writes to {part.source}"
     if part.source not in chosen:
+        hint = f"run `stack backup run {part.source}`, and deploy again"
         try:
             backups = choose_backups(state, part.source, "", None)
-        except NotFound:
+        except NotFound as error:
+            if part.source in groups.backed_up_names(state):  # the data would be incomplete
+                text = f"--data-from: volume {part.source} has no backup yet"
+                raise FailedPrecondition(text, hint) from error
             return f"{part.source} has no backup on a node"
         except FailedPrecondition as error:
-            hint = f"run `stack backup run {part.source}`, and deploy again"
             raise FailedPrecondition(f"--data-from: {error.text}", hint) from error
         for name in backups.names:
             chosen.setdefault(name, backups)
+    kept = chosen[part.source]
+    if stack_of(kept.backups[kept.names.index(part.source)].labels) not in {"", source}:
+        return f"{part.source} was made for another stack"
     return ""
 
 

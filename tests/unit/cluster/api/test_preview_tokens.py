@@ -9,7 +9,7 @@ import pytest
 from msgspec.structs import replace
 
 from cluster.commands.image_choice import Purpose
-from cluster.commands.image_scope import check_push, choice_for, is_open_to, stacks_for_push
+from cluster.commands.image_scope import check_push, choice_for, is_open_to, preview_for_push
 from cluster.commands.preview_tokens import narrowed
 from cluster.commands.tokens import find_token
 from cluster.errors import PermissionDenied
@@ -175,7 +175,9 @@ async def test_its_images_count_only_for_its_previews(shop: Shop, ci: Pipeline) 
     name = "shop-pr-1-web:latest"
     check_push(token, state, (), name)
     members: dict[str, Any] = {"name": name, "digest": "sha256:1", "pushed_at": Timestamp(1)}
-    own = PushedImage(**members, author="token ci", stacks=stacks_for_push(token, state, name))
+    own = PushedImage(
+        **members, author="token ci", stacks=(preview_for_push(token, state, name, ""),)
+    )
     for stack, is_used in (("shop-pr-1", True), ("shop", False)):
         assert bool(choice_for(state, lambda _: [own], name, [stack], Purpose(stack))) == is_used
     of_production = PushedImage(**members, author="token production", stacks=("shop*",))
@@ -196,6 +198,7 @@ async def test_an_older_manager_neither_creates_nor_stores_it(shop: Shop, ci, mo
     [
         ("--max-previews 3", 2, "need --previews"),
         ("--previews --allow volumes", 2, "cannot be combined"),
+        ("--previews --allow host-binds", 1, "lets a preview reach other stacks"),
         ("--previews --max-memory lots", 2, "--max-memory: invalid size 'lots'"),
         ("--previews --max-expiry 100d", 2, "90d at most"),
         ("--previews --max-memory 1g --default-memory 2g", 1, "DefaultMemory"),
