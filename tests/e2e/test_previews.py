@@ -225,6 +225,27 @@ def test_one_file_runs_as_production_and_as_three_previews(site: Site, tmp_path:
         site.typed(production, "stack down --volumes --yes")
 
 
+def test_a_preview_keeps_its_data_through_a_build_that_outlasts_its_lifetime(
+    site: Site, tmp_path: Path
+) -> None:
+    project = checkout(tmp_path, "first")
+    service = {
+        "build": {"context": ".", "network": "none"},
+        "command": ["busybox", "sleep", "600"],
+        "stop_signal": "SIGKILL",
+        "volumes": ["/www/rows", "/www/data"],
+    }
+    (project / "compose.yaml").write_text(yaml.safe_dump({"services": {"web": service}}))
+    deploy = "stack deploy --preview --build --stable 0 slow"
+    site.typed(project, deploy)
+    write_rows(site.cluster, "slow")
+    (project / "Dockerfile").write_text(f"{DOCKERFILE}RUN busybox sleep 10\n")
+    site.typed(project, f"{deploy} --expires 6s")
+    site.cluster.api("POST", "/stacks/slow/preview", {"Lifetime": 600 * 10**9, "MustExist": True})
+    assert rows_of(site.cluster, "slow") == {"rows": "slow", "data": "slow"}
+    site.remove_previews()
+
+
 # Each directory below /www is another kind of volume.
 WITH_DATA = f"""
 services:
