@@ -109,6 +109,29 @@ def mount_types(cluster: Cluster, service: str) -> set[str]:
     return {one["Type"] for one in mounts}
 
 
+def check_that_previews_are_refused(cluster: Cluster, project: Checkout) -> None:
+    """These managers would deploy an ordinary stack, and never remove it."""
+
+    def objects() -> list[object]:
+        keys = {
+            "services": "ID",
+            "secrets": "ID",
+            "configs": "ID",
+            "networks": "Name",
+            "stacks": "Name",
+        }
+        return [{one[key] for one in cluster.api("GET", f"/{kind}")} for kind, key in keys.items()]
+
+    project.write({"data/seed": "first"})
+    project.describe({"app": {"image": lean()["image"], "volumes": ["./data:/data"]}})
+    before = objects()
+    for command in (f"deploy {AT_ONCE} --preview draft", "-p draft up -d --preview"):
+        assert "stack cluster upgrade" in project.type(f"stack {command}", code=1)
+    assert objects() == before
+    for host in HOSTS:
+        assert "draft" not in str(cluster.lab.engine(host, "GET", "/volumes"))
+
+
 def upgrade_all(cluster: Cluster) -> None:
     with cluster.long_heartbeats():
         for host in (WORKERS[0], MANAGER, WORKERS[1]):
@@ -139,6 +162,7 @@ def test_stacks_with_each_kind_of_path_are_upgraded_without_a_restart_and_lose_n
         old_stack(first[REMOVED.name], "rm removed")
 
         containers = cluster.container_ids()
+        check_that_previews_are_refused(cluster, Checkout(own_machine, "branch"))
         upgrade_all(cluster)
         assert cluster.container_ids() == containers
 
