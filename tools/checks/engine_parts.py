@@ -96,6 +96,7 @@ PARTS = (
         "20.10",
         (
             "tests/e2e/test_backups.py",
+            "tests/e2e/test_backups_on_xfs.py",
             "tests/e2e/test_database_recipes.py",
             "tests/e2e/test_offsite_backups.py",
             "tests/e2e/test_postgres_upgrade.py",
@@ -103,6 +104,7 @@ PARTS = (
             "tests/e2e/test_recovery.py",
         ),
     ),
+    Part("previews", "20.10", ("tests/e2e/test_previews.py",)),
     Part(
         "project-data",
         "28,20.10",
