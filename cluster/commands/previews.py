@@ -145,9 +145,11 @@ def _taken_names(state: ClusterState, name: str) -> Iterator[str]:
     for kind, called, stack in _named_things(state):
         if stack == name or called.startswith(f"{name}_"):
             yield f"{kind} {called}"
-    for other in state.stacks:
-        if name.startswith(f"{plain_name(other.name)}_"):
-            yield f"stack {plain_name(other.name)}, which may need them"
+    others = {plain_name(stack.name) for stack in state.stacks}
+    others |= {stack_of(service.spec.labels) for service in state.services}  # of Docker's client
+    for other in sorted(others):
+        if name.startswith(f"{other}_"):
+            yield f"stack {other}, which may need them"
 
 
 def _named_things(state: ClusterState) -> Iterator[tuple[str, str, str]]:

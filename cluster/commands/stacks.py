@@ -241,7 +241,7 @@ def deploy_stack(
 def _begin_request(tx: Transaction, name: str, wanted: Deployment, new_id: NewId) -> None:
     """Check the lease, and move the expiry of a preview."""
     check_lease(tx, name, wanted.lease)
-    if wanted.preview is None and wanted.named is not None and wanted.services:
+    if wanted.preview is None and wanted.services:
         check_not_preview(tx.state, name)
     follow_deployment(tx, name, wanted.preview, new_id, lease=wanted.lease)
 

@@ -9,12 +9,9 @@ from typing import Final, NamedTuple
 
 from stack.compose.tree import Mapping, Mark, Node, Scalar
 from stack.compose.types import Compose, Mount, Service, Volume
-from stack.engine_api.host_paths import is_within
+from stack.engine_api.node_access import has_sockets, node_access
 from stack.translate.braces import is_template
 from stack.translate.preview import Changes
-
-_SOCKET_DIRECTORIES: Final = ("/run", "/var/run")
-"""A read-only mount does not keep a container from writing to the sockets in these directories."""
 
 _FILE_KINDS: Final = ("secrets", "configs")
 _IN_A_FILE: Final = "in a second compose file for previews"
@@ -104,19 +101,12 @@ def _at(node: Node, path: str, key: str, problem: str, way_out: str) -> Obstacle
 
 def _of_container(container: Service, node: Node, path: str) -> Iterator[Obstacle]:
     """Yield the obstacles that `node` has itself; a step inherits others from its service."""
-    for key, problem in (
-        ("network_mode", "the node's network"),
-        ("ipc", "the node's memory segments"),
-        ("pid", "the node's processes"),
-    ):
-        if node.text_at(key) in {"host", "bridge", "default"}:
-            yield _at(node, path, key, problem, f"write {key}: !reset null")
-    if node.text_at("privileged") == "true":
-        way_out = "write privileged: false"
-        yield _at(node, path, "privileged", "the node's disks and devices", way_out)
-    for key in ("devices", "device_cgroup_rules"):
-        if node.items_at(key):
-            yield _at(node, path, key, "the node's devices", f"write {key}: !reset []")
+    if node.text_at("network_mode") in {"host", "bridge", "default"}:
+        way_out = "write network_mode: !reset null"
+        yield _at(node, path, "network_mode", "the node's network", way_out)
+    for access in node_access(container.container):
+        if node.get(access.key) is not None:
+            yield _at(node, path, access.key, access.shared, f"write {access.key}: {access.off}")
     mounts = {mount.target: mount for mount in container.mounts}
     for number, item in enumerate(node.items_at("volumes")):
         mount = mounts.get(item.text_at("target"))
@@ -133,8 +123,7 @@ def _is_shared(mount: Mount) -> bool:
     """Whether containers can change something on the node through a mount."""
     if mount.type != "bind" or _is_sent(mount):
         return False
-    has_sockets = any(is_within(mount.source, one) for one in _SOCKET_DIRECTORIES)
-    return not mount.read_only or has_sockets or mount.source.endswith(".sock")
+    return not mount.read_only or has_sockets(mount.source)
 
 
 def _is_sent(mount: Mount) -> bool:

@@ -13,10 +13,11 @@ from msgspec.structs import replace
 from cluster.commands.files import FILE_KINDS, files_of_kind, references_to
 from cluster.errors import FailedPrecondition
 from cluster.model.container import Mount
-from cluster.model.hooks import runs_of
+from cluster.model.hooks import extensions_of, runs_of
 from cluster.model.ids import NetworkId
 from cluster.model.mount_policy import policy_of
 from cluster.model.network import Network
+from cluster.model.resources import Resources
 from cluster.model.secrets_configs import Config, Secret
 from cluster.model.service import Service, ServiceSpec
 from cluster.model.spec_struct import Labels
@@ -25,10 +26,12 @@ from cluster.model.timetable import schedule_of
 from cluster.model.volume import is_own
 from cluster.model.volume_mounts import is_temporary, lasting_name, mounts_of
 from cluster.rules.containers import CONTAINER
+from cluster.rules.extensions import PLACE
 from cluster.store.change import Created
 from cluster.store.previews import being_removed, is_preview, preview_of, preview_owning
 from cluster.store.state import Admission, ClusterState, Leaving, Writer
 from stack.engine_api.extensions import routes_of
+from stack.engine_api.node_access import has_sockets, node_access
 from stack.engine_api.proxy import WILDCARD
 from stack.engine_api.well_known import NAMESPACE_LABEL
 
@@ -131,14 +134,21 @@ def _volume_name(mount: Mount, spec: ServiceSpec) -> str:
 
 
 def _check_settings(stack: str, spec: ServiceSpec) -> None:
-    """Refuse what reaches beyond a preview, or would outlive it."""
+    """Refuse what reaches beyond a preview, would outlive it, or makes other stacks wait."""
+    template = spec.task_template
     if spec.ports:
         raise _refusal(stack, "publish a port", "EndpointSpec.Ports[0]")
     if any(route.name.startswith(WILDCARD) for route in routes_of(spec.labels)):
         raise _refusal(stack, "have a wildcard domain", "Labels")
     if schedule_of(spec.labels) is not None:
         raise _refusal(stack, "have a schedule", "Labels")
-    for number, mount in enumerate(mounts_of(spec.task_template)):
+    if template.resources and template.resources.reservations not in (None, Resources()):
+        what = "reserve CPUs, memory or generic resources"
+        raise _refusal(stack, what, "TaskTemplate.Resources.Reservations")
+    for access in node_access(extensions_of(template).container):
+        what = f"share {access.shared} through {access.key}"
+        raise _refusal(stack, what, f"{PLACE}.container.{access.key}")
+    for number, mount in enumerate(mounts_of(template)):
         if problem := _problem_of_mount(stack, mount):
             raise _refusal(stack, problem, f"{CONTAINER}.Mounts[{number}]")
 
@@ -147,6 +157,8 @@ def _problem_of_mount(stack: str, mount: Mount) -> str:
     """Return what a preview would do with a mount and may not, "" if there is nothing."""
     if mount.type == "bind" and not mount.read_only:
         return f"write to the host's {mount.source}"
+    if mount.type == "bind" and has_sockets(mount.source):
+        return f"reach the host's sockets through {mount.source}"
     if mount.type != "volume":
         return ""
     options = mount.volume_options

@@ -13,6 +13,7 @@ from cluster.features.previews import rules
 from cluster.features.previews.admission import ADMISSION
 from cluster.locality.homes import report_volumes
 from cluster.model.container import ContainerSpec, Mount, VolumeOptions
+from cluster.model.hooks import FEATURE as HOOKS
 from cluster.model.service import ServiceSpec, TaskSpec
 from cluster.model.stack import Stack
 from cluster.model.units import SECOND_NS, Timestamp
@@ -26,7 +27,7 @@ from tests.support.builders import counting_ids, make_cluster, make_node, make_s
 
 LIFETIME_S = 100
 WANTED = WantedPreview(lifetime=LIFETIME_S * SECOND_NS)
-FEATURES = (VOLUMES, FEATURE, *FORMAT_FEATURES)
+FEATURES = (VOLUMES, HOOKS, FEATURE, *FORMAT_FEATURES)
 
 
 def labels(stack: str) -> dict[str, str]:

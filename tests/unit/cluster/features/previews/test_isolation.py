@@ -2,6 +2,8 @@
 
 from __future__ import annotations
 
+from typing import Any
+
 import pytest
 from msgspec.structs import replace
 
@@ -12,8 +14,24 @@ from cluster.errors import FailedPrecondition, InvalidArgument
 from cluster.model.container import Driver, Mount
 from cluster.model.endpoint import EndpointSpec, PortConfig
 from cluster.model.network import NetworkSpec
-from cluster.model.service import NetworkAttachmentConfig
+from cluster.model.resources import (
+    DiscreteResource,
+    GenericResource,
+    Limits,
+    ResourceRequirements,
+    Resources,
+)
+from cluster.model.service import NetworkAttachmentConfig, ServiceSpec
 from stack.engine_api.backup_policy import BackupPolicy
+from stack.engine_api.extensions import (
+    ContainerExtensions,
+    Device,
+    DeviceRequest,
+    Extensions,
+    PreStartStep,
+    label_text,
+)
+from stack.engine_api.well_known import EXTENSION_LABEL
 from tests.support.builders import make_node
 from tests.unit.cluster.features.previews.previews import WANTED, Model, labels, service, volume
 
@@ -33,9 +51,28 @@ def joined(network: str) -> tuple[NetworkAttachmentConfig, ...]:
     return (NetworkAttachmentConfig(target=network),)
 
 
+def extended(**members: Any) -> ServiceSpec:
+    return service("pr", labels=labels("pr") | {EXTENSION_LABEL: label_text(Extensions(**members))})
+
+
+def with_settings(**settings: Any) -> ServiceSpec:
+    return extended(container=ContainerExtensions(**settings))
+
+
+def reserving(spec: ServiceSpec, **reserved: Any) -> ServiceSpec:
+    limits = Limits(nano_cpus=10**9, memory_bytes=1 << 30)
+    resources = ResourceRequirements(limits=limits, reservations=Resources(**reserved))
+    return replace(spec, task_template=replace(spec.task_template, resources=resources))
+
+
+def reading(source: str) -> ServiceSpec:
+    return service("pr", Mount(type="bind", source=source, target="/host", read_only=True))
+
+
 BACKED_UP = labels("pr") | BackupPolicy(backups=1).labels()
 CRON = {"swarm.cronjob.enable": "true", "swarm.cronjob.schedule": "* * * * *"}
 NFS = Driver(name="local", options={"type": "nfs", "device": ":/shop"})
+SSD = GenericResource(discrete_resource_spec=DiscreteResource(kind="ssd", value=1))
 SHARING = {
     "use volume shop_data, which is not": service("pr", volume("shop_data", "pr")),
     "use volume fixed, which is not": service("pr", volume("fixed", "pr")),
@@ -43,6 +80,21 @@ SHARING = {
     "behind a driver": service("pr", volume("pr_nfs", "pr", driver_config=NFS)),
     "back up volume": service("pr", volume("pr_more", "pr", labels=BACKED_UP)),
     "write to the host's /srv": service("pr", Mount(type="bind", source="/srv", target="/srv")),
+    "sockets through /var/run/docker.sock": reading("/var/run/docker.sock"),
+    "sockets through /srv/db.sock": reading("/srv/db.sock"),
+    "sockets through /etc/../run/user": reading("/etc/../run/user"),
+    "sockets through /:": reading("/"),
+    "through ipc": with_settings(ipc="host"),
+    "through pid": with_settings(pid="host"),
+    "devices through privileged": with_settings(privileged=True),
+    "through devices": with_settings(devices=(Device(source="/dev/sda"),)),
+    "through device_cgroup_rules": with_settings(device_cgroup_rules=("b 8:* r",)),
+    "through privileged": extended(
+        pre_start=(PreStartStep(container=ContainerExtensions(privileged=True)),)
+    ),
+    "reserve CPUs": reserving(service("pr"), nano_cpus=10**9),
+    "reserve CPUs, memory": reserving(service("pr"), memory_bytes=1 << 29),
+    "or generic resources": reserving(service("pr"), generic_resources=(SSD,)),
     "use network shop_net": service("pr", networks=joined("shop_net")),
     "use network host": service("pr", networks=joined("host")),
     "publish a port": service(
@@ -75,7 +127,15 @@ def test_a_template_does_not_hide_a_previews_volume(model: Model) -> None:
 def test_a_preview_may_use_its_own_things_and_read_the_host(model: Model) -> None:
     zone = Mount(type="bind", source="/etc/localtime", target="/etc/localtime", read_only=True)
     mounts = (volume("pr_data", "pr"), Mount(target="/anonymous"), zone)
-    model.deploy("pr", service("pr", *mounts, name="pr_api", networks=joined("pr_net")))
+    model.deploy(
+        "pr", service("pr", *mounts, name="pr_api", networks=joined("pr_net")), preview=WANTED
+    )
+
+
+def test_a_preview_may_have_limits_and_gpus(model: Model) -> None:
+    gpu = DeviceRequest(count=1, capabilities=("gpu",))
+    spec = reserving(with_settings(device_requests=(gpu,), ipc="shareable"))
+    model.deploy("pr", replace(spec, name="pr_api"), preview=WANTED)
 
 
 @pytest.mark.parametrize(("name", "stack"), [("pr_more", "shop"), ("shared", "pr")])
@@ -115,8 +175,12 @@ def test_an_older_manager_and_a_wrong_lifetime_are_refused(model: Model) -> None
 def test_a_preview_takes_no_names_that_an_ordinary_stack_may_need(model: Model) -> None:
     with pytest.raises(FailedPrecondition, match="there is stack shop, which may need"):
         model.begin("shop_db")
+    model.write(lambda tx: create_service(tx, service("blog"), model.new_id))
+    with pytest.raises(FailedPrecondition, match="there is stack blog, which may need"):
+        model.begin("blog_db")
 
 
-def test_the_files_of_an_ordinary_stack_are_refused_for_a_preview(model: Model) -> None:
+@pytest.mark.parametrize("named", [("pr_api",), None])  # the earliest clients send none
+def test_the_files_of_an_ordinary_stack_are_refused_for_a_preview(model: Model, named: Any) -> None:
     with pytest.raises(FailedPrecondition, match="is a preview, and is deleted"):
-        model.deploy("pr", service("pr", name="pr_api"), named=("pr_api",))
+        model.deploy("pr", service("pr", name="pr_api"), named=named)
