@@ -1,7 +1,7 @@
 """Refuses a service that claims a domain of another stack, or a path of another service.
 
-A wildcard counts as all the domains that it covers. A new route that the proxy could not serve is
-refused too.
+A wildcard counts as all the domains that it covers, except those that previews have got before it.
+A new route that the proxy could not serve is refused too.
 """
 
 from collections.abc import Iterator, Mapping, Sequence
@@ -31,6 +31,7 @@ from cluster.store.proxy import (
 from cluster.store.state import ClusterState, Leaving, Writer, port_key
 from stack.engine_api.extensions import HttpRoute, port_settings_of, routes_of
 from stack.engine_api.proxy import HAND_OVER, HTTPS_PORT, SERVICE, UP_AGAIN, WILDCARD
+from stack.engine_api.wording import counted
 
 MAX_DOMAINS: Final = 1000
 """The leader reads the certificates of all domains at once."""
@@ -97,6 +98,7 @@ def domain_warnings(state: ClusterState, spec: ServiceSpec) -> Iterator[str]:
     for route in routes:
         if proxy is not None and not can_serve(proxy.spec.task_template, route):
             yield _too_old(route)
+    yield from _wildcard_warnings(state, routes)
     yield from _port_warnings(state, spec)
     ports = port_settings_of(spec.labels)
     guarded = {port.target for port in ports if port.allow and port.protocol == "tcp"}
@@ -155,6 +157,13 @@ def _covered_domains(state: ClusterState, routes: Sequence[HttpRoute]) -> dict[s
     return covered
 
 
+def _wildcard_warnings(state: ClusterState, routes: Sequence[HttpRoute]) -> Iterator[str]:
+    """Yield the wildcards that lack names; these are only counted, as a token may read this."""
+    for wildcard, names in _covered_domains(state, routes).items():
+        if number := sum(previews.is_of_preview(state, name) for name in names):
+            yield f"{wildcard} does not serve {counted(number, 'name')} of previews until they end"
+
+
 def _port_warnings(state: ClusterState, spec: ServiceSpec) -> Iterator[str]:
     """Yield the ports that a service takes back from the proxy, and domains that lack port 443."""
     proxy = proxy_service(state)
@@ -181,7 +190,7 @@ def _conflicts(
     leaving: Leaving,
 ) -> Iterator[tuple[str, ServiceSpec]]:
     """Yield each service that is in a route's way, with the words that lead up to its name."""
-    for name in (route.name, wildcard_over(route.name), *covered.get(route.name, ())):
+    for name in _claimed_names(state, spec, route, covered):
         # All services with a domain have the same owner, so the first one speaks for them.
         first = next(_others(state, "domain", name, spec), None)
         if first is not None and owner_of(first) != owner_of(spec):
@@ -191,6 +200,22 @@ def _conflicts(
         for other in _others(state, "route", route.address, spec):
             if other.name not in leaving:
                 yield f"{route.address} belongs to", other
+
+
+def _claimed_names(
+    state: ClusterState, spec: ServiceSpec, route: HttpRoute, covered: Mapping[str, Sequence[str]]
+) -> Iterator[str]:
+    """Yield the domains that no other stack may have beside a route.
+
+    A preview must not keep a wildcard from another stack, nor take a name from one. So the two
+    overlap only if the preview was first. The proxy prefers its exact name then.
+    """
+    yield route.name
+    if not previews.has_had(state, stack_of(spec.labels), route.name):
+        yield wildcard_over(route.name)
+    for name in covered.get(route.name, ()):
+        if not previews.is_of_preview(state, name):
+            yield name
 
 
 def _others(state: ClusterState, index: str, key: str, spec: ServiceSpec) -> Iterator[ServiceSpec]:

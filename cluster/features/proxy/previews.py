@@ -13,7 +13,7 @@ from cluster.features.proxy import storage
 from cluster.features.proxy.attempts import WEEK_S
 from cluster.model.ids import NewId
 from cluster.model.stack import Preview, stack_of
-from cluster.store.previews import is_preview
+from cluster.store.previews import is_preview, preview_of
 from cluster.store.state import ClusterState
 from cluster.store.transaction import Transaction
 
@@ -31,6 +31,12 @@ def is_of_preview(state: ClusterState, domain: str) -> bool:
     """Whether a preview has a domain."""
     services = state.services.each("domain", domain)
     return any(is_preview(state, stack_of(service.spec.labels)) for service in services)
+
+
+def has_had(state: ClusterState, stack: str, domain: str) -> bool:
+    """Whether a stack is a preview that has got a domain in an earlier request."""
+    preview = preview_of(state, stack)
+    return preview is not None and domain in preview.domains
 
 
 def domains_of_previews(state: ClusterState) -> set[str]:

@@ -7,7 +7,8 @@ from functools import partial
 import pytest
 from msgspec.structs import replace
 
-from cluster.errors import FailedPrecondition
+from cluster.commands.services import remove_service
+from cluster.errors import AlreadyExists, FailedPrecondition
 from cluster.features.alerts.problem_stacks import without_previews
 from cluster.features.logs.record import FORMAT, LogRecord
 from cluster.features.logs.rules import StoredLog, beyond_budget
@@ -42,7 +43,7 @@ def model() -> Model:
 
 
 def test_only_problems_that_concern_more_than_previews_are_alerts(model: Model) -> None:
-    model.deploy("pr", service("pr", volume("pr_data", "pr"), name="pr_db"))
+    model.deploy("pr", service("pr", volume("pr_data", "pr"), name="pr_db"), preview=WANTED)
     quiet = [
         "service pr_web: 0 of 1 tasks run: shop_web has refused it",
         "the first deployment of stack pr has failed and was removed: it exited",
@@ -96,10 +97,32 @@ def test_previews_have_a_limit_of_domains_of_their_own(
 ) -> None:
     monkeypatch.setattr(admission, "MAX_DOMAINS", 2)
     monkeypatch.setattr(previews, "MOST_DOMAINS", 2)
-    model.deploy("pr", with_domains("pr", "a.example.com", name="a"))
+    model.deploy("pr", with_domains("pr", "a.example.com", name="a"), preview=WANTED)
     with pytest.raises(FailedPrecondition, match="2 domains for all previews"):
-        model.deploy("pr", with_domains("pr", "b.example.com", name="b"))
+        model.deploy("pr", with_domains("pr", "b.example.com", name="b"), preview=WANTED)
     model.deploy("shop", with_domains("shop", "b.example.com", name="b"))
+
+
+def test_a_preview_keeps_its_name_below_a_later_wildcard_and_gets_no_other(model: Model) -> None:
+    wildcard = with_domains("shop", "*.example.com", name="tenants")
+    model.deploy("shop", wildcard)
+    warnings = list(admission.domain_warnings(model.state, wildcard))
+    assert warnings == ["*.example.com does not serve 1 name of previews until they end"]
+
+    model.write(lambda tx: remove_service(tx, "pr_web"))
+    model.deploy("pr", with_domains("pr", "pr.example.com", name="renamed"), preview=WANTED)
+    with pytest.raises(AlreadyExists, match=r"tenant\.example\.com overlaps"):
+        model.deploy("pr", with_domains("pr", "tenant.example.com"), preview=WANTED)
+
+    model.remove("pr", "h1", "h2")
+    assert not list(admission.domain_warnings(model.state, wildcard))
+    with pytest.raises(AlreadyExists, match=r"pr\.example\.com overlaps"):
+        model.deploy("pr", with_domains("pr", "pr.example.com"), preview=WANTED)
+
+
+def test_a_wildcard_still_takes_no_name_of_an_ordinary_stack(model: Model) -> None:
+    with pytest.raises(AlreadyExists, match="overlaps a domain of service shop_web"):
+        model.deploy("blog", with_domains("blog", "*.example.com"))
 
 
 def test_previews_leave_some_of_a_weeks_certificates_to_the_others(model: Model) -> None:
