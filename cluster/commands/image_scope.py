@@ -243,8 +243,12 @@ def _own_stack_prefix(token: DeployToken, name: str) -> str:
 
 
 def _previews_in_name(token: DeployToken, state: ClusterState, name: str) -> tuple[str, ...]:
-    """Return the token's previews with whose names that of an image begins."""
-    own = (stack.name for stack, _ in previews_in(state) if token.covers(stack.name))
+    """Return the token's previews with whose names that of an image begins.
+
+    Those that have ended do not count, as their removal may already be past the images.
+    """
+    living = (stack.name for stack, preview in previews_in(state) if not preview.has_ended)
+    own = filter(token.covers, living)
     return tuple(stack for stack in own if _begins_with_stack(name, stack.lower()))
 
 

@@ -64,10 +64,12 @@ def check_permissions(token: DeployToken, run: Run) -> None:
             ).at(f"{PLACE}.http[{number}]")
     for permission, setting, place in _needed_permissions(run.spec):
         if permission not in token.allowed:
+            way_out = f"leave it out, or ask an administrator for a token with --allow {permission}"
+            if token.previews is not None:
+                way_out = "leave it out, as a token for previews cannot get that permission"
             raise PermissionDenied(
                 f"deploy token {token.name} may not give {run.name} {setting} "
-                f"({GRANTABLE[permission]}): leave it out, or ask an administrator for a token "
-                f"with --allow {permission}"
+                f"({GRANTABLE[permission]}): {way_out}"
             ).at(place)
 
 

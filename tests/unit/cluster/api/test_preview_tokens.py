@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import asyncio
 from pathlib import Path
 from typing import Any
 
@@ -14,6 +15,7 @@ from cluster.commands.preview_tokens import narrowed
 from cluster.commands.tokens import find_token
 from cluster.errors import PermissionDenied
 from cluster.model.pushed_image import PushedImage
+from cluster.model.resources import Limits, ResourceRequirements
 from cluster.model.units import MIB_BYTES, SECOND_NS, Timestamp
 from cluster.model.volume import NodeVolume
 from cluster.store.added_members import additions_in
@@ -55,7 +57,9 @@ async def ci(shop: Shop, monkeypatch: pytest.MonkeyPatch) -> Pipeline:
     give_features(shop, lambda features: (*features, FEATURE))
     await shop(*DEPLOY, "shop", file=FILE)
     limits = ("--max-previews", "2", "--max-memory", "1g", "--max-expiry", "4d")
-    await shop("token", "create", "ci", "--previews", "--stack", "shop*", *limits)
+    await shop(
+        "token", "create", "ci", "--previews", "--stack", "shop*", "--allow", "exec", *limits
+    )
     return Pipeline(shop, shop.out.strip(), monkeypatch)
 
 
@@ -83,6 +87,23 @@ async def test_a_file_without_limits_deploys_with_the_default(shop: Shop, ci: Pi
     status, answer = await ci.api("POST", "/services/create", service_request("shop-pr-1"))
     assert status == 403
     assert "has no limit" in answer["message"]
+
+
+async def test_a_file_with_reservations_deploys_and_runs_without_them(
+    shop: Shop, ci: Pipeline
+) -> None:
+    reserved = "{resources: {reservations: {cpus: '1', memory: 1g}}}"
+    await ci(*PREVIEW, "shop-pr-1", file=f"services: {{web: {{image: web, deploy: {reserved}}}}}")
+    assert limit_of(shop, "shop-pr-1_web") == 512 * MIB_BYTES
+    command = ("-p", "shop-pr-1", "run", "-c", "compose.yaml", "-d", "web", "true")
+    async with asyncio.TaskGroup() as group:
+        running = group.create_task(ci(*command, code=1))
+        while not shop.state.tasks.count("one-off", "") and not running.done():
+            await asyncio.sleep(0.01)
+        [task] = shop.state.tasks.find("one-off", "")
+        # The cluster in memory starts no task, so only this ends the command.
+        await shop.node.store().update(lambda tx: tx.delete(task))
+    assert task.spec.resources == ResourceRequirements(limits=Limits(memory_bytes=512 * MIB_BYTES))
 
 
 async def test_its_previews_stay_within_their_memory(shop: Shop, ci: Pipeline) -> None:
@@ -183,6 +204,21 @@ async def test_its_images_count_only_for_its_previews(shop: Shop, ci: Pipeline) 
     of_production = PushedImage(**members, author="token production", stacks=("shop*",))
     assert is_open_to(token, state, own)
     assert not is_open_to(token, state, of_production)
+
+
+async def test_it_pushes_nothing_for_a_preview_that_has_ended(shop: Shop, ci: Pipeline) -> None:
+    await ci(*PREVIEW, "shop-pr-1")
+    await ci.api("DELETE", "/stacks/shop-pr-1/preview")
+    state = shop.state
+    assert state.stack_by_name("shop-pr-1").preview.has_ended
+    with pytest.raises(PermissionDenied, match="a preview that exists"):
+        check_push(narrowed(find_token(state, "ci"), state), state, (), "shop-pr-1-web")
+
+
+async def test_it_is_not_told_to_ask_for_a_permission_that_it_cannot_get(ci: Pipeline) -> None:
+    file = "services: {web: {image: web, cap_add: [NET_ADMIN]}}"
+    said = await ci(*PREVIEW, "shop-pr-1", code=1, file=file)
+    assert "a token for previews cannot get that permission" in said
 
 
 async def test_an_older_manager_neither_creates_nor_stores_it(shop: Shop, ci, monkeypatch) -> None:
