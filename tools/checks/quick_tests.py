@@ -31,6 +31,9 @@ OF_FEATURES = {
     "logs": (
         "tests/e2e/test_kept_logs.py::test_the_first_crash_is_found_once_after_deployments_a_stop_and_a_power_cut",
     ),
+    "previews": (
+        "tests/e2e/test_previews.py::test_a_preview_keeps_its_data_through_a_build_that_outlasts_its_lifetime",
+    ),
     "proxy": (
         "tests/e2e/test_proxy.py::test_domains_are_served_and_keep_their_certificates_when_the_proxys_node_is_lost",
     ),

@@ -195,6 +195,13 @@ def view(shop: Shop) -> Iterator[View]:
 
 def test_every_view_shows_its_data_and_markup_stays_text(shop: Shop, view: View) -> None:
     visit_all(shop, view)
+    lifetime_s = 84 * HOUR_S  # three and a half days
+    shop.group.api("POST", "/stacks/draft/preview", {"Lifetime": lifetime_s * 10**9})
+    try:
+        view.go("stacks", "draft", "preview, expires in 3 days")
+    finally:
+        shop.group.stack("rm", "--preview", "draft")
+    view.watched.page.get_by_role("link", name="draft", exact=True).wait_for(state="detached")
 
 
 def test_nothing_is_clipped_on_a_phone(shop: Shop) -> None:
