@@ -204,7 +204,7 @@ def test_a_large_path_is_announced_and_one_beyond_the_limit_refused_at_its_line(
 def test_a_deploy_token_that_is_refused_a_first_fill_is_told_the_way_out(
     stack: Stack, monkeypatch: pytest.MonkeyPatch
 ) -> None:
-    monkeypatch.setattr(routes, "_check_deployment", Mock(side_effect=PermissionDenied("no")))
+    monkeypatch.setattr(routes, "check_deployment", Mock(side_effect=PermissionDenied("no")))
     write({"web": MOUNTS["web"]})
     stack(*DEPLOY)
     (token,) = stack("token", "create", "ci", "--stack", "shop", "--expires", "1d")

@@ -189,7 +189,7 @@ def test_tls_comes_from_the_context_and_not_from_variables(
     for environment in ({}, variables):
         one = found(tmp_path, context="tcp", **environment)
         assert (one.scheme, one.address, one.certificates) == ("tcp", "h", material)
-        assert expected.items() <= vars(one).items()
+        assert expected.items() <= one._asdict().items()
 
 
 def test_ssh_and_local_sockets_are_supported(tmp_path: Path) -> None:
