@@ -100,6 +100,7 @@ async def test_a_file_with_reservations_deploys_and_runs_without_them(
         running = group.create_task(ci(*command, code=1))
         while not shop.state.tasks.count("one-off", "") and not running.done():
             await asyncio.sleep(0.01)
+        assert not running.done(), running.result()
         [task] = shop.state.tasks.find("one-off", "")
         # The cluster in memory starts no task, so only this ends the command.
         await shop.node.store().update(lambda tx: tx.delete(task))
