@@ -14,6 +14,7 @@ from cluster.commands.image_scope import check_push, choice_for, is_open_to, pre
 from cluster.commands.preview_tokens import narrowed
 from cluster.commands.tokens import find_token
 from cluster.errors import PermissionDenied
+from cluster.features.run.leader import RunLeases
 from cluster.model.pushed_image import PushedImage
 from cluster.model.resources import Limits, ResourceRequirements
 from cluster.model.units import MIB_BYTES, SECOND_NS, Timestamp
@@ -22,6 +23,7 @@ from cluster.store.added_members import additions_in
 from stack.engine_api.previews import FEATURE
 from stack.engine_api.well_known import NAMESPACE_LABEL
 from tests.compat.memory_node import MANAGER_ID
+from tests.support.manual_clock import ManualClock
 from tests.unit.cluster.api.test_token_limits import give_features
 from tests.unit.cluster.rules.test_refusals import Shop, shop
 
@@ -90,8 +92,11 @@ async def test_a_file_without_limits_deploys_with_the_default(shop: Shop, ci: Pi
 
 
 async def test_a_file_with_reservations_deploys_and_runs_without_them(
-    shop: Shop, ci: Pipeline
+    shop: Shop, ci: Pipeline, monkeypatch: pytest.MonkeyPatch
 ) -> None:
+    # The node in memory has no leases of runs, and without them the client gives its task up.
+    leases = RunLeases(shop.node.store(), ManualClock())
+    monkeypatch.setattr(shop.node, "renew", leases.renew, raising=False)
     reserved = "{resources: {reservations: {cpus: '1', memory: 1g}}}"
     await ci(*PREVIEW, "shop-pr-1", file=f"services: {{web: {{image: web, deploy: {reserved}}}}}")
     assert limit_of(shop, "shop-pr-1_web") == 512 * MIB_BYTES
@@ -104,6 +109,7 @@ async def test_a_file_with_reservations_deploys_and_runs_without_them(
         [task] = shop.state.tasks.find("one-off", "")
         # The cluster in memory starts no task, so only this ends the command.
         await shop.node.store().update(lambda tx: tx.delete(task))
+    assert "it has been removed" in running.result()
     assert task.spec.resources == ResourceRequirements(limits=Limits(memory_bytes=512 * MIB_BYTES))
 
 
