@@ -171,7 +171,7 @@ def deploy(  # noqa: PLR0913, PLR0915 (one for each group of options)
         _check_exclusions(builds=builds, no_build=no_build, renew=renew, has_plan=bool(plan_path))
         plan = _read_plan(plan_path, is_preview=preview is not None) if plan_path else None
         if stack and not plan:
-            check_new_stack(stack, lambda: api_client(ctx), project, is_preview=dry_run)
+            check_new_stack(stack, lambda: api_client(ctx), project, is_dry=dry_run)
         stack = stack or (plan.stack if plan else "")
         check_named(preview, stack)
         images = replace(

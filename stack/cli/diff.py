@@ -80,7 +80,7 @@ def diff(  # noqa: PLR0913 (one for each group of options)
     check_named(preview, stack)
     project = msgspec.structs.replace(project, preview=preview)
     connect = functools.cache(lambda: api_client(ctx))
-    check_new_stack(stack, connect, project, is_preview=True)
+    check_new_stack(stack, connect, project, is_dry=True)
     if builds:
         judge = functools.partial(try_stack, beside_compose=True)
         wanted = built_stack(connect(), project, stack, images, is_dry=True, judge=judge)
@@ -109,8 +109,8 @@ def show_differences(
         EngineError: with `is_tried`, the deploy token may not run one of the images.
         UsageError: `out` cannot be written.
     """
-    observed = read_stack(client, wanted, is_preview=not out, beside_compose=True)
-    images = msgspec.structs.replace(images, is_preview=not out)
+    observed = read_stack(client, wanted, is_dry=not out, beside_compose=True)
+    images = msgspec.structs.replace(images, is_dry=not out)
     pinned = StackPinning(images, client).pinned(wanted, observed)
     check_take_overs(client, wanted)
     tasks = client.tasks({"label": stack_label(wanted.name)})

@@ -41,7 +41,7 @@ def pull(
     project = ProjectOptions(services=names, no_deps=not include_deps)
     loaded = load_project(as_deployed(project, "", lambda: client), "")
     wanted = stack_of(loaded, lambda: client, strict=False)
-    pinning = StackPinning(ImageOptions(_POLICIES[policy], with_login, is_preview=True), client)
+    pinning = StackPinning(ImageOptions(_POLICIES[policy], with_login, is_dry=True), client)
     try:
         pinned = pinning.pinned(wanted, read_stack(client, wanted))
     except StackError as error:

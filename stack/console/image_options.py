@@ -33,7 +33,7 @@ class ImageOptions(msgspec.Struct, frozen=True):
     resolve: image_digests.ResolveImage
     with_login: bool
     strict: bool = False  # an unreachable registry is an error
-    is_preview: bool = False  # an image that is not built yet is no error
+    is_dry: bool = False  # an image that is not built yet is no error
     may_build: bool = True  # images that the cluster lacks may be built
     stores: bool = False  # --store-images: lookups use logins, even if services get none
     is_for_run: bool = False  # builds are for a one-off task, and no deployment takes them
@@ -71,7 +71,7 @@ class ImageOptions(msgspec.Struct, frozen=True):
         missing = (one for one in resolved.unbuilt.values() if one.kind == "missing")
         unbuilt = [f"{one.text}: add --build, or run `stack build --push`" for one in missing]
         refused = list(resolved.refused)
-        would_be_built = self.is_preview and self.may_build
+        would_be_built = self.is_dry and self.may_build
         if not would_be_built:
             refused += unbuilt
         report((text for text in resolved.warnings if text not in printed), strict=self.strict)
@@ -145,7 +145,7 @@ class StackPinning:
             self._supplied = self._supply(resolved.unbuilt)
             self._supply = None
             return self.pinned(wanted, observed)
-        if choice.is_preview and choice.may_build:
+        if choice.is_dry and choice.may_build:
             self._announce(resolved.unbuilt)
         choice.report(resolved, self._printed)
         self._printed.update(resolved.warnings, (remark.text for remark in resolved.remarks))

@@ -95,7 +95,7 @@ def refuse_service(
 
 
 def check_new_stack(
-    name: str, connect: Callable[[], EngineClient], project: ProjectOptions, *, is_preview: bool
+    name: str, connect: Callable[[], EngineClient], project: ProjectOptions, *, is_dry: bool
 ) -> None:
     """Keep ``stack deploy SERVICE`` from deploying the whole project once more, as a new stack.
 
@@ -122,7 +122,7 @@ def check_new_stack(
             f" name, write '-p {name}' before the command in place of the argument"
         )
     print_warnings([f"the whole project becomes a new stack named {name}; {advice}"])
-    if not is_preview:
+    if not is_dry:
         confirm(f"Deploy the new stack {name}?", yes=False)
 
 

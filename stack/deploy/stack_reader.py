@@ -79,12 +79,12 @@ def read_stack(
     client: EngineClient,
     wanted: StackSpec,
     *,
-    is_preview: bool = False,
+    is_dry: bool = False,
     beside_compose: bool = False,
 ) -> ObservedStack:
     """Read the networks, secrets, configs and services of a stack, and its external objects.
 
-    An error names all objects that cannot be used, at their lines. With `is_preview`, a local
+    An error names all objects that cannot be used, at their lines. With `is_dry`, a local
     network that has the name of a wanted one is only a warning. With `beside_compose`, such a
     network is passed over if Compose has made it.
 
@@ -119,7 +119,7 @@ def read_stack(
     for taken in _taken_names(own - set(ids), client):
         if taken.is_of_compose and beside_compose:
             continue
-        if taken.is_local and is_preview:
+        if taken.is_local and is_dry:
             local.append(taken.message)
         else:
             unusable.append(_Unusable("network", taken.name, NotConverged(taken.message)))
