@@ -18,7 +18,6 @@ from stack.console.compose_options import stop_timeout_option, with_time_to_stop
 from stack.console.confirmation import confirm, yes_option
 from stack.console.duration_type import seconds_option
 from stack.console.option_groups import default_flag, option_group
-from stack.console.preview_removal import find_preview
 from stack.console.project_choice import command_here, declared_services, stack_here
 from stack.console.stack_or_services import named_services
 from stack.console.stack_removal import remove_only_previews, remove_stacks
@@ -26,6 +25,7 @@ from stack.console.terminal import say, show_progress
 from stack.console.wait_options import wait_lock_option
 from stack.deploy.lease import StackLease, author
 from stack.deploy.poller import Poller
+from stack.deploy.previews import find_preview
 from stack.deploy.service_removal import remove_services
 from stack.deploy.stop_timeouts import stopping_within
 from stack.deploy.stopping import is_stopped

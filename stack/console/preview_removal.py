@@ -5,18 +5,10 @@ from contextlib import suppress
 from stack.console.terminal import say, show_progress
 from stack.deploy.lease import StackLease, author
 from stack.deploy.poller import Poller
+from stack.deploy.previews import find_preview
 from stack.engine.client import EngineClient
 from stack.engine.payloads import Json
 from stack.errors import NotFound, TimedOut
-
-
-def find_preview(client: EngineClient, stack: str) -> Json | None:
-    """Return the member ``Preview`` of a stack; None for another stack, or for none."""
-    try:
-        found: Json | None = client.stack(stack).get("Preview")
-    except NotFound:  # also from Docker Swarm
-        return None
-    return found
 
 
 def remove_preview(

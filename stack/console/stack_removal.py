@@ -3,10 +3,11 @@
 from contextlib import suppress
 
 from stack.console.confirmation import confirm
-from stack.console.preview_removal import find_preview, remove_preview
+from stack.console.preview_removal import remove_preview
 from stack.console.terminal import say, show_progress
 from stack.deploy.lease import StackLease, author
 from stack.deploy.poller import Poller
+from stack.deploy.previews import find_preview
 from stack.deploy.removal import remove_stack
 from stack.engine.client import EngineClient
 from stack.engine_api.wording import counted

@@ -66,13 +66,19 @@ class KeptPreview:
         self._is_over.set()
 
 
+def find_preview(client: EngineClient, stack: str) -> Json | None:
+    """Return the member ``Preview`` of a stack; None for another stack, or for none."""
+    try:
+        found: Json | None = client.stack(stack).get("Preview")
+    except NotFound:  # also from Docker Swarm
+        return None
+    return found
+
+
 def lifetime_of(client: EngineClient, stack: str) -> float:
     """Return how long a stack lives after each deployment, in seconds; 0 if it is no preview."""
-    try:
-        found = client.stack(stack)
-    except NotFound:
-        return 0
-    lifetime_ns: int = found.get("Preview", {}).get("Lifetime", 0)
+    preview = find_preview(client, stack)
+    lifetime_ns: int = preview["Lifetime"] if preview else 0
     return lifetime_ns / 1e9
 
 

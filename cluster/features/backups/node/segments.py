@@ -15,6 +15,7 @@ from typing import Annotated, Final, NamedTuple
 
 import msgspec
 
+from cluster.features.volumes.node.file_contents import write_all
 from cluster.features.volumes.node.files import next_data
 
 LARGE_BYTES: Final = 8 * 1024 * 1024
@@ -82,12 +83,8 @@ def read_blocks(file: int, numbers: Sequence[int], offset: int = 0) -> bytes:
 def write_blocks(file: int, numbers: Sequence[int], data: bytes, offset: int = 0) -> None:
     """Write the blocks in `data` to a file at their numbers, which count from `offset`."""
     for run in runs_in(numbers):
-        rest = memoryview(data)[run.at * BLOCK_BYTES : (run.at + run.length) * BLOCK_BYTES]
-        at = offset + run.first * BLOCK_BYTES
-        while rest:
-            written = os.pwrite(file, rest, at)
-            rest = rest[written:]
-            at += written
+        part = memoryview(data)[run.at * BLOCK_BYTES : (run.at + run.length) * BLOCK_BYTES]
+        write_all(file, part, offset + run.first * BLOCK_BYTES)
 
 
 def with_blocks(digests: bytes, blocks: Blocks) -> bytes:
