@@ -13,6 +13,7 @@ from typing import Any
 
 import pytest
 
+from cluster.features.backups.node.segments import LARGE_BYTES
 from cluster.features.backups.rules.offsite import the_offsite
 from cluster.replication.backup_file import decrypt_backup
 from stack.hosts.destination import SSH_LABEL
@@ -170,6 +171,7 @@ def test_a_destroyed_cluster_comes_back_on_other_hosts(
         "deploy", "-c", cluster.compose_file(COMPOSE), "--stable", "0", "shop", WORD="open sesame"
     )
     inside("db", "echo first > /data/file; echo photo > /uploads/file")
+    inside("db", f"yes video | head -c {LARGE_BYTES} > /uploads/large")
     inside("web", "echo page > /data/file")
     wait_for(
         "all to be saved",
@@ -182,9 +184,12 @@ def test_a_destroyed_cluster_comes_back_on_other_hosts(
     before = listed("snapshots", "shop_rows")
     outlast_the_client(cluster, "backup", "offsite", "run", "shop_rows")
     wait_for("the snapshot", lambda: listed("snapshots", "shop_rows")[-1] not in before, pause_s=2)
+    stack("backup", "offsite", "run", "shop_uploads")  # an earlier run may have come too soon
     stack("backup", "restore", "--offsite", "shop_uploads", "--to", "copy_uploads", "--node", "h2")
+    large = (b"video\n" * LARGE_BYTES)[:LARGE_BYTES]
     copied = lab.engine(OLD_WORKER, "GET", "/volumes/copy_uploads")
     assert lab.path_in(OLD_WORKER, f"{copied['Mountpoint']}/file").read_text() == "photo\n"
+    assert lab.path_in(OLD_WORKER, f"{copied['Mountpoint']}/large").read_bytes() == large
     stack("volume", "rm", "--yes", "copy_uploads")
     inside("db", "echo second > /data/file")
     stack("backup", "offsite", "run")
