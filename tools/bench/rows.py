@@ -37,7 +37,8 @@ def record(measurement: str, ours: str, peer: str = "", docker: str = "") -> Non
     file = os.environ.get(ROWS_FILE)
     if not file:
         return
-    row = Row(measurement, ours, peer, docker)
+    release, _, _ = docker.partition("+")  # Debian adds a suffix
+    row = Row(measurement, ours, peer, release)
     with Path(file).open("a", encoding="utf-8") as rows:
         print(json.dumps(dataclasses.asdict(row)), file=rows)
 
@@ -48,6 +49,6 @@ def recorded(file: Path) -> list[Row]:
 
 
 def docker_release(lab: Lab) -> str:
-    """Return the release of the engine on a lab's first host, without Debian's suffix."""
+    """Return the release of the engine on a lab's first host."""
     version: str = call(lab.host(1).engine_socket, "GET", "/version")["Version"]
-    return version.partition("+")[0]
+    return version

@@ -36,7 +36,7 @@ def test_a_page_without_the_table_is_not_written():
 def test_recorded_rows_are_read_in_their_order(tmp_path, monkeypatch):
     monkeypatch.setenv(ROWS_FILE, str(tmp_path / "rows"))
     record("First", "1 s")
-    record("Second", "2 s", "Peer: 3 s", "28.0.1")
+    record("Second", "2 s", "Peer: 3 s", "28.0.1+dfsg4")
     expected = [Row("First", "1 s"), Row("Second", "2 s", "Peer: 3 s", "28.0.1")]
     assert recorded(tmp_path / "rows") == expected
 
