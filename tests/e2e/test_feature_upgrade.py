@@ -6,14 +6,16 @@ The client of that release sets them up, with the commands and compose keys that
 from __future__ import annotations
 
 import threading
-from collections.abc import Iterator, Sequence
+from collections.abc import Collection, Iterator, Sequence
 from concurrent.futures import ThreadPoolExecutor
-from contextlib import contextmanager
+from contextlib import contextmanager, suppress
 from pathlib import Path
 from typing import Any
 
 import pytest
 
+from cluster.features.backups.node.segments import LARGE_BYTES
+from cluster.features.backups.node.stored_backup import StoredBackup
 from stack.engine_api.proxy import SERVICE
 from tests.e2e.test_upgrade import hosts_with, upgrade
 from tests.support.proxy_lab import IMAGE, Authority, import_caddy, set_names
@@ -123,15 +125,24 @@ class Shop:
                 is_over.set()
         assert visits.result() == {"hello"}
 
-    def check(self, stage: str) -> None:
-        """What is written now reaches both other nodes, and the job runs again."""
+    def check(self, stage: str, upgraded: Collection[int] = ()) -> None:
+        """What is written now reaches both other nodes, and the job runs again.
+
+        A backup is block-wise exactly if the manager and both of its nodes are `upgraded`.
+        """
         earlier = {task.id for task in self.cluster.tasks("shop_job")}
         for host in WORKERS:
-            (self._docker_dirs[host] / f"volumes/shop_data{host}/_data/stage").write_text(stage)
+            volume = self._docker_dirs[host] / f"volumes/shop_data{host}/_data"
+            (volume / "large").write_bytes(large_file(stage))
+            (volume / "stage").write_text(stage)
         missing = {(source, target) for source in WORKERS for target in HOSTS if source != target}
 
         def have_arrived() -> bool:
-            missing.difference_update([pair for pair in missing if stage in self._backed_up(*pair)])
+            for pair in list(missing):
+                is_blockwise = all(host in upgraded for host in (MANAGER, *pair))
+                backups = [one for one in self._backups(*pair) if one.is_blockwise == is_blockwise]
+                if any(has_stage(backup, stage) for backup in backups):
+                    missing.remove(pair)
             return not missing
 
         try:
@@ -149,9 +160,26 @@ class Shop:
     def _completed_runs(self) -> set[str]:
         return {task.id for task in self.cluster.tasks("shop_job") if task.state == "complete"}
 
-    def _backed_up(self, source: int, target: int) -> set[str]:
+    def _backups(self, source: int, target: int) -> list[StoredBackup]:
         backups = self._docker_dirs[target] / f"stackyard-copies/shop_data{source}"
-        return {file.read_text() for file in backups.glob("[!.]*/files/stage")}
+        return [StoredBackup(directory) for directory in backups.glob("[!.]*")]
+
+
+def large_file(stage: str) -> bytes:
+    """The content of a file that only upgraded nodes back up block by block."""
+    return stage.encode().ljust(LARGE_BYTES, b".")
+
+
+def has_stage(backup: StoredBackup, stage: str) -> bool:
+    """Whether a backup has the small file and the large one that a stage has written."""
+    with suppress(FileNotFoundError):  # the next backup has replaced it
+        if (backup.tree / "stage").read_text() != stage:
+            return False
+        if not backup.is_blockwise:
+            return (backup.tree / "large").read_bytes() == large_file(stage)
+        [large] = backup.large_files()
+        return backup.segment(large.segments[0]).read().data == large_file(stage)
+    return False
 
 
 @pytest.fixture
@@ -182,7 +210,7 @@ def test_backups_a_domain_and_a_cron_job_keep_working_throughout_an_upgrade(
         ):
             upgrade(cluster, host)
             wait_for(f"h{host} to report its release", lambda host=host: not is_old(host))
-            shop.check(stage)
+            shop.check(stage, upgraded=[one for one in HOSTS if not is_old(one)])
             shop.deploy(DOMAIN, f"h{host}.{DOMAIN}")  # the proxy still gets new routes
     assert shop.containers() == containers
     upgrade_the_proxy(shop, tmp_path)
