@@ -11,7 +11,7 @@ from collections.abc import AsyncIterator, Sequence
 from pathlib import Path
 from typing import BinaryIO, Final, NamedTuple
 
-from cluster.engine.directory_trees import remove_tree
+from cluster.engine.directory_trees import remove_tree, write_out
 from cluster.engine.engine import Engine
 from cluster.engine.volume_directory import data_directory
 from cluster.errors import FailedPrecondition, NotFound, Unavailable
@@ -107,7 +107,7 @@ async def restore(engine: Engine, task: Task, container_id: str) -> HookResult:
         if (directory / _BEGUN).exists():
             raise FailedPrecondition("it was interrupted, and the next task starts over")
         (directory / _BEGUN).touch()
-        await files.in_thread(files.write_out, directory)
+        await files.in_thread(write_out, directory)
         with (directory / DUMP_FILE).open("rb") as dump:
             code, shown = await read_dump(engine, container_id, commands[name], dump)
         if code:
@@ -181,13 +181,13 @@ async def _check_unused(engine: Engine, name: str) -> None:
 
 def _undo_restore(root: Path, directory: Path) -> None:
     files.empty_directory(root)
-    files.write_out(root)
+    write_out(root)
     (directory / _BEGUN).unlink()
 
 
 def _finish_restore(root: Path, directory: Path) -> None:
     """Remove a dump that was restored, but only after the restored data is on the disk."""
-    files.write_out(root)
+    write_out(root)
     (directory / DUMP_FILE).unlink()
     remove_tree(directory)
-    files.write_out(root)
+    write_out(root)

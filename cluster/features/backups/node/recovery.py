@@ -13,7 +13,7 @@ from typing import Final
 
 from msgspec.structs import replace
 
-from cluster.engine.directory_trees import exchange
+from cluster.engine.directory_trees import exchange, write_out
 from cluster.engine.engine import Engine
 from cluster.engine.volume_directory import data_directory
 from cluster.errors import RUN_AGAIN, FailedPrecondition, NotFound
@@ -21,7 +21,7 @@ from cluster.features.backups.node.directories import BackupDirectories
 from cluster.features.backups.node.dumps import stage_dump
 from cluster.features.backups.node.stored_backup import StoredBackup
 from cluster.features.backups.steps import RestoreBackup
-from cluster.features.volumes.node.files import in_thread, write_out
+from cluster.features.volumes.node.files import in_thread
 from cluster.model.stack import stack_of
 from cluster.model.volume_recovery import ASIDE_LABEL
 from stack.engine_api.well_known import NAMESPACE_LABEL, TASK_ID_LABEL

@@ -22,7 +22,7 @@ from typing import IO, Final
 
 import msgspec
 
-from cluster.engine.directory_trees import ENVIRONMENT
+from cluster.engine.directory_trees import ENVIRONMENT, write_out
 from cluster.errors import FailedPrecondition, NotFound, Unauthenticated
 from cluster.executor.restic_version import old_restic_warning
 from cluster.features.backups.node.dumps import check_dump
@@ -34,7 +34,7 @@ from cluster.features.volumes.node.confinement import (
     closed_host,
     path_of,
 )
-from cluster.features.volumes.node.files import in_thread, remove_devices, write_out
+from cluster.features.volumes.node.files import in_thread, remove_devices
 from cluster.model.offsite import Destination, OffsiteSnapshot
 from cluster.model.units import SECOND_NS, Timestamp
 from cluster.task_group import run_beside

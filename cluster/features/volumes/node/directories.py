@@ -16,13 +16,13 @@ from pathlib import Path
 from typing import Any, Final
 
 from cluster.engine import volume_directory
-from cluster.engine.directory_trees import exchange, remove_tree
+from cluster.engine.directory_trees import exchange, remove_tree, write_out
 from cluster.engine.engine import Engine
 from cluster.engine.volume_directory import data_directory, source_of
 from cluster.errors import RUN_AGAIN, FailedPrecondition, NotFound
 from cluster.executor import volume_files
 from cluster.features.volumes import steps
-from cluster.features.volumes.node.files import in_thread, write_out
+from cluster.features.volumes.node.files import in_thread
 from cluster.features.volumes.node.handlers import Action, plain
 from cluster.features.volumes.node.steps import STAGED_PREFIX, VolumeSteps
 from cluster.model.stack import stack_of

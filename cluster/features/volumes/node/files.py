@@ -1,4 +1,4 @@
-"""Measures, compares and writes out the directories of volumes and of their mirrors.
+"""Measures and compares the directories of volumes and of their mirrors.
 
 Everything here reads through `closed_directory`, as links in a volume may lead anywhere.
 
@@ -6,7 +6,6 @@ A *mirror* is a local snapshot beside a volume (`mirror`).
 """
 
 import asyncio
-import ctypes
 import errno
 import hashlib
 import os
@@ -17,9 +16,8 @@ from concurrent.futures import ThreadPoolExecutor
 from pathlib import Path
 from typing import BinaryIO, Final, ParamSpec, TypeVar
 
-from cluster.durable_files import closing_descriptor
 from cluster.engine.directory_trees import remove_tree
-from cluster.features.volumes.node.confinement import check_result, closed_directory, path_of
+from cluster.features.volumes.node.confinement import closed_directory, path_of
 from cluster.model.room import room_bytes
 
 _BLOCK_BYTES: Final = 512
@@ -32,7 +30,6 @@ _COMMON_DEVICES: Final = frozenset(
 """null, zero, full, random, urandom, tty, ptmx; overlay file systems mark removed files by 0, 0."""
 
 
-_libc = ctypes.CDLL(None, use_errno=True)
 _threads = ThreadPoolExecutor(32, "volumes")
 
 T = TypeVar("T")
@@ -54,16 +51,6 @@ async def chunks_of(file: BinaryIO) -> AsyncIterator[bytes]:
     """Yield the rest of an open file."""
     while chunk := await in_thread(file.read, _CHUNK_BYTES):
         yield chunk
-
-
-def write_out(directory: Path) -> None:
-    """Write the file system of a directory to its disk.
-
-    Raises:
-        OSError: something could not be written.
-    """
-    with closing_descriptor(os.open(directory, os.O_RDONLY | os.O_DIRECTORY)) as descriptor:
-        check_result(_libc.syncfs(descriptor), directory)
 
 
 def room_at(directory: Path) -> int:

@@ -17,11 +17,11 @@ from collections.abc import AsyncGenerator, AsyncIterator, Awaitable, Callable, 
 from pathlib import Path
 from typing import Final, NamedTuple
 
-from cluster.engine.directory_trees import ENVIRONMENT
+from cluster.engine.directory_trees import ENVIRONMENT, write_out
 from cluster.errors import FailedPrecondition, Unavailable
 from cluster.features.volumes.node.child_process import ChildProcess
 from cluster.features.volumes.node.confinement import DIRECTORY, check_mounts, closed_host, path_of
-from cluster.features.volumes.node.files import in_thread, remove_devices, write_out
+from cluster.features.volumes.node.files import in_thread, remove_devices
 from cluster.task_group import run_beside
 from stack.engine_api.volume_archive import ArchiveReader, ArchiveWriter, DamagedArchive
 

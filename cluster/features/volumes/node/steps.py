@@ -22,7 +22,7 @@ import msgspec
 
 from cluster.durable_files import closing_descriptor
 from cluster.engine import volume_directory
-from cluster.engine.directory_trees import exchange, remove_tree
+from cluster.engine.directory_trees import exchange, remove_tree, write_out
 from cluster.engine.engine import Engine
 from cluster.engine.volume_directory import data_directory
 from cluster.errors import RUN_AGAIN, ClusterError, FailedPrecondition, NotFound, Unavailable
@@ -34,7 +34,6 @@ from cluster.features.volumes.node.files import (
     disk_usage,
     in_thread,
     room_at,
-    write_out,
 )
 from cluster.features.volumes.node.handlers import (
     Action,
