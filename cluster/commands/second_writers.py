@@ -7,6 +7,7 @@ old one has stopped.
 """
 
 from collections.abc import Collection, Iterable, Iterator, Sequence
+from itertools import islice
 from typing import Final, NamedTuple
 
 from msgspec.structs import replace
@@ -30,8 +31,8 @@ class SecondWriter(NamedTuple):
     """Storage that both an `old` and a `new` service write to.
 
     `is_new` says that the `new` service has not written there before. `is_refused` says that at
-    least one of the two is not global. Two global services are allowed, as agents on all nodes
-    often write side by side, for example to /var/log.
+    least one of the two is not global, or that both have the same image. Other global services
+    are allowed, as agents on all nodes often write side by side, for example to /var/log.
     """
 
     old: Service
@@ -65,6 +66,7 @@ def second_writers(
     writers = PathIndex((storage, old) for old, written in writing for storage in written)
     if not writing:
         return
+    namesakes = _global_writers_by_image(writing)
     mentioned: set[_Mention] = set()
     # The first service with a given `case` is paired with all old writers. Later services with
     # that case are paired only with one global and one replicated example of them.
@@ -78,8 +80,11 @@ def second_writers(
             case = storage, is_new, is_global
             olds = examples.get(case) or writers.find(storage)
             examples[case] = {old.spec.is_global: old for old in olds}.values()
-            for old in olds:
-                is_refused = not (is_global and old.spec.is_global)
+            image = _image_name(spec)
+            renamed = namesakes[image].find(storage) if is_global and image in namesakes else ()
+            for old in (*islice(renamed, 1), *olds):
+                are_global = is_global and old.spec.is_global
+                is_refused = not are_global or _image_name(old.spec) == image
                 mentions = {
                     _Mention(name, is_new, is_refused) for name in (old.spec.name, spec.name)
                 }
@@ -149,6 +154,24 @@ def written_by(service: Service) -> set[Storage]:
 def unnamed_services(state: ClusterState, stack: str, named: Collection[str]) -> list[Service]:
     """Return the services of a stack that have none of these names."""
     return [one for one in state.services.find("stack", stack) if one.spec.name not in named]
+
+
+def _global_writers_by_image(
+    writing: Iterable[tuple[Service, set[Storage]]],
+) -> dict[str, PathIndex[Service]]:
+    """Index global services by their image and storage, with one service for each such pair."""
+    found: dict[str, dict[Storage, Service]] = {}
+    for service, written in writing:
+        if service.spec.is_global:
+            by_storage = found.setdefault(_image_name(service.spec), {})
+            by_storage.update(dict.fromkeys(sorted(written), service))
+    return {image: PathIndex(by_storage.items()) for image, by_storage in found.items()}
+
+
+def _image_name(spec: ServiceSpec) -> str:
+    """Return the image without its tag and digest, which may change together with the name."""
+    directory, slash, name = spec.image.partition("@")[0].rpartition("/")
+    return directory + slash + name.partition(":")[0]
 
 
 def _written_now(state: ClusterState, service: Service) -> set[Storage]:

@@ -109,10 +109,22 @@ def test_two_writers_that_run_already_can_be_updated() -> None:
     assert "db and pg both write to volume data, but the compose files lack db" in said
 
 
-def test_two_global_services_get_a_warning() -> None:
+def test_global_services_with_different_images_get_a_warning() -> None:
     shop, mode = Shop(), ServiceMode(global_=GlobalMode())
-    shop.files(mounting("db", volume(), mode=mode))
-    assert "--prune removes it" in shop.files(mounting("pg", volume(), mode=mode))
+    shop.files(mounting("db", volume(), mode=mode, image="host:5000/one"))
+    other = mounting("pg", volume(), mode=mode, image="host:5000/two")
+    assert "--prune removes it" in shop.files(other)
+
+
+def test_the_rename_of_a_global_service_needs_prune_even_with_another_tag() -> None:
+    shop, mode = Shop(), ServiceMode(global_=GlobalMode())
+    shop.files(*(mounting(name, volume(), mode=mode, image=f"{name}:1") for name in ("db", "log")))
+    agent = mounting("agent", volume(), mode=mode, image="agent")
+    renamed = mounting("pg", volume(), mode=mode, image="db:2")
+    with pytest.raises(FailedPrecondition, match="add --prune to remove db first"):
+        shop.files(agent, renamed)
+    assert "so db is removed first" in shop.files(renamed, kept=("log",), prunes=True)
+    assert shop.names() == {"pg", "log"}
 
 
 def test_a_service_that_has_ended_is_no_writer() -> None:
