@@ -100,6 +100,7 @@ def domain_warnings(state: ClusterState, spec: ServiceSpec) -> Iterator[str]:
             yield _too_old(route)
     yield from _wildcard_warnings(state, routes)
     yield from _port_warnings(state, spec)
+    yield from _private_below_public(spec, routes)
     ports = port_settings_of(spec.labels)
     guarded = {port.target for port in ports if port.allow and port.protocol == "tcp"}
     for port in sorted(guarded & {route.port for route in routes}):
@@ -180,6 +181,22 @@ def _port_warnings(state: ClusterState, spec: ServiceSpec) -> Iterator[str]:
             f"service {spec.name}: the reverse proxy serves no domain while another service "
             f"publishes port {HTTPS_PORT}; {HAND_OVER}"
         )
+
+
+def _private_below_public(spec: ServiceSpec, routes: Sequence[HttpRoute]) -> Iterator[str]:
+    """Yield the routes whose password a client avoids by spelling their path in another case."""
+    public = {route.address for route in routes if route.public}
+    for route in routes:
+        if route.public:
+            continue
+        parts = route.address.split("/")
+        above = ("/".join(parts[:length]) for length in range(len(parts)))
+        if address := next((one for one in above if one in public), ""):
+            yield (
+                f"service {spec.name}: {route.address} lies below the public {address}, so it needs"
+                " no password if the service also answers to that path in upper case: make only"
+                " the paths public that need it, or move the private one"
+            )
 
 
 def _conflicts(

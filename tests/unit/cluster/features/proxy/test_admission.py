@@ -318,3 +318,16 @@ async def test_the_proxy_of_an_earlier_release_never_gets_a_setting_that_it_lack
     assert "too old" in errors[0]
     said = await shop(*DEPLOY, code=1, file=project(web={**route, "name": f"{route['name']}/v2"}))
     assert "'stack proxy up' again" in said
+
+
+@pytest.mark.parametrize(
+    ("path", "is_warned"), [("/api/admin", True), ("/api/v1/admin", True), ("/apis", False)]
+)
+async def test_a_private_path_below_a_public_one_gets_a_warning(
+    shop: Shop, path: str, is_warned: bool
+) -> None:
+    await add_nodes(shop, "worker")
+    routes = ["a.test", {"name": "a.test/api", "public": True}, f"a.test{path}"]
+    said = await shop(*DEPLOY, file=project(web=routes)) + shop.out
+    assert said.count("lies below the public") == is_warned
+    assert (f"a.test{path} lies below the public a.test/api," in said) == is_warned
