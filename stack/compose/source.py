@@ -272,6 +272,11 @@ def _environment(
         content = read_from_disk(name)
         if content is None:
             raise ComposeError(f"{name}: environment file not found")
+        if not content and stat.S_ISFIFO(os.stat(name).st_mode):
+            raise ComposeError(
+                f"{name}: the pipe for the environment file is empty, so its command may have"
+                " failed: check that command, or name /dev/null to set no variables"
+            )
         text = decode_text(content, name)
         known = {**values, **given}
         values.update(read_env_text(text, name, known, warn=warn))

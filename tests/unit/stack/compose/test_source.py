@@ -179,6 +179,17 @@ def test_an_env_file_that_can_be_read_only_once_gives_files_and_variables() -> N
     assert found.environment["A"] == "piped"
 
 
+@pytest.mark.usefixtures("top")
+def test_an_env_file_from_a_command_that_has_printed_nothing_is_refused() -> None:
+    reading, writing = os.pipe()
+    os.close(writing)
+    with pytest.raises(ComposeError, match="is empty, so its command may have failed"):
+        read_source(("docker/compose.yaml",), {}, (f"/dev/fd/{reading}",))
+    os.close(reading)
+    Path("empty.env").touch()
+    assert read_source(("docker/compose.yaml",), {}, ("/dev/null", "empty.env")).files
+
+
 def test_standard_input_does_not_choose_the_directory_if_a_file_follows(
     top: Path, monkeypatch: pytest.MonkeyPatch
 ) -> None:
