@@ -18,11 +18,12 @@ from typing import Any, Final, NamedTuple
 import click
 
 from stack.cli.task_target import find_target, reaching
-from stack.console.command_context import pass_client
+from stack.console.command_context import pass_client, print_warnings
 from stack.console.compose_options import index_option
 from stack.engine.client import EngineClient
 from stack.engine.containers import Containers, PathStat
 from stack.engine_api.docker_phrases import NO_SUCH_CONTAINER
+from stack.engine_api.wording import counted
 from stack.errors import NotFound, StackError, UsageError
 
 _QUEUED_CHUNKS: Final = 4
@@ -67,6 +68,10 @@ def cp(
             _copy_from(remote, destination, follow_link=follow_link)
         else:
             _copy_to(source, remote, follow_link=follow_link)
+    if remote_destination and found.other_tasks:
+        others = counted(found.other_tasks, "other task")
+        advice = "unless they share that path, copy to each by the name that 'stack ps' lists"
+        print_warnings([f"copied only to {found.name}, not to {others}: {advice}"])
 
 
 def _place(text: str) -> tuple[str, str] | None:

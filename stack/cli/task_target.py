@@ -30,6 +30,7 @@ class Target(NamedTuple):
     hint: str = ""
     node_id: str = ""
     full_text: str = ""  # what was named, with its stack
+    other_tasks: int = 0  # how many more would have fitted what was named
 
 
 def find_target(client: EngineClient, text: str, index: int = 0) -> Target:
@@ -63,7 +64,14 @@ def find_target(client: EngineClient, text: str, index: int = 0) -> Target:
             container = (task["Status"].get("ContainerStatus") or {}).get("ContainerID")
             shown = f"{full_name}.{task.get('Slot') or task['NodeID']}"
             full_text = shown if place else full_name
-            return Target(str(container), shown, node_id=task["NodeID"], full_text=full_text)
+            others = 0 if place else len(running) + len(starting) - 1
+            return Target(
+                str(container),
+                shown,
+                node_id=task["NodeID"],
+                full_text=full_text,
+                other_tasks=others,
+            )
     wanted = f"task {full_name}.{place}" if place else f"task of service {full_name}"
     raise NotFound(HTTPStatus.NOT_FOUND, f"no {wanted} runs: see 'stack service ps {full_name}'")
 

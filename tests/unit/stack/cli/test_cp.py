@@ -16,6 +16,7 @@ from stack.cli.cp import cp
 from stack.console import command_context
 from stack.engine.containers import PathStat
 from stack.errors import NotFound
+from tests.unit.stack.cli.test_task_target import Api
 
 
 class Files:
@@ -143,3 +144,22 @@ def test_missing_paths_are_named() -> None:
     assert "no such directory in the container" in copy("directory/two", "web:/nothing/")
     assert "no such directory: create it first" in copy("web:/etc/app/one", "nothing/one")
     assert "Could not find the file" in copy("web:/nothing", "directory")
+
+
+@pytest.mark.parametrize(
+    ("source", "destination", "is_warned"),
+    [
+        ("directory", "shop_web:/etc", True),
+        ("directory", "shop_web.3:/etc", False),
+        ("shop_web:/etc/app", "new", False),
+    ],
+)
+def test_a_copy_to_a_service_says_that_its_other_replicas_got_nothing(
+    files: Files, monkeypatch: pytest.MonkeyPatch, source: str, destination: str, is_warned: bool
+) -> None:
+    api = Api()
+    client = SimpleNamespace(containers=files, services=api.services, tasks=api.tasks)
+    monkeypatch.setattr(command_context, "api_client", lambda _ctx: client)
+    result = CliRunner().invoke(cp, (source, destination))
+    assert result.exit_code == 0
+    assert ("copied only to shop_web.2, not to 1 other task:" in result.output) == is_warned
