@@ -36,6 +36,8 @@ NODES_AT_ONCE: Final = 8
 PRUNE_TIMEOUT_S: Final = 20.0
 """A node that takes longer goes on by itself, and is named in the response."""
 
+_SHOWN_NAMES: Final = 5  # a bad disk may have damaged thousands of logs
+
 
 @dataclass(frozen=True)
 class NodeLogs:
@@ -84,7 +86,7 @@ class Search:
         name = node.shown_name
         try:
             if node.supports(FEATURE) or node.status.state == "down":
-                return Part(searched=await self._search_on(node))
+                return await self._search_on(node)
             tasks = self.tasks.get(node.id, ())
             if self.step.wanted.is_only_first_failure:
                 tasks = [task for task in tasks if not task.restarts]
@@ -99,9 +101,10 @@ class Search:
         )
         return Part(searched=len(tasks), error=older)
 
-    async def _search_on(self, node: Node) -> int:
-        """Pass on what a node finds, and return how many containers it has searched."""
+    async def _search_on(self, node: Node) -> Part:
+        """Pass on what a node finds, and return its last part."""
         searched = 0
+        damaged: set[str] = set()
         unread: dict[str, NodePart] = {}
         invalid = f"node {node.shown_name} sent an invalid response"
         async with self.requests.open(node, self.step) as request:
@@ -110,6 +113,8 @@ class Search:
                     part = msgspec.json.decode(data, type=NodePart)
                 if part.source is None:
                     searched = part.searched
+                elif part.is_damaged:
+                    damaged.add(part.source.name)
                 elif part.has_other_driver:
                     unread[part.source.task_id] = part
                 else:
@@ -119,7 +124,7 @@ class Search:
                 await self._read_through_engine(node, task)
                 if end := unread[task.id].end:
                     await self._write(node, Part(source=unread[task.id].source, end=end))
-        return searched
+        return Part(searched=searched, error=_damage_text(node, damaged))
 
     async def _read_through_engine(self, node: Node, task: Task) -> None:
         """Pass on the wanted lines of a task's container. The engine applies the tail first."""
@@ -141,6 +146,16 @@ class Search:
 
     async def _write(self, node: Node, part: Part) -> None:
         await self.write(replace(part, node_id=node.id, node=node.shown_name))
+
+
+def _damage_text(node: Node, names: set[str]) -> str:
+    """Say that the logs of the tasks with these names are damaged; "" if there are none."""
+    if not names:
+        return ""
+    shown = ", ".join(sorted(names)[:_SHOWN_NAMES])
+    if len(names) > _SHOWN_NAMES:
+        shown += " and others"
+    return f"node {node.shown_name} has damaged logs of {shown}: lines may be missing"
 
 
 def _line(line: LogLine) -> Line:

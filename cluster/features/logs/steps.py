@@ -63,9 +63,13 @@ class PruneLogs(NodeStep, frozen=True, kw_only=True, gc=False, tag="prune logs")
 
 
 class NodePart(Part, frozen=True, kw_only=True):
-    """A part as a node sends it. With `has_other_driver`, only the engine can read the log."""
+    """A part as a node sends it. With `has_other_driver`, only the engine can read the log.
+
+    With `is_damaged`, the search has skipped a damaged part of the log.
+    """
 
     has_other_driver: bool = False
+    is_damaged: bool = False
 
 
 KINDS: Final[Mapping[str, type[NodeStep]]] = {"search logs": SearchLogs, "prune logs": PruneLogs}

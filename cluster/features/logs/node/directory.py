@@ -4,7 +4,8 @@ Each log has a directory that is named after its container, and that only root c
 
     record.json       the `LogRecord`
     0.log, 1.log ...  hard links to the engine's files, the newest first
-    log.gz            takes their place once the engine has removed its own names
+    log.gz            takes their place once the engine has removed its own names; its header has a
+                      copy of the record
 
 Links need no space and no time, so the removal of a container waits for neither. A directory gets
 its name only when it is complete, and loses its record first.
@@ -26,7 +27,7 @@ import msgspec
 from cluster.durable_files import TEMPORARY_SUFFIX, closing_descriptor, replace_file
 from cluster.executor.disks import measure
 from cluster.features.logs.node.entries import selected
-from cluster.features.logs.node.files import LogFile, compressed, last_bytes
+from cluster.features.logs.node.files import LogFile, comment_of, compressed, last_bytes
 from cluster.features.logs.record import FORMAT, LogRecord
 from cluster.features.logs.rules import StoredLog
 from cluster.features.logs.steps import LineQuery
@@ -67,13 +68,18 @@ class LogDirectory:
             shutil.rmtree(temporary, ignore_errors=True)
 
     def record(self, container_id: str) -> LogRecord | None:
-        """Return the record of a log; None if it is missing, damaged or of a newer format."""
-        with contextlib.suppress(OSError, msgspec.DecodeError, UnicodeError):
-            text = (self.path / container_id / RECORD).read_bytes()
-            record = msgspec.json.decode(text, type=LogRecord)
-            if record.format == FORMAT and record.container_id == container_id:
-                return record
-        return None
+        """Return the record of a log; None if it is missing, too new or beyond repair."""
+        directory = self.path / container_id
+        try:
+            record = _decoded_record((directory / RECORD).read_bytes(), container_id)
+        except FileNotFoundError:  # the log is being removed
+            return None
+        except OSError:
+            record = None
+        if record is None:
+            with contextlib.suppress(OSError):
+                record = _decoded_record(comment_of(directory / COMPRESSED), container_id)
+        return record
 
     def records(self) -> Iterator[LogRecord]:
         """Iterate over the records of all logs."""
@@ -126,7 +132,8 @@ class LogDirectory:
                 stack.callback(unfinished.unlink, missing_ok=True)
                 files = last_bytes(self.open(record.container_id, stack), max_bytes)
                 blocks = selected(files, LineQuery(since=record.deleted_until))
-                replace_file(directory / COMPRESSED, compressed(checked(blocks)))
+                members = compressed(msgspec.json.encode(record), checked(blocks))
+                replace_file(directory / COMPRESSED, members)
         for path in self._links(record.container_id):
             path.unlink()
 
@@ -153,7 +160,7 @@ class LogDirectory:
             text = (self.path / name / RECORD).read_bytes()
             is_newer = msgspec.json.decode(text, type=_Format).format > FORMAT
         except (FileNotFoundError, msgspec.DecodeError, UnicodeError):
-            return True
+            is_newer = False
         return not is_newer and self.record(name) is None
 
     def _names(self) -> list[str]:
@@ -186,3 +193,11 @@ def open_files(paths: Iterable[Path], stack: ExitStack) -> list[LogFile]:
             file = LogFile(descriptor, is_compressed=path.suffix == ".gz", end=status.st_size)
             files.setdefault(status.st_ino, file)
     return list(reversed(files.values()))
+
+
+def _decoded_record(text: bytes, container_id: str) -> LogRecord | None:
+    with contextlib.suppress(msgspec.DecodeError, UnicodeError):
+        record = msgspec.json.decode(text, type=LogRecord)
+        if record.format == FORMAT and record.container_id == container_id:
+            return record
+    return None

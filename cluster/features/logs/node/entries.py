@@ -9,7 +9,7 @@ This module matches text of the Docker Engine.
 """
 
 import re
-from collections.abc import Iterable, Iterator
+from collections.abc import Callable, Iterable, Iterator
 from typing import Final
 
 import msgspec
@@ -39,21 +39,23 @@ class _Entry(msgspec.Struct, gc=False):
 _decoder = msgspec.json.Decoder(_Entry)
 
 
-def selected(files: list[LogFile], query: LineQuery) -> Iterator[bytes]:
-    """Yield the entries of a log that a query asks for.
+def selected(
+    files: list[LogFile], query: LineQuery, on_damage: Callable[[], None] = lambda: None
+) -> Iterator[bytes]:
+    """Yield the entries of a log that a query asks for; `on_damage` is as for `blocks_of`.
 
     With a tail the files are read twice, first to count, so that no lines pile up in memory.
     """
     if query.tail == ALL_LINES:
-        yield from _fitting(files, query)
+        yield from _fitting(files, query, on_damage)
         return
     if not query.text and query.until is None:
         files = last_bytes(files, query.tail * LONGEST_ENTRY_BYTES)
     surplus = -query.tail
-    for block in _fitting(files, query):
+    for block in _fitting(files, query, on_damage):
         surplus += block.count(b"\n")
         yield b""
-    for block in _fitting(files, query):
+    for block in _fitting(files, query, on_damage):
         count = block.count(b"\n")
         yield b"" if surplus >= count else block.split(b"\n", max(0, surplus))[-1]
         surplus -= count
@@ -71,8 +73,10 @@ def decoded(block: bytes) -> list[Line]:
     ]
 
 
-def _fitting(files: list[LogFile], query: LineQuery) -> Iterator[bytes]:
-    blocks = blocks_of(files)
+def _fitting(
+    files: list[LogFile], query: LineQuery, on_damage: Callable[[], None]
+) -> Iterator[bytes]:
+    blocks = blocks_of(files, on_damage)
     if query.text:
         blocks = _containing(blocks, query.text)
     if query.since or query.until is not None:

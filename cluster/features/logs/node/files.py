@@ -1,12 +1,14 @@
 """Reads log files in blocks of whole lines, and compresses such blocks; everything here blocks.
 
 A compressed log is a series of small gzip members. Any gzip program reads it, and after a damaged
-member the reader continues with the next one.
+member the reader continues with the next one. The first member has no content, and a comment in
+its header.
 """
 
 import os
 import zlib
-from collections.abc import Iterable, Iterator
+from collections.abc import Callable, Iterable, Iterator
+from pathlib import Path
 from typing import Final, NamedTuple
 
 BLOCK_BYTES: Final = 64 << 10
@@ -18,6 +20,8 @@ LONGEST_ENTRY_BYTES: Final = 128 << 10
 _LEVEL: Final = 3  # twice as fast as the default, for files that are a fifth larger
 _GZIP: Final = 16 + zlib.MAX_WBITS
 _MEMBER_START: Final = b"\x1f\x8b\x08"
+_COMMENT_HEADER: Final = _MEMBER_START + b"\x10\0\0\0\0\0\xff"  # RFC 1952, with the flag FCOMMENT
+_EMPTY_CONTENT: Final = b"\x03\0" + bytes(8)  # an empty last block, its checksum and its size
 _INPUT_BYTES: Final = 16 << 10  # most members are smaller
 _UNCHECKED_BYTES: Final = 4 * BLOCK_BYTES  # a larger member is passed on before its checksum
 
@@ -31,11 +35,16 @@ class LogFile(NamedTuple):
     start: int = 0
 
 
-def blocks_of(files: Iterable[LogFile]) -> Iterator[bytes]:
-    """Yield the lines of files in blocks, each of which is empty or ends with a line feed."""
+def blocks_of(files: Iterable[LogFile], on_damage: Callable[[], None]) -> Iterator[bytes]:
+    """Yield the lines of files in blocks, each of which is empty or ends with a line feed.
+
+    `on_damage` is called for each lost member, and for zeros, which the engine never writes.
+    """
     for file in files:
         rest = b""
-        for chunk in _decompressed(file) if file.is_compressed else _plain(file):
+        for chunk in _decompressed(file, on_damage) if file.is_compressed else _plain(file):
+            if b"\0" in chunk:
+                on_damage()
             cut = chunk.rfind(b"\n") + 1
             if cut:
                 yield rest + chunk[:cut]
@@ -58,10 +67,17 @@ def last_bytes(files: list[LogFile], size_bytes: int) -> list[LogFile]:
     return chosen[::-1]
 
 
-def compressed(blocks: Iterable[bytes]) -> Iterator[bytes]:
-    """Yield a gzip member for each block."""
+def compressed(comment: bytes, blocks: Iterable[bytes]) -> Iterator[bytes]:
+    """Yield a gzip member with a comment, which must have no zeros, and then one for each block."""
+    yield _COMMENT_HEADER + comment + b"\0" + _EMPTY_CONTENT
     for block in blocks:
         yield zlib.compress(block, _LEVEL, _GZIP)
+
+
+def comment_of(path: Path) -> bytes:
+    """Return the comment of a file from `compressed`; it has no checksum."""
+    with path.open("rb") as file:
+        return file.read(BLOCK_BYTES).removeprefix(_COMMENT_HEADER).partition(b"\0")[0]
 
 
 def _plain(file: LogFile) -> Iterator[bytes]:
@@ -69,7 +85,7 @@ def _plain(file: LogFile) -> Iterator[bytes]:
         yield os.pread(file.descriptor, min(BLOCK_BYTES, file.end - offset), offset)
 
 
-def _decompressed(file: LogFile) -> Iterator[bytes]:
+def _decompressed(file: LogFile, on_damage: Callable[[], None]) -> Iterator[bytes]:
     """Yield the content of all members that are intact."""
     start = 0
     while start < file.end:
@@ -95,6 +111,7 @@ def _decompressed(file: LogFile) -> Iterator[bytes]:
             yield content
             start = offset - len(member.unused_data)
         else:
+            on_damage()
             start = _next_member(file, start + 1)
 
 

@@ -6,6 +6,7 @@ left, takes constant memory, and cannot keep other searches waiting for long.
 
 import asyncio
 import contextlib
+import threading
 from collections import Counter
 from collections.abc import AsyncIterator, Awaitable, Callable, Iterator
 from contextlib import ExitStack
@@ -159,7 +160,8 @@ class LogSearches:
     ) -> int:
         """Send the wanted lines of one log and its end, and return the number of lines."""
         source = source_of(record)
-        blocks = selected(files, query)
+        damage = threading.Event()
+        blocks = selected(files, query, damage.set)
         count = 0
         is_finished = False
         while not is_finished:
@@ -169,6 +171,8 @@ class LogSearches:
             end = end_of(record, query) if is_finished and (count or not is_narrowed) else None
             if lines or end:
                 await send(msgspec.json.encode(NodePart(source=source, lines=lines, end=end)))
+        if damage.is_set():
+            await send(msgspec.json.encode(NodePart(source=source, is_damaged=True)))
         return count
 
     async def _turn(self, work: Callable[[], T]) -> T:

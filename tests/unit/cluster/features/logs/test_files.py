@@ -137,6 +137,18 @@ def test_damage_to_a_compressed_file_costs_its_blocks_and_invents_no_line(logs, 
     assert left[: len(logs.read())] == logs.read() != []
 
 
+@pytest.mark.parametrize("damage", [b"", bytes(300), b'{"format":1,"container_id":"cX"}'])
+def test_a_compressed_log_outlives_damage_to_its_record(logs: Logs, damage: bytes) -> None:
+    logs.keep(numbered(5))
+    record = logs.compress().with_name(RECORD)
+    record.write_bytes(damage)
+    logs.directory.remove_unreadable(set(), FAR_FUTURE)
+    assert list(logs.directory.records()) == [KEPT]
+    assert len(logs.read()) == 5
+    record.unlink()
+    assert not list(logs.directory.records()), "a removal that a crash has interrupted"
+
+
 def test_a_file_that_the_engine_has_compressed_is_read(tmp_path: Path) -> None:
     path = tmp_path / "json.log.1.gz"
     path.write_bytes(gzip.compress(numbered(20000)))

@@ -9,13 +9,16 @@ from types import SimpleNamespace
 
 import pytest
 
+from cluster.features.logs.leader import Search
 from cluster.features.logs.node import search
-from cluster.features.logs.node.directory import LogDirectory
+from cluster.features.logs.node.directory import COMPRESSED, LogDirectory
 from cluster.features.logs.node.keeper import LogKeeper
 from cluster.features.logs.node.search import MOST_SEARCHES, MOST_SEARCHES_OF_TOKEN, LogSearches
 from cluster.features.logs.record import LogRecord
-from cluster.features.logs.steps import Scope, SearchLogs, Wanted
+from cluster.features.logs.steps import LineQuery, Scope, SearchLogs, Wanted
 from cluster.model.log_retention import LogRetention
+from stack.engine_api.log_search import FEATURE, Part
+from tests.support.builders import make_node
 from tests.unit.cluster.features.logs.test_files import numbered
 
 
@@ -40,7 +43,7 @@ class Node:
     async def keep(self, stack: str, content: bytes) -> None:
         path = self.top / "json.log"
         path.write_bytes(content)
-        record = LogRecord(format=1, container_id=stack, stack=stack, kept_at=1)
+        record = LogRecord(format=1, container_id=stack, name="web.1", stack=stack, kept_at=1)
         (await self.keeper.directory()).add(record, [path])
         path.unlink()
 
@@ -53,6 +56,28 @@ class Node:
         step = SearchLogs(wanted=Wanted(stack="shop"), scope=scope, token_id=token_id)
         self.tasks.append(self.group.create_task(self.searches.search(step, send)))
         return self.tasks[-1]
+
+    @contextlib.asynccontextmanager
+    async def open(self, _: object, step: SearchLogs) -> AsyncIterator[SimpleNamespace]:
+        """Respond to a request of the leader."""
+        sent: asyncio.Queue[bytes] = asyncio.Queue()
+        await self.searches.search(step, sent.put)
+
+        async def chunks() -> AsyncIterator[bytes]:
+            while not sent.empty():
+                yield sent.get_nowait()
+
+        yield SimpleNamespace(chunks=chunks)
+
+    async def errors(self, text: str = "") -> list[str]:
+        """Search as the leader does, and return what the client would warn of."""
+        parts: asyncio.Queue[Part] = asyncio.Queue()
+        scope = Scope(began={"shop": 0})
+        step = SearchLogs(wanted=Wanted(stack="shop"), scope=scope, query=LineQuery(text=text))
+        leader = Search(requests=self, broker=None, step=step, tasks={}, write=parts.put)
+        await leader.run([make_node("h2", features=(FEATURE,))])
+        written = [parts.get_nowait() for _ in range(parts.qsize())]
+        return [part.error for part in written if part.error]
 
     async def answers(self, count: int) -> list[str]:
         """Wait until so many more searches have sent lines, and return their tokens."""
@@ -158,3 +183,29 @@ async def test_no_log_stays_within_the_reserve_of_the_disk(node, monkeypatch) ->
     await node.keeper._tidy(directory)
     assert not list(directory.records())
     assert not node.keeper._lacks_room(directory), "the node would prune without a rest"
+
+
+DAMAGED = ["node h2 has damaged logs of web.1: lines may be missing"]
+
+
+@pytest.mark.parametrize("text", ["", "no line has this"])
+async def test_a_search_says_that_it_has_skipped_a_damaged_block(node: Node, text: str) -> None:
+    assert not await node.errors(text)
+    directory = await node.keeper.directory()
+    directory.compress(directory.record("shop"), 1 << 30, lambda: True)
+    assert not await node.errors(text)
+    path = directory.path / "shop" / COMPRESSED
+    content = bytearray(path.read_bytes())
+    content[len(content) // 2] ^= 0xFF
+    path.write_bytes(content)
+    assert await node.errors(text) == DAMAGED
+
+
+async def test_a_search_names_zeros_but_not_a_line_that_is_being_written(node: Node) -> None:
+    await node.keep("shop", numbered(5) + b'{"log":"hal')
+    assert not await node.errors()
+    await node.keep("shop", numbered(5) + bytes(4096) + numbered(5))
+    assert await node.errors() == DAMAGED
+    directory = await node.keeper.directory()
+    directory.compress(directory.record("shop"), 1 << 30, lambda: True)
+    assert await node.errors() == DAMAGED
