@@ -25,7 +25,7 @@ from tools.lab.shell import (
     require_outside_shell,
     shell_environment,
 )
-from tools.lab.ssh_hosts import SshHosts
+from tools.lab.ssh_hosts import SYSTEMS, SshHosts
 
 
 def main(arguments: Sequence[str] | None = None) -> int:
@@ -73,6 +73,12 @@ def command_line() -> argparse.ArgumentParser:
         "--ssh",
         action="store_true",
         help="hosts with systemd and sshd only, for 'stack node add'; see the command laptop",
+    )
+    up.add_argument(
+        "--system",
+        choices=SYSTEMS,
+        default="",
+        help="like --ssh, with a fresh installation of this system in place of the machine's",
     )
     up.add_argument("--images", default="hello", help="sets of images to load: hello,guestbook")
     up.add_argument(
@@ -133,8 +139,8 @@ def do_up(lab: Lab, options: argparse.Namespace) -> None:
         raise LabError(f"up {options.count}: want at least 1 host")
     began = time.monotonic()
     images = [name for name in options.images.split(",") if name]
-    if options.ssh:
-        SshHosts(lab).up(options.count)
+    if options.ssh or options.system:
+        SshHosts(lab, system=options.system).up(options.count)
     else:
         lab.up(options.count, stackd=options.stackd, images=images, families=options.families)
     print(f"{options.count} hosts are up in {lab.state} after {time.monotonic() - began:.1f} s")

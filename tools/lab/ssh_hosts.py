@@ -1,7 +1,8 @@
 """Hosts of a lab as a provider hands them over: systemd, sshd and apt, but no Docker Engine.
 
 Each sees this machine's files below a layer of its own, as in `systemd_host`, and installs from a
-directory of Debian's packages. A laptop on the same switch logs in to h1, h2, … as `root`, as `admin`
+directory of Debian's packages. With `system="debian-13"` they see a fresh installation of that release
+instead, which has no Python either. A laptop on the same switch logs in to h1, h2, … as `root`, as `admin`
 (sudo with `PASSWORD`), as `cloud` (sudo without one) and as `guest` (no right to sudo).
 `Lab.link`, `Lab.poweroff` and `Lab.down` work on them; `SshHosts.boot` gives the power back.
 """
@@ -37,6 +38,8 @@ from tools.lab.systemd_host import BOOT, MASKED, control_groups, joining
 
 PASSWORD = "correct horse's $taple"
 REPOSITORY = ROOT / ".lab/tools/apt-repository"
+SYSTEMS = ("debian-13",)
+"""What hosts can run in place of this machine's system; `scripts/fetch-test-tools` installs them."""
 _LAPTOP = 99
 _PATH = "PATH=/usr/local/sbin:/usr/local/bin:/usr/sbin:/usr/bin:/sbin:/bin"
 
@@ -58,13 +61,13 @@ echo "deb [trusted=yes] file:{repository} ./" >/etc/apt/sources.list
 echo 'APT::Sandbox::User "root";' >/etc/apt/apt.conf.d/lab
 echo force-unsafe-io >/etc/dpkg/dpkg.cfg.d/lab
 rm -f /var/lib/man-db/auto-update /etc/apt/apt.conf.d/*packagekit /etc/apt/apt.conf.d/*appstream
-cp "$(command -v nft)" /lab-nft
+if command -v nft; then cp "$(command -v nft)" /lab-nft; fi
 if {is_bare}; then
     dpkg --purge --force-depends docker.io containerd runc tini nftables rsync wireguard-go restic
     groupdel docker || true
 fi
 rm -rf /etc/systemd/system/*.wants /etc/docker /opt/containerd /var/lib/containerd
-dpkg --install {repository}/sudo_*.deb
+command -v sudo || dpkg --install {repository}/sudo_*.deb
 for user in admin cloud guest; do useradd -m -s /bin/bash -p '*' $user; done
 usermod -p '*' root
 printf '%s:%s\n' admin {password} guest {password} | chpasswd -c SHA512
@@ -110,21 +113,23 @@ _OF_THE_SYSTEM = re.compile(
 class SshHosts:
     """The hosts of a lab that have nothing but sshd, and the laptop."""
 
-    def __init__(self, lab: Lab, *, with_engine: Collection[int] = ()) -> None:
+    def __init__(self, lab: Lab, *, with_engine: Collection[int] = (), system: str = "") -> None:
         """Take hold of them; they may be up already.
 
         The hosts in `with_engine` keep this machine's Docker Engine, not started, and its other
         programs. That saves removing and installing them where a test is not about that.
+        Hosts with one of the `SYSTEMS` have no engine, and `state` does not work for them.
         """
         self.lab = lab
         self._with_engine = with_engine
+        self._system = system
         self.laptop = lab.host(_LAPTOP)
         self.home = self.laptop.directory
         """Of the laptop's user: `.ssh/config` and `.ssh/known_hosts` are there."""
 
     def up(self, count: int) -> None:
         """Bring the laptop and hosts h1..h`count` up, and wait for their sshd."""
-        run(str(ROOT / "scripts/fetch-test-tools"), REPOSITORY.name)
+        run(str(ROOT / "scripts/fetch-test-tools"), self._system or REPOSITORY.name, timeout_s=1800)
         self.home.mkdir(parents=True, exist_ok=True)
         (self.lab.state / "lab.json").write_text(json.dumps({"subnet": str(self.lab.subnet)}))
         self.lab.switch.up()
@@ -144,12 +149,13 @@ class SshHosts:
         for name in ("root", "upper", "work", "docker"):
             (host.directory / name).mkdir(parents=True, exist_ok=True)
         self.lab.switch.plug_in(host)
+        files = REPOSITORY.with_name(self._system).resolve() if self._system else Path("/")
         prepare = _PREPARE.format(
             path=_PATH,
             name=host.name,
             is_bare="false" if host.index in self._with_engine else "true",
             name_server=self.lab.switch.name_server,
-            repository=REPOSITORY.resolve(),
+            repository="/apt-repository" if self._system else REPOSITORY.resolve(),
             password=shlex.quote(PASSWORD),
             key=shlex.quote((self.home / ".ssh/key.pub").read_text().strip()),
         )
@@ -158,7 +164,8 @@ class SshHosts:
             subprocess.run(
                 ["setsid", "--fork", "nsenter", f"--net={NETNS / host.label}",
                  "unshare", *spaces.split(), "sh", "-c", joining(control_groups(host.label)), "sh",
-                 BOOT, "sh", str(host.directory), MASKED.replace(" ssh.service", ""), prepare],
+                 BOOT, "sh", str(host.directory), MASKED.replace(" ssh.service", ""), prepare,
+                 str(files)],
                 stdin=subprocess.DEVNULL, stdout=log, stderr=log, env=environment(), check=True,
             )  # fmt: skip
         deadline = time.monotonic() + START_LIMIT_S

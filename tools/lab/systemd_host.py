@@ -41,18 +41,22 @@ ip link set eth9 up
 ip link set eth0 up
 """
 
-# $1 directory, $2 units to mask, $3 a script that runs on the host before systemd.
-# Control groups are either one hierarchy or one for each controller.
+# $1 directory, $2 units to mask, $3 a script that runs on the host before systemd,
+# $4 the system whose files the host has; by default this machine's.
+# Control groups are either one hierarchy or one for each controller. Debian 13's systemd accepts
+# the latter only when it is told to.
 BOOT = r"""
 set -eu
 root=$1/root
-mount -t overlay overlay -o "lowerdir=/,upperdir=$1/upper,workdir=$1/work" "$root"
+mount -t overlay overlay -o "lowerdir=${4:-/},upperdir=$1/upper,workdir=$1/work" "$root"
 mount -t proc proc "$root/proc"
 mount -t sysfs sysfs "$root/sys"
 groups=$root/sys/fs/cgroup
+old_groups=
 if [ -e /sys/fs/cgroup/cgroup.controllers ]; then
     mount -t cgroup2 cgroup "$groups"
 else
+    old_groups=SYSTEMD_CGROUP_ENABLE_LEGACY_FORCE=1
     mount -t tmpfs -o mode=755 tmpfs "$groups"
     for place in /sys/fs/cgroup/*/cgroup.procs; do
         name=$(basename "$(dirname "$place")")
@@ -85,7 +89,7 @@ pivot_root . run/old
 umount -l /run/old
 sh -ec "$3"
 exec env -i container=lxc PATH=/usr/sbin:/usr/bin:/sbin:/bin \
-    /lib/systemd/systemd --system --unit=multi-user.target --log-target=null --show-status=0
+    /lib/systemd/systemd --system --unit=multi-user.target --log-target=null --show-status=0 $old_groups
 """
 
 
