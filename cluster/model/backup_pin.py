@@ -22,7 +22,8 @@ class BackupPin(ObjectStruct, frozen=True, kw_only=True, gc=False):
 
     With `revision_id`, they have the data with which that revision of `stack` last ran. The ID is
     set once all backups are made. Unlike a number, it is not used again by a new stack of the name.
-    The leader sets `has_succeeded` once the deployment that followed the backups has run steadily.
+    The leader sets `has_succeeded` once the deployment that followed the backups has run steadily,
+    or once the rollback that followed them has begun to replace the data.
     """
 
     id: str

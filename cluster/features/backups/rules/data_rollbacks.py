@@ -26,7 +26,7 @@ from cluster.commands.stacks import find_revision, was_removed
 from cluster.errors import RUN_AGAIN, FailedPrecondition, NotFound, Unavailable
 from cluster.features.backups.rules.deployments import groups_to_back_up, revision_pins
 from cluster.features.backups.rules.groups import BackupSet, below_dumps, removable_backups
-from cluster.features.backups.rules.pins import drop_pins, find_pin
+from cluster.features.backups.rules.pins import drop_pins, find_pin, note_success
 from cluster.locality.homes import check_free, home_node, homes_of
 from cluster.locality.renewal import is_renewable
 from cluster.locality.restored import check_certain
@@ -40,7 +40,7 @@ from cluster.model.stack import Stack, StackRevision
 from cluster.model.units import SECOND_NS, Timestamp
 from cluster.model.volume import VolumeBackup
 from cluster.model.volume_mounts import volumes_of_service
-from cluster.store.backup_pins import data_rollback_of, has_backups, pinned_backups
+from cluster.store.backup_pins import data_rollback_of, has_backups, pinned_backups, pins_in
 from cluster.store.state import ClusterState
 from cluster.store.transaction import Transaction
 from stack.engine_api.anonymous_volumes import is_anonymous
@@ -92,14 +92,16 @@ def choose_target(state: ClusterState, stack: str, number: int, now: Timestamp) 
     if number:
         revision = find_revision(state, stack, number)
         found = [target for target in found if target.revision.id == revision.id]
+    begun = data_rollback_of(state, stack)
+    target = next((one for one in found if begun is not None and one.pin.id == begun.pin_id), None)
+    if target is None and not number:
+        found = [one for one in found if not _was_given_up(one.pin)]
     if not found:
         subject = f"revision {number} of stack {stack}" if number else f"stack {stack}"
         raise NotFound(
             f"{subject} has no backup from before a deployment: `stack history {stack}` lists such"
             " backups, and a volume gets them with x-stack: {backups: 1, before_deploy: true}"
         )
-    begun = data_rollback_of(state, stack)
-    target = next((one for one in found if begun is not None and one.pin.id == begun.pin_id), None)
     if target is None:
         newest = found[0]
         target = next((one for one in found if one.pin.occasion != "retry"), newest)
@@ -108,6 +110,11 @@ def choose_target(state: ClusterState, stack: str, number: int, now: Timestamp) 
     if not number:
         _check_is_recent(target, now)
     return target
+
+
+def _was_given_up(pin: BackupPin) -> bool:
+    """Whether a pin was made to undo a rollback that then replaced no data."""
+    return pin.occasion == "rollback" and not pin.has_succeeded
 
 
 def _check_is_meant(first: Target, newest: Target) -> None:
@@ -369,6 +376,10 @@ def note_restore(tx: Transaction, stack: str) -> None:
     found = tx.state.stack_by_name(stack)
     assert found is not None, "it has a rollback"
     tx.update(replace(found, data_rollback=replace(begun, restore_version=tx.revision)))
+    left = find_revision(tx.state, stack, begun.left_revision)
+    for pin in pins_in(tx.state):  # each attempt of the rollback may have made one
+        if pin.occasion == "rollback" and pin.revision_id == left.id:
+            note_success(tx, pin.id)
 
 
 def is_abandoned(state: ClusterState, stack: Stack, now: Timestamp) -> bool:

@@ -84,7 +84,7 @@ def complete_pin(tx: Transaction, pin_id: str, revision_id: RevisionId) -> None:
 
 
 def note_success(tx: Transaction, pin_id: str) -> None:
-    """Record that the deployment which began with the backups of a pin has succeeded."""
+    """Record that what followed the backups of a pin has taken effect (`has_succeeded`)."""
     pins = pins_in(tx.state)
     _write(tx, (replace(pin, has_succeeded=True) if pin.id == pin_id else pin for pin in pins))
 

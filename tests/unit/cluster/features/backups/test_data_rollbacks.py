@@ -287,6 +287,21 @@ def test_a_rollback_ends_if_the_user_goes_on_before_its_restore(shop: Shop, way:
         shop.target()
 
 
+@pytest.mark.parametrize("way", ["a plain rollback", "a start after two attempts"])
+def test_a_rollback_that_was_given_up_does_not_count_as_done(shop: Shop, way: str) -> None:
+    shop.interrupt_rollback()
+    if way == "a plain rollback":
+        shop.roll_back(2)
+    else:
+        shop.write(lambda tx: data_rollbacks.begin(tx, "shop", shop.target(), "", shop.new_id))
+        shop.back_up("rollback", data_rollback_of(shop.state, "shop").undo_pin_id)
+        shop.scale(1)
+    shop.pass_time(SECOND_NS)
+    assert data_rollback_of(shop.state, "shop") is None
+    assert shop.target().revision.number == 1
+    assert shop.target(2).pin.occasion == "rollback", "its backup can still be named"
+
+
 def test_a_rollback_does_not_end_while_its_client_holds_the_lease(shop: Shop) -> None:
     shop.deploy("new")
     shop.write(lambda tx: data_rollbacks.begin(tx, "shop", shop.target(), "", shop.new_id))
