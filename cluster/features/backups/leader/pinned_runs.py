@@ -20,6 +20,7 @@ from cluster.model.cron import time_text
 from cluster.model.ids import NewId
 from cluster.model.stack import StackRevision
 from cluster.model.units import SECOND_NS, Timestamp, after
+from cluster.store.formats import format_of
 from cluster.store.transaction import ClusterStore
 from stack.engine_api.backup_policy import DEFAULT_KEEP_S
 
@@ -27,6 +28,10 @@ _LOOK_EVERY_S: Final = 5.0  # an expired pin costs only disk space meanwhile
 
 _UNFINISHED_NS: Final = 2 * 24 * 3600 * SECOND_NS
 """How long a pin lasts whose leader has not finished its backups; a dump may take a day."""
+
+_NO_DOWNGRADE: Final = (
+    "note: the cluster now stores which backups it keeps, so it cannot be downgraded below 0.5.0"
+)
 
 
 class PinnedRuns:
@@ -78,7 +83,10 @@ class PinnedRuns:
             return
         until = after(now, (keep_s or DEFAULT_KEEP_S) * SECOND_NS)
         pin = BackupPin(id=self._new_id(), occasion="manual", made_at=now, until=until)
+        could_go_back = format_of(self._store.view()) < pins.FORMAT
         await self._runs.run_now(name, report, partial(self._pin, pin))
+        if could_go_back:
+            report(_NO_DOWNGRADE)
         report(f"the backup is kept until {time_text(until)}")
 
     async def run_for_revision(
