@@ -102,9 +102,9 @@ def config(
     if services and options.lists == "objects":
         raise UsageError(f"--objects prints the whole stack: leave out the service {services[0]}")
     if options.lists == "schema":
-        from stack.check.specification import schema_text
+        from stack.check.editor_schema import editor_schema_text
 
-        text = schema_text()
+        text = editor_schema_text()
     elif options.lists == "objects":
         text = _objects(options)
     else:

@@ -4,6 +4,7 @@ import re
 from collections.abc import Callable, Iterator
 from typing import Final, NamedTuple
 
+from stack.compose.own_keys import ROUTE_KEYS
 from stack.compose.reader import Reader
 from stack.compose.tree import Mapping, Node, Notice, Sequence, fail
 from stack.engine_api.extensions import HttpRoute
@@ -50,9 +51,7 @@ def addresses_in(item: Node) -> list[str]:
 
 def _routes(node: Node, path: str, service: Reader) -> Iterator[tuple[HttpRoute, str]]:
     """Yield each route of an item with a warning, or with ""."""
-    reader = Reader(node if isinstance(node, Mapping) else None, path).only(
-        "name", "port", "redirect", "protocol", "password", "public", "strip_prefix"
-    )
+    reader = Reader(node if isinstance(node, Mapping) else None, path).only(*ROUTE_KEYS)
     redirect = re.sub(f"^{_SCHEME}", "", reader.string("redirect").lower()).rstrip("./")
     if reader.has("redirect") and not redirect:
         raise reader.fail("redirect", "needs one domain, such as example.com")

@@ -114,6 +114,7 @@ class Key(msgspec.Struct, frozen=True):
     names: str = _NAMES  # the characters of free keys; "" for any
     extensible: bool = True  # x- keys are allowed
     own: tuple[str, ...] = ()  # Stackyard's x- keys that are valid here: `stack.compose.own_keys`
+    description: str = ""  # of a key of Stackyard, for editors: `stack.check.editor_schema`
     # canonical output
     nullable: bool = False  # a mapping may have names without a value
     keep: bool = False  # printed even if false, 0 or empty
@@ -157,6 +158,11 @@ def rows(row: Key, *names: str) -> dict[str, Key]:
 def also(row: Key, **changes: Any) -> Key:
     """A row with some columns changed."""
     return msgspec.structs.replace(row, **changes)
+
+
+def described(row: Key, description: str, **changes: Any) -> Key:
+    """A row of one of Stackyard's own keys, with the text that editors show for it."""
+    return also(row, description=description, **changes)
 
 
 def ignored(row: Key, note: str = "") -> Key:
@@ -616,6 +622,12 @@ _CONFIG = {
     "labels": KEY_VALUES,
 }
 
+_COMMAND = described(
+    WORDS,
+    "A command whose output is the secret's value. It runs on the machine that deploys, without "
+    "a shell.",
+)
+
 _MODEL = fields(
     {
         **rows(TEXT, "name", "model"),
@@ -633,7 +645,7 @@ ROOT = fields(
         "networks": map_of(_NETWORK),
         "volumes": map_of(_VOLUME, extensible=False),
         "secrets": map_of(
-            fields({**_CONFIG, "driver": TEXT, "driver_opts": OPTIONS, "x-command": WORDS}),
+            fields({**_CONFIG, "driver": TEXT, "driver_opts": OPTIONS, "x-command": _COMMAND}),
             extensible=False,
         ),
         "configs": map_of(fields({**_CONFIG, "content": also(TEXT, keep=True)}), extensible=False),

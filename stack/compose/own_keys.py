@@ -3,37 +3,171 @@
 Compose ignores every ``x-`` key, so a mistake in one would leave a port open or a volume without
 backups. `stack.compose.structure` asks here about each such key at any level; the column `own` of
 the key table says which are valid there. All other extension keys are the user's.
+
+The tables say which keys exist inside ours. The readers refuse all others, and
+`stack.check.editor_schema` gives the types and descriptions to editors.
 """
 
 import re
 from collections.abc import Iterable
 from typing import Final
 
-from stack.compose.keys import ROOT, Key
+from stack.compose.keys import (
+    BOOLEAN,
+    DURATION,
+    INTEGER,
+    ROOT,
+    TEXT,
+    WORDS,
+    Key,
+    also,
+    described,
+    fields,
+)
 from stack.compose.tree import Mapping, Node, Sequence, to_plain
-from stack.engine_api.backup_policy import FORMER_KEYS, BackupPolicy
+from stack.engine_api.backup_policy import FORMER_KEYS, MAX_BACKUPS, MAX_KEEP_DAYS, BackupPolicy
 from stack.engine_api.well_known import SCRATCH, SHARED
 
-SERVICE_KEYS: Final = ("early_checks", "http", "pre_deploy", "schedule")
+SAME: Final = "same_on_all_nodes"
+HOST_PATH: Final = "host_path"
+
+_USUAL: Final = BackupPolicy()
+
+ROUTE_KEYS: Final = {
+    "name": described(TEXT, "The address, as DOMAIN[:PORT][/PATH]."),
+    "port": described(INTEGER, "The port on which the container listens, not the published one."),
+    "redirect": described(TEXT, "The domain to redirect to, with the same path and query."),
+    "protocol": described(
+        TEXT,
+        "The container's protocol: http (the default), https, or grpc for HTTP/2 without TLS.",
+        choices=("http", "https", "grpc"),
+    ),
+    "password": described(TEXT, "The secret with the passwords that visitors have to give."),
+    "public": described(BOOLEAN, "Exempts this path from the domain's password."),
+    "strip_prefix": described(BOOLEAN, "The service receives requests without the route's path."),
+}
+"""The keys of a route in ``x-stack.http``."""
+
+_ROUTE: Final = fields(ROUTE_KEYS, accepts="string|object")
+
+SERVICE_KEYS: Final = {
+    "early_checks": described(
+        BOOLEAN, "With false, a starting container gets no extra health checks. Default: true."
+    ),
+    "http": described(
+        _ROUTE,
+        "The reverse proxy serves the service at this domain over HTTPS. Write "
+        "DOMAIN[:PORT][/PATH], a mapping with name and further settings, or a list of these.",
+        accepts="string|object|array",
+        items=_ROUTE,
+    ),
+    "pre_deploy": described(
+        BOOLEAN,
+        "The service is a job, such as a database migration, that must complete before a "
+        "deployment updates the others.",
+    ),
+    "schedule": described(TEXT, 'The service runs as a cron job at these times, as "0 3 * * *".'),
+}
+"""The keys in ``x-stack`` of a service."""
+
+_PRESENT_VOLUME_KEYS: Final = {
+    SCRATCH: described(
+        BOOLEAN, "The data is disposable, so the service may restart on another node without it."
+    ),
+    SHARED: described(BOOLEAN, "All containers that mount the volume run on one node."),
+    "backups": described(
+        INTEGER, f"How many other nodes keep a backup, at most {MAX_BACKUPS}. Default: 0."
+    ),
+    "offsite": described(BOOLEAN, "The volume is also backed up outside the cluster."),
+    "every": described(DURATION, "The interval between backups, such as 15m. Default: 1h."),
+    "keep_days": described(
+        INTEGER,
+        f"How many daily backups the nodes keep, at most {MAX_KEEP_DAYS}. "
+        f"Default: {_USUAL.keep_days}.",
+    ),
+    "max_pause": described(
+        DURATION,
+        "How long a backup may pause the containers; if it needs longer, it fails. "
+        f"Default: {_USUAL.max_pause_s}s.",
+    ),
+    "dump": described(
+        WORDS,
+        "A command in the service's container whose output is the backup. It needs restore.",
+        accepts="string|array",
+    ),
+    "restore": described(
+        WORDS,
+        "A command in the service's container that loads a dump from its standard input.",
+        accepts="string|array",
+    ),
+    "failover_after": described(
+        DURATION,
+        "How long the volume's node may be down before the service starts on another node from "
+        "the newest backup. Later writes are not in that backup. Default: never.",
+        accepts="string|boolean|integer",
+    ),
+    "verify": described(
+        BOOLEAN,
+        "With false, a restore test only compares checksums, and does not start the service. "
+        "Default: true.",
+    ),
+    "verify_at": described(
+        TEXT, f'The cron schedule of the restore tests. Default: "{_USUAL.verify_at}".'
+    ),
+    "before_deploy": described(
+        BOOLEAN, "A deployment that may change the data begins with a backup."
+    ),
+}
+VOLUME_KEYS: Final = _PRESENT_VOLUME_KEYS | {
+    former: also(_PRESENT_VOLUME_KEYS[key], description=f"The former name of {key}.")
+    for key, former in FORMER_KEYS.items()
+}
+"""The keys in ``x-stack`` of a top-level volume, and of the mount of a relative path."""
+
+BIND_KEYS: Final = {
+    HOST_PATH: described(
+        BOOLEAN,
+        "With true, a relative path is mounted from the node's disk instead of being uploaded. "
+        "With false, it has the project's files even when you deploy on a node.",
+    ),
+    SAME: described(BOOLEAN, "Every node has the mounted files, so the service can run anywhere."),
+}
+"""The keys in ``x-stack`` of any bind mount."""
+
+PORT_KEYS: Final = {
+    "x-allow": described(
+        WORDS,
+        "Only these clients can reach the published port: cluster, addresses, or networks such "
+        "as 10.0.0.0/8.",
+        accepts="string|array",
+    ),
+    "x-hide-client": described(
+        BOOLEAN,
+        "The service sees a node's IP address instead of the client's.",
+        accepts="boolean|string|null",
+    ),
+}
+"""The keys at a port in the long syntax."""
+
 POLICY_KEYS: Final = {name.removesuffix("_s"): name for name in BackupPolicy.__struct_fields__}
 """The keys of a volume's backups, each with its member of `BackupPolicy`."""
 
-_PORT: Final = "at a port in the long syntax, beside its target"
-_VOLUME: Final = "at a top-level volume, or at the mount of a relative path"
 OWN_KEYS: Final = {
     "x-stack": "at a service, a top-level volume or a mount",
-    "x-allow": _PORT,
-    "x-hide-client": _PORT,
+    **dict.fromkeys(PORT_KEYS, "at a port in the long syntax, beside its target"),
 }
-_INSIDE: Final = {
+INNER_KEYS: Final = {
     **dict.fromkeys(SERVICE_KEYS, "at a service"),
-    **dict.fromkeys((SCRATCH, SHARED, *POLICY_KEYS, *FORMER_KEYS.values()), _VOLUME),
-    **dict.fromkeys(("host_path", "same_on_all_nodes"), "at a bind mount"),
+    **dict.fromkeys(VOLUME_KEYS, "at a top-level volume, or at the mount of a relative path"),
+    **dict.fromkeys(BIND_KEYS, "at a bind mount"),
 }
 """The keys in ``x-stack``, each with its place."""
 
-_OTHER_WORDS: Final = frozenset({"alloy", "shack", "slack", "snack", "stick", "stock"})
+OTHER_WORDS: Final = frozenset({"alloy", "shack", "slack", "snack", "stick", "stock"})
 """One letter away from ours, but names in their own right."""
+
+HOST_NAME: Final = r"[a-z]\.[a-z]|localhost|\*"
+"""Is found in a list of hosts, and not in one of networks."""
 
 
 def extension_problem(name: str, value: Node, row: Key) -> str:
@@ -49,12 +183,12 @@ def meant_key(name: str, value: Node, row: Key) -> str:
 
     That is one of `OWN_KEYS`, or a key within ``x-stack``.
     """
-    letters = _letters(name).removeprefix("x")
+    letters = letters_of(name).removeprefix("x")
     if joined := re.fullmatch("stack(?:yard)?(.{4,})", letters):  # x-stack.backups, x-stack-allow
         inner = near_key(joined[1])
         if inner and inner != "x-stack":
             return inner
-    meant = "" if letters in _OTHER_WORDS else near_key(name, OWN_KEYS)
+    meant = "" if letters in OTHER_WORDS else near_key(name, OWN_KEYS)
     if meant == "x-stack":
         names = value.entries if isinstance(value, Mapping) else ()
         for inner in map(near_key, names):
@@ -64,26 +198,29 @@ def meant_key(name: str, value: Node, row: Key) -> str:
     if meant:
         return meant
     if "x-allow" in row.own and re.match("al+ow", letters):  # x-allow-from, x-allowlist
-        names_hosts = re.search(r"[a-z]\.[a-z]|localhost|\*", str(to_plain(value)))
+        names_hosts = re.search(HOST_NAME, str(to_plain(value)))
         return "" if names_hosts else "x-allow"  # ours takes networks, so hosts are another tool's
     return ""
 
 
-def near_key(name: str, keys: Iterable[str] = (*OWN_KEYS, *_INSIDE)) -> str:
+def near_key(name: str, keys: Iterable[str] = (*OWN_KEYS, *INNER_KEYS)) -> str:
     """Return the one of `keys` that a name matches; "" if none does.
 
     Case, punctuation, a leading ``x-`` and one typo are ignored.
     """
-    letters = _letters(name).removeprefix("x").replace("stackyard", "stack")
-    return next((key for key in keys if _is_near(letters, _letters(key).removeprefix("x"))), "")
+    letters = letters_of(name).removeprefix("x").replace("stackyard", "stack")
+    return next((key for key in keys if _is_near(letters, letters_of(key).removeprefix("x"))), "")
 
 
 def usage(key: str) -> str:
     """Return how and where a key is written, for messages."""
-    return f"{key} {OWN_KEYS[key]}" if key in OWN_KEYS else f"x-stack: {{{key}: …}} {_INSIDE[key]}"
+    if key in OWN_KEYS:
+        return f"{key} {OWN_KEYS[key]}"
+    return f"x-stack: {{{key}: …}} {INNER_KEYS[key]}"
 
 
-def _letters(name: str) -> str:
+def letters_of(name: str) -> str:
+    """Return a name in lower case and without punctuation."""
     return re.sub(r"[\W_]", "", name.lower())
 
 

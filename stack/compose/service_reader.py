@@ -12,7 +12,7 @@ from stack.compose.deploy_reader import read_deploy
 from stack.compose.http_routes import read_http
 from stack.compose.keys import ROOT, STEP
 from stack.compose.merge import finish, merge_values
-from stack.compose.own_keys import SERVICE_KEYS
+from stack.compose.own_keys import SAME, SERVICE_KEYS
 from stack.compose.quantities import size_bytes
 from stack.compose.reader import ANY_INTEGER, Reader
 from stack.compose.shell_words import has_operators
@@ -30,7 +30,7 @@ from stack.compose.types import (
     ServiceNetwork,
     Ulimit,
 )
-from stack.compose.volume_keys import SAME, mounted_path, volume_notices
+from stack.compose.volume_keys import mounted_path, volume_notices
 from stack.engine_api.extensions import (
     BlockIo,
     ContainerExtensions,

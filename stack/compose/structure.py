@@ -71,7 +71,7 @@ def check_structure(node: Node, key: Key = ROOT, path: str = "") -> None:
     """
     if node.tag == RESET:
         return
-    accepted = (key.accepts or _USUAL_TYPES[key.value]).replace("|", " ").split()
+    accepted = accepted_types(key)
     if isinstance(node.text, Unfilled) and ("string" in accepted or key.value == "boolean"):
         return
     if accepted and not _fits(node, accepted):
@@ -84,6 +84,11 @@ def check_structure(node: Node, key: Key = ROOT, path: str = "") -> None:
         _check_items(node, key, path)
     else:
         _check_entries(node, key, path)
+
+
+def accepted_types(key: Key) -> list[str]:
+    """Return the JSON types that a value of this row may have; [] if it may have any."""
+    return (key.accepts or _USUAL_TYPES[key.value]).replace("|", " ").split()
 
 
 def check_required(node: Node, key: Key = ROOT, path: str = "") -> None:

@@ -12,7 +12,7 @@ from typing import Any, Final
 import msgspec
 
 from stack.compose.casts import FALSE
-from stack.compose.own_keys import POLICY_KEYS
+from stack.compose.own_keys import HOST_PATH, POLICY_KEYS, SAME, VOLUME_KEYS
 from stack.compose.quantities import duration_ns
 from stack.compose.reader import Reader
 from stack.compose.shell_words import has_operators
@@ -32,7 +32,6 @@ _POLICY_MEMBERS: Final = POLICY_KEYS | {
 }
 """The member of `BackupPolicy` for each key, under its present and its former name."""
 
-VOLUME_KEYS: Final = (*_ROLES, *_POLICY_MEMBERS)
 _NEVER: Final = ("never", "none", *FALSE)
 _SECOND_NS: Final = 10**9
 
@@ -129,10 +128,6 @@ def _value(reader: Reader, key: str) -> Any:
             return reader.words(key)
 
 
-SAME: Final = "same_on_all_nodes"
-_HOST_PATH: Final = "host_path"
-
-
 def mounted_path(mark: Mark, mount: Reader, directory: str) -> ProjectPath | None:
     """Return the path of the project in `directory` that a mount names, if it does.
 
@@ -147,14 +142,14 @@ def mounted_path(mark: Mark, mount: Reader, directory: str) -> ProjectPath | Non
     _check_mount_keys(mount, is_own=is_own)
     if not is_own:
         return None
-    role, policy = volume_keys(mount, SAME, _HOST_PATH)
+    role, policy = volume_keys(mount, SAME, HOST_PATH)
     return ProjectPath(
         source=path,
         mark=mark,
         key=mount.path,
         is_relative=is_relative,
         home=source.home if isinstance(source, Scalar) else "",
-        is_on_hosts=mount.below("x-stack").boolean(_HOST_PATH),
+        is_on_hosts=mount.below("x-stack").boolean(HOST_PATH),
         must_exist=mount.below("bind").boolean("create_host_path") is False,
         role=role,
         policy=policy,
@@ -188,17 +183,17 @@ def _check_mount_keys(mount: Reader, *, is_own: bool) -> None:
         problem = "has no effect at a mount: write it at the top-level volume"
         raise keys.fail(project_keys[0], problem)
     allowed_volume_keys = VOLUME_KEYS if is_own or project_keys else ()
-    keys.only(SAME, _HOST_PATH, *allowed_volume_keys)
-    for key in (SAME, _HOST_PATH):
+    keys.only(SAME, HOST_PATH, *allowed_volume_keys)
+    for key in (SAME, HOST_PATH):
         if keys.has(key) and kind != "bind":
             raise keys.fail(key, "is only for a bind mount: remove it")
-    is_on_hosts = keys.boolean(_HOST_PATH)
+    is_on_hosts = keys.boolean(HOST_PATH)
     if is_on_hosts is False:  # host_path: false is also only for a path of the project
-        project_keys.append(_HOST_PATH)
+        project_keys.append(HOST_PATH)
     if not project_keys:
         return
     if not is_own:
         raise keys.fail(project_keys[0], "is only for a relative path, such as ./data: remove it")
     if is_on_hosts or keys.boolean(SAME):
-        other = _HOST_PATH if is_on_hosts else SAME
+        other = HOST_PATH if is_on_hosts else SAME
         raise keys.fail(project_keys[0], f"is not for a path on the hosts: remove it, or {other}")

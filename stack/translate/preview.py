@@ -10,8 +10,8 @@ import re
 from collections import defaultdict
 from typing import Final, NamedTuple
 
+from stack.compose.own_keys import VOLUME_KEYS
 from stack.compose.tree import Mapping, Node
-from stack.compose.volume_keys import VOLUME_KEYS
 from stack.engine_api.well_known import SCRATCH, SHARED
 from stack.engine_api.wording import name_some
 from stack.translate.object_names import scoped
