@@ -32,9 +32,11 @@ class Part:
         name: of its log and its directory of hosts.
         engine: what STACKYARD_LAB_ENGINE gives to its hosts.
         places: directories and files; none for everything that no other part has.
-        is_in_order: its tests build on each other, so a file runs again as a whole.
+        is_in_order: the tests of a class, or else of a file, build on each other. So a failed one
+            runs again with those before it.
         selection: if given, the directories or single tests that it runs in place of its files.
         marks: the expression with which pytest chooses among its tests.
+        has_short_seccomp: its engines have the profile of `tools.lab.seccomp`.
     """
 
     name: str
@@ -43,6 +45,7 @@ class Part:
     is_in_order: bool = False
     selection: tuple[str, ...] = ()
     marks: str = "integration or e2e"
+    has_short_seccomp: bool = False
 
 
 PARTS = (
