@@ -2,7 +2,8 @@
 
 It also reads the token from the header or the dashboard's cookie; `request_handler` verifies it.
 A client on the unix socket or with a client certificate is an administrator. A deploy token only
-restricts: a request that carries one has the token's rights, on such a connection too.
+restricts: a request that carries one has the token's rights, on such a connection too. A
+personal token names the caller, who is an administrator unless the token is read-only.
 
 A request that another manager forwards arrives on this node's own socket, sent by this very process
 (`forwarding`). The headers that name the original caller are trusted only on such a connection.
@@ -21,6 +22,7 @@ from urllib.parse import unquote
 from aiohttp import web
 
 from cluster.api.dashboard_session import token_of_cookie
+from cluster.api.sudo_user import invoking_uid
 from cluster.clock import Clock
 from cluster.errors import Unauthenticated
 from cluster.log import log
@@ -28,6 +30,7 @@ from cluster.model.ids import NodeId
 from cluster.model.token import DeployToken
 from cluster.rpc.attempt_limit import AttemptLimit
 from cluster.store.audit_log import printable
+from stack.engine_api.well_known import PERSON
 
 _CACHED_USERS: Final = 64  # looking up a user may ask a directory service
 
@@ -61,13 +64,20 @@ class Origin(NamedTuple):
 class Caller(NamedTuple):
     """The sender of a request: a name for logs, and the token that restricts it, if any.
 
-    `is_dashboard` restricts it further, to what the dashboard can do.
+    `is_dashboard` restricts it further, to what the dashboard can do. `person` is the personal
+    token that has authenticated it; if that is read-only, it is also `token`.
     """
 
     name: str
     token: DeployToken | None = None
     origin: Origin = Origin()
     is_dashboard: bool = False
+    person: DeployToken | None = None
+
+    @property
+    def credential(self) -> DeployToken | None:
+        """The token that the request carries, whether or not it restricts the caller."""
+        return self.token or self.person
 
     @property
     def sees_values(self) -> bool:
@@ -89,6 +99,14 @@ def token_of(http: web.BaseRequest) -> str:
     if len(values) > 1:
         raise Unauthenticated("multiple Authorization headers: send exactly one deploy token")
     return values[0] or "-" if values else token_of_cookie(http)
+
+
+def caller_of_token(token: DeployToken, origin: Origin, *, is_dashboard: bool) -> Caller:
+    """Return the caller that a valid token authenticates."""
+    if not token.is_personal:
+        return Caller(f"token {token.name}", token, origin, is_dashboard)
+    limit = None if token.is_of_administrator else token
+    return Caller(f"{PERSON}{token.name}", limit, origin, is_dashboard, person=token)
 
 
 def is_administrator(transport: Any) -> bool:
@@ -137,7 +155,8 @@ def caller_of_connection(http: web.BaseRequest) -> Caller:
         return Caller("plain tcp", origin=origin)
     if peer.is_this_process and CALLER in http.headers:
         return Caller(printable(unquote(http.headers[CALLER]), _LONGEST_NAME), origin=origin)
-    return Caller(f"user {_user_name(peer.uid)}", origin=origin)
+    uid = peer.uid if peer.is_this_process else invoking_uid(peer.pid, peer.uid)
+    return Caller(f"user {_user_name(uid)}", origin=origin)
 
 
 def origin_of(http: web.BaseRequest) -> Origin:
@@ -159,7 +178,11 @@ class _UnixPeer(NamedTuple):
     """The process at the other end of a unix socket."""
 
     uid: int
-    is_this_process: bool
+    pid: int
+
+    @property
+    def is_this_process(self) -> bool:
+        return self.pid == os.getpid()
 
 
 def _unix_peer(transport: Any) -> _UnixPeer | None:
@@ -168,7 +191,7 @@ def _unix_peer(transport: Any) -> _UnixPeer | None:
         return None
     peer = connection.getsockopt(socket.SOL_SOCKET, socket.SO_PEERCRED, struct.calcsize("3i"))
     pid, uid, _ = struct.unpack("3i", peer)
-    return _UnixPeer(uid, pid == os.getpid())
+    return _UnixPeer(uid, pid)
 
 
 def _common_name(transport: Any) -> str:
@@ -181,7 +204,7 @@ def _common_name(transport: Any) -> str:
 def _user_name(uid: int) -> str:
     try:
         return pwd.getpwuid(uid).pw_name
-    except KeyError:
+    except (KeyError, OverflowError):
         return str(uid)
 
 

@@ -171,7 +171,7 @@ class RequestContext(msgspec.Struct, frozen=True, kw_only=True):
     @property
     def author(self) -> Author:
         """The caller as the audit log names it."""
-        token = self.caller.token
+        token = self.caller.credential
         origin = self.caller.origin
         return Author(
             name=self.caller.name,

@@ -80,7 +80,7 @@ async def _forwarded(request: ApiRequest, caller: Caller) -> ForwardRequest:
     """Return a request as it is sent to the leader, in a form that older releases accept."""
     http = request.http
     headers = [(str(n), v) for n, v in http.headers.items() if n.lower() in _FORWARDED_HEADERS]
-    if caller.token is not None:  # from the header, or from the cookie of the dashboard
+    if caller.credential is not None:  # from the header, or from the cookie of the dashboard
         headers.append(("Authorization", f"Bearer {token_of(http)}"))
     if caller.is_dashboard:
         headers.append((PAGE_HEADER, "1"))

@@ -14,7 +14,8 @@ A client does not notice where which part of its request is handled. For each re
 
 Requests with a deploy token are stricter: all but those for the engine go to the leader, which
 alone knows the latest tokens, and are refused unless the route is open to them. A response that
-takes long, such as a log, is cut off when the token ends.
+takes long, such as a log, is cut off when the token ends. So is that to a personal token,
+whose requests are otherwise those of an administrator, or of a read-only token.
 
 The dashboard and read-only tokens may send what a route opens to them (`routing.DashboardAccess`),
 and get responses without values of variables and contents of configs. Any manager answers what they
@@ -26,6 +27,7 @@ connections never reach this module: `client_connection` relays them to the engi
 
 import asyncio
 from collections.abc import Callable, Sequence
+from contextlib import AbstractContextManager, nullcontext
 from http import HTTPStatus
 from pathlib import Path
 
@@ -37,6 +39,7 @@ from cluster.api.authentication import (
     AuthenticationFailures,
     Caller,
     caller_of_connection,
+    caller_of_token,
     is_token_port,
     origin_of,
     token_of,
@@ -167,7 +170,8 @@ class RequestHandler:
                 caller = await self._caller_of(request, is_remote=is_remote)
                 request.headers = await _common_headers(engine, str(offered))
                 await self._settle_version(request, offered)
-                response = await self._answer(request, caller)
+                with self._watching_person(request, caller):
+                    response = await self._answer(request, caller)
         except UnsupportedVersion as error:
             if error.is_plain:
                 response = web.Response(status=HTTPStatus.BAD_REQUEST, text=f"{error}\n")
@@ -235,12 +239,8 @@ class RequestHandler:
         unauthenticated = http.transport and http.transport.get_extra_info(UNAUTHENTICATED_CLIENT)
         if unauthenticated:
             unauthenticated.release()  # from here on it may be idle
-        return Caller(
-            f"token {token.name}",
-            token,
-            origin_of(http),
-            is_dashboard=dashboard_session.is_dashboard(http),
-        )
+        is_dashboard = dashboard_session.is_dashboard(http)
+        return caller_of_token(token, origin_of(http), is_dashboard=is_dashboard)
 
     async def _change_session(self, request: ApiRequest) -> web.StreamResponse:
         """Sign a user of the dashboard in or out, who needs no credentials for that."""
@@ -254,7 +254,7 @@ class RequestHandler:
         except Unauthenticated as error:
             await self._failures.record(origin_of(request.http).place, str(error))
             raise
-        caller = Caller(f"token {token.name}", token, origin_of(request.http), is_dashboard=True)
+        caller = caller_of_token(token, origin_of(request.http), is_dashboard=True)
         log.info("signed in to the dashboard", token=token.name, origin=caller.origin.place)
         response = dashboard.session_response(caller, text)
         dashboard_session.sign_in(response, text)
@@ -378,6 +378,27 @@ class RequestHandler:
                 return
             except ClusterError:
                 continue  # this node is not a manager at the moment
+
+    def _watching_person(self, request: ApiRequest, caller: Caller) -> AbstractContextManager[None]:
+        """Return a context in which the connection of a person ends with their access."""
+        if caller.person is None:
+            return nullcontext()
+        text = token_of(request.http)
+        return self._context.background(self._abort_unless_confirmed(text, request))
+
+    async def _abort_unless_confirmed(self, text: str, request: ApiRequest) -> None:
+        """Close the connection when the token ends, or this node cannot tell whether it has.
+
+        A manager that is demoted, or cut off from the others, would not learn of a removal.
+        """
+        while True:
+            await asyncio.sleep(_TOKEN_CHECK_INTERVAL_S)
+            try:
+                await self._context.node.ensure_current()
+                self._authenticate(text)
+            except ClusterError:
+                request.abort()
+                return
 
     async def _on_leader_if_needed(
         self, handler: Handler, request: ApiRequest, context: RequestContext

@@ -55,7 +55,7 @@ class Credential(NamedTuple):
         return f"Credential({self.token_id})"
 
 
-def create_token(
+def create_token(  # noqa: PLR0913 (one for each member)
     tx: Transaction,
     name: str,
     new_id: NewId,
@@ -65,12 +65,13 @@ def create_token(
     allowed: tuple[str, ...],
     networks: tuple[str, ...],
     read_only: bool = False,
+    is_personal: bool = False,
 ) -> Credential:
     """Create a token that expires at a time, or never with `until` 0.
 
     In names of `stacks`, * matches any characters. `allowed` are permissions from `GRANTABLE`, and
     `WORKERS_ONLY`. Services may join the `networks` outside its stacks. With `read_only` it reads
-    the whole cluster, and deploys nothing.
+    the whole cluster, and deploys nothing. A personal token without `read_only` may do everything.
 
     Raises:
         InvalidArgument: an invalid name, pattern, permission or time.
@@ -80,6 +81,11 @@ def create_token(
         raise InvalidArgument(
             f"Name: {name!r}: use at most 63 of [a-zA-Z0-9_.-], and begin with a letter or digit"
         )
+    if is_personal and (stacks or allowed or networks):
+        raise InvalidArgument(
+            "Allow: a personal token is for the whole cluster: leave Stacks, Networks and other "
+            "permissions out"
+        )
     if read_only:
         if stacks or allowed or networks:
             raise InvalidArgument(
@@ -87,7 +93,7 @@ def create_token(
                 "Networks out"
             )
         allowed = (READ_ONLY,)
-    elif not stacks:
+    elif not (stacks or is_personal):
         raise InvalidArgument("Stacks: name at least one stack that the token may deploy")
     for pattern in stacks:
         if not _PATTERN.fullmatch(pattern):
@@ -101,7 +107,13 @@ def create_token(
             known = ", ".join((*GRANTABLE, WORKERS_ONLY, *examples))
             raise InvalidArgument(f"Allow: {word!r} is not one of {known}")
     _check_until(tx, until)
-    if tx.state.tokens.find("name", name):
+    namesakes = tx.state.tokens.find("name", name)
+    if any(one.is_personal for one in namesakes):
+        raise AlreadyExists(
+            f"{name} is in the team already: run `stack team rm {name}` first, or choose another"
+            " name"
+        )
+    if namesakes:
         raise AlreadyExists(f"deploy token {name} already exists: rotate it, or remove it first")
     token_id = TokenId(new_id())
     secret = new_id()
@@ -114,6 +126,7 @@ def create_token(
         until=until,
         allowed=tuple(dict.fromkeys(allowed)),
         networks=tuple(dict.fromkeys(networks)),
+        is_personal=is_personal,
     )
     tx.create(token.with_secret(_digest(secret)))
     return Credential(token_id, f"stk_{token_id}_{secret}")
@@ -126,6 +139,8 @@ def limit_to_previews(tx: Transaction, text: str, limits: PreviewLimits) -> None
         InvalidArgument: a limit is invalid, or a permission would reach other stacks.
     """
     token = find_token(tx.state, text)
+    if token.is_personal:
+        raise InvalidArgument("Previews: a personal token is for the whole cluster: leave it out")
     if token.is_read_only or token.networks:
         raise InvalidArgument("Previews: they share nothing: leave out ReadOnly and Networks")
     for word in token.allowed:
@@ -237,7 +252,8 @@ def authenticate(state: ClusterState, text: str, now: Timestamp) -> DeployToken:
     if token is None or not is_right:
         raise Unauthenticated(
             "unknown deploy token: it was rotated or removed, or belongs to another cluster; get a"
-            " new one with `stack token create` or `stack token rotate`"
+            " new one with `stack token create` or `stack token rotate`, or a personal one with"
+            " `stack team add`"
         )
     if token.is_disabled:
         raise Unauthenticated(

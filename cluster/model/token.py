@@ -2,6 +2,9 @@
 
 `cluster.commands.tokens` creates and authenticates them. A remote token also includes the managers'
 addresses and key fingerprint, so that a pipeline needs nothing else to connect.
+
+A personal token stands for a person. It is read-only, or else makes its holder an administrator.
+It names no stacks, so code that takes it for a deploy token allows nothing.
 """
 
 from __future__ import annotations
@@ -89,6 +92,12 @@ class DeployToken(
     remote_key: RemoteKey | None = None  # only a remote token has it
     addresses: tuple[str, ...] = ()  # for the text of a remote token, instead of the managers' own
     previews: PreviewLimits | None = None  # only a token for previews has them
+    is_personal: bool = False
+
+    @property
+    def is_of_administrator(self) -> bool:
+        """Whether it only identifies its holder, and does not restrict them."""
+        return self.is_personal and not self.is_read_only
 
     @property
     def is_read_only(self) -> bool:

@@ -62,6 +62,7 @@ ADDED: Final[Mapping[str, Addition]] = {
     "Cluster.backup_pins": Addition(4, "kept backups"),
     "Stack.data_rollback": Addition(4, "kept backups"),
     "DeployToken.previews": Addition(4, "tokens for previews"),
+    "DeployToken.is_personal": Addition(4, "personal tokens"),
     "Stack.preview": Addition(4, "previews"),
 }
 """Kinds ("Class") and members ("Class.member") with their format, and the feature's name in errors.

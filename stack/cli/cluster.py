@@ -25,11 +25,12 @@ from stack.console.confirmation import confirm, yes_option
 from stack.console.files import read_text
 from stack.console.node_options import UNPRIVILEGED_PORT, node_options, print_address_warnings
 from stack.console.output.tables import object_format_option, show_objects
-from stack.console.remembered_manager import use_manager
+from stack.console.remembered_manager import trust_new_hosts, use_manager
 from stack.console.terminal import say
 from stack.engine.client import EngineClient
 from stack.engine.daemon_start import wait_for_daemon
 from stack.engine.endpoint import STACKD_SOCKET, add_context_note
+from stack.engine.own_cluster import known_managers
 from stack.engine.payloads import Json
 from stack.engine_api.well_known import (
     DEFAULT_ENCRYPTION_PORT,
@@ -65,9 +66,15 @@ def use(host: str) -> None:
 
     Use it after a restore, or on another machine. The other managers are remembered too, and are
     used when this one is down. -H, DOCKER_HOST, --context and a local stackd take precedence.
+
+    Unknown host keys of the managers are accepted, unless your SSH configuration forbids that.
     """
-    with EngineClient.at(parse_destination(host).endpoint.url) as client:
+    endpoint = parse_destination(host).endpoint
+    trust_new_hosts([endpoint.url])
+    with EngineClient.at(endpoint.url) as client:
         use_manager(client)
+    others = known_managers(os.environ).by_id.values()
+    trust_new_hosts(url for url in others if url not in ("", endpoint.url))
 
 
 @cluster.command("init")

@@ -175,7 +175,7 @@ def encryption(client: EngineClient, *, rotate: bool, port: int | None) -> None:
     Connections stay open during a rotation. Nodes that are down replace their keys when they come
     back.
     """
-    if (rotate or port) and client.endpoint.token:
+    if (rotate or port) and client.endpoint.token and not client.endpoint.is_personal:
         raise StackError("a deploy token may not change the encryption: ask an administrator")
     if (rotate or port) and not any(map(_key_of, client.nodes())):
         raise StackError("no node reports a key for WireGuard: upgrade stackd on the leader")

@@ -96,6 +96,7 @@ SECTIONS = {
         ),
         "secret": Entry("cli.secrets_and_configs:secret", "Manage secrets."),
         "configs": Entry("cli.secrets_and_configs:configs", "Manage configs of services."),
+        "team": Entry("cli.team:team", "Give colleagues access, and take it away."),
         "token": Entry("cli.token:token", "Manage deploy tokens."),
         "alert": Entry("features.alerts.commands:alert", "Get a message when something breaks."),
         "audit": Entry("cli.audit:audit", "Show the audit log of the cluster."),

@@ -185,9 +185,20 @@ def update(
 @click.argument("names", nargs=-1, required=True, metavar="NODE...")
 @pass_client
 def promote(client: EngineClient, names: tuple[str, ...]) -> None:
-    """Promote nodes to managers. They become voters once they have caught up."""
+    """Promote nodes to managers. They become voters once they have caught up.
+
+    If there are remote or personal tokens, their port is opened in the nodes' firewalls over SSH.
+    """
+    from stack.cli.node_hosts import open_fleet  # slow to import
+    from stack.hosts.token_port import has_remote_tokens, open_firewalls
+
+    nodes = [_find(client, name) for name in names]
+    has_tokens = has_remote_tokens(client)
     for name in names:
         _set_role(client, name, "manager")
+    if has_tokens:
+        with open_fleet(err=True) as fleet:
+            say(open_firewalls(client, fleet, nodes), err=True)
 
 
 @node.command("demote")

@@ -158,7 +158,7 @@ def create(  # noqa: PLR0913 (one for each option)
         wanted = planned_stack(client, project, matching_name)
         request |= {"Services": wanted.services, "Networks": networks + wanted.external_networks}
     if expires is not None:
-        request["Until"] = _expiry(expires, client)
+        request["Until"] = expiry(expires, client)
     made = _create(client, request)
     if (remote or project.files) and "Fingerprint" not in made:
         client.remove_token(name)
@@ -186,11 +186,11 @@ def ls(client: EngineClient, *, listing: Listing) -> None:
     rows = [
         {
             "Name": one["Name"],
-            "Stacks": "(read-only)" if one.get("ReadOnly") else ", ".join(one["Stacks"]),
+            "Stacks": _scope(one),
             "Allow": "" if one.get("ReadOnly") else _permissions(one),
             "Networks": ", ".join(one["Networks"]),
             "Created": age(one["CreatedAt"], now_s),
-            "Expires": _validity(one),
+            "Expires": validity(one),
             "Remote": "yes" if one.get("Fingerprint") else "",
         }
         for one in found
@@ -204,7 +204,7 @@ def ls(client: EngineClient, *, listing: Listing) -> None:
 @pass_client
 def rotate(client: EngineClient, name: str, *, expires: str | None) -> None:
     """Replace a deploy token and print the new one. The old one is invalid at once."""
-    request: Json = {} if expires is None else {"Until": _expiry(expires, client)}
+    request: Json = {} if expires is None else {"Until": expiry(expires, client)}
     _print_token(client, client.rotate_token(name, request))
 
 
@@ -233,7 +233,7 @@ def rm(client: EngineClient, names: tuple[str, ...]) -> None:
 
 
 def _preview_limits(
-    count: int | None, memory: str | None, default_memory: str | None, expiry: str | None
+    count: int | None, memory: str | None, default_memory: str | None, max_expiry: str | None
 ) -> Json:
     """Return those limits of a token for previews that the options give."""
     limits: Json = {} if count is None else {"MaxCount": count}
@@ -241,11 +241,13 @@ def _preview_limits(
         limits["MaxMemory"] = _size("--max-memory", memory)
     if default_memory is not None:
         limits["DefaultMemory"] = _size("--default-memory", default_memory)
-    if expiry is not None:
-        lifetime_s = _seconds("--max-expiry", expiry)
+    if max_expiry is not None:
+        lifetime_s = _seconds("--max-expiry", max_expiry)
         if lifetime_s > LONGEST_LIFETIME_S:
             longest = lifetime_text(LONGEST_LIFETIME_S)
-            raise UsageError(f"invalid --max-expiry {expiry!r}: a preview lives {longest} at most")
+            raise UsageError(
+                f"invalid --max-expiry {max_expiry!r}: a preview lives {longest} at most"
+            )
         limits["MaxLifetime"] = lifetime_s * 10**9
     return limits
 
@@ -279,6 +281,13 @@ def _create(client: EngineClient, request: Json) -> Json:
         raise
 
 
+def _scope(listed: Json) -> str:
+    """Return the stacks of a token, or what it has in their place."""
+    if listed.get("Personal"):
+        return "(personal, read-only)" if listed["ReadOnly"] else "(personal)"
+    return "(read-only)" if listed.get("ReadOnly") else ", ".join(listed["Stacks"])
+
+
 def _permissions(listed: Json) -> str:
     """Return the permissions of a token, and the limits of its previews."""
     words = list(listed["Allow"])
@@ -288,7 +297,7 @@ def _permissions(listed: Json) -> str:
     return ", ".join(words)
 
 
-def _validity(listed: Json) -> str:
+def validity(listed: Json) -> str:
     """Return when a token expires, or "never" or "disabled"."""
     if listed.get("Disabled"):
         return "disabled"
@@ -304,7 +313,7 @@ def _print_token(client: EngineClient, made: Json) -> None:
         say(made["Token"])
 
 
-def _expiry(duration: str, client: EngineClient) -> int:
+def expiry(duration: str, client: EngineClient) -> int:
     """The server's Unix time at the end of a duration from now."""
     duration_s = _seconds("--expires", duration)
     return int(client.now_s()) + duration_s

@@ -54,8 +54,13 @@ def engine_of_node(client: EngineClient, name: str) -> Endpoint:
     """Return the way to a node's engine: the client's own connection, or the node's SSH login.
 
     Raises:
-        UsageError: the client has a deploy token, or the node is unknown, down or has no login.
+        UsageError: the client has a token, or the node is unknown, down or has no login.
     """
+    if client.endpoint.is_personal:
+        raise UsageError(
+            f"--build-on {name}: this needs an SSH login on the node: build on this machine, or "
+            "name another engine in STACK_BUILD_HOST"
+        )
     if client.endpoint.token:
         raise UsageError(
             f"--build-on {name}: a build has root's rights on its node, so deploy tokens may not "

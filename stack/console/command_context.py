@@ -28,6 +28,9 @@ if TYPE_CHECKING:
 _IS_REMOTE = "stack.has_remote_token"
 """The key in click's `meta` that says whether the command connects with a remote token."""
 
+_IS_PERSONAL = "stack.has_personal_token"
+"""The key that says whether that token is the one which ``stack team login`` has stored."""
+
 _CLIENT = "stack.client"
 """The key in click's `meta` for the client that `api_client` has returned last."""
 
@@ -81,6 +84,7 @@ def new_client(ctx: click.Context) -> EngineClient:
     context = given_context(ctx)
     client = EngineClient.at(host, token, context)
     ctx.meta[_IS_REMOTE] = bool(client.endpoint.managers)
+    ctx.meta[_IS_PERSONAL] = client.endpoint.is_personal
     follows = ctx.meta[_IS_REMOTE] or remembered_host(host, os.environ, context)
     if follows and not ctx.resilient_parsing:  # a completion has no time for a second manager
         from stack.console.remembered_manager import FollowingClient
@@ -116,7 +120,12 @@ def add_server_notes(error: StackError, ctx: click.Context) -> None:
     """
     if isinstance(error, Unavailable) and OF_WORKERS in str(error):
         _add_managers(error, ctx)
-    if ctx.meta.get(_IS_REMOTE) and isinstance(error, EngineUnreachable):
+    if ctx.meta.get(_IS_PERSONAL) and isinstance(error, EngineUnreachable):
+        error.add_note(
+            "Check that firewalls let the port through, and ask an administrator whether"
+            " `stack team ls` still lists you"
+        )
+    elif ctx.meta.get(_IS_REMOTE) and isinstance(error, EngineUnreachable):
         error.add_note(
             "The token names these managers: check that firewalls let the port through, and that"
             " `stack token ls` lists the token; `stack token rotate NAME` prints a current one"

@@ -1,17 +1,20 @@
 """Connects to any working manager of the remembered cluster, or of the one in a remote token.
 
 The remembered cluster is this machine's default, whose managers `stack.engine.own_cluster` stores.
-A remote token is a deploy token that includes the managers' addresses.
+A remote token is a deploy token that includes the managers' addresses. A personal token is a
+remote token that is remembered, and the managers that come later are remembered with it.
 
 A cluster is recognized by the node IDs of its managers. The cluster's ID would not do, because a
 backup that was restored for a rehearsal has the same ID.
 """
 
 import os
+from collections.abc import Iterable
 from contextlib import suppress
 from http import HTTPStatus
 from typing import Any
 
+from stack.console.manager_hosts import hosts_of
 from stack.console.terminal import one_line, say
 from stack.engine.client import EngineClient
 from stack.engine.endpoint import Endpoint, find_address, remembered_host
@@ -35,7 +38,8 @@ class FollowingClient(EngineClient):
 
     def __init__(self, endpoint: Endpoint) -> None:
         super().__init__(endpoint)
-        self._known = NO_MANAGERS if endpoint.managers else known_managers(os.environ)
+        is_remembered = endpoint.is_personal or not endpoint.managers
+        self._known = known_managers(os.environ) if is_remembered else NO_MANAGERS
 
     def request(self, method: str, path: str, *arguments: Any, **options: Any) -> Any:
         """Send a request; only a GET is repeated if the connection is lost."""
@@ -66,7 +70,8 @@ class FollowingClient(EngineClient):
         """
         first = self.endpoint
         others = [first._replace(address=host) for host in first.managers]
-        others += [find_address(url, os.environ) for url in self._known.by_id.values() if url]
+        if not first.managers:
+            others = [find_address(url, os.environ) for url in self._known.by_id.values() if url]
         timeout_s = _CONNECT_TIMEOUT_S if len(others) > 1 or first.managers else 0
         failures = []
         answering = []
@@ -100,6 +105,8 @@ class FollowingClient(EngineClient):
             EngineUnreachable: it does not respond, or manages another cluster.
         """
         super()._version()
+        if self.endpoint.is_personal:
+            self._learn_token_hosts()
         if self.endpoint.managers:
             return True  # its key proves the cluster, and it accepts a token only with a leader
         url = self.endpoint.url
@@ -118,13 +125,26 @@ class FollowingClient(EngineClient):
             self._remember(KnownManagers(last_used=url, by_id=logins))
         return bool(nodes)
 
+    def _learn_token_hosts(self) -> None:
+        """Remember where the managers accept the personal token."""
+        urls = {}
+        for node in super().request("GET", "/nodes", {"filters": {"role": ["manager"]}}):
+            with suppress(
+                UsageError
+            ):  # an invalid label must not stop the command that corrects it
+                if hosts := hosts_of([node]):
+                    urls[node["ID"]] = self.endpoint._replace(address=hosts[0]).url
+        self._remember(self._known._replace(last_used=self.endpoint.url, by_id=urls))
+
     def _remember(self, managers: KnownManagers) -> None:
         """Store changed managers, unless another command has rewritten the file meanwhile."""
         before = self._known
         self._known = managers
         with suppress(UsageError):  # the file may be read-only
             if managers != before and known_managers(os.environ) == before:
-                remember_cluster(managers.last_used, os.environ, managers.by_id)
+                remember_cluster(
+                    managers.last_used, os.environ, managers.by_id, token=managers.token
+                )
 
 
 def use_manager(client: EngineClient) -> None:
@@ -132,6 +152,19 @@ def use_manager(client: EngineClient) -> None:
     url = client.endpoint.url
     remember_cluster(url, os.environ, _logins(client.nodes({"role": "manager"}), client.endpoint))
     say(f"Commands of stack go to {url} from now on ({cluster_file(os.environ)}).")
+
+
+def trust_new_hosts(urls: Iterable[str]) -> None:
+    """Accept the unknown host keys of SSH logins, and say so.
+
+    A command could not ask about a key later, when it moves to another manager in a script.
+    """
+    from stack.engine.ssh import accept_new_host_key  # slow to import
+
+    for url in urls:
+        endpoint = find_address(url, os.environ)._replace(connect_timeout_s=_CONNECT_TIMEOUT_S)
+        if added := accept_new_host_key(endpoint):
+            say(one_line(added), err=True)
 
 
 def follow_restore(client: EngineClient, nodes: list[Node]) -> None:

@@ -22,7 +22,7 @@ _POLL_S = 0.5
 def author() -> str:
     """Return user and host name for the lease and the history."""
     try:
-        user = os.environ.get("USER") or getpass.getuser()
+        user = os.environ.get("SUDO_USER") or os.environ.get("USER") or getpass.getuser()
     except (KeyError, OSError):  # the account has no name; the audit log says the same
         user = f"uid {os.getuid()}"
     return f"{user}@{os.uname().nodename}"

@@ -11,7 +11,7 @@ from urllib.parse import urlsplit
 
 from stack.engine import dial
 from stack.engine.docker_contexts import DEFAULT, config_directory, current_context, read_context
-from stack.engine.own_cluster import own_cluster
+from stack.engine.own_cluster import KnownManagers, known_managers, own_cluster
 from stack.engine_api.well_known import TOKEN_PORT
 from stack.errors import UsageError
 
@@ -44,6 +44,7 @@ class Endpoint(NamedTuple):
     connect_timeout_s: int = 0  # 0 for the default
     fingerprint: str = ""  # SHA-256 of the only certificate that the server may have
     managers: tuple[str, ...] = ()  # the hosts that a remote token names
+    is_personal: bool = False  # the token is the one that ``stack team login`` has stored
 
     @property
     def url(self) -> str:
@@ -96,9 +97,13 @@ def find_endpoint(host: str | None, environment: Mapping[str, str], context: str
     """
     token, fingerprint, managers = _parse_token(environment.get("STACK_TOKEN", "").strip())
     if managers and host is None and not context:
-        first = Endpoint("tcp", managers[0], TOKEN_PORT, tls=True, verify=False, token=token)
-        return first._replace(fingerprint=fingerprint, managers=managers)
-    host = remembered_host(host, environment, context) or host
+        return _remote_endpoint(token, fingerprint, managers)
+    if remembered := remembered_host(host, environment, context):
+        known = known_managers(environment)
+        if known.token:
+            own = _personal_endpoint(known)
+            return own._replace(token=token, is_personal=False) if token else own
+        host = remembered
     endpoint = find_address(host, environment, context)
     if not token:
         return endpoint
@@ -115,6 +120,25 @@ def find_endpoint(host: str | None, environment: Mapping[str, str], context: str
             f"deploy tokens are not sent to {endpoint.address} without verified TLS: {remedy}"
         )
     return endpoint._replace(token=token)
+
+
+def _remote_endpoint(token: str, fingerprint: str, managers: tuple[str, ...]) -> Endpoint:
+    first = Endpoint("tcp", managers[0], TOKEN_PORT, tls=True, verify=False, token=token)
+    return first._replace(fingerprint=fingerprint, managers=managers)
+
+
+def _personal_endpoint(known: KnownManagers) -> Endpoint:
+    """Return the endpoint of a stored token, with the managers that were found since it was made.
+
+    Raises:
+        UsageError: the stored token is invalid.
+    """
+    token, fingerprint, named = _parse_token(known.token)
+    if not fingerprint:
+        raise UsageError("the stored personal token is incomplete: run 'stack team login' again")
+    found = [_parse(url).address for url in known.by_id.values()]
+    hosts = tuple(dict.fromkeys([_parse(known.last_used).address, *named, *found]))
+    return _remote_endpoint(token, fingerprint, hosts)._replace(is_personal=True)
 
 
 def _parse_token(text: str) -> tuple[str, str, tuple[str, ...]]:

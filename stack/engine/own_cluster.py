@@ -3,6 +3,8 @@
 This is not a Docker context, so ``docker`` keeps using its own engine. The file records which
 context was current when it was written. If ``docker context use`` has chosen another one since,
 that context takes precedence.
+
+After ``stack team login`` the file also has a personal token, so only its owner may read it.
 """
 
 import json
@@ -23,6 +25,11 @@ class KnownManagers(NamedTuple):
 
     last_used: str
     by_id: Mapping[str, str]
+    token: str = ""  # the whole text of a personal token
+
+    def __repr__(self) -> str:
+        """Omit the token."""
+        return f"KnownManagers({self.last_used}, {self.by_id})"
 
 
 NO_MANAGERS = KnownManagers(last_used="", by_id={})
@@ -52,13 +59,15 @@ def known_managers(environment: Mapping[str, str]) -> KnownManagers:
         # Adding "" raises a TypeError for a value that is not a string.
         managers = {key: "" + url for key, url in found.get("managers", {}).items()}
         applies = found["context"] == _context(environment)
-        return KnownManagers("" + found["host"], managers) if applies else NO_MANAGERS
+        if not applies:
+            return NO_MANAGERS
+        return KnownManagers("" + found["host"], managers, "" + found.get("token", ""))
     except (OSError, ValueError, TypeError, KeyError, AttributeError, RecursionError):
         raise UsageError(f"{path}: cannot be read: remove it, or name a manager with -H") from None
 
 
 def remember_cluster(
-    url: str, environment: Mapping[str, str], managers: Mapping[str, str] = {}
+    url: str, environment: Mapping[str, str], managers: Mapping[str, str] = {}, *, token: str = ""
 ) -> None:
     """Remember what `known_managers` returns; "" forgets the cluster.
 
@@ -72,7 +81,10 @@ def remember_cluster(
             return
         path.parent.mkdir(mode=0o700, parents=True, exist_ok=True)
         content = {"host": url, "context": _context(environment), "managers": managers}
+        if token:
+            content["token"] = token
         fresh = path.with_suffix(f".{os.urandom(_SUFFIX_BYTES).hex()}")
+        fresh.touch(mode=0o600)
         fresh.write_text(json.dumps(content) + "\n")
         fresh.replace(path)
     except OSError as error:

@@ -1,5 +1,7 @@
 """Connects to the API on another host through SSH, like Docker's client.
 
+This module matches text of ssh.
+
 It runs the ``ssh`` program, which knows the user's keys, agents, jump hosts and known hosts. On the
 other host, ssh starts ``stack system dial-stdio`` (`stack.engine.dial`), which connects to the API.
 Connections share one login, which ssh keeps open for a while for the commands that follow.
@@ -8,6 +10,7 @@ Connections share one login, which ssh keeps open for a while for the commands t
 import errno
 import hashlib
 import os
+import re
 import shlex
 import socket
 import subprocess
@@ -62,6 +65,25 @@ def login_command(endpoint: Endpoint, *options: str) -> list[str]:
     if endpoint.port:
         command += ["-p", str(endpoint.port)]
     return [*command, "--", endpoint.address]
+
+
+def accept_new_host_key(endpoint: Endpoint) -> str:
+    """Keep the key of an unknown host, unless ssh's configuration says what to do with such keys.
+
+    Returns ssh's sentence about a key that it has added, or "". A changed key is not accepted. That
+    and all other failures are left to the connection that follows.
+    """
+    if "\nstricthostkeychecking ask\n" not in _output(ssh_command(endpoint, "-G")):
+        return ""
+    options = (
+        "-oStrictHostKeyChecking=accept-new",
+        "-oBatchMode=yes",
+        "-oControlPath=none",
+    )
+    command = [*login_command(endpoint, *options), "true"]
+    done = subprocess.run(command, input=b"", capture_output=True, check=False)
+    added = re.search(r"Permanently added .*\.", done.stderr.decode(errors="replace"))
+    return added[0] if added else ""
 
 
 class SshSocket(socket.socket):

@@ -59,6 +59,12 @@ DEFAULT_ENCRYPTION_PORT: Final = 4788
 TOKEN_PORT: Final = 2372
 """The TCP port on which managers accept remote tokens; 2373 to 2378 have other uses."""
 
+PERSONAL: Final = "personal"
+"""In ``Allow`` of a new token, it asks for a personal token. Older managers refuse the request."""
+
+PERSON: Final = "person "
+"""Precedes the name of a personal token's holder, in the audit log and in a stack's history."""
+
 RETIRED_KEY_LABEL: Final = "com.stackyard.retired-key"
 """On a node: a public WireGuard key. If it is the node's current key, the node makes a new one."""
 

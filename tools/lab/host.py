@@ -231,7 +231,7 @@ def environment() -> dict[str, str]:
 
     Python may keep its bytecode: after a change each start would compile everything again.
     """
-    others = ("DOCKER_", "PYTHONDONTWRITEBYTECODE")
+    others = ("DOCKER_", "PYTHONDONTWRITEBYTECODE", "SUDO_")
     own = {k: v for k, v in os.environ.items() if not k.startswith(others)}
     path = own.get("PATH", os.defpath)
     return {**own, "PATH": f"{ROOT / '.venv/bin'}:{path}:/usr/local/sbin:/usr/sbin:/sbin"}

@@ -328,8 +328,8 @@ async def release_stack(api: RequestContext, request: ApiRequest) -> web.StreamR
 
 
 def _author(api: RequestContext, given: str) -> str:
-    """Return the author of a deployment: a deploy token's name, otherwise what the client says."""
-    return api.caller.name if api.caller.token is not None else given
+    """Return the author of a deployment: the name of a token, otherwise what the client says."""
+    return api.caller.name if api.caller.credential is not None else given
 
 
 def _deployed(deployed: Deployed) -> web.Response:

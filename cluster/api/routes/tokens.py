@@ -25,12 +25,13 @@ from cluster.commands.tokens import (
     remove_token,
     rotate_token,
 )
-from cluster.errors import InvalidArgument
+from cluster.errors import InvalidArgument, PermissionDenied
 from cluster.model.spec_struct import SpecStruct
 from cluster.model.token import DeployToken, PreviewLimits, RemoteKey
 from cluster.model.units import MIB_BYTES, SECOND_NS, DurationNs, Timestamp
 from cluster.store.transaction import Transaction
 from stack.engine_api.previews import PREVIEWS_ONLY
+from stack.engine_api.well_known import PERSONAL
 
 ROUTES = Routes()
 _LATEST_S: Final = 253_402_300_799  # the end of the year 9999
@@ -90,7 +91,7 @@ async def make_token(api: RequestContext, request: ApiRequest) -> web.StreamResp
     until = timestamp_of(wanted.until)
     specs = [service_spec_of(tree, request.version) for tree in wanted.services]
     needed = sorted({word for spec in specs for word in permissions_for(spec)})
-    allowed = [word for word in (*wanted.allow, *needed) if word != PREVIEWS_ONLY]
+    allowed = [word for word in (*wanted.allow, *needed) if word not in (PREVIEWS_ONLY, PERSONAL)]
     is_for_previews = wanted.previews is not None or PREVIEWS_ONLY in wanted.allow
 
     def create(tx: Transaction) -> Credential:
@@ -103,7 +104,9 @@ async def make_token(api: RequestContext, request: ApiRequest) -> web.StreamResp
             allowed=tuple(allowed),
             networks=wanted.networks,
             read_only=wanted.read_only,
+            is_personal=PERSONAL in wanted.allow,
         )
+        _check_not_of_team(api, tx, made.token_id)
         if is_for_previews:
             limit_to_previews(tx, made.token_id, _limits_of(wanted.previews or _PreviewsBody()))
         if wanted.remote:
@@ -122,8 +125,12 @@ async def renew_token(api: RequestContext, request: ApiRequest) -> web.StreamRes
     text = request.parameter("id")
     until_s = await request.decoded(lambda body: decode_body(body or b"{}", _RotationBody).until)
     until = None if until_s is None else timestamp_of(until_s)
-    made = await store.update(lambda tx: rotate_token(tx, text, api.new_id, until=until))
-    return _shown_once(api, made, HTTPStatus.OK)
+
+    def rotate(tx: Transaction) -> Credential:
+        _check_not_of_team(api, tx, text)
+        return rotate_token(tx, text, api.new_id, until=until)
+
+    return _shown_once(api, await store.update(rotate), HTTPStatus.OK)
 
 
 @ROUTES.add("POST", "/stackyard/tokens/{id}/confirm", audit="token confirm")
@@ -140,6 +147,15 @@ async def delete_token(api: RequestContext, request: ApiRequest) -> web.StreamRe
     text = request.parameter("id")
     await api.store.update(lambda tx: remove_token(tx, text))
     return empty_response(HTTPStatus.NO_CONTENT)
+
+
+def _check_not_of_team(api: RequestContext, tx: Transaction, text: str) -> None:
+    """Refuse to hand a personal token to a person, who could then act under another name."""
+    if api.caller.person is not None and find_token(tx.state, text).is_personal:
+        raise PermissionDenied(
+            f"{api.caller.name} may not create or rotate personal tokens: ask somebody who has an"
+            " SSH login on a manager"
+        )
 
 
 def _limits_of(wanted: _PreviewsBody) -> PreviewLimits:
@@ -181,6 +197,7 @@ def _token_json(token: DeployToken) -> dict[str, Any]:
         "Allow": list(token.allowed),
         "Networks": list(token.networks),
         "ReadOnly": token.is_read_only,
+        "Personal": token.is_personal,
         "CreatedAt": rfc3339(token.meta.created_at),
         "RotatedAt": rfc3339(token.meta.updated_at),
         "ExpiresAt": rfc3339(token.until) if token.until else "",

@@ -1,0 +1,172 @@
+"""``stack team``: gives colleagues access to the cluster under their own names.
+
+Each person has a personal token, which is a remote token (`stack.cli.remote_token`) that stands for
+a person instead of a pipeline. The cluster stores nothing else about people.
+"""
+
+import os
+import re
+
+import click
+
+from stack.cli.token import expiry, validity
+from stack.console.command_context import pass_client, print_warnings
+from stack.console.confirmation import read_secret
+from stack.console.option_groups import repeated_option
+from stack.console.output.rows import table_columns
+from stack.console.output.tables import Listing, age, list_options
+from stack.console.remembered_manager import FollowingClient
+from stack.console.terminal import one_line, say
+from stack.engine.client import EngineClient
+from stack.engine.endpoint import remembered_host
+from stack.engine.own_cluster import cluster_file, remember_cluster
+from stack.engine.payloads import Json
+from stack.engine_api.well_known import PAGE_HEADER, PERSON, PERSONAL
+from stack.errors import EngineError, StackError, UsageError
+
+_COLUMNS = table_columns("Name", "Access", "Added", "Expires")
+
+
+@click.group()
+def team() -> None:
+    """Give colleagues access to the cluster, and take it away.
+
+    Each person gets a personal token, and needs no SSH login. The audit log and 'stack history'
+    show the person's name.
+    """
+
+
+@team.command(
+    "add",
+    epilog="""\b
+Examples:
+  stack team add alice                          may change everything
+  stack team add bob --read-only --expires 90d  may only look
+""",
+)
+@click.argument("name")
+@click.option(
+    "--read-only",
+    is_flag=True,
+    help="Let the person see all objects and logs, but change nothing, and read no values of "
+    "variables, secrets, keys or backups.",
+)
+@click.option(
+    "--expires", metavar="TIME", help="Validity, such as 90d or 12h. Default: does not expire."
+)
+@repeated_option("--address HOST", "Public name or address of a manager. Repeatable.", "addresses")
+@pass_client
+def add(
+    client: EngineClient,
+    name: str,
+    *,
+    read_only: bool,
+    expires: str | None,
+    addresses: tuple[str, ...],
+) -> None:
+    """Give a person access, and print their token. It cannot be shown again.
+
+    Without --read-only the person is an administrator, which amounts to root on every node. The
+    managers then listen on TCP port 2372, which is opened in their firewalls.
+    """
+    from stack.cli.remote_token import hand_out  # slow to import
+
+    request: Json = {
+        "Name": name,
+        "Allow": [PERSONAL],
+        "ReadOnly": read_only,
+        "Remote": True,
+        "Addresses": addresses,
+    }
+    if expires is not None:
+        request["Until"] = expiry(expires, client)
+    made = _create(client, request)
+    if not read_only:
+        risk = "can read all secrets and start any container, which amounts to root on every node"
+        print_warnings([f"{name} {risk}"])
+    hand_out(client, made)
+
+
+@team.command("login")
+def login() -> None:
+    """Connect this machine to a cluster with your personal token.
+
+    You are asked for the token, unless it is in STACK_TOKEN or on standard input. It is stored in a
+    file that only you can read, and replaces the cluster that this machine has used so far.
+    """
+    text = read_secret(None, "STACK_TOKEN", "Personal token").strip()
+    if "@" not in text:
+        raise UsageError("invalid personal token: use the whole line that 'stack team add' printed")
+    with FollowingClient.at(None, text) as client:
+        session = client.request("GET", "/ui/session", headers={PAGE_HEADER: "1"})
+        url = client.endpoint.url
+    if not session["Name"].startswith(PERSON):
+        raise UsageError(
+            "this is a deploy token: set it in STACK_TOKEN, or ask for 'stack team add NAME'"
+        )
+    remember_cluster(url, os.environ, token=text)
+    name = one_line(session["Name"].removeprefix(PERSON))
+    access = "full" if session["CanWrite"] else "read-only"
+    say(f"Logged in as {name}, with {access} access ({cluster_file(os.environ)}).")
+    if not remembered_host(None, os.environ):
+        problem = "DOCKER_HOST, DOCKER_CONTEXT or this host's stackd takes precedence"
+        print_warnings([f"{problem} over the login: unset it, or set the token in STACK_TOKEN"])
+
+
+@team.command("ls")
+@list_options
+@pass_client
+def ls(client: EngineClient, *, listing: Listing) -> None:
+    """List the people who have a personal token.
+
+    Those who have an SSH login or a client certificate are not known to the cluster.
+    """
+    people = _people(client)
+    if listing.form == "json":
+        listing.show(people, _COLUMNS, "Name")
+        return
+    now_s = client.now_s()
+    rows = [
+        {
+            "Name": person["Name"],
+            "Access": "read-only" if person["ReadOnly"] else "full",
+            "Added": age(person["CreatedAt"], now_s),
+            "Expires": validity(person),
+        }
+        for person in people
+    ]
+    listing.show(rows, _COLUMNS, "Name")
+
+
+@team.command("rm")
+@click.argument("names", nargs=-1, required=True, metavar="NAME...")
+@pass_client
+def rm(client: EngineClient, names: tuple[str, ...]) -> None:
+    """Take access away, on all managers at once. Open connections end within seconds."""
+    people = {person["Name"]: person for person in _people(client)}
+    for name in dict.fromkeys(names):
+        if name not in people:
+            continue
+        client.remove_token(people[name]["ID"])
+        say(name)
+        if not people[name]["ReadOnly"]:
+            kept = "still knows the secrets and join tokens that they have read"
+            print_warnings([f"{name} {kept}, and tokens that they made stay: see 'stack audit'"])
+    if unknown := [name for name in names if name not in people]:
+        raise StackError(f"not in the team: {', '.join(unknown)}: see 'stack team ls'")
+
+
+def _create(client: EngineClient, request: Json) -> Json:
+    try:
+        return client.create_token(request)
+    except EngineError as error:
+        # Older managers miss the stacks of a deploy token, or refuse Allow beside ReadOnly.
+        if re.search(r"\b(Stacks|ReadOnly): ", str(error)):
+            raise StackError(
+                "'stack team' needs newer managers: run `stack cluster upgrade`"
+            ) from None
+        raise
+
+
+def _people(client: EngineClient) -> list[Json]:
+    return [token for token in client.tokens() if token.get("Personal")]

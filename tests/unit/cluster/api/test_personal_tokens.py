@@ -1,0 +1,158 @@
+"""Personal tokens from end to end: the real commands, and a manager's API on loopback."""
+
+import asyncio
+import json
+import stat
+from collections.abc import Awaitable, Callable
+from pathlib import Path
+
+import aiohttp
+import pytest
+
+from cluster.api import request_handler
+from cluster.errors import NotLeader
+from stack.cli.main import run
+from tests.compat.memory_node import MemoryNode
+from tests.support.all_routes import ROUTES
+from tests.unit.cluster.api.api_client import Client
+from tests.unit.cluster.api.test_token_port import DEPLOY, HOST, OTHER, Shell, api, port_is, shell
+
+__all__ = ["api", "shell"]
+
+Laptop = Callable[..., Awaitable[str]]
+
+
+@pytest.fixture
+def laptop(shell: Shell, monkeypatch: pytest.MonkeyPatch) -> Laptop:
+    """Runs commands that name no server, and returns all that they print."""
+    monkeypatch.delenv("DOCKER_HOST")
+    monkeypatch.setenv("DOCKER_CONFIG", str(shell.directory / "laptop"))
+
+    async def stack(*arguments: str, token: str = "", code: int = 0) -> str:
+        shell.capsys.readouterr()
+        with monkeypatch.context() as patch:
+            patch.setenv("STACK_TOKEN", token)
+            found = await asyncio.to_thread(run, list(arguments))
+        said = "".join(shell.capsys.readouterr())
+        assert found == code, said
+        return said
+
+    return stack
+
+
+async def add(shell: Shell, name: str, *options: str) -> str:
+    text = await shell.stack("team", "add", name, *options, f"--address={HOST}")
+    await port_is(is_open=True)
+    return text
+
+
+def header_of(text: str) -> dict[str, str]:
+    return {"Authorization": f"Bearer {text.partition('.')[0]}"}
+
+
+async def test_a_person_deploys_under_their_name_until_removed(
+    shell: Shell, laptop: Laptop
+) -> None:
+    await add(shell, "other")  # keeps the port open
+    text = await add(shell, "alice")
+    assert "root on every node" in shell.err
+    assert "as alice, with full access" in await laptop("team", "login", token=text)
+    assert stat.S_IMODE((shell.directory / "laptop/stackyard.json").stat().st_mode) == 0o600
+    shell.write("services: {web: {image: i, privileged: true}}")
+    await laptop(*DEPLOY, "shop")
+    assert await shell.stack("history", "shop", "--format={{.Author}}") == "person alice"
+    assert await shell.stack("audit", "--limit=1", "--format={{.Who}}") == "person alice"
+    assert await shell.stack("team", "rm", "alice", "alcie", code=1) == "alice"
+    assert "not in the team: alcie" in shell.err
+    assert "rotated or removed" in await laptop("ls", code=1)
+
+
+async def test_a_person_cannot_get_the_token_of_another_name(shell: Shell) -> None:
+    alice = await add(shell, "alice")
+    await add(shell, "bob")
+    for command in ("team add carol", "team add carol --read-only", "token rotate bob"):
+        await shell.stack(*command.split(), token=alice, code=1)
+        assert "person alice may not create or rotate personal tokens" in shell.err
+    await shell.stack("token", "create", "ci", "--stack=shop", token=alice)
+    listed = await shell.stack("team", "ls", "--format={{.Name}} {{.Access}}")
+    assert listed == "alice full\nbob full"
+
+
+async def test_a_reader_is_refused_all_that_the_dashboard_does_not_read(
+    shell: Shell, manager: Client
+) -> None:
+    headers = header_of(await add(shell, "bob", "--read-only"))
+    assert "root" not in shell.err
+    closed = [(one.method, one.pattern) for one in ROUTES.routes if one.dashboard != "look"]
+    assert {("GET", "/swarm"), ("GET", "/swarm/unlockkey"), ("POST", "/stackyard/backup")} < {
+        *closed
+    }
+    for method, pattern in [*closed, ("POST", "/build"), ("GET", "/images/json")]:
+        url = "http://d" + pattern.replace("{", "").replace("}", "")
+        async with manager.session.request(method, url, headers=headers) as response:
+            assert response.status == 403, (method, pattern)
+
+
+@pytest.mark.parametrize("options", [(), ("--read-only",)])
+@pytest.mark.parametrize("cause", ["removed", "cut off"])
+async def test_an_open_connection_ends(
+    shell: Shell,
+    manager: Client,
+    local_node: MemoryNode,
+    monkeypatch: pytest.MonkeyPatch,
+    options: tuple[str, ...],
+    cause: str,
+) -> None:
+    async def no_leader() -> None:
+        raise NotLeader("no leader")
+
+    monkeypatch.setattr(request_handler, "_TOKEN_CHECK_INTERVAL_S", 0.01)
+    headers = header_of(await add(shell, "alice", *options))
+    async with manager.session.get("http://d/events", headers=headers) as events:
+        assert events.status == 200
+        if cause == "removed":
+            await shell.stack("team", "rm", "alice")
+        else:
+            monkeypatch.setattr(local_node, "ensure_current", no_leader)
+        with pytest.raises(aiohttp.ClientPayloadError):
+            await asyncio.wait_for(events.read(), 60)
+
+
+async def test_a_manager_that_the_token_does_not_name_is_used(shell: Shell, laptop: Laptop) -> None:
+    text = await add(shell, "alice")
+    await laptop("team", "login", token=text)
+    file = shell.directory / "laptop/stackyard.json"
+    stored = json.loads(file.read_text())
+    stored["token"] = text.replace(HOST, OTHER)
+    stored["managers"] = {"new": stored["host"]}
+    stored["host"] = stored["host"].replace(HOST, OTHER)
+    file.write_text(json.dumps(stored))
+    assert f"going on with tcp://{HOST}" in await laptop("ls")
+    assert "going on with" not in await laptop("ls")
+
+
+async def test_a_login_needs_a_whole_personal_token(shell: Shell, laptop: Laptop) -> None:
+    text = await shell.remote()
+    assert "this is a deploy token" in await laptop("team", "login", token=text, code=2)
+    said = await laptop("team", "login", token=text.partition(".")[0], code=2)
+    assert "the whole line" in said
+    assert not Path(shell.directory, "laptop").exists()
+    await shell.stack("team", "rm", "ci", code=1)
+    assert await shell.stack("token", "ls", "--format={{.Name}}") == "ci"
+
+
+@pytest.mark.parametrize("name", ["a b", "$(id)", "a\nb", "../a"])
+async def test_a_name_is_one_plain_word(shell: Shell, name: str) -> None:
+    await shell.stack("team", "add", name, code=1)
+    assert "use at most 63 of" in shell.err
+
+
+@pytest.mark.parametrize(
+    "more", [{"Stacks": ["shop"]}, {"Allow": ["personal", "exec"]}, {"Previews": {}}]
+)
+async def test_limits_that_would_not_hold_are_refused(manager: Client, more: object) -> None:
+    assert isinstance(more, dict)
+    request = {"Name": "alice", "Allow": ["personal"], **more}
+    status, said = await manager("POST", "/stackyard/tokens/create", request)
+    assert status == 400
+    assert "for the whole cluster" in said["message"]
