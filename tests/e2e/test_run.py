@@ -89,6 +89,8 @@ def test_input_output_options_and_exit_code_are_passed_on(shell: Shell) -> None:
 
 def test_a_service_of_a_profile_finds_the_data_and_leaves_no_secret(shell: Shell) -> None:
     assert "runs the command of once_db on volume once_data" in shell("run", "db", code=1)[1]
+    of_image = shell.cluster.lab.engine(3, "GET", "/images/stackyard/test:1/json")["Config"]["Cmd"]
+    assert "runs the command of once_db" in shell("run", "db", *of_image, code=1)[1]
     shell("run", "db", "sh", "-c", "echo row > /data/table")
     (shell.directory / "seed").write_text("seed\n")
     files = ("/data/table", "/run/secrets/key", "/seed")

@@ -125,7 +125,7 @@ def create_run(tx: Transaction, wanted: Deployment, new_id: NewId, options: RunO
         other for other in tasks_at_work(tx.state) if other.is_wanted and other.one_off is None
     )
     if why := why_not_beside(task, serving, tx.state):
-        raise FailedPrecondition(f"{why}, or name a COMMAND")
+        raise FailedPrecondition(f"{why}, or name a different COMMAND")
     tx.create(task)
     return task
 

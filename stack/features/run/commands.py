@@ -25,6 +25,7 @@ from stack.engine.payloads import Json
 from stack.engine_api.docker_phrases import NO_SUITABLE_NODE, NON_ZERO_EXIT
 from stack.errors import EngineUnreachable, NotFound, StackError, Unavailable, Unschedulable
 from stack.features.run.container_options import ContainerOptions, container_options
+from stack.features.run.own_command import is_command_of_image
 from stack.features.run.ports import open_ports
 from stack.features.run.request import run_request
 
@@ -82,7 +83,9 @@ def run(
     request = run_request(client, **choice)
     spec = request["Services"][0]["Spec"]
     container = spec["TaskTemplate"]["ContainerSpec"]
-    has_own_command = not command and options.entrypoint is None
+    has_own_command = options.entrypoint is None and (
+        not command or is_command_of_image(client, spec, command)
+    )
     options.apply(spec, command, process)
     with if_unsupported(StackError("the server cannot run this: see 'stack cluster upgrade'")):
         query = {

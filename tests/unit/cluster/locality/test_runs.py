@@ -69,7 +69,7 @@ def test_such_a_run_is_refused_beside_the_service_and_one_with_another_command_i
     model.deploy(db)
     for command in ((), ("server",)):
         with pytest.raises(
-            FailedPrecondition, match="run `stack stop db` first, or name a COMMAND"
+            FailedPrecondition, match="run `stack stop db` first, or name a different COMMAND"
         ):
             run(model, db, *command)
     assert run(model, db, "psql").status.state is TaskState.RUNNING
