@@ -2,6 +2,7 @@
 
 import base64
 import hashlib
+import hmac
 from typing import Final, cast
 
 import msgspec
@@ -34,6 +35,17 @@ class AccountKey:
         signature = b"".join(
             number.to_bytes(_NUMBER_BYTES) for number in utils.decode_dss_signature(der)
         )
+        return {"protected": head, "payload": body, "signature": base64url(signature)}
+
+    def binding(self, url: str, key_id: str, mac_key: str) -> Json:
+        """Return the public key, signed with a key from the authority (RFC 8555, section 7.3.4).
+
+        `url` is that of the request for a new account, and `mac_key` is in base64url.
+        """
+        head = base64url(msgspec.json.encode({"alg": "HS256", "kid": key_id, "url": url}))
+        body = base64url(msgspec.json.encode(self.public))
+        secret = base64.urlsafe_b64decode(f"{mac_key}==")  # surplus padding is ignored
+        signature = hmac.digest(secret, f"{head}.{body}".encode(), "sha256")
         return {"protected": head, "payload": body, "signature": base64url(signature)}
 
 

@@ -19,8 +19,12 @@ FILES_VERSION: Final = "2"
 """The value of that label. Version 1 knows no wildcards, public paths or stripped prefixes."""
 
 OWN_CERTIFICATE: Final = "own-"
+CA_ACCOUNT: Final = "ca-account"
 CA_ROOT: Final = "ca-root"
 """The targets of the proxy's secrets; each of the user's own certificates has a number appended."""
+
+ACCOUNT_LINE: Final = r"\s*(?P<key_id>\S+):(?P<mac_key>(?:[\w-]{4})+(?:[\w-]{2,3})?)=*\s*"
+"""The content of `CA_ACCOUNT`: the ID of a key that the CA has issued, and the key in base64url."""
 
 ON_MANAGERS: Final = "node.role==manager"
 UP_AGAIN: Final = "run 'stack proxy up' again, with an up-to-date client"

@@ -63,7 +63,7 @@ class Site:
 
         wait_for(name, listens)
 
-    def start_pebble(self, http_port: int, reuse: int = 0) -> tuple[str, ...]:
+    def start_pebble(self, http_port: int, reuse: int = 0, **settings: object) -> tuple[str, ...]:
         port, dns = free_port(), f"{HERE}:{free_port()}"
         self.start(
             "dns", self._dns_api, str(tool("pebble") / "usr/bin/pebble-challtestsrv"),
@@ -72,6 +72,10 @@ class Site:
         )  # fmt: skip
         ports = (port, free_port(), http_port, self.https)
         command = pebble_command(self.top, HERE, ports, 90 * DAY_S, reuse)
+        config = Path(command[command.index("-config") + 1])
+        config.write_text(
+            json.dumps({"pebble": json.loads(config.read_text())["pebble"] | settings})
+        )
         self.start("pebble", port, *command, "-dnsserver", dns)
         return "--ca", f"https://{HERE}:{port}/dir", "--ca-root", f"{self.top}/server.crt"
 

@@ -11,6 +11,7 @@ import aiohttp
 import pytest
 from aiohttp import web
 
+from cluster.ca.account_key import base64url
 from cluster.ca.authority import Authority
 from cluster.features.proxy import acme, storage
 from cluster.features.proxy.issuer import Issuer
@@ -19,7 +20,7 @@ from tests.integration.test_proxy import CERTIFICATE, HERE, Site, shop, site
 from tests.support.free_port import free_port
 from tests.support.manual_clock import ManualClock
 from tests.support.proxy_leader import leading, run_tasks
-from tests.unit.cluster.features.proxy.test_admission import own_certificate
+from tests.unit.cluster.features.proxy.test_admission import UP, own_certificate
 
 __all__ = ["shop", "site"]
 
@@ -226,3 +227,28 @@ async def test_the_status_recognises_a_cdn_and_says_what_is_wrong_with_it(
     }
     for cdn.mode, words in advice.items():
         assert words in await site.shop("proxy", code=1)
+
+
+async def test_an_authority_that_requires_credentials_issues_a_certificate_with_the_right_ones(
+    site: Site, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    key = base64url(bytes(range(224, 256)))
+    accounts = {"externalAccountBindingRequired": True, "externalAccountMACKeys": {"me": key}}
+    await site.up(*site.start_pebble(site.http, **accounts))
+    site.point_at(HERE)
+    await site.deploy("a.test")
+    await lead(site, monkeypatch)
+    assert "run 'stack proxy up --ca-account FILE'" in await site.shop(*RENEW, code=1)
+
+    async def give(credentials: str) -> None:
+        Path("account").write_text(f"{credentials}\n")
+        await site.shop(*UP, "--ca-account", "account")
+
+    await give(f"me:{key[::-1]}")
+    assert "has got no new certificate" in await site.shop(*RENEW, code=1)
+    await give(f"me:{key}")
+    await site.shop(*RENEW)
+    assert "Pebble" in await site.get("https://a.test/", *CERTIFICATE)
+    await site.shop(*UP, "--reset", "ca-account")  # the account needs them only once
+    await site.shop(*RENEW)
+    assert site.count("certificates") == 2

@@ -2,6 +2,7 @@
 
 import asyncio
 import json
+import re
 from base64 import b64decode
 from collections.abc import Awaitable, Callable
 from functools import partial
@@ -13,6 +14,7 @@ import aiohttp
 from cluster.ca.account_key import AccountKey, base64url
 from cluster.errors import Unavailable
 from cluster.model.spec_struct import Json
+from stack.engine_api.proxy import ACCOUNT_LINE
 
 _FIRST_POLL_S: Final = 0.2  # the pause doubles, as servers take from a moment to many seconds
 _LONGEST_POLL_S: Final = 5
@@ -39,7 +41,8 @@ class AcmeClient:
     """An account at an ACME server.
 
     `publish` is given a challenge, and returns once the proxy can answer it. `retry_after_s` is the
-    pause that the server has asked for in its last response.
+    pause that the server has asked for in its last response. `credentials` are those for external
+    account binding (section 7.3.4), if the user has given any.
 
     Requests that change nothing are repeated after a passing failure. Otherwise an order could lose
     a certificate that has been issued, and that counts towards the server's limits.
@@ -50,10 +53,12 @@ class AcmeClient:
         session: aiohttp.ClientSession,
         key: AccountKey,
         publish: Callable[[Json], Awaitable[None]],
+        credentials: str = "",
     ) -> None:
         self._session = session
         self._key = key
         self._publish = publish
+        self._credentials = re.fullmatch(ACCOUNT_LINE, credentials, re.ASCII)
         self._account_url = ""
         self._nonce = ""
         self._nonce_url = ""
@@ -69,7 +74,15 @@ class AcmeClient:
         """
         urls = json.loads((await self._repeated(partial(self._get, directory))).body)
         self._nonce_url = urls["newNonce"]
-        await self._log_in(urls["newAccount"], email)
+        needs_binding = urls.get("meta", {}).get("externalAccountRequired")
+        if needs_binding or self._credentials is not None:
+            await self._find_account(urls["newAccount"])
+        if needs_binding and not self._account_url and self._credentials is None:
+            raise Unavailable(
+                f"{directory} requires account credentials: run 'stack proxy up --ca-account FILE'"
+            )
+        if not self._account_url:
+            await self._log_in(urls["newAccount"], email)
 
         domain = {"type": "dns", "value": name}
         created = await self._post(urls["newOrder"], {"identifiers": [domain]})
@@ -80,10 +93,23 @@ class AcmeClient:
         order = await self._finalize(created.location, order["finalize"], csr)
         return (await self._repeated(partial(self._post, order["certificate"], None))).body
 
+    async def _find_account(self, url: str) -> None:
+        """Look for the key's account, as some servers accept credentials only once."""
+        try:
+            reply = await self._repeated(partial(self._post, url, {"onlyReturnExisting": True}))
+        except _Interrupted:
+            raise
+        except Unavailable:  # there is none yet
+            return
+        self._account_url = reply.location
+
     async def _log_in(self, url: str, email: str) -> None:
         """Create an account for the key, or find the one that it has."""
         contacts = [f"mailto:{email}"] if email else []
-        account = {"termsOfServiceAgreed": True, "contact": contacts}
+        account: Json = {"termsOfServiceAgreed": True, "contact": contacts}
+        if self._credentials is not None:
+            key_id, mac_key = self._credentials.group("key_id", "mac_key")
+            account["externalAccountBinding"] = self._key.binding(url, key_id, mac_key)
         reply = await self._repeated(partial(self._post, url, account))
         self._account_url = reply.location
 

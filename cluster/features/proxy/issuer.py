@@ -141,9 +141,10 @@ class Issuer:
             return Authority(root).sign_site(csr, name, self._clock.now()).encode()
         key = AccountKey(next(pem for file, pem in account.items() if file.endswith(".key")))
         kind = attempts.challenge_kind(attempt, lacking_ports(self._store.view()))
+        publish = partial(self._publish, ca, name, attempt)
         connector = aiohttp.TCPConnector(ssl=client_context(ca.roots))
         async with aiohttp.ClientSession(connector=connector, trust_env=True) as session:
-            client = AcmeClient(session, key, partial(self._publish, ca, name, attempt))
+            client = AcmeClient(session, key, publish, ca.credentials)
             try:
                 return await client.order(ca.url, ca.email, name, csr, kind)
             finally:

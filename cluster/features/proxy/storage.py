@@ -21,7 +21,7 @@ from cluster.model.stack import stack_of
 from cluster.store import proxy
 from cluster.store.state import ClusterState
 from cluster.store.transaction import Transaction
-from stack.engine_api.proxy import CA_ROOT
+from stack.engine_api.proxy import CA_ACCOUNT, CA_ROOT
 
 _CROWDED: Final = 1200
 """From this many directories on, unused ones are removed. This is above the limit on domains, so a
@@ -41,6 +41,7 @@ class Ca(NamedTuple):
         url: the directory URL of an ACME server; empty for the local authority.
         email: the contact of the account.
         roots: the certificates, in PEM, to trust for `url` instead of the system's.
+        credentials: the line with the key that binds a new account to the user's at the authority.
     """
 
     key: str
@@ -48,6 +49,11 @@ class Ca(NamedTuple):
     url: str = ""
     email: str = ""
     roots: str = ""
+    credentials: str = ""
+
+    def __repr__(self) -> str:
+        """Omit the credentials."""
+        return f"Ca({self.key})"
 
     def directory(self, name: str) -> str:
         """Return the directory of a domain."""
@@ -72,8 +78,15 @@ def authority_of(state: ClusterState) -> Ca:
         email = issuer["email"]
         key = _directory_name(host_and_path)
         user = _directory_name(email) or "default"
-        roots = proxy.mounted_secrets(state, spec).get(CA_ROOT, b"").decode("ascii", "ignore")
-        return Ca(key=key, account=f"acme/{key}/users/{user}", url=url, email=email, roots=roots)
+        secrets = proxy.mounted_secrets(state, spec)
+        return Ca(
+            key=key,
+            account=f"acme/{key}/users/{user}",
+            url=url,
+            email=email,
+            roots=secrets.get(CA_ROOT, b"").decode("ascii", "ignore"),
+            credentials=secrets.get(CA_ACCOUNT, b"").decode("ascii", "ignore"),
+        )
     return Ca(key="", account="")
 
 

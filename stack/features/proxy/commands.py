@@ -18,6 +18,7 @@ from stack.compose.loader import load
 from stack.compose.source import Source, SourceFile
 from stack.console.command_context import if_unsupported, pass_client, print_warnings
 from stack.console.confirmation import confirm, yes_option
+from stack.console.files import read_text
 from stack.console.image_options import ImageOptions, StackPinning, image_options
 from stack.console.option_groups import option_group
 from stack.console.output.deploy_output import Output, output_option
@@ -32,7 +33,7 @@ from stack.deploy.poller import Poller
 from stack.deploy.proxy_delivery import wait_for_files
 from stack.engine.client import EngineClient
 from stack.engine.payloads import Json, Service
-from stack.engine_api.proxy import HAND_OVER, ON_MANAGERS, SERVICE, STACK
+from stack.engine_api.proxy import ACCOUNT_LINE, HAND_OVER, ON_MANAGERS, SERVICE, STACK
 from stack.errors import StackError, TimedOut, UsageError
 from stack.features.proxy.certificates import expiry_of, next_attempt_of
 from stack.features.proxy.kept_options import ALL, kept_options
@@ -90,6 +91,11 @@ def proxy() -> None:
         "which browsers do not trust. Default: Let's Encrypt.",
     ),
     click.option("--ca-root", metavar="FILE", help="Root certificate of --ca."),
+    click.option(
+        "--ca-account",
+        metavar="FILE",
+        help="File with KEY_ID:HMAC_KEY, if --ca requires external account binding.",
+    ),
     _repeated("--certificate", "FILE", "Your own certificate, with chain and key in one PEM file."),
     _repeated("--behind", "CIDR", "Load balancer addresses trusted to report client IPs."),
     _repeated("--header", "NAME", "Forward this header despite a '_' or '.'; may end in *."),
@@ -214,6 +220,8 @@ def _check(options: ProxyOptions) -> None:
             ipaddress.ip_network(text)
         except ValueError:
             raise UsageError(f"--behind {text}: write it like 10.0.0.0/24") from None
+    if options.ca_account:
+        _check_account(str(options.ca_account))
     context = ssl.SSLContext(ssl.PROTOCOL_TLS_SERVER)
     path = str(options.ca_root)
     wanted = "a certificate"
@@ -226,6 +234,15 @@ def _check(options: ProxyOptions) -> None:
     except OSError as error:
         reason = f"needs {wanted}, in PEM" if isinstance(error, ssl.SSLError) else error.strerror
         raise UsageError(f"{path}: {reason}") from None
+
+
+def _check_account(path: str) -> None:
+    """Refuse a file that has no credentials; the message must not quote its content."""
+    if not re.fullmatch(ACCOUNT_LINE, read_text(path), re.ASCII):
+        raise UsageError(
+            f"--ca-account {path}: write one line KEY_ID:HMAC_KEY, with the key in base64url as the"
+            " certificate authority shows it"
+        )
 
 
 @proxy.command("status")

@@ -11,7 +11,7 @@ from typing import Any, Final
 
 from stack.engine.client import EngineClient
 from stack.engine.payloads import Json, Service
-from stack.engine_api.proxy import CA_ROOT, OWN_CERTIFICATE, SERVICE
+from stack.engine_api.proxy import CA_ACCOUNT, CA_ROOT, OWN_CERTIFICATE, SERVICE
 from stack.engine_api.well_known import IMAGE_LABEL
 from stack.errors import StackError
 from stack.features.proxy.rules import IMAGE, LOCAL_CA, ProxyOptions, StoredFile
@@ -45,7 +45,7 @@ def kept_options(
     defaults = ProxyOptions()
     replaced = {*given, *reset}
     if "ca" in replaced and given.get("ca", defaults.ca) != earlier.ca:
-        replaced.add("ca_root")  # it belongs to the earlier authority
+        replaced |= {"ca_root", "ca_account"}  # they belong to the earlier authority
     return {
         name: value
         for name, value in earlier._asdict().items()
@@ -72,6 +72,7 @@ def _options_of(client: EngineClient, spec: Json) -> ProxyOptions:
         image=IMAGE if image in _DEFAULT_IMAGES else image,
         ca=issuer.get("ca", LOCAL_CA),
         ca_root=files.get(CA_ROOT, ""),
+        ca_account=files.get(CA_ACCOUNT, ""),
         email=issuer.get("email", ""),
         certificate=tuple(files[f"{OWN_CERTIFICATE}{number}"] for number in range(count)),
         behind=tuple(server.get("trusted_proxies", {}).get("ranges", ())),

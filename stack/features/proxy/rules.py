@@ -87,12 +87,13 @@ class StoredFile(NamedTuple):
 class ProxyOptions(NamedTuple):
     """The options of ``stack proxy up`` with their defaults.
 
-    `ca_root` and `certificate` are paths, or the `StoredFile` of an earlier run.
+    `ca_root`, `ca_account` and `certificate` are paths, or the `StoredFile` of an earlier run.
     """
 
     image: str = IMAGE
     ca: str = LETS_ENCRYPT
     ca_root: str | StoredFile = ""
+    ca_account: str | StoredFile = ""
     email: str = ""
     certificate: tuple[str | StoredFile, ...] = ()
     behind: tuple[str, ...] = ()
@@ -114,6 +115,8 @@ def proxy_project(options: ProxyOptions, cluster_id: str, replicas: int) -> byte
     config = json.dumps(_config(options, cluster_id, own_certificates))
     if options.ca_root:
         files[proxy.CA_ROOT] = options.ca_root
+    if options.ca_account:
+        files[proxy.CA_ACCOUNT] = options.ca_account
     check = ["CMD", "wget", "-qO-", f"http://{_LOCAL}/"]
     caddy = {
         "image": options.image,

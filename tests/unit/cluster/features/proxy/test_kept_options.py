@@ -18,6 +18,7 @@ OPTIONS = {
     "image": ("--image", "mine/caddy:3.0.0"),
     "ca": ("--ca", "https://ca.test/dir"),
     "ca-root": ("--ca-root", "root.pem"),
+    "ca-account": ("--ca-account", "account.pem"),
     "email": ("--email", "a$b@a.test"),
     "certificate": ("--certificate", "a.pem", "--certificate", "b.pem"),
     "behind": ("--behind", "10.0.0.0/24", "--behind", "10.1.0.1"),
@@ -46,6 +47,7 @@ async def up_with(shop: Shop, names: object, *more: str) -> str:
 async def started(shop: Shop) -> Shop:
     for name in ("root", "a", "b"):
         own_certificate(f"{name}.pem", f"{name}.test")
+    Path("account.pem").write_text("id:c2VjcmV0\n")
     await add_nodes(shop, "manager")
     await up_with(shop, OPTIONS)
     return shop
@@ -68,7 +70,7 @@ async def test_a_reset_unsets_one_option(started: Shop, name: str) -> None:
     await started(*UP, "--reset", name)
     after = settings(started)
     assert after != before
-    dropped = {"ca", "ca-root"} if name == "ca" else {name}
+    dropped = {"ca", "ca-root", "ca-account"} if name == "ca" else {name}
     await up_with(started, [one for one in OPTIONS if one not in dropped], "--reset", "all")
     assert settings(started) == after
     await up_with(started, dropped)
@@ -80,6 +82,17 @@ async def test_the_root_certificate_stays_only_with_its_authority(started: Shop)
     assert storage.authority_of(started.state).roots
     await started(*UP, "--ca", LETS_ENCRYPT)
     assert not storage.authority_of(started.state).roots
+    assert not storage.authority_of(started.state).credentials
+
+
+@pytest.mark.parametrize(
+    "text", ["c2VjcmV0", "id:c2VjcmV0!", "id:c2VjcmV0a", "id:c2VjcmV0\nb:c2Vj"]
+)
+async def test_invalid_credentials_are_refused_and_not_shown(shop: Shop, text: str) -> None:
+    Path("account").write_text(text)
+    said = await shop(*UP, "--ca-account", "account", code=2)
+    assert "write one line KEY_ID:HMAC_KEY" in said
+    assert "c2VjcmV0" not in said
 
 
 async def test_the_default_image_of_an_earlier_release_is_not_kept(started: Shop) -> None:
