@@ -10,7 +10,7 @@ from stack.deploy.poller import Poller
 from stack.deploy.stopping import interim_stop_spec, stop_spec
 from stack.deploy.task_status import has_ended
 from stack.engine.client import EngineClient, repeated_if_changed
-from stack.engine.payloads import Json
+from stack.engine.payloads import Json, Node, node_name
 from stack.engine_api.extensions import dependencies_of
 from stack.errors import TimedOut
 
@@ -38,9 +38,12 @@ def stop_services(
     late = TimedOut(f"tasks have not stopped after {timeout_s:g} s: see 'stack ps'")
 
     def advance() -> bool:
-        for name in [one for one in stopping if not _has_tasks(client, one)]:
-            left.remove(stopping.pop(name))
-            report(name)
+        for name in list(stopping):
+            nodes = _nodes_with_tasks(client, name)
+            if all(map(_is_down, nodes)):  # such a node stops its tasks when it returns
+                left.remove(stopping.pop(name))
+                report(name)
+                warn([_may_still_run(name, node) for node in nodes])
         for spec in _next_to_stop(left):
             if spec["Name"] not in stopping:
                 warn(change_service(client, spec["Name"], stop))
@@ -67,10 +70,18 @@ def _next_to_stop(specs: list[Json]) -> list[Json]:
     return [spec for spec in specs if spec["Name"] not in needed] or specs
 
 
-def _has_tasks(client: EngineClient, name: str) -> bool:
-    """Whether a service has a task left on a node that is not down.
+def _nodes_with_tasks(client: EngineClient, name: str) -> list[Node]:
+    """Return the nodes on which a service has a task left."""
+    ids = {one.get("NodeID") for one in client.tasks({"service": name}) if not has_ended(one)}
+    return [node for node in client.nodes() if node["ID"] in ids]
 
-    A node that is down is not waited for, as it stops its tasks when it returns.
-    """
-    nodes = {one.get("NodeID") for one in client.tasks({"service": name}) if not has_ended(one)}
-    return any(one["ID"] in nodes and one["Status"]["State"] != "down" for one in client.nodes())
+
+def _is_down(node: Node) -> bool:
+    return node["Status"]["State"] == "down"
+
+
+def _may_still_run(name: str, node: Node) -> str:
+    return (
+        f"{name} may still run on {node_name(node)}, which is down: that node stops it when it"
+        " returns to the cluster"
+    )
