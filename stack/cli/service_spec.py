@@ -23,10 +23,13 @@ from stack.console.service_names import find_service
 from stack.console.terminal import say
 from stack.deploy.converge import converge, list_ended
 from stack.deploy.events import AnyEvent, ObjectEvent, ServiceEvent
+from stack.deploy.image_digests import image_of
+from stack.deploy.image_pulls import pull_job_image
 from stack.deploy.options import WaitOptions
 from stack.deploy.poller import Poller
 from stack.deploy.progress import past_rollback, update_state
 from stack.deploy.proxy_delivery import specs_of, wait_for_routes
+from stack.deploy.schedule_status import is_scheduled
 from stack.deploy.way_back import add_way_back, service_rollback
 from stack.engine.client import EngineClient
 from stack.engine.payloads import FileKind, Json, Service
@@ -320,6 +323,15 @@ def _apply(
         elif stack:
             add_way_back(error, client, stack, [found["ID"]])
         raise
+    if is_scheduled(found):
+        _pull_new_job_image(client, found, waiting)
+
+
+def _pull_new_job_image(client: EngineClient, before: Service, waiting: _Waiting) -> None:
+    """Have a cron job's changed image pulled now, as its login may expire before the next run."""
+    job = client.service(before["ID"])
+    if image_of(job["Spec"]) != image_of(before["Spec"]):
+        pull_job_image(client, job, 0 if waiting.detach else waiting.timeout_s, output_of().show)
 
 
 def _can_roll_back(client: EngineClient, before: Service, error: NotConverged) -> bool:

@@ -13,6 +13,7 @@ from stack.deploy.plan import Step
 from stack.deploy.poller import INTERVAL_S
 from stack.deploy.schedule_status import is_scheduled
 from stack.engine.client import EngineClient
+from stack.engine.payloads import Service
 from stack.engine_api.well_known import REGISTRY_AUTH_HEADER
 from stack.errors import StackError
 from stack.translate.object_names import stack_label
@@ -56,9 +57,18 @@ def pull_job_images(client: EngineClient, stack: str, waiting: WaitOptions, noti
     """Have the images of cron jobs pulled now: their login may expire before the first run."""
     until_s = time.monotonic() + (0 if waiting.is_detached else waiting.timeout_s)
     for job in filter(is_scheduled, client.services({"label": stack_label(stack)})):
-        name = job["Spec"]["Name"]
-        for node, why in _pull_and_wait(client, job["ID"], until_s).items():
-            notify(WarningEvent(message=f"{name}: its image may be missing on {node}: {why}"))
+        _pull_job_image(client, job, until_s, notify)
+
+
+def pull_job_image(client: EngineClient, job: Service, wait_s: float, notify: Notify) -> None:
+    """Like `pull_job_images`, for one cron job that was changed outside of a deployment."""
+    _pull_job_image(client, job, time.monotonic() + wait_s, notify)
+
+
+def _pull_job_image(client: EngineClient, job: Service, until_s: float, notify: Notify) -> None:
+    name = job["Spec"]["Name"]
+    for node, why in _pull_and_wait(client, job["ID"], until_s).items():
+        notify(WarningEvent(message=f"{name}: its image may be missing on {node}: {why}"))
 
 
 def _pull_and_wait(client: EngineClient, service_id: str, until_s: float) -> dict[str, str]:

@@ -334,3 +334,13 @@ def test_scaling_warns_of_a_volume_that_tasks_do_not_share(
     cli("service", "scale", f"shop_web={replicas}")
     assert ("tasks of shop_web do not share shop_up" in cli.err) == warns
     assert bool(cli.err) == warns
+
+
+def test_the_new_image_of_a_cron_job_is_pulled_before_its_next_run(cli: Cli) -> None:
+    cli("service", "create", "-d", "--name", "job", "i")
+    [job] = cli.engine.services.values()
+    job["Schedule"] = {"Expression": "@daily", "Runs": []}
+    cli("service", "update", "-d", "--label-add", "a=b", "job")
+    assert "its image may be missing" not in cli.err
+    cli("service", "update", "-d", "--image", "j", "job")
+    assert "job: its image may be missing" in cli.err, "this server cannot pull ahead"
