@@ -121,7 +121,7 @@ def _members_block(name: str, kind: type[msgspec.Struct], *, left_out: tuple[str
     lines = textwrap.wrap(head, 100)
     for member, about in schema["properties"].items():
         if member not in left_out:
-            line = f"    {member:<12}{_json_type(about)}"
+            line = f"    {member:<11} {_json_type(about)}"
             lines += textwrap.wrap(line, 100, subsequent_indent=" " * 16)
     return "\n".join(lines)
 
