@@ -29,6 +29,7 @@ from cluster.clock import Clock
 from cluster.daemon.addresses import listening_place, seeds_of, way_to
 from cluster.daemon.config import DaemonConfig
 from cluster.daemon.encryption_key import EncryptionKey
+from cluster.daemon.own_package import package_features
 from cluster.daemon.state_dir import Membership, StateDir
 from cluster.engine.client import EngineClient
 from cluster.engine.engine import Engine
@@ -295,7 +296,12 @@ class WorkerRole:
             resources=msgspec.structs.replace(resources, generic_resources=generic),
             tls_info=tls_info(self.credentials),
             stackd_version=package_version(),
-            features=(*description.features, *self.features.capabilities, *FORMAT_FEATURES),
+            features=(
+                *description.features,
+                *self.features.capabilities,
+                *FORMAT_FEATURES,
+                *package_features(),
+            ),
             full_disks=self._full_disks,
             network_mounts=self._network_mounts,
             wireguard=await self._key.describe(),

@@ -1,12 +1,12 @@
 """Finds the package of Stackyard for a host, and unpacks it there beside earlier ones.
 
-`scripts/package` makes the archives. Nothing is started here: ``bin/stackd install`` does that.
+`stack.hosts.building` makes the archives. ``bin/stackd install`` starts what was unpacked.
 """
 
+import functools
 import hashlib
 import json
 import re
-import subprocess
 import sys
 import tarfile
 import tempfile
@@ -16,6 +16,10 @@ from pathlib import Path
 from typing import Final, NamedTuple, Self
 
 from stack.errors import UsageError
+from stack.hosts.building.cache import users_cache
+from stack.hosts.building.errors import BuildError
+from stack.hosts.building.own_code import ROOT, OwnCode, running_code
+from stack.hosts.building.target import ARCHITECTURES
 from stack.hosts.host import Host, HostError
 from stack.version import package_version
 
@@ -25,13 +29,8 @@ _COPY_TIMEOUT_S: Final = 3600
 _DIGEST_LENGTH: Final = 8
 """So much of the digest in a directory's name tells builds of the same version apart."""
 
-_MAX_BUILD_ERROR: Final = 400
-"""So many characters from the end of a failed build's output are shown."""
-
 _METADATA: Final = ("release.json", "CONTENTS")
 
-_CLONE: Final = Path(__file__).resolve().parents[2]
-_BUILDER: Final = _CLONE / "scripts/package"
 _PLATFORM: Final = "uname -sm; getconf GNU_LIBC_VERSION 2>/dev/null || true"
 _IS_WHOLE: Final = """
 cd "$1" 2>/dev/null && [ "$(sha256sum <CONTENTS)" = "$2  -" ] && sha256sum -c --status CONTENTS &&
@@ -61,6 +60,7 @@ class Package(NamedTuple):
     digest: str  # of its list of contents
     size_bytes: int  # unpacked
     stored_format: int  # the newest format of a cluster's state that it reads
+    code: str  # the checksum of Stackyard's own files; packages before 0.5.0 have none
 
     @property
     def directory(self) -> str:
@@ -72,19 +72,22 @@ class Packages:
     """The packages that a command can bring to hosts, all of one `version`."""
 
     def __init__(self, files: Sequence[str]) -> None:
-        """Read the given archives, else find this client's own package or build it on demand.
+        """Read the given archives, else this client's own package, else build one on demand.
 
         Raises:
-            UsageError: there is none, one is invalid, or their versions differ.
+            UsageError: one is invalid, or their versions differ.
         """
-        paths = [Path(file) for file in files] if files else _own_packages()
-        self._packages = [_read(path) for path in paths]
+        own = Path(sys.prefix).parent  # a package, if this command runs from one
+        self._may_build = not files and not (own / "release.json").exists()
+        if self._may_build:
+            self._packages = self._built_in_clone()
+        else:
+            self._packages = [_read(Path(file)) for file in files or [str(own)]]
         versions = sorted({package.version for package in self._packages})
         if len(versions) > 1:
             raise UsageError(f"--package: expected one version, not {' and '.join(versions)}")
-        self._may_build = not files and _BUILDER.exists()
         self.version = versions[0] if versions else package_version()
-        self.stored_format = self._packages[0].stored_format if versions else _format_of_clone()
+        self._failures: dict[str, str] = {}  # by architecture, so that other hosts fail at once
         self._packing = threading.Lock()
         self._scratch = tempfile.TemporaryDirectory()
 
@@ -93,6 +96,18 @@ class Packages:
 
     def __exit__(self, *_: object) -> None:
         self._scratch.cleanup()
+
+    @property
+    def stored_format(self) -> int:
+        """The newest format of a cluster's state that they read."""
+        return self._code.stored_format if self._may_build else self._packages[0].stored_format
+
+    @property
+    def codes(self) -> set[str]:
+        """The checksums of Stackyard's own files in them; empty for releases before 0.5.0."""
+        if self._may_build:
+            return {self._code.digest}
+        return {package.code for package in self._packages if package.code}
 
     def fitting(self, host: Host) -> Package:
         """Return the package that runs on a host; changes nothing.
@@ -127,20 +142,37 @@ class Packages:
             )
         return package.directory
 
+    @functools.cached_property
+    def _code(self) -> OwnCode:
+        return running_code()
+
+    def _built_in_clone(self) -> list[Package]:
+        """Return the archives that `scripts/package` has built of the code that runs here."""
+        archives = sorted(ROOT.glob(f"dist/stackyard-{package_version()}-linux-*.tar.gz"))
+        return [package for package in map(_read, archives) if package.code == self._code.digest]
+
     def _find_or_build(self, architecture: str, host: Host) -> Package | None:
         with self._packing:
             found = next((one for one in self._packages if one.architecture == architecture), None)
-            if found or not self._may_build or architecture not in ("x86_64", "aarch64"):
+            if found or not self._may_build or architecture not in ARCHITECTURES:
                 return found
+            if architecture in self._failures:
+                raise HostError(self._failures[architecture])
             host.say(f"building the package for {architecture}")
-            output = Path(self._scratch.name, architecture)
-            command = [sys.executable, str(_BUILDER), "--hosts", architecture, f"--output={output}"]
-            done = subprocess.run(command, capture_output=True, text=True, check=False)
-            if done.returncode:
-                reason = done.stderr[-_MAX_BUILD_ERROR:].strip()
-                raise HostError(f"cannot build it: {reason}; or pass --package")
-            self._packages += map(_read, output.glob("*.tar.gz"))
+            try:
+                self._packages.append(self._build(architecture))
+            except (BuildError, OSError) as error:
+                self._failures[architecture] = f"cannot build it: {error}; or pass --package"
+                raise HostError(self._failures[architecture]) from None
             return self._packages[-1]
+
+    def _build(self, architecture: str) -> Package:
+        from stack.hosts.building.assembly import archive_for_hosts  # most commands build nothing
+
+        archive = Path(self._scratch.name, f"{architecture}.tar.gz")
+        code = self._code
+        archive.write_bytes(archive_for_hosts(code, code.lock, architecture, users_cache()))
+        return _read(archive)
 
     def _archive(self, package: Package) -> Path:
         if not package.path.is_dir():
@@ -153,25 +185,6 @@ class Packages:
         return archive
 
 
-def _own_packages() -> list[Path]:
-    """Return the package that this command runs from, or those that were built in its clone."""
-    root = Path(sys.prefix).parent
-    version = package_version()
-    if (root / "release.json").exists():
-        return [root]
-    if _BUILDER.exists():
-        return sorted(_CLONE.glob(f"dist/stackyard-{version}-linux-*.tar.gz"))
-    raise UsageError(
-        f"no package for the hosts: pass --package stackyard-{version}-linux-x86_64.tar.gz, which"
-        " scripts/package builds in a clone"
-    )
-
-
-def _format_of_clone() -> int:
-    source = (_CLONE / "cluster/store/formats.py").read_text()  # which the client must not import
-    return int(re.findall(r"(?m)^NEWEST_FORMAT\b.*= (\d+)$", source)[0])
-
-
 def _read(path: Path) -> Package:
     try:
         files, size_bytes = _read_directory(path) if path.is_dir() else _read_archive(path)
@@ -182,12 +195,13 @@ def _read(path: Path) -> Package:
         if not re.fullmatch(r"[\w.+]+", version):
             raise ValueError(version)
         stored_format = int(release.get("format", 1))
+        code = str(release.get("code", ""))
         digest = hashlib.sha256(files["CONTENTS"]).hexdigest()
     except OSError as error:
         raise UsageError(f"--package {path}: {error.strerror or error}") from None
     except (tarfile.TarError, EOFError, KeyError, TypeError, ValueError):
         raise UsageError(f"--package {path}: not a complete Stackyard package") from None
-    return Package(path, version, machine, glibc, digest, size_bytes, stored_format)
+    return Package(path, version, machine, glibc, digest, size_bytes, stored_format, code)
 
 
 def _read_directory(path: Path) -> tuple[dict[str, bytes], int]:

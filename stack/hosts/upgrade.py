@@ -1,7 +1,7 @@
 """Upgrades all nodes to the release of a package, while their containers keep running.
 
 `stack.hosts.upgrade_order` decides which nodes are next, and `stack.hosts.installed` works on one
-host. Nothing is remembered between runs: a node is due if it has another release, or is unhealthy.
+host. Nothing is remembered between runs: a node is due if it has other code, or is unhealthy.
 """
 
 import contextlib
@@ -17,7 +17,7 @@ from stack.hosts.fleet import AT_ONCE, Fleet
 from stack.hosts.host import HostError
 from stack.hosts.installed import Installed, installed_on
 from stack.hosts.package import Packages
-from stack.hosts.upgrade_order import Member, member_of, reason_to_wait, steps
+from stack.hosts.upgrade_order import Member, has_other_code, member_of, reason_to_wait, steps
 
 HEARTBEAT_LABEL: Final = "com.stackyard.upgrade.heartbeat"
 """On the cluster while heartbeats are rarer: their usual period, which any later run restores."""
@@ -72,8 +72,7 @@ class Upgrade:
         """
         self._skipped = skipped
         members = [member_of(node) for node in nodes if node["ID"] not in skipped]
-        version = self._packages.version
-        self._due = {one.id: one for one in members if one.version != version or one.trouble}
+        self._due = {one.id: one for one in members if self._difference(one) or one.trouble}
         # Before a manager restarts, all managers are asked on their hosts whether they answer.
         asks_managers = any(one.is_manager for one in self._due.values())
         needed = [
@@ -85,6 +84,8 @@ class Upgrade:
         def look_at(one: Member) -> None:
             host = self._hosts[one.id].host
             self._hosts[one.id] = installed_on(host, one.id)
+            if has_other_code(one, self._packages.version, self._packages.codes):
+                host.say(f"{one.name} runs another build of {one.version}")
             self._packages.fitting(host)
             if one.is_manager and self._why_silent(one):
                 self._broken.add(one.id)
@@ -162,6 +163,14 @@ class Upgrade:
             raise
         self._set_heartbeat_period(is_long=False)
 
+    def _difference(self, one: Member) -> str:
+        """Return how a node's release differs from that of the packages, "" if it does not."""
+        if one.version != self._packages.version:
+            return f"still reports {one.version}"
+        if has_other_code(one, self._packages.version, self._packages.codes):
+            return f"still runs another build of {one.version}"
+        return ""
+
     def _connect(self, members: list[Member], nodes: list[Node], user: str) -> None:
         """Log in to the hosts of `members`; `user` is for those that have no recorded login."""
         destinations = self._fleet.locate(self._client, nodes)
@@ -211,9 +220,9 @@ class Upgrade:
             if one.is_manager:
                 installed.ask_manager(self._unlock_key)
             now = member_of(client.node(one.id))
-            if now.trouble or now.version != version:
+            if problem := now.trouble or self._difference(now):
                 well_since.clear()
-                return f"it {now.trouble or f'still reports {now.version}'}"
+                return f"it {problem}"
             since = well_since.setdefault(processes, time.monotonic())
             return "" if time.monotonic() - since >= _STEADY_S else "its services keep restarting"
 

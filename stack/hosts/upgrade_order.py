@@ -5,6 +5,7 @@ from collections.abc import Collection, Iterable, Mapping, Sequence
 from typing import Final, NamedTuple
 
 from stack.engine.payloads import Json, Node, node_name
+from stack.engine_api.code_feature import reported_code
 
 _STAGES: Final = {"dev": -4, "a": -3, "b": -2, "rc": -1}
 """The ranks of versions before a release, which has the rank 0."""
@@ -24,6 +25,7 @@ class Member(NamedTuple):
     role: str  # "leader", "manager" or "worker"
     version: str
     trouble: str
+    code: str = ""  # the checksum of its own files, if it reports one
 
     @property
     def is_manager(self) -> bool:
@@ -51,7 +53,18 @@ def member_of(node: Node) -> Member:
         role=_role(manager),
         version=str(description.get("StackdVersion", "")),
         trouble=trouble,
+        code=reported_code(description.get("Features") or ()),
     )
+
+
+def has_other_code(member: Member, version: str, codes: Collection[str]) -> bool:
+    """Return whether a node reports this version, but runs none of these builds of it.
+
+    Two commits have one version from a release until the next change of `VERSION`, and uncommitted
+    changes do not show in it. If either side has no checksum, the version alone counts.
+    """
+    is_known = bool(member.code and codes)
+    return member.version == version and is_known and member.code not in codes
 
 
 def steps(due: Iterable[Member], batch: int, broken: Collection[str] = ()) -> list[list[Member]]:

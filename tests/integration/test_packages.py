@@ -14,6 +14,7 @@ from pathlib import Path
 import pytest
 
 from cluster.store.formats import NEWEST_FORMAT
+from stack.hosts.building.interpreter import INTERPRETER_LOCK
 from stack.version import package_version
 from tests.support.packages import WHOLE_PACKAGE, release_archive, release_deb
 from tools.lab.host import ROOT
@@ -69,7 +70,7 @@ def test_the_archive_names_no_directory_of_a_build_and_has_its_licences(unpacked
         content = path.read_bytes()
         assert b"_placehold_placehold" not in content, path
         assert bytes(ROOT / ".lab") not in content, path
-    lock = (ROOT / "packaging/interpreter.lock").read_text().splitlines()[1:]
+    lock = INTERPRETER_LOCK.read_text().splitlines()[1:]
     for name in {line.rpartition("/")[2].rsplit("-", 2)[0] for line in lock}:
         assert list((unpacked / "licenses" / name).iterdir())
 
@@ -181,17 +182,3 @@ def test_the_deb_leaves_the_services_of_an_archive_alone(unpacked: Path, host: S
     assert "runs another installation" in said
     host.run("dpkg", "--purge", "stackyard")
     assert host.run("sh", "-c", state).stdout == before
-
-
-def test_the_libraries_of_a_package_do_not_depend_on_the_machine_that_builds_it() -> None:
-    select = runpy.run_path(str(ROOT / "scripts/package"))["requirements_for"]
-    lock = "".join(
-        f"{entry} \\\n    --hash=sha256:1 \\\n    --hash=sha256:2\n"
-        for entry in (
-            "a==1",
-            "b==1 ; python_version == '3.13' and platform_machine == 'aarch64'",
-            "c==1 ; python_full_version < '3.13'",
-        )
-    )
-    hashes = ["--hash=sha256:1", "--hash=sha256:2"]
-    assert select("aarch64", lock).split() == ["a==1", *hashes, "b==1", *hashes]

@@ -57,7 +57,7 @@ def _built(pattern: str, source: str | Path) -> Path:
 
 def _state_of(source: str | Path) -> str:
     files = [ROOT / "scripts/package", ROOT / "cluster/daemon/missing_calls.py"]
-    files += (ROOT / "packaging").rglob("*")
+    files += [*(ROOT / "packaging").rglob("*"), *(ROOT / "stack/hosts/building").iterdir()]
     digest = hashlib.sha256()
     if (tree := Path(source)).is_dir():
         digest.update(source_version().encode())

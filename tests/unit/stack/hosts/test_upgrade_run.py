@@ -23,6 +23,7 @@ class Managers:
 
     def __init__(self) -> None:
         self.versions = {"a": "1", "b": "1", "c": "1"}
+        self.features: dict[str, list[str]] = {}
         self.leader = "a"
         self.restarted: list[str] = []
         self.on_question: Callable[[str], None] = lambda _: None
@@ -32,7 +33,11 @@ class Managers:
         return {
             "ID": name,
             "Spec": {"Labels": {"com.stackyard.ssh": name}},
-            "Description": {"StackdVersion": self.versions[name], "Engine": engine},
+            "Description": {
+                "StackdVersion": self.versions[name],
+                "Engine": engine,
+                "Features": self.features.get(name),
+            },
             "Status": {"State": "ready"},
             "ManagerStatus": {"Leader": name == self.leader, "Reachability": "reachable"},
         }
@@ -54,6 +59,7 @@ class Managers:
     def installed_on(self, host: Host, name: str) -> Any:
         def replace_by(_: str) -> None:
             self.versions[name] = "2"
+            self.features[name] = ["code-new"]
             self.restarted.append(name)
 
         return SimpleNamespace(
@@ -71,7 +77,9 @@ def run(managers: Any, monkeypatch: pytest.MonkeyPatch) -> None:
     monkeypatch.setattr(upgrade, "_STEADY_S", 0)
     monkeypatch.setattr(Host, "connect", lambda _: None)
     monkeypatch.setattr(Host, "needs_password", lambda _: False)
-    packages: Any = SimpleNamespace(version="2", fitting=str, bring=lambda _: "/opt/2")
+    packages: Any = SimpleNamespace(
+        version="2", codes={"new"}, fitting=str, bring=lambda _: "/opt/2"
+    )
     with Fleet(lambda *_: None, str, may_ask=False) as fleet:
         one = upgrade.Upgrade(managers, fleet, packages, batch=1, timeout_s=0)
         one.survey(managers.nodes(), (), "")
@@ -91,6 +99,14 @@ def test_a_manager_that_is_elected_while_others_are_asked_comes_last(
     managers.on_question = elect
     run(managers, monkeypatch)
     assert managers.restarted == ["b", "a", "c"]
+
+
+def test_another_build_of_the_same_version_is_replaced(monkeypatch: pytest.MonkeyPatch) -> None:
+    managers = Managers()
+    managers.versions = dict.fromkeys("abc", "2")
+    managers.features = {"a": ["restart", "code-old"], "b": ["code-new"], "c": ["restart"]}
+    run(managers, monkeypatch)
+    assert managers.restarted == ["a"]
 
 
 def test_no_manager_restarts_while_another_is_dead_and_still_listed_as_ready(

@@ -1,0 +1,1 @@
+"""Builds the package for hosts, for an installed client and for `scripts/package` alike."""

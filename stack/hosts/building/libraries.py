@@ -1,0 +1,122 @@
+"""Fetches the wheels of `requirements.lock` for the hosts' system, whatever this machine is.
+
+pip downloads them, so the user's settings of pip apply: index, logins, proxy and authorities.
+"""
+
+import os
+import re
+import sys
+import tempfile
+from pathlib import Path
+from typing import Final, NamedTuple
+
+from stack.hosts.building.cache import keep, kept
+from stack.hosts.building.errors import BuildError
+from stack.hosts.building.file_tree import Tree, below, unzipped
+from stack.hosts.building.target import NEWEST_GLIBC_MINOR, PYTHON, SITE_PACKAGES
+from stack.hosts.building.tool_calls import run
+
+_ONLY_FOR_BUILDING: Final = ("packaging", "pip", "zstandard")
+"""Hosts do without these libraries, as a client that runs from a package copies that package."""
+
+_OLDEST_GLIBC_MINOR: Final = 5
+"""No tag of a wheel names an older release than glibc 2.5."""
+
+
+class Requirement(NamedTuple):
+    """A library as NAME==VERSION, with the checksums of its files for all systems."""
+
+    pin: str
+    digests: list[str]
+
+    def __str__(self) -> str:
+        return " ".join([self.pin, *(f"--hash=sha256:{digest}" for digest in self.digests)])
+
+
+def library_files(architecture: str, lock: str, cache: Path) -> Tree:
+    """Return the libraries of a lock file where the interpreter finds them, with their licences.
+
+    Raises:
+        BuildError: a wheel is not in the cache, and cannot be downloaded.
+    """
+    tree: Tree = {}
+    for wheel in wheels(architecture, lock, cache):
+        tree |= unzipped(wheel)
+    return below(SITE_PACKAGES, tree)
+
+
+def wheels(architecture: str, lock: str, cache: Path) -> list[bytes]:
+    """Return a wheel for each library of a lock file, and download those that the cache lacks."""
+    # The lock does not say which checksum is for which system, so each system has a directory.
+    directory = cache / f"wheels-{PYTHON}-2.{NEWEST_GLIBC_MINOR}-{architecture}"
+    found = []
+    missing = []
+    for requirement in requirements_for(architecture, lock):
+        candidates = (kept(directory, digest) for digest in requirement.digests)
+        if wheel := next(filter(None, candidates), None):
+            found.append(wheel)
+        else:
+            missing.append(requirement)
+    if missing:
+        with tempfile.TemporaryDirectory() as scratch:
+            download_wheels(architecture, missing, Path(scratch))
+            for path in sorted(Path(scratch).iterdir()):
+                found.append(path.read_bytes())
+                keep(directory, found[-1])
+    return found
+
+
+def requirements_for(architecture: str, lock: str) -> list[Requirement]:
+    """Evaluate the markers of a lock file for the package; pip would do it for this machine."""
+    from packaging.markers import Marker  # the packages for hosts lack it
+
+    system = {
+        "os_name": "posix",
+        "sys_platform": "linux",
+        "platform_system": "Linux",
+        "platform_machine": architecture,
+        "implementation_name": "cpython",
+        "platform_python_implementation": "CPython",
+        "python_version": PYTHON,
+        "python_full_version": f"{PYTHON}.0",
+    }
+    entries = re.findall(r"(?m)^(\w\S+) *(?:;(.*?))? (--hash.*)", lock.replace("\\\n", " "))
+    return [
+        Requirement(pin, re.findall(r"sha256:(\w+)", hashes))
+        for pin, marker, hashes in entries
+        if pin.partition("==")[0] not in _ONLY_FOR_BUILDING
+        if not marker or Marker(marker).evaluate(system)
+    ]
+
+
+def download_wheels(architecture: str, requirements: list[Requirement], directory: Path) -> None:
+    """Let pip download wheels into a directory, and compare their checksums.
+
+    Raises:
+        BuildError: pip failed.
+    """
+    minors = range(NEWEST_GLIBC_MINOR, _OLDEST_GLIBC_MINOR - 1, -1)
+    tags = [*(f"manylinux_2_{minor}" for minor in minors), "manylinux2014"]
+    with tempfile.TemporaryDirectory() as scratch:
+        Path(scratch, "lock").write_text("".join(f"{one}\n" for one in requirements))
+        try:
+            run(
+                *(sys.executable, "-Pm", "pip", "download", "--quiet", "--no-input"),
+                *("--disable-pip-version-check", "--implementation=cp"),
+                *(f"--python-version={PYTHON}", "--only-binary=:all:"),
+                *(f"--platform={tag}_{architecture}" for tag in tags),
+                *("--require-hashes", "--no-deps", f"--requirement={scratch}/lock"),
+                f"--dest={directory}",
+                variables=_index_of_uv(),
+            )
+        except BuildError as error:
+            advice = "check the connection, or set HTTPS_PROXY or PIP_INDEX_URL"
+            raise BuildError(f"{error}; {advice}") from None
+
+
+def _index_of_uv() -> dict[str, str]:
+    """Return the variable that sends pip to the index which the user has set only for uv."""
+    index = os.environ.get("UV_DEFAULT_INDEX") or os.environ.get("UV_INDEX_URL")
+    if not index or os.environ.get("PIP_INDEX_URL"):
+        return {}
+    return {"PIP_INDEX_URL": re.sub(r"^[\w.-]+=", "", index)}  # uv allows NAME=URL
