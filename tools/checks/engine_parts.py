@@ -108,15 +108,7 @@ PARTS = (
         ),
     ),
     Part("previews", "20.10", ("tests/e2e/test_previews.py",)),
-    Part(
-        "project-data",
-        "28,20.10",
-        (
-            "tests/e2e/test_lost_project_files.py",
-            "tests/e2e/test_old_server.py",
-            "tests/e2e/test_project_data.py",
-        ),
-    ),
+    Part("upgrade", "20.10", ("tests/e2e/test_cluster_upgrade.py",), is_in_order=True),
     Part(
         "recordings",
         "20.10",
@@ -162,7 +154,6 @@ PARTS = (
             "tests/e2e/test_stacks.py",
         ),
     ),
-    Part("upgrade", "20.10", ("tests/e2e/test_cluster_upgrade.py",), is_in_order=True),
     Part(
         "proxy",
         "20.10",
@@ -170,6 +161,15 @@ PARTS = (
             "tests/e2e/test_proxy.py",
             "tests/e2e/test_label_proxies.py",
             "tests/e2e/test_cron_jobs.py",
+        ),
+    ),
+    Part(
+        "project-data",
+        "28,20.10",
+        (
+            "tests/e2e/test_lost_project_files.py",
+            "tests/e2e/test_old_server.py",
+            "tests/e2e/test_project_data.py",
         ),
     ),
     Part("engines", "28,20.10", ("tests/e2e/test_engines.py",)),
