@@ -36,7 +36,7 @@ from stack.engine.payloads import Json, Service
 from stack.engine_api.proxy import ACCOUNT_LINE, HAND_OVER, ON_MANAGERS, SERVICE, STACK
 from stack.errors import StackError, TimedOut, UsageError
 from stack.features.proxy.certificates import expiry_of, next_attempt_of
-from stack.features.proxy.kept_options import ALL, kept_options
+from stack.features.proxy.kept_options import ALL, dropped_values, earlier_options, kept_options
 from stack.features.proxy.probe import problems_of
 from stack.features.proxy.rules import (
     IMAGE,
@@ -138,7 +138,8 @@ def up(
         _check(ProxyOptions(**given))
         services = client.services()
         deployed = next((one for one in services if one["Spec"]["Name"] == SERVICE), None)
-        kept = kept_options(client, deployed, given, [one.replace("-", "_") for one in reset])
+        earlier = earlier_options(client, deployed, reset)
+        kept = kept_options(earlier, given, [one.replace("-", "_") for one in reset])
         options = ProxyOptions(**kept, **given)
         found = client.proxy(options.constraint)
         if not (replicas := found.get("PossibleReplicas")):
@@ -151,6 +152,8 @@ def up(
         if kept:
             flags = ", ".join(f"--{_flag(name)}" for name in kept)
             say(f"Keeping the earlier {flags}; --reset returns an option to its default.", err=True)
+        for text in dropped_values(earlier, given):
+            output.show(WarningEvent(message=text))
         content = proxy_project(options, found["ClusterID"], replicas)
         source = Source((SourceFile("stack proxy up", content),), str(Path.cwd()), {})
         wanted = translated(load(source, STACK, ()))

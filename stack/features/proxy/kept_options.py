@@ -5,8 +5,9 @@ They are read from the proxy's service and from Caddy's configuration, which
 """
 
 import base64
+import ipaddress
 import json
-from collections.abc import Collection, Mapping
+from collections.abc import Collection, Iterator, Mapping
 from typing import Any, Final
 
 from stack.engine.client import EngineClient
@@ -23,25 +24,32 @@ _DEFAULT_IMAGES: Final = frozenset({"caddy:2.11", "caddy:2.11.7", IMAGE})
 """The defaults of all releases. A proxy that runs one of them moves on to the present default."""
 
 
-def kept_options(
-    client: EngineClient, service: Service | None, given: Mapping[str, Any], reset: Collection[str]
-) -> dict[str, Any]:
-    """Return the options of the proxy's `service` that are neither given, reset nor the default.
-
-    All options are named as in `ProxyOptions`.
+def earlier_options(
+    client: EngineClient, service: Service | None, reset: Collection[str]
+) -> ProxyOptions:
+    """Return the options of the proxy's `service`; the defaults without one, or if all are reset.
 
     Raises:
         StackError: the service is not as ``stack proxy up`` has made it.
     """
     if service is None or ALL in reset:
-        return {}
+        return ProxyOptions()
     try:
-        earlier = _options_of(client, service["Spec"])
+        return _options_of(client, service["Spec"])
     except (LookupError, ValueError, TypeError):
         raise StackError(
             f"cannot read the earlier options from service {SERVICE}, as it was changed by hand: "
             f"give all options, and add --reset {ALL}"
         ) from None
+
+
+def kept_options(
+    earlier: ProxyOptions, given: Mapping[str, Any], reset: Collection[str]
+) -> dict[str, Any]:
+    """Return the `earlier` options that are neither given, reset nor the default.
+
+    All options are named as in `ProxyOptions`.
+    """
     defaults = ProxyOptions()
     replaced = {*given, *reset}
     if "ca" in replaced and given.get("ca", defaults.ca) != earlier.ca:
@@ -51,6 +59,25 @@ def kept_options(
         for name, value in earlier._asdict().items()
         if name not in replaced and value != getattr(defaults, name)
     }
+
+
+def dropped_values(earlier: ProxyOptions, given: Mapping[str, Any]) -> Iterator[str]:
+    """Yield a warning for each given option that lacks some of its `earlier` values.
+
+    Stored certificates cannot be read, so they are only counted.
+    """
+    advice = "give all values of that option each time"
+    behind = [str(ipaddress.ip_network(one)) for one in given.get("behind", earlier.behind)]
+    for name, values in (("behind", behind), ("header", given.get("header", earlier.header))):
+        if dropped := [one for one in getattr(earlier, name) if one not in values]:
+            yield f"the proxy no longer has --{name} {', '.join(dropped)}: to keep it, {advice}"
+    number = len(given.get("certificate", earlier.certificate))
+    if number < len(earlier.certificate):
+        yield (
+            f"the proxy had {len(earlier.certificate)} of your certificates, and now has only"
+            f" {number}; other domains get theirs from the CA: to keep them all, give"
+            " --certificate for each"
+        )
 
 
 def _options_of(client: EngineClient, spec: Json) -> ProxyOptions:

@@ -77,6 +77,14 @@ async def test_a_reset_unsets_one_option(started: Shop, name: str) -> None:
     assert settings(started) == before
 
 
+async def test_a_repeatable_option_names_the_values_that_it_drops(started: Shop) -> None:
+    assert "warning: the proxy" not in await up_with(started, ["certificate", "behind", "header"])
+    said = await started(*UP, "--certificate", "a.pem", "--behind", "10.0.0.0/24")
+    assert "had 2 of your certificates, and now has only 1" in said
+    assert "no longer has --behind 10.1.0.1/32:" in said
+    assert "no longer has --header" not in said
+
+
 async def test_the_root_certificate_stays_only_with_its_authority(started: Shop) -> None:
     await up_with(started, ["ca"])
     assert storage.authority_of(started.state).roots
