@@ -13,6 +13,7 @@ import msgspec
 
 from cluster.durable_files import make_directory, write_atomically
 from cluster.errors import FatalStorageError
+from cluster.log import log
 from cluster.model.network_view import NodeView
 
 FILE: Final = "network.json"
@@ -69,17 +70,22 @@ class StoredState(msgspec.Struct, frozen=True, kw_only=True, omit_defaults=True)
 
 
 def load(directory: Path) -> StoredState:
-    """Read the state; without a file it is empty and partial.
+    """Read the state; without a file, or with a damaged one, it is empty and partial.
+
+    The engine and the node's agent then provide again what the file held.
 
     Raises:
-        FatalStorageError: the file cannot be read or is damaged.
+        FatalStorageError: the file cannot be read.
     """
     path = directory / FILE
     try:
         return msgspec.json.decode(path.read_bytes(), type=StoredState)
     except FileNotFoundError:
         return StoredState(is_partial=True)
-    except (OSError, msgspec.DecodeError) as error:
+    except (msgspec.DecodeError, UnicodeDecodeError) as error:
+        log.warning("rebuilding a damaged file", path=str(path), error=str(error))
+        return StoredState(is_partial=True)
+    except OSError as error:
         raise FatalStorageError(
             f"{path}: {error}; move it away to start without it: running containers stay connected,"
             " and their networks are read again from the engine and the node's agent"

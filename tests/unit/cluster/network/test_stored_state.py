@@ -26,7 +26,13 @@ def test_a_state_can_be_loaded_again(tmp_path: Path) -> None:
     assert [path.name for path in directory.iterdir()] == ["network.json"]
 
 
-def test_a_damaged_file_is_reported_with_a_workaround(tmp_path: Path) -> None:
-    (tmp_path / "network.json").write_text("{")
+@pytest.mark.parametrize("content", [b"", b"{", b'{"view": 1}', b'{"retained": ["\xff"]}'])
+def test_a_damaged_file_counts_as_a_lost_one(tmp_path: Path, content: bytes) -> None:
+    (tmp_path / "network.json").write_bytes(content)
+    assert load(tmp_path) == StoredState(is_partial=True)
+
+
+def test_a_file_that_cannot_be_read_is_reported_with_a_workaround(tmp_path: Path) -> None:
+    (tmp_path / "network.json").mkdir()
     with pytest.raises(FatalStorageError, match=r"network\.json: .* move it away"):
         load(tmp_path)
