@@ -13,6 +13,7 @@ from cluster.commands.stack_revisions import has_services, stack_object
 from cluster.errors import FailedPrecondition, InvalidArgument
 from cluster.model.ids import NewId
 from cluster.model.node import Node
+from cluster.model.service import ServiceSpec
 from cluster.model.spec_struct import SpecStruct
 from cluster.model.stack import Preview, Stack, archived_name, plain_name, stack_of
 from cluster.model.units import SECOND_NS, DurationNs, after
@@ -21,6 +22,7 @@ from cluster.store.previews import being_removed, preview_of, preview_owning
 from cluster.store.state import ClusterState
 from cluster.store.transaction import Transaction
 from stack.engine_api.previews import FEATURE, LONGEST_LIFETIME_S
+from stack.engine_api.well_known import IMAGE_LABEL
 
 
 class WantedPreview(SpecStruct, frozen=True, kw_only=True, gc=False):
@@ -87,9 +89,27 @@ def check_not_preview(state: ClusterState, name: str) -> None:
     preview = preview_of(state, name)
     if preview is not None and not preview.has_ended:
         raise FailedPrecondition(
-            f"stack {name} is a preview, and is deleted with its data when it expires",
-            hint="deploy it with --preview, or choose another name",
+            _expiry_text(name),
+            hint="deploy it with `stack deploy --preview`, or choose another name",
         ).naming_no_others()
+
+
+def check_not_from_stack_file(state: ClusterState, spec: ServiceSpec) -> None:
+    """Refuse a single new service of a preview that ``docker stack deploy`` sends."""
+    if IMAGE_LABEL in spec.labels:
+        check_not_preview(state, stack_of(spec.labels))
+
+
+def expiry_warnings(state: ClusterState, before: ServiceSpec, now: ServiceSpec) -> list[str]:
+    """Warn of an update of a preview's service outside a deployment, unless it only scales it.
+
+    It may come from ``docker stack deploy``, whose user does not expect the data to expire.
+    """
+    name = stack_of(now.labels)
+    only_scales = before.mode != now.mode and replace(before, mode=now.mode) == now
+    if only_scales or preview_of(state, name) is None:
+        return []
+    return [_expiry_text(name)]
 
 
 def older_managers(state: ClusterState) -> list[Node]:
@@ -102,6 +122,10 @@ def nodes_to_clean(state: ClusterState, preview: Preview) -> list[Node]:
     """Return the nodes that may still have something of a preview that has ended."""
     members = (node for node in state.nodes if not node.status.has_left)
     return [node for node in members if node.id not in preview.cleaned_nodes]
+
+
+def _expiry_text(name: str) -> str:
+    return f"stack {name} is a preview, and is deleted with its data when it expires"
 
 
 def _check_managers(state: ClusterState) -> None:

@@ -5,6 +5,7 @@ from http import HTTPStatus
 
 import msgspec
 from aiohttp import web
+from msgspec.structs import replace
 
 from cluster.api.context import RequestContext
 from cluster.api.convert.services import down_nodes, service_json, service_status
@@ -20,6 +21,7 @@ from cluster.api.routing import Routes, computed
 from cluster.commands import services
 from cluster.commands.image_scope import pinned
 from cluster.commands.lookup import find_service
+from cluster.commands.previews import check_not_from_stack_file, expiry_warnings
 from cluster.commands.service_validation import validate_service_spec
 from cluster.engine.api_version import ApiVersion
 from cluster.errors import InvalidArgument
@@ -74,11 +76,13 @@ async def make_service(api: RequestContext, request: ApiRequest) -> web.StreamRe
     api.check_own("service", spec.name, spec.labels)
     auth = _credentials(request).given
     named = api.node.manager().pushed_images
-    accepted = await store.update(
-        lambda tx: services.create_service(
-            tx, pinned(tx.state, named, spec, api.caller.token), api.new_id, auth
-        )
-    )
+
+    def create(tx: Transaction) -> services.Accepted:
+        check_not_from_stack_file(tx.state, spec)
+        wanted = pinned(tx.state, named, spec, api.caller.token)
+        return services.create_service(tx, wanted, api.new_id, auth)
+
+    accepted = await store.update(create)
     return json_response(
         kept(ID=accepted.service_id, Warnings=accepted.warnings), status=HTTPStatus.CREATED
     )
@@ -166,7 +170,9 @@ async def _requested_change(
         is_same = validate_service_spec(tx.state, spec, former) == former
         token = api.caller.token
         wanted = pinned(tx.state, named, spec, token, None if is_same else former)
-        return services.update_service(tx, service_text, version, wanted, credentials)
+        accepted = services.update_service(tx, service_text, version, wanted, credentials)
+        warnings = expiry_warnings(tx.state, former, find_service(tx.state, service_text).spec)
+        return replace(accepted, warnings=(*accepted.warnings, *warnings))
 
     return change
 

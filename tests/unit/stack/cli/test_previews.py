@@ -104,6 +104,19 @@ async def test_a_preview_runs_beside_production_and_says_what_differs(cluster: C
     await cluster.stack("diff", "--resolve-image", "never", "--preview", "shop-pr-1")
 
 
+async def test_dockers_stack_deploy_is_told_that_the_stack_is_a_preview(cluster: Cluster) -> None:
+    await cluster.stack(*PREVIEW, "shop-pr-1")
+    expiry = "stack shop-pr-1 is a preview, and is deleted with its data when it expires"
+    web = await cluster.get("/services/shop-pr-1_web")
+    other = {**web["Spec"], "Name": "shop-pr-1_db"}
+    status, answer = await cluster.api("POST", "/services/create", other)
+    assert status == 400
+    assert expiry in answer["message"]
+    update = f"/services/shop-pr-1_web/update?version={web['Version']['Index']}"
+    assert expiry in (await cluster.api("POST", update, web["Spec"]))[1]["Warnings"]
+    assert expiry not in await cluster.stack("service", "scale", "-d", "shop-pr-1_web=0")
+
+
 async def test_an_unchanged_deployment_moves_the_expiry(cluster: Cluster) -> None:
     await cluster.stack(*PREVIEW, "--expires", "1h", "shop-pr-1")
     first = (await cluster.get("/stacks/shop-pr-1"))["Preview"]["ExpiresAt"]
