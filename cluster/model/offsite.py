@@ -47,11 +47,18 @@ class Destination(SpecStruct, frozen=True, kw_only=True, gc=False):
 
 
 class Saved(ObjectStruct, frozen=True, kw_only=True, gc=False):
-    """The newest snapshot of a volume, and why the last attempt to save or fetch one failed."""
+    """The newest snapshot of a volume, and why the last attempt to save or fetch one failed.
+
+    The snapshot of `shrunk_at` was a fraction of the one before it, which had `larger_bytes`.
+    `is_dump` is None if an older leader has stored the record.
+    """
 
     at: Timestamp = Timestamp(0)
     size_bytes: int = 0
     error: str = ""
+    is_dump: bool | None = None
+    shrunk_at: Timestamp = Timestamp(0)
+    larger_bytes: int = 0
 
 
 class Offsite(ObjectStruct, frozen=True, kw_only=True, gc=False):

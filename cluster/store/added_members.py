@@ -88,6 +88,9 @@ PASSED_OVER: Final = frozenset(
         "PortExtensions.allow_at",
         "RemovedNode.hostname",  # without it, the tasks of that node show its ID
         "Rollout.is_unreported",  # without it, the doctor does not warn of the rollback
+        "Saved.is_dump",  # without these three, the doctor does not warn of a volume that shrinks
+        "Saved.larger_bytes",
+        "Saved.shrunk_at",
         "Service.anonymous_targets",
         "Service.follows_storage",  # without it, a service is placed as that manager would
         "Service.nodes_with_paths",  # the same

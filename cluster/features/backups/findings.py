@@ -28,7 +28,12 @@ from cluster.features.backups.rules.lost_volumes import age_of
 from cluster.features.backups.rules.offsite import PAUSED
 from cluster.features.backups.rules.plans import is_alone, lack_of_nodes, targets
 from cluster.features.backups.rules.restore_tests import LATE_NS, next_restore_test
-from cluster.features.backups.rules.retention import has_shrunk, room_warnings, shrink_warning
+from cluster.features.backups.rules.retention import (
+    has_shrunk,
+    offsite_shrink_warning,
+    room_warnings,
+    shrink_warning,
+)
 from cluster.locality.homes import homes_of
 from cluster.locality.renewal import is_renewable
 from cluster.locality.restored import doubt_about, unreported_nodes, way_to_reports
@@ -69,7 +74,12 @@ def backup_findings(
         text = "backups of volumes reach this node through the leader"
         remedy = f"open TCP port {LINK_PORT} between all nodes"
         yield finding("warning", "volumes", node, text, remedy)
+    on_nodes = backed_up_names(state)
     for status in offsite_statuses(state, now):
+        warning = offsite_shrink_warning(state, status.name, status.saved, now)
+        if warning is not None and status.name not in on_nodes:
+            text = f"volume {status.name} {warning.problem}"
+            yield finding("warning", "volumes", homes_of(state)[status.name], text, warning.remedy)
         is_repetition = status.reason == PAUSED and status.name != CLUSTER  # one finding says so
         if status.trouble and not is_repetition:
             yield _offsite_finding(status, delay_of(status.name, is_offsite=True), now)

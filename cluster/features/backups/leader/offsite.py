@@ -39,6 +39,7 @@ from cluster.features.backups.rules.groups import (
     restoring_service,
 )
 from cluster.features.backups.rules.plans import error_text
+from cluster.features.backups.rules.retention import offsite_shrinking
 from cluster.features.registry.storage.image_store import ImageStore
 from cluster.features.volumes.leader.control import VolumeControl
 from cluster.features.volumes.leader.pipes import TRANSFER_TIMEOUT_S
@@ -367,7 +368,9 @@ class OffsiteBackups:
         await self._carry_out(frozen.source, step)
         record = frozen.records[name]
         size_bytes = 0 if record.is_empty else max(1, record.size_bytes)  # 0 stands for no files
-        await self._note(setting, (name,), at=new.at, size_bytes=size_bytes, error="")
+        outcome = offsite_shrinking(setting.saved.get(name, Saved()), new, size_bytes)
+        outcome |= {"at": new.at, "size_bytes": size_bytes, "is_dump": new.is_dump}
+        await self._note(setting, (name,), error="", **outcome)
 
     async def _pause_if_replaced(self, setting: Offsite) -> None:
         """Pause and raise if the destination has a newer line, which a restored cluster writes."""

@@ -28,6 +28,7 @@ from cluster.locality.homes import homes_of
 from cluster.model.cron import time_text
 from cluster.model.ids import NodeId
 from cluster.model.node import Node
+from cluster.model.offsite import OffsiteSnapshot, Saved
 from cluster.model.units import SECOND_NS, Timestamp
 from cluster.model.volume import VolumeBackup, VolumeHome
 from cluster.store.backup_pins import pins_in
@@ -40,6 +41,8 @@ DAY_NS: Final = 24 * 3600 * SECOND_NS
 SHRUNK_BY: Final = 4
 SHRUNK_FROM_BYTES: Final = 64 * 1024
 """A volume has shrunk if a backup of at least this size is so many times larger than the newest."""
+
+_OFFSITE_WARNING_NS: Final = 3 * DAY_NS  # as long as for backups on nodes by default
 
 FULL_DISK_ACTION: Final = "backup rm (disk full)"
 """In the audit log, which is the record of backups that were removed early."""
@@ -178,8 +181,37 @@ def _moments_of_volume(backups: Sequence[VolumeBackup], home: VolumeHome) -> Ite
 
 def has_shrunk(before: VolumeBackup, after: VolumeBackup) -> bool:
     """Whether a volume is a fraction of what it was; a dump is not compared with files."""
-    least_bytes = max(SHRUNK_FROM_BYTES, SHRUNK_BY * after.size_bytes)
-    return before.is_dump == after.is_dump and before.size_bytes >= least_bytes
+    return before.is_dump == after.is_dump and _is_fraction(after.size_bytes, before.size_bytes)
+
+
+def _is_fraction(size_bytes: int, larger_bytes: int) -> bool:
+    return larger_bytes >= max(SHRUNK_FROM_BYTES, SHRUNK_BY * size_bytes)
+
+
+def offsite_shrinking(last: Saved, new: OffsiteSnapshot, size_bytes: int) -> dict[str, int]:
+    """Return the members of `Saved` that record it if a new snapshot is a fraction of the last."""
+    is_comparable = last.is_dump == new.is_dump and last.at >= new.line
+    if is_comparable and _is_fraction(size_bytes, last.size_bytes):
+        return {"shrunk_at": new.at, "larger_bytes": last.size_bytes}
+    return {}
+
+
+def offsite_shrink_warning(
+    state: ClusterState, name: str, saved: Saved, now: Timestamp
+) -> VolumeWarning | None:
+    """Return a warning for some days after a volume's off-site snapshots have shrunk.
+
+    It ends earlier if the volume grows again, or gets its data replaced.
+    """
+    home = homes_of(state).get(name)
+    since = max(now - _OFFSITE_WARNING_NS, home.generation if home is not None else now)
+    if saved.shrunk_at <= since or not _is_fraction(saved.size_bytes, saved.larger_bytes):
+        return None
+    return VolumeWarning(
+        f"has shrunk from {format_size(saved.larger_bytes)} to {format_size(saved.size_bytes)}",
+        f"if data was lost, restore a snapshot from before {time_text(saved.shrunk_at)} while it"
+        f" is kept: `stack backup offsite snapshots {name}`",
+    )
 
 
 def shrink_warning(state: ClusterState, group: Group, name: str) -> VolumeWarning | None:

@@ -6,10 +6,12 @@ import pytest
 from msgspec.structs import replace
 
 from cluster.errors import FailedPrecondition, InvalidArgument, NotFound
+from cluster.features.backups.findings import backup_findings
 from cluster.features.backups.rules import offsite as rules
 from cluster.features.backups.rules.groups import desired_backups
 from cluster.features.backups.rules.health import offsite_statuses
-from cluster.locality.homes import homes_of, report_volumes, use_volume
+from cluster.features.backups.rules.retention import offsite_shrinking
+from cluster.locality.homes import homes_of, report_volumes, set_home, use_volume
 from cluster.model.container import ContainerSpec, Mount, VolumeOptions
 from cluster.model.node import Node, NodeDescription
 from cluster.model.offsite import (
@@ -252,3 +254,23 @@ def test_only_managers_and_workers_that_were_always_older_get_credentials() -> N
     for setting, one in ((seen(during, new), old), (during, node("n2")), (replaced, old)):
         with pytest.raises(FailedPrecondition, match="stack cluster upgrade"):
             is_relayed(seen(setting, one), one)
+
+
+def shrink_findings(now_s: float, saved: Saved, generation_s: float = 0) -> list[str]:
+    tx = cluster_with_volume(now_s, saved)
+    set_home(tx, "data", replace(homes_of(tx.state)["data"], generation=seconds(generation_s)))
+    found = backup_findings(tx.state, tx.now, lambda *_, **__: "")
+    return [one.text for one in found if "shrunk" in one.text]
+
+
+def test_the_doctor_warns_for_three_days_of_a_volume_that_has_shrunk() -> None:
+    last = Saved(at=seconds(10), size_bytes=8_000_000, is_dump=False)
+    new = OffsiteSnapshot(at=seconds(20), line=seconds(1))
+    saved = replace(last, at=new.at, size_bytes=1000, **offsite_shrinking(last, new, 1000))
+    assert shrink_findings(30, saved) == ["volume data has shrunk from 8 MB to 1 kB"]
+    assert not shrink_findings(30 + 3 * 24 * 3600, saved)
+    assert not shrink_findings(30, replace(saved, size_bytes=7_000_000)), "it has grown again"
+    assert not shrink_findings(30, saved, generation_s=25), "it was restored"
+    assert not offsite_shrinking(last, new, 3_000_000)
+    assert not offsite_shrinking(last, replace(new, is_dump=True), 1000)
+    assert not offsite_shrinking(last, replace(new, line=seconds(15)), 1000), "other data"
