@@ -24,11 +24,13 @@ from cluster.locality.claims import remember_paths
 from cluster.locality.mount_conflicts import asked_by, other_options
 from cluster.model.ids import NewId, ServiceId
 from cluster.model.meta import Meta
+from cluster.model.mount_policy import policy_of
 from cluster.model.registry_login import RegistryAuth
 from cluster.model.service import Service, ServiceSpec, UpdateStatus
 from cluster.model.stack import stack_of
 from cluster.model.task import Stay
 from cluster.model.task_state import TaskState
+from cluster.model.volume_mounts import mounts_of
 from cluster.orchestrator import update_failures
 from cluster.orchestrator.dependencies import dependents_among
 from cluster.store.state import ClusterState
@@ -282,7 +284,21 @@ def _accepted(
         anonymous = anonymous_warnings(before, state, spec.name)
         unapplied = unapplied_warnings(state, spec)
         warnings = (*failure_warnings(spec), *unapplied, *warnings, *anonymous, *changed)
+        warnings = (*warnings, *_skipped_backups(before, spec))
     return Accepted(service_id=service.id, warnings=warnings)
+
+
+def _skipped_backups(before: ClusterState, spec: ServiceSpec) -> list[str]:
+    """Warn of the volumes that a deployment would have backed up before this new image."""
+    former = before.service_by_name(spec.name)
+    if former is None or former.spec.image == spec.image:
+        return []
+    return [
+        f"volume {mount.source} has before_deploy, but got no backup before this image: only"
+        " `stack deploy` and `stack up` take one"
+        for mount in mounts_of(spec.task_template)
+        if policy_of(mount).before_deploy
+    ]
 
 
 def _is_intermediate(tx: Transaction, service: Service) -> bool:

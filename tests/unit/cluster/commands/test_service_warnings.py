@@ -21,8 +21,9 @@ from cluster.model.service import (
 )
 from cluster.model.volume import NodeVolume
 from cluster.store.transaction import Transaction
+from stack.engine_api.backup_policy import BackupPolicy
 from stack.engine_api.well_known import EXTENSION_LABEL
-from tests.support.builders import counting_ids, make_node, make_state, seconds
+from tests.support.builders import counting_ids, make_cluster, make_node, make_state, seconds
 from tests.support.memory_store import MemoryStore
 from tests.unit.cluster.commands.transactions import spec
 
@@ -114,3 +115,20 @@ def test_a_fixed_address_that_no_task_can_have_is_named(
         'Labels["com.stackyard.ext"].networks.n.ipv4_address: 10.0.0.9 is stored but not assigned'
     )
     assert reason in warning
+
+
+@pytest.mark.parametrize("before_deploy", [False, True])
+def test_a_new_image_outside_a_deployment_names_the_backup_that_it_skips(before_deploy) -> None:
+    options = VolumeOptions(labels=BackupPolicy(backups=1, before_deploy=before_deploy).labels())
+    mount = Mount(type="volume", source="data", target="/data", volume_options=options)
+
+    def with_image(image: str) -> ServiceSpec:
+        container = ContainerSpec(image=image, mounts=(mount,))
+        return ServiceSpec(name="db", task_template=TaskSpec(container_spec=container))
+
+    tx = Transaction(make_state(make_cluster(), make_node("a")), seconds(1000))
+    create_service(tx, with_image("db:1"), counting_ids())
+    for image, is_said in (("db:1", False), ("db:2", before_deploy)):
+        version = next(iter(tx.state.services)).meta.version
+        warnings = update_service(tx, "db", version, with_image(image)).warnings
+        assert any("volume data has before_deploy" in one for one in warnings) == is_said
