@@ -50,6 +50,7 @@ from cluster.errors import (
     NotManager,
     Unavailable,
 )
+from cluster.features.backups.dependences import RecentDependences
 from cluster.features.backups.leader.control import BackupControl
 from cluster.features.doctor.leader import network_stats
 from cluster.features.interface import Feature
@@ -202,6 +203,9 @@ class MemoryNode:
     def leader_id(self) -> NodeId | None:
         return None if self.memory is None else MANAGER_ID
 
+    def is_voter(self, raft_id: int) -> bool:
+        return True
+
     def lag_of(self, node: Node) -> ManagerLag | None:
         return None
 
@@ -212,7 +216,11 @@ class MemoryNode:
 
     def part(self, kind: type) -> Any:
         self.store()
-        made = {VolumeControl: self.volumes, ImageReplication: self.images}
+        made = {
+            VolumeControl: self.volumes,
+            ImageReplication: self.images,
+            RecentDependences: RecentDependences,
+        }
         return made[kind]() if kind in made else self
 
     leading_part = part

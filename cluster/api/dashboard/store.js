@@ -5,8 +5,8 @@
 //   if (!live.isReady) return html`<${Waiting} on=${live} />`;
 //   live.nodes.map(…); live.tasks.byId.get(id);
 //
-// Kinds: nodes, services, tasks, usage, volumes, domains (`shape.js` says what is in them), stacks and
-// networks (as the API has them). Nodes, services and tasks arrive as they change: the server sends
+// Kinds: nodes, services, tasks, usage, volumes, domains (`shape.js` says what is in them), stacks,
+// networks and dependences (as the API has them). Nodes, services and tasks arrive as they change: the server sends
 // only what differs from the last answer. The others are fetched every few seconds while some view
 // shows them, once for all views. A hidden tab asks for nothing.
 // A kind may have a query, as in "usage?service=ID": it is in the result by the kind's name.
@@ -32,6 +32,7 @@ const POLLED = {
   stacks: { path: "/stacks", everyS: 15, id: "Name" },
   networks: { path: "/networks", everyS: 15, id: "Id" },
   volumes: { path: "/stackyard/volumes", everyS: 20, shape: volumesOf },
+  dependences: { path: "/stackyard/dependences", everyS: 20, shape: (answer) => answer },
   domains: { path: "/stackyard/entry", everyS: 20, shape: domainsOf },
 };
 

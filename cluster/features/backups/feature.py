@@ -6,6 +6,7 @@ from functools import partial
 from typing import Final
 
 from cluster.features.backups import convert
+from cluster.features.backups.dependences import RecentDependences
 from cluster.features.backups.findings import (
     backup_findings,
     restore_test_findings,
@@ -18,7 +19,14 @@ from cluster.features.backups.leader.other_volume import OtherVolumeRestores
 from cluster.features.backups.leader.preview_data import PreviewData
 from cluster.features.backups.leader.relay import SCRATCH
 from cluster.features.backups.leader.runs import BackupRuns
-from cluster.features.backups.routes import of_stacks, offsite, on_nodes, other_volume, preview_data
+from cluster.features.backups.routes import (
+    node_loss,
+    of_stacks,
+    offsite,
+    on_nodes,
+    other_volume,
+    preview_data,
+)
 from cluster.features.backups.rules.data_rollbacks import interrupted_findings
 from cluster.features.backups.rules.groups import check_backups, with_backups
 from cluster.features.backups.rules.lost_volumes import offer_for
@@ -46,6 +54,7 @@ def _on_manager(manager: ManagerContext) -> None:
     )
     restores = OtherVolumeRestores(store, requests, volumes, control.runs, control.restores, saver)
     manager.add(restores)
+    manager.add(RecentDependences())
     manager.add(PreviewData(store, volumes, restores))
     shutil.rmtree(manager.directories.tasks / SCRATCH, ignore_errors=True)  # of a killed stackd
     manager.duties.append(manager.add(saver).run)
@@ -66,6 +75,7 @@ BACKUPS: Final = Feature(
     name="backups",
     routes=(
         *on_nodes.ROUTES,
+        *node_loss.ROUTES,
         *of_stacks.ROUTES,
         *offsite.ROUTES,
         *other_volume.ROUTES,

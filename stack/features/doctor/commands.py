@@ -2,10 +2,12 @@
 
 import contextlib
 from collections.abc import Iterator
+from urllib.parse import quote
 
 import click
 
-from stack.console.command_context import pass_client
+from stack.console.command_context import if_unsupported, pass_client
+from stack.console.option_groups import text_option
 from stack.console.output.rows import table_columns
 from stack.console.output.tables import Listing, list_options
 from stack.console.terminal import say
@@ -20,13 +22,15 @@ from stack.engine_api.wording import counted, name_some
 from stack.errors import StackError
 
 _COLUMNS = table_columns("Severity", "Check", "Node", "Text=FINDING", "Remedy")
+_LOSS_COLUMNS = table_columns("Kind", "Name", "Outcome", "Text=WHAT HAPPENS", "Command")
 
 
 @click.command()
 @click.option("--strict", is_flag=True, help="Exit with 1 for warnings too.")
+@text_option("--if-lost NODE", "Only say what would happen if this node died now.")
 @list_options
 @pass_client
-def doctor(client: EngineClient, *, strict: bool, listing: Listing) -> None:
+def doctor(client: EngineClient, *, strict: bool, if_lost: str, listing: Listing) -> None:
     """Diagnose problems on all nodes and between them.
 
     Takes about five seconds. Checks nodes, managers, engines, disks, services, cron jobs, volumes,
@@ -35,8 +39,14 @@ def doctor(client: EngineClient, *, strict: bool, listing: Listing) -> None:
 
     Without a leader, and on a locked manager, only the managers are checked.
 
+    With --if-lost, nothing is checked on the nodes. It is then an error if the loss would stop a
+    service, cost the managers their majority, or destroy data that has no backup.
+
     Exit codes: 0 no errors; 1 errors found, or the cluster cannot be reached.
     """
+    if if_lost:
+        _show_loss(client, if_lost, listing, is_strict=strict)
+        return
     found = client.diagnose()
     is_for_people = listing.form == "table" and not listing.quiet
     problems = [one for one in found if one["Severity"] != "note"]
@@ -52,6 +62,18 @@ def doctor(client: EngineClient, *, strict: bool, listing: Listing) -> None:
     failures = problems if strict else [one for one in problems if one["Severity"] == "error"]
     if failures:
         raise StackError(f"{counted(len(failures), 'problem' if strict else 'error')} found")
+
+
+def _show_loss(client: EngineClient, node: str, listing: Listing, *, is_strict: bool) -> None:
+    with if_unsupported(StackError("--if-lost: upgrade stackd on the managers first")):
+        answer = client.request("GET", f"/stackyard/nodes/{quote(node, safe='')}/loss")
+    effects = answer["Effects"]
+    problems = [one for one in effects if one["Severity"] != "note"]
+    listing.show(problems if listing.quiet else effects, _LOSS_COLUMNS, "Name")
+    failures = problems if is_strict else [one for one in problems if one["Severity"] == "error"]
+    if failures:
+        names = _named([one["Name"] for one in failures])
+        raise StackError(f"the loss of {answer['Node']} affects {names}")
 
 
 _MAX_NAMED = 10

@@ -1,10 +1,11 @@
-// One node: what is wrong with it, its last day, its tasks, and what a user may do with it.
+// One node: what is wrong with it, what its loss would do, its last day, its tasks, and what a user may do with it.
 
 import { get, send } from "../api.js";
 import { Ago, canWrite, Card, change, Empty, html, Page, seesWhole, StateDot, Table, useMemo, Waiting } from "../components.js";
 import { binaryBytes, compareNames, cores, count } from "../format.js";
 import { taskName } from "../shape.js";
 import { refresh, useLive } from "../store.js";
+import { NodeLoss } from "./node_loss.js";
 import { NodeUsage } from "./usage.js";
 import { NodeRole, NodeState, Used } from "./nodes.js";
 
@@ -24,6 +25,7 @@ export default function Node({ params }) {
   return html`<${Page} title=${node.name} over=${html`<a href="#/nodes">Nodes</a>`} aside=${canWrite() && seesWhole() && html`<${Actions} node=${node} running=${rows.filter((task) => task.isWanted).length} />`}>
     ${problems.map((text) => html`<p key=${text} class=${`notice ${kind} inside`}>${text}</p>`)}
     <${Card}><${Facts} node=${node} used=${usage?.nodes.get(node.id)} /></${Card}>
+    ${seesWhole() && html`<${NodeLoss} key=${node.id} node=${node} changes=${nodes.map((one) => one.state + one.availability + one.role).join()} />`}
     <${NodeUsage} node=${node} />
     <${Card} title=${count(rows.length, "task")}>
       <${Table}

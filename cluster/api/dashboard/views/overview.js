@@ -1,4 +1,4 @@
-// The first view: what needs attention, and all nodes with their tasks in one picture.
+// The first view: what needs attention, what the loss of a node would cost, and all nodes with their tasks in one picture.
 
 import {
   Ago,
@@ -9,6 +9,7 @@ import {
   html,
   Meter,
   Page,
+  seesWhole,
   StateDot,
   stateKind,
   useEffect,
@@ -21,8 +22,10 @@ import { binaryBytes, cores, count, percent, since } from "../format.js";
 import { conditionOf, findProblems } from "../problems.js";
 import { taskName } from "../shape.js";
 import { useLive } from "../store.js";
+import { NewestBackups } from "./backups.js";
 import { Domains } from "./domains.js";
 import { LastLines } from "./last_lines.js";
+import { Dependences } from "./node_loss.js";
 import { WayBack } from "./way_back.js";
 
 const PROBLEMS_SHOWN = 6;
@@ -44,6 +47,7 @@ export default function Overview() {
         ? html`<${Problems} nodes=${nodes} services=${services} tasks=${tasks} />`
         : html`<${Card}><${Empty} title="Nothing is deployed yet">Deploy a compose file with <code>stack deploy -c docker-compose.yml NAME</code></${Empty}></${Card}>`
     }
+    ${services.length > 0 && html`<div class="columns">${seesWhole() && html`<${Dependences} />`}<${NewestBackups} /></div>`}
     <${Picture} ...${live} />
     <${Domains} services=${services} />
   </${Page}>`;

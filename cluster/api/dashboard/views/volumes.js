@@ -5,6 +5,7 @@ import { Ago, Badge, Card, Empty, Filter, html, Page, StateDot, Table, toast, us
 import { bytes, count } from "../format.js";
 import { volumesOf } from "../shape.js";
 import { useLive } from "../store.js";
+import { NewestBackups } from "./backups.js";
 
 export default function Volumes() {
   const live = useLive("volumes");
@@ -53,8 +54,9 @@ export default function Volumes() {
     </${Card}>
     ${paths.length > 0 &&
     html`<${Card} title="Bind mounts that keep services on a node"><${Table} caption="Bind mounts" columns=${PATH_COLUMNS} rows=${paths} /></${Card}>`}
+    <${NewestBackups} isWhole text=${text} />
     ${backups.length > 0 &&
-    html`<${Card} title="Backups"><${Table} caption="Backups" columns=${BACKUP_COLUMNS} rows=${backups} more=${troubleOf} /></${Card}>`}
+    html`<${Card} title="Backups by node"><${Table} caption="Backups" columns=${BACKUP_COLUMNS} rows=${backups} more=${troubleOf} /></${Card}>`}
     ${oldCopies > 0 &&
     html`<p class="note">${count(oldCopies, "old copy", "old copies")} stayed when volumes were moved. <code>stack volume prune</code> removes old copies.</p>`}
   </${Page}>`;

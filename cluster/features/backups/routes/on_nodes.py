@@ -10,6 +10,7 @@ from cluster.api.request import ApiRequest
 from cluster.api.routing import Routes
 from cluster.errors import NotFound, Unavailable
 from cluster.features.backups.leader.control import BackupControl
+from cluster.features.backups.leader.offsite import OffsiteBackups
 from cluster.features.backups.leader.restores import RestorePlan
 from cluster.features.volumes.routes import job_begun, named_node, record
 from cluster.locality.homes import homes_of
@@ -69,7 +70,7 @@ async def verify_volume(api: RequestContext, request: ApiRequest) -> web.StreamR
     return await job_begun(api, api.node.leading_part(BackupControl).verify(name), [name], None)
 
 
-@ROUTES.add("POST", "/stackyard/volumes/{name}/backup", audit="backup run")
+@ROUTES.add("POST", "/stackyard/volumes/{name}/backup", audit="backup run", dashboard="act")
 async def back_up_volume(api: RequestContext, request: ApiRequest) -> web.StreamResponse:
     """Begin to back up a volume on other nodes now, and keep that backup for ``keep`` seconds."""
     name = _used_volume(api, request)
@@ -78,6 +79,16 @@ async def back_up_volume(api: RequestContext, request: ApiRequest) -> web.Stream
         expected = "seconds, up to a year"
         keep_s = read_number("keep", request.query["keep"], expected, high=LONGEST_KEEP_S)
     job_id = api.node.leading_part(BackupControl).back_up(name, keep_s)
+    return await job_begun(api, job_id, [name], None)
+
+
+@ROUTES.add(
+    "POST", "/stackyard/volumes/{name}/offsite-backup", audit="backup offsite run", dashboard="act"
+)
+async def back_up_offsite(api: RequestContext, request: ApiRequest) -> web.StreamResponse:
+    """Begin to back up one volume off-site now, with those that are backed up together with it."""
+    name = _used_volume(api, request)
+    job_id = api.node.leading_part(OffsiteBackups).begin_save([name])
     return await job_begun(api, job_id, [name], None)
 
 

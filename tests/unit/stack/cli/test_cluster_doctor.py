@@ -91,3 +91,9 @@ def test_a_network_is_shown_with_its_counters(engine: Any, capsys: Any) -> None:
     assert said.err == "warning: network yard: no counters from node beta: it is down\n"
     assert run(["-H", host, "network", "inspect", "yard"]) == 0
     assert "Counters" not in capsys.readouterr().out
+
+
+def test_an_older_manager_cannot_say_what_a_loss_would_do(engine: Any, capsys: Any) -> None:
+    _, host = engine
+    assert run(["-H", host, "cluster", "doctor", "--if-lost", "alpha"]) == 1
+    assert "upgrade stackd on the managers" in capsys.readouterr().err
