@@ -44,6 +44,7 @@ NOT_TYPED: Final = {
         ),
         "tests/integration/test_packages.py installs both, on a host with systemd",
     ),
+    "uv tool install git+URL": "`scripts/soak install` does, with a mirror of PyPI in the lab",
     "stack node add root@h1 root@h2 root@h3": _SSH,
     "stack node uninstall h3": _SSH,
     "stack migrate root@h1 shop": "tests/e2e/test_migrate.py does, on hosts with systemd and sshd",
