@@ -1,10 +1,12 @@
 """Sets up the measuring of resource usage on every node."""
 
 from contextlib import suppress
+from functools import partial
 from pathlib import Path
 
 from cluster.features.interface import NodeContext
 from cluster.features.usage import convert
+from cluster.features.usage.node.history_file import HistoryFile
 from cluster.features.usage.node.reader import UsageReader
 from cluster.features.usage.node.sampler import UsageSampler
 from cluster.metrics.page import MetricsPage
@@ -28,6 +30,6 @@ def set_up(node: NodeContext) -> None:
             convert.add_usage(page, await sampler.counters(), node.agent.tasks)
 
     node.capabilities.append(FEATURE)
-    node.loops.append(sampler.run)
+    node.loops.append(partial(sampler.run, HistoryFile(node.directories.tasks)))
     node.metrics.append(add_metrics)
     node.queries.handle(UsageOrder, sampler.respond, methods.REPORT_USAGE)

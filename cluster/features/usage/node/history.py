@@ -10,8 +10,8 @@ A *place* is the number of a step since 1970. Values are kept in ring buffers, b
 import heapq
 import math
 from array import array
-from collections.abc import Collection, Sequence
-from typing import Final
+from collections.abc import Collection, Mapping, Sequence
+from typing import Any, Final, NamedTuple
 
 from cluster.model.usage import (
     LONG_HISTORY_S,
@@ -40,6 +40,22 @@ _WIDTH: Final = len(_NOTHING)
 _DIGITS: Final = 4  # after the point; further ones are noise of the 32-bit numbers
 
 
+class StoredSeries(NamedTuple):
+    """The buffers of a series, and the newest place with a value."""
+
+    steps: bytes
+    long_steps: bytes
+    last: int
+
+
+class StoredHistory(NamedTuple):
+    """A copy of a history: the places in its two rings, and its series."""
+
+    steps: bytes
+    long_steps: bytes
+    series: Mapping[str, StoredSeries]
+
+
 class UsageHistory:
     """The series of a node, by the ID of the node, of a service or of a task."""
 
@@ -47,6 +63,32 @@ class UsageHistory:
         self._series: dict[str, _Series] = {}
         self._steps = _Ring(_STEPS)
         self._long_steps = _Ring(_LONG_STEPS)
+
+    @classmethod
+    def of(cls, stored: StoredHistory) -> "UsageHistory":
+        """Return the history of which `stored` is a copy.
+
+        Raises:
+            ValueError: its buffers have other sizes.
+        """
+        history = cls()
+        history._steps.fill(stored.steps)
+        history._long_steps.fill(stored.long_steps)
+        for key, copy in stored.series.items():
+            series = _Series()
+            series.steps.fill(copy.steps)
+            series.long_steps.fill(copy.long_steps)
+            series.last = copy.last
+            history._series[key] = series
+        return history
+
+    def stored(self) -> StoredHistory:
+        """Return a copy that later records do not change."""
+        series = {
+            key: StoredSeries(bytes(one.steps), bytes(one.long_steps), one.last)
+            for key, one in self._series.items()
+        }
+        return StoredHistory(bytes(self._steps), bytes(self._long_steps), series)
 
     def record(self, node_id: str, sample: UsageSample) -> None:
         """Store what was used in the step that ends nearest to the sample's time."""
@@ -102,20 +144,35 @@ class UsageHistory:
             del self._series[key]
 
 
-class _Ring:
+class _Buffer:
+    """A fixed number of numbers, which can be copied to and from bytes."""
+
+    _numbers: "array[Any]"
+
+    def __bytes__(self) -> bytes:
+        return self._numbers.tobytes()
+
+    def fill(self, content: bytes) -> None:
+        numbers = array(self._numbers.typecode, content)
+        if len(numbers) != len(self._numbers):
+            raise ValueError(f"{len(numbers)} numbers instead of {len(self._numbers)}")
+        self._numbers = numbers
+
+
+class _Ring(_Buffer):
     """Says which places of a ring hold values, and which have been overwritten or skipped."""
 
     def __init__(self, size: int) -> None:
-        self._places = array("q", [-1]) * size
+        self._numbers = array("q", [-1]) * size
 
     def mark(self, place: int) -> None:
-        self._places[place % len(self._places)] = place
+        self._numbers[place % len(self._numbers)] = place
 
     def has(self, place: int) -> bool:
-        return self._places[place % len(self._places)] == place
+        return bool(self._numbers[place % len(self._numbers)] == place)
 
 
-class _Values:
+class _Values(_Buffer):
     """The values of one series in a ring."""
 
     def __init__(self, size: int) -> None:

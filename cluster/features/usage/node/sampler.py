@@ -11,6 +11,7 @@ from typing import Final, NamedTuple
 
 from cluster.clock import Clock
 from cluster.features.usage.node.history import UsageHistory
+from cluster.features.usage.node.history_file import HistoryFile
 from cluster.features.usage.node.reader import UsageReader
 from cluster.log import log
 from cluster.model.ids import NodeId, TaskId
@@ -34,6 +35,9 @@ SHARED_S: Final = 1.0
 
 SHORTEST_S: Final = 0.01
 """The kernel counts a host's CPU time in steps of 0.01 s."""
+
+SAVE_EVERY_S: Final = 3600.0
+"""A crash costs at most so much of the history; a stackd that is stopped saves all of it."""
 
 
 class _Reading(NamedTuple):
@@ -67,23 +71,13 @@ class UsageSampler:
         self._newest: _Reading | None = None
         self._previous: _Reading | None = None
 
-    async def run(self) -> None:
-        """Record the history until cancelled."""
-        before: _Reading | None = None
-        problem = ""
-        while True:
-            try:
-                newest = await self._read()
-            except OSError as error:
-                if str(error) != problem:
-                    problem = str(error)
-                    log.warning("cannot read the usage of this node", error=problem)
-            else:
-                if before is not None and newest is not before:
-                    self._history.record(self._node_id, self._usage(before, newest))
-                before = newest
-                problem = ""
-            await asyncio.sleep(STEP_S - self._clock.now() / SECOND_NS % STEP_S)
+    async def run(self, file: HistoryFile) -> None:
+        """Continue the history in a file until cancelled."""
+        self._history = await asyncio.to_thread(file.load)
+        try:
+            await self._record(file)
+        finally:
+            file.save(self._history.stored())
 
     async def counters(self) -> UsageCounters:
         """Return the kernel's counters, at most a second old.
@@ -110,6 +104,27 @@ class UsageSampler:
             return UsageReport(sample=await self.sample())
         except OSError as error:
             return UsageReport(error=f"it cannot read its kernel's counters: {error}")
+
+    async def _record(self, file: HistoryFile) -> None:
+        saved_s = self._clock.monotonic_s()
+        before: _Reading | None = None
+        problem = ""
+        while True:
+            try:
+                newest = await self._read()
+            except OSError as error:
+                if str(error) != problem:
+                    problem = str(error)
+                    log.warning("cannot read the usage of this node", error=problem)
+            else:
+                if before is not None and newest is not before:
+                    self._history.record(self._node_id, self._usage(before, newest))
+                before = newest
+                problem = ""
+            if self._clock.monotonic_s() - saved_s >= SAVE_EVERY_S:
+                saved_s = self._clock.monotonic_s()
+                await asyncio.to_thread(file.save, self._history.stored())
+            await asyncio.sleep(STEP_S - self._clock.now() / SECOND_NS % STEP_S)
 
     async def _read(self) -> _Reading:
         async with self._reading:

@@ -4,11 +4,13 @@ from __future__ import annotations
 
 import asyncio
 from collections.abc import Iterable
+from pathlib import Path
 
 import pytest
 
+from cluster.features.usage.node.history_file import FILE_NAME, HistoryFile
 from cluster.features.usage.node.reader import RunningContainer
-from cluster.features.usage.node.sampler import UsageSampler
+from cluster.features.usage.node.sampler import SAVE_EVERY_S, UsageSampler
 from cluster.model.ids import NodeId, TaskId
 from cluster.model.usage import (
     HostCounters,
@@ -92,12 +94,12 @@ async def test_viewers_within_a_second_share_a_reading(
 
 
 async def test_a_viewer_gets_all_counters_after_a_reading_for_the_history(
-    sampler: UsageSampler, kernel: Kernel, clock: ManualClock
+    sampler: UsageSampler, kernel: Kernel, clock: ManualClock, tmp_path: Path
 ) -> None:
     await sampler.sample()
     clock.advance(15)
     async with asyncio.TaskGroup() as group:
-        running = group.create_task(sampler.run())
+        running = group.create_task(sampler.run(HistoryFile(tmp_path)))
         while kernel.readings < 2:
             await asyncio.sleep(0.01)
         clock.advance(0.5)
@@ -123,13 +125,15 @@ async def test_an_unknown_series_has_no_history(sampler: UsageSampler) -> None:
 
 
 async def test_a_viewer_does_not_shift_the_history(
-    sampler: UsageSampler, kernel: Kernel, clock: ManualClock
+    sampler: UsageSampler, kernel: Kernel, clock: ManualClock, tmp_path: Path
 ) -> None:
     """The step that ends at :15 has the reading that a viewer caused a moment before."""
     clock.advance(9.9)  # 0.1 s before the end of a step
     step = int(clock.now() / 10**9) // 15 * 15
     async with asyncio.TaskGroup() as group:
-        running = group.create_task(sampler.run())
+        running = group.create_task(sampler.run(HistoryFile(tmp_path)))
+        while not kernel.readings:
+            await asyncio.sleep(0.01)
         await asyncio.sleep(0.01)
         clock.advance(14.8)
         await sampler.sample()
@@ -142,3 +146,44 @@ async def test_a_viewer_does_not_shift_the_history(
     assert kernel.readings == 2
     assert answer.history is not None
     assert answer.history.cpu_cores == (None, 1.0)
+
+
+async def test_the_history_is_saved_every_hour_and_at_the_end_and_is_continued(
+    sampler: UsageSampler, kernel: Kernel, clock: ManualClock, tmp_path: Path
+) -> None:
+    clock.advance(9.95)  # just before the end of a step, so the sampler hardly sleeps
+    file = HistoryFile(tmp_path)
+    path = tmp_path / FILE_NAME
+    async with asyncio.TaskGroup() as group:
+        running = group.create_task(sampler.run(file))
+        while not kernel.readings:
+            await asyncio.sleep(0.01)
+        clock.advance(SAVE_EVERY_S)
+        while not path.exists():
+            await asyncio.sleep(0.01)
+        path.unlink()
+        running.cancel()
+    times = UsageTimes(start=int(clock.now() / 10**9) // 15 * 15, step_s=15, count=1)
+    async with asyncio.TaskGroup() as group:
+        restarted = UsageSampler(kernel, clock, NodeId("n1"), dict, list, lambda: "/var/lib/docker")
+        readings = kernel.readings
+        running = group.create_task(restarted.run(file))
+        while kernel.readings == readings:
+            await asyncio.sleep(0.01)
+        running.cancel()
+    order = UsageOrder(id="o", times=times, series="web")
+    history = (await restarted.respond(order)).history
+    assert history is not None
+    assert history.cpu_cores[0]
+    assert history == (await sampler.respond(order)).history
+
+
+def test_a_damaged_history_begins_anew_and_a_missing_directory_is_not_made(tmp_path: Path) -> None:
+    file = HistoryFile(tmp_path)
+    empty = file.load().stored()
+    file.save(empty._replace(steps=bytes(8)))
+    assert file.load().stored() == empty
+    (tmp_path / FILE_NAME).write_bytes(b"x" * 20)
+    assert file.load().stored() == empty
+    HistoryFile(tmp_path / "gone").save(empty)
+    assert not (tmp_path / "gone").exists()
