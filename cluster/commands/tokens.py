@@ -95,17 +95,8 @@ def create_token(  # noqa: PLR0913 (one for each member)
         allowed = (READ_ONLY,)
     elif not (stacks or is_personal):
         raise InvalidArgument("Stacks: name at least one stack that the token may deploy")
-    for pattern in stacks:
-        if not _PATTERN.fullmatch(pattern):
-            raise InvalidArgument(
-                f"Stacks: {pattern!r}: use the name of a stack, in which * matches any characters"
-            )
-    for word in allowed:
-        names_something = _DOMAIN.fullmatch(word) or _SOURCE.fullmatch(word)
-        if word not in (*GRANTABLE, WORKERS_ONLY) and not (read_only or names_something):
-            examples = f"{HTTP}app.example.com", f"{DATA_FROM}shop-staging"
-            known = ", ".join((*GRANTABLE, WORKERS_ONLY, *examples))
-            raise InvalidArgument(f"Allow: {word!r} is not one of {known}")
+    if not read_only:
+        _check_grants(stacks, allowed)
     _check_until(tx, until)
     namesakes = tx.state.tokens.find("name", name)
     if any(one.is_personal for one in namesakes):
@@ -132,6 +123,39 @@ def create_token(  # noqa: PLR0913 (one for each member)
     return Credential(token_id, f"stk_{token_id}_{secret}")
 
 
+def grant_to_token(
+    tx: Transaction,
+    text: str,
+    *,
+    stacks: tuple[str, ...],
+    allowed: tuple[str, ...],
+    networks: tuple[str, ...],
+) -> None:
+    """Give the deploy token with the name or ID `text` more rights; its secret stays.
+
+    Raises:
+        InvalidArgument: an invalid pattern or permission, or one that this token cannot have.
+    """
+    token = find_token(tx.state, text)
+    if token.is_read_only or token.is_personal:
+        raise InvalidArgument(
+            f"token {token.name} is personal or read-only, and has no stacks: create another token"
+        )
+    _check_grants(stacks, allowed)
+    if token.previews is not None:
+        if networks:
+            raise InvalidArgument("Networks: previews share nothing: leave it out")
+        _check_harmless(allowed)
+    wider = replace(
+        token,
+        stacks=tuple(dict.fromkeys((*token.stacks, *stacks))),
+        allowed=tuple(dict.fromkeys((*token.allowed, *allowed))),
+        networks=tuple(dict.fromkeys((*token.networks, *networks))),
+    )
+    if wider != token:
+        tx.update(wider)
+
+
 def limit_to_previews(tx: Transaction, text: str, limits: PreviewLimits) -> None:
     """Make the token with the name or ID `text` one that can touch only previews.
 
@@ -143,11 +167,7 @@ def limit_to_previews(tx: Transaction, text: str, limits: PreviewLimits) -> None
         raise InvalidArgument("Previews: a personal token is for the whole cluster: leave it out")
     if token.is_read_only or token.networks:
         raise InvalidArgument("Previews: they share nothing: leave out ReadOnly and Networks")
-    for word in token.allowed:
-        if word in GRANTABLE and word not in _HARMLESS_TO_OTHERS:
-            raise InvalidArgument(
-                f"Allow: {word!r} lets a preview reach other stacks: leave it out"
-            )
+    _check_harmless(token.allowed)
     if limits.most_previews < 1:
         raise InvalidArgument(f"Previews.MaxCount: {limits.most_previews} is below 1")
     if not _LEAST_MEMORY_BYTES <= limits.default_memory_bytes <= limits.most_memory_bytes:
@@ -266,6 +286,28 @@ def authenticate(state: ClusterState, text: str, now: Timestamp) -> DeployToken:
             f"{token.name} --expires TIME`"
         )
     return narrowed(token, state)
+
+
+def _check_grants(stacks: tuple[str, ...], allowed: tuple[str, ...]) -> None:
+    for pattern in stacks:
+        if not _PATTERN.fullmatch(pattern):
+            raise InvalidArgument(
+                f"Stacks: {pattern!r}: use the name of a stack, in which * matches any characters"
+            )
+    for word in allowed:
+        names_something = _DOMAIN.fullmatch(word) or _SOURCE.fullmatch(word)
+        if word not in (*GRANTABLE, WORKERS_ONLY) and not names_something:
+            examples = f"{HTTP}app.example.com", f"{DATA_FROM}shop-staging"
+            known = ", ".join((*GRANTABLE, WORKERS_ONLY, *examples))
+            raise InvalidArgument(f"Allow: {word!r} is not one of {known}")
+
+
+def _check_harmless(allowed: tuple[str, ...]) -> None:
+    for word in allowed:
+        if word in GRANTABLE and word not in _HARMLESS_TO_OTHERS:
+            raise InvalidArgument(
+                f"Allow: {word!r} lets a preview reach other stacks: leave it out"
+            )
 
 
 def _digest(secret: str) -> str:

@@ -105,6 +105,13 @@ class DeployToken(
         return READ_ONLY in self.allowed
 
     @property
+    def grants(self) -> tuple[str, ...]:
+        """Its stacks, permissions and networks, in words."""
+        stacks = (f"stack {name}" for name in self.stacks)
+        networks = (f"network {name}" for name in self.networks)
+        return (*stacks, *self.allowed, *networks)
+
+    @property
     def secret_digest(self) -> str:
         """The digest of the secret alone."""
         return self.digest.removeprefix(_DISABLED).removeprefix(_READER)

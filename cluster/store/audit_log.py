@@ -271,10 +271,22 @@ def _changes_of(change: Change, before: ClusterState) -> Iterator[AuditedChange]
         case Stack():
             yield from _of_stack(deed, item, former)
         case DeployToken():
-            scope = f"for {', '.join(item.stacks)}" if item.stacks else "read-only"
-            note = "" if deed == "removed" else scope
-            done: Deed = "rotated" if deed == "updated" else deed
-            yield AuditedChange(deed=done, kind="token", name=item.name, note=printable(note))
+            yield _of_token(deed, item, former)
+
+
+def _of_token(deed: Deed, token: DeployToken, former: DeployToken | None) -> AuditedChange:
+    if deed == "removed":
+        return AuditedChange(deed=deed, kind="token", name=token.name)
+    if token.is_personal:
+        note = "personal, read-only" if token.is_read_only else "personal, full access"
+    else:
+        note = f"for {', '.join(token.stacks)}" if token.stacks else "read-only"
+    if former is not None and token.grants != former.grants:
+        added = (word for word in token.grants if word not in former.grants)
+        note = f"granted {', '.join(added)}"
+    elif deed == "updated":
+        deed = "rotated"
+    return AuditedChange(deed=deed, kind="token", name=token.name, note=printable(note))
 
 
 def _of_stack(deed: Deed, stack: Stack, former: Stack | None) -> Iterator[AuditedChange]:

@@ -1,11 +1,13 @@
 """``stack token``: manages deploy tokens, which may deploy certain stacks or only read."""
 
 import re
+from collections.abc import Iterable
+from urllib.parse import quote
 
 import click
 
 from stack.compose.quantities import size_bytes
-from stack.console.command_context import pass_client, print_warnings
+from stack.console.command_context import if_unsupported, pass_client, print_warnings
 from stack.console.option_groups import repeated_option
 from stack.console.output.rows import table_columns
 from stack.console.output.tables import Listing, age, date_and_time, list_options
@@ -152,11 +154,7 @@ def create(  # noqa: PLR0913 (one for each option)
     if remote:
         request |= {"Remote": True, "Addresses": addresses}
     if project.files:
-        from stack.cli.token_project import planned_stack  # slow to import
-
-        matching_name = stacks[0].replace("*", "x")  # any name that the pattern allows will do
-        wanted = planned_stack(client, project, matching_name)
-        request |= {"Services": wanted.services, "Networks": networks + wanted.external_networks}
+        request |= _needs_of_project(client, project, stacks[0], networks)
     if expires is not None:
         request["Until"] = expiry(expires, client)
     made = _create(client, request)
@@ -165,12 +163,45 @@ def create(  # noqa: PLR0913 (one for each option)
         raise StackError("--remote and -c need newer managers: run `stack cluster upgrade`")
     if project.files:
         allow = made["Allow"]
-        grants = [f"--stack {stack}" for stack in stacks]
-        grants += [f"--allow {permission}" for permission in allow]
-        grants += [f"--network {network}" for network in made["Networks"]]
-        say(f"Granted: {' '.join(grants)}", err=True)
-    print_warnings(f"--allow {word} {_RISKS[word]}" for word in allow if word in _RISKS)
+        say(f"Granted: {_as_options(made)}", err=True)
+    _warn_of_risks(allow)
     _print_token(client, made)
+
+
+@token.command("grant")
+@click.argument("name")
+@repeated_option("--stack NAME", "Another stack that it may deploy. Repeatable.", "stacks")
+@repeated_option("--allow PERMISSION", "As for 'stack token create'. Repeatable.", "allow")
+@repeated_option("--network NAME", "External network that it may use. Repeatable.", "networks")
+@source_options
+@pass_client
+def grant(
+    client: EngineClient,
+    name: str,
+    *,
+    stacks: tuple[str, ...],
+    allow: tuple[str, ...],
+    networks: tuple[str, ...],
+    project: ProjectOptions,
+) -> None:
+    """Give a deploy token more rights. The pipeline keeps its secret.
+
+    If you pass -c, it grants the permissions and networks that the compose file needs. To take
+    rights away, remove the token and create it again.
+    """
+    if not (stacks or allow or networks or project.files):
+        raise UsageError("nothing to grant: pass --stack, --allow, --network or -c")
+    path = f"/stackyard/tokens/{quote(name, safe='')}"
+    before = client.request("GET", path)
+    request: Json = {"Stacks": stacks, "Allow": allow, "Networks": networks}
+    patterns = [*stacks, *before["Stacks"]]
+    if project.files and patterns:
+        request |= _needs_of_project(client, project, patterns[0], networks)
+    too_old = StackError("'stack token grant' needs newer managers: run `stack cluster upgrade`")
+    with if_unsupported(too_old):
+        after = client.request("POST", f"{path}/grant", body=request)
+    say(f"Granted: {_as_options(after)}")
+    _warn_of_risks(word for word in after["Allow"] if word not in before["Allow"])
 
 
 @token.command("ls")
@@ -230,6 +261,29 @@ def rm(client: EngineClient, names: tuple[str, ...]) -> None:
     for name in names:
         client.remove_token(name)
         say(name)
+
+
+def _needs_of_project(
+    client: EngineClient, project: ProjectOptions, pattern: str, networks: tuple[str, ...]
+) -> Json:
+    """Return the members of a request that ask for what a project needs, besides `networks`."""
+    from stack.cli.token_project import planned_stack  # slow to import
+
+    matching_name = pattern.replace("*", "x")  # any name that the pattern allows will do
+    wanted = planned_stack(client, project, matching_name)
+    return {"Services": wanted.services, "Networks": networks + wanted.external_networks}
+
+
+def _as_options(listed: Json) -> str:
+    """Return the rights of a token as the options that grant them."""
+    grants = [f"--stack {stack}" for stack in listed["Stacks"]]
+    grants += [f"--allow {permission}" for permission in listed["Allow"]]
+    grants += [f"--network {network}" for network in listed["Networks"]]
+    return " ".join(grants)
+
+
+def _warn_of_risks(permissions: Iterable[str]) -> None:
+    print_warnings(f"--allow {word} {_RISKS[word]}" for word in permissions if word in _RISKS)
 
 
 def _preview_limits(

@@ -99,7 +99,7 @@ def read_env_text(
     for use, doubt in doubts:
         line += text.count("\n", counted, use)
         counted = use
-        warn(Notice(Mark(file, line), doubt))
+        warn(Notice(Mark(file, line), doubt, hides_unset_variable=doubt.endswith(_UNSET)))
     return values
 
 

@@ -42,6 +42,7 @@ class Notice(msgspec.Struct, frozen=True):
     harmless: bool = False  # not an error with --strict, as the stack runs as the file says
     unset_variable: str = ""
     in_deploy: bool = True
+    hides_unset_variable: bool = False  # its name may be part of a secret, so `text` lacks it
 
     def __str__(self) -> str:
         return f"{self.mark}: {self.text}"

@@ -26,7 +26,7 @@ if TYPE_CHECKING:  # imported when used: not every command with these options lo
 
 _SET_VARIABLES = (
     "Nothing was deployed. Set each variable (on GitHub, under 'env:' in the workflow),"
-    " or write ${NAME:-} in the compose file if it may be empty."
+    " or write ${NAME:-} if it may be empty."
 )
 
 _SOURCE_OPTIONS = (
@@ -112,8 +112,9 @@ def load_project(project: ProjectOptions, stack: str, *, builds: bool = False) -
         loaded = load_preview(source, resolved, project.preview, builds=builds)
     hide_values(project_secrets(loaded))
     unset = [one for one in loaded.notices if one.unset_variable]
-    if unset and project.require_variables:
-        lines = [f"{one.mark}: variable {one.unset_variable} is not set" for one in unset]
+    lines = [f"{one.mark}: variable {one.unset_variable} is not set" for one in unset]
+    lines += [str(one) for one in loaded.notices if one.hides_unset_variable]
+    if lines and project.require_variables:
         raise ComposeError("\n".join([*lines, _SET_VARIABLES]))
     report(loaded.notices, strict=project.strict)
     return msgspec.structs.replace(

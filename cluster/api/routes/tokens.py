@@ -20,6 +20,7 @@ from cluster.commands.tokens import (
     confirm_token,
     create_token,
     find_token,
+    grant_to_token,
     limit_to_previews,
     make_remote,
     remove_token,
@@ -66,6 +67,15 @@ class TokenBody(SpecStruct, frozen=True, kw_only=True, gc=False):
     previews: _PreviewsBody | None = None
 
 
+class _GrantBody(SpecStruct, frozen=True, kw_only=True, gc=False):
+    """Further rights of a token; the members are those of `TokenBody`."""
+
+    stacks: tuple[str, ...] = ()
+    allow: tuple[str, ...] = ()
+    networks: tuple[str, ...] = ()
+    services: tuple[dict[str, Any], ...] = ()
+
+
 class _RotationBody(SpecStruct, frozen=True, kw_only=True, gc=False):
     until: int | None = None
 
@@ -89,8 +99,7 @@ async def make_token(api: RequestContext, request: ApiRequest) -> web.StreamResp
     store = api.store
     wanted = await request.decoded(decode_body, TokenBody)
     until = timestamp_of(wanted.until)
-    specs = [service_spec_of(tree, request.version) for tree in wanted.services]
-    needed = sorted({word for spec in specs for word in permissions_for(spec)})
+    needed = _needed_by(wanted.services, request)
     allowed = [word for word in (*wanted.allow, *needed) if word not in (PREVIEWS_ONLY, PERSONAL)]
     is_for_previews = wanted.previews is not None or PREVIEWS_ONLY in wanted.allow
 
@@ -116,6 +125,21 @@ async def make_token(api: RequestContext, request: ApiRequest) -> web.StreamResp
         return made
 
     return _shown_once(api, await store.update(create), HTTPStatus.CREATED)
+
+
+@ROUTES.add("POST", "/stackyard/tokens/{id}/grant", audit="token grant")
+async def widen_token(api: RequestContext, request: ApiRequest) -> web.StreamResponse:
+    """Give a deploy token further stacks, permissions or networks, and show it."""
+    store = api.store
+    text = request.parameter("id")
+    wanted = await request.decoded(decode_body, _GrantBody)
+    allowed = (*wanted.allow, *_needed_by(wanted.services, request))
+    await store.update(
+        lambda tx: grant_to_token(
+            tx, text, stacks=wanted.stacks, allowed=allowed, networks=wanted.networks
+        )
+    )
+    return json_response(_token_json(find_token(api.state, text)))
 
 
 @ROUTES.add("POST", "/stackyard/tokens/{id}/rotate", audit="token rotate")
@@ -147,6 +171,12 @@ async def delete_token(api: RequestContext, request: ApiRequest) -> web.StreamRe
     text = request.parameter("id")
     await api.store.update(lambda tx: remove_token(tx, text))
     return empty_response(HTTPStatus.NO_CONTENT)
+
+
+def _needed_by(services: tuple[dict[str, Any], ...], request: ApiRequest) -> list[str]:
+    """Return the permissions that a token needs for the services with these specs."""
+    specs = [service_spec_of(tree, request.version) for tree in services]
+    return sorted({word for spec in specs for word in permissions_for(spec)})
 
 
 def _check_not_of_team(api: RequestContext, tx: Transaction, text: str) -> None:

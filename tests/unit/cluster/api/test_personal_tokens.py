@@ -56,6 +56,7 @@ async def test_a_person_deploys_under_their_name_until_removed(
     await add(shell, "other")  # keeps the port open
     text = await add(shell, "alice")
     assert "root on every node" in shell.err
+    assert "personal, full access" in await shell.stack("audit", "--limit=1")
     assert "as alice, with full access" in await laptop("team", "login", token=text)
     assert stat.S_IMODE((shell.directory / "laptop/stackyard.json").stat().st_mode) == 0o600
     shell.write("services: {web: {image: i, privileged: true}}")

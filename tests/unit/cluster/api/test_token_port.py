@@ -240,6 +240,36 @@ async def test_a_compose_file_decides_what_is_granted(
     assert "--allow http=bank.test" in shell.err
 
 
+async def test_a_token_gets_more_rights_and_keeps_its_text(shell: Shell) -> None:
+    text = await shell.remote()
+    shell.write("services: {web: {image: i, devices: [/dev/fuse]}}")
+    await shell.stack(*DEPLOY, "shop", token=text, code=1)
+    await shell.stack("token", "grant", "ci", "--allow=devices", token=text, code=1)
+    granted = await shell.stack("token", "grant", "ci", "--stack=blog", "-c", "compose.yaml")
+    assert granted == "Granted: --stack shop --stack blog --allow devices"
+    assert "warning: --allow devices gives root access" in shell.err
+    assert "granted stack blog, devices" in await shell.stack("audit", "--limit=1")
+    await shell.stack(*DEPLOY, "blog", token=text)
+
+
+@pytest.mark.parametrize(
+    ("kind", "grant"),
+    [
+        ({"ReadOnly": True}, {"Stacks": ["shop"]}),
+        ({"Allow": ["personal"]}, {"Stacks": ["shop"]}),
+        ({"Stacks": ["shop"]}, {"Allow": ["personal"]}),
+        ({"Stacks": ["shop"]}, {"Allow": ["read-only"]}),
+        ({"Stacks": ["pr-*"], "Previews": {}}, {"Allow": ["volumes"]}),
+        ({"Stacks": ["pr-*"], "Previews": {}}, {"Networks": ["shared"]}),
+    ],
+)
+async def test_a_grant_does_not_change_the_kind_of_a_token(
+    manager: Client, kind: dict[str, object], grant: dict[str, object]
+) -> None:
+    assert (await manager("POST", "/stackyard/tokens/create", {"Name": "ci", **kind}))[0] == 201
+    assert (await manager("POST", "/stackyard/tokens/ci/grant", grant))[0] == 400
+
+
 async def test_project_files_need_no_grant_and_foreign_secrets_are_named(shell: Shell) -> None:
     web = "{image: i, volumes: [./data:/data], secrets: [key]}"
     shell.write(f"services: {{web: {web}}}\nsecrets: {{key: {{external: true}}}}")

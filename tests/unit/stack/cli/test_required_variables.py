@@ -23,3 +23,16 @@ def test_variables_that_are_empty_or_have_a_default_are_accepted(cli: Cli) -> No
     Path(".env").write_text("DB_USER=shop\nDB_KEY=\n")
     cli(*DEPLOY, "--require-variables")
     assert len(cli.engine.services) == 1
+
+
+@pytest.mark.parametrize("file", [".env", "db.env"])
+def test_an_unset_variable_in_an_environment_file_is_refused_and_not_named(
+    cli: Cli, file: str
+) -> None:
+    Path("docker-compose.yml").write_text("services: {db: {image: i, env_file: db.env}}")
+    Path("db.env").write_text("")
+    Path(file).write_text("URL=postgres://shop:${canary}@db\n")
+    cli(*DEPLOY, "--require-variables", code=2)
+    assert f"{file}:1: URL: the value has a variable that is not set" in cli.err
+    assert "canary" not in cli.err
+    assert cli.engine.requests == []
