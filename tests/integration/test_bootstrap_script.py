@@ -1,10 +1,11 @@
-"""`scripts/bootstrap` notices a busybox that needs libraries, which the tests' images lack."""
+"""`scripts/bootstrap` notices a busybox that needs libraries, and runs only once at a time."""
 
 from __future__ import annotations
 
 import os
 import shutil
 import subprocess
+from concurrent.futures import ThreadPoolExecutor
 from pathlib import Path
 
 import pytest
@@ -31,9 +32,17 @@ def bootstrap(programs: Path, *, installation: str) -> subprocess.CompletedProce
 
     `installation` is the shell command that stands for installing busybox-static.
     """
+    write_apt(programs, installation)
+    return run_script(programs)
+
+
+def write_apt(programs: Path, installation: str) -> None:
     apt = programs / "apt-get"
     apt.write_text(f'#!/bin/sh\ncase "$*" in *install*busybox-static*) {installation} ;; esac\n')
     apt.chmod(0o755)
+
+
+def run_script(programs: Path) -> subprocess.CompletedProcess[str]:
     variables = environment()
     variables["PATH"] = f"{programs}{os.pathsep}{variables['PATH']}"
     command = ("unshare", "--mount", "--net", "sh", "-ec", ISOLATED)
@@ -54,3 +63,12 @@ def test_a_dynamic_busybox_that_hides_the_static_one_is_named_with_a_remedy(busy
     done = bootstrap(busybox.parent, installation="true")
     assert done.returncode == 1
     assert f"{busybox} is not static: remove it" in done.stderr.splitlines()[-1]
+
+
+def test_a_second_run_waits_until_the_first_has_installed(busybox: Path) -> None:
+    installation = f"sleep 1; cp {shutil.which('busybox')} {busybox}"
+    write_apt(busybox.parent, installation)
+    with ThreadPoolExecutor() as pool:
+        runs = list(pool.map(run_script, [busybox.parent] * 2))
+    assert [done.returncode for done in runs] == [0, 0], runs
+    assert sum("installing: busybox-static" in done.stderr for done in runs) == 1
