@@ -112,7 +112,13 @@ def exports_since(cluster: Cluster, host: int, since: str) -> str:
     return cluster.lab.enter(host, "docker", "events", *period, "--filter=event=save").stdout
 
 
-@pytest.mark.parametrize("builder", [2, 3])  # in the gate they have different image stores
+OLDER_STORE = pytest.mark.variant(
+    of="test_an_engine_in_another_namespace_sends_only_missing_layers[3]"
+)
+
+
+# In scripts/test the two builders have different image stores.
+@pytest.mark.parametrize("builder", [pytest.param(2, marks=OLDER_STORE), 3])
 def test_an_engine_in_another_namespace_sends_only_missing_layers(
     cluster: Cluster, laptop: Laptop, tmp_path: Path, builder: int
 ) -> None:

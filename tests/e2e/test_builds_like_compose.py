@@ -11,6 +11,8 @@ import random
 from collections.abc import Iterator
 from pathlib import Path
 
+import pytest
+
 from tests.support.built_project import BuiltProject
 from tests.support.random_cases import seeds
 from tests.support.small_image import import_small
@@ -97,6 +99,7 @@ def play(cluster: Cluster, project: BuiltProject, seed: int) -> None:
         compose("down")
 
 
+@pytest.mark.variant(of="test_an_experiment_on_the_manager_is_not_deployed")
 def test_the_same_code_runs_as_with_docker_compose(
     cluster: Cluster, tmp_path: Path, only_seed: int | None
 ) -> None:

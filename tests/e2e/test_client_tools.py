@@ -14,6 +14,8 @@ from functools import partial
 from pathlib import Path
 from typing import Any
 
+import pytest
+
 from tests.support.free_port import free_port
 from tools.lab.client_host import ClientHost
 from tools.lab.cluster import HOSTS, MANAGER, Cluster, wait_for
@@ -63,6 +65,7 @@ def ask(port: int, path: str) -> Any:
         return json.load(answer)
 
 
+@pytest.mark.variant(of="test_the_python_sdk_creates_scales_and_removes_a_service")
 def test_an_ansible_playbook_is_idempotent(cluster: Cluster, tmp_path: Path) -> None:
     directory = tool("ansible")
     variables = {
@@ -90,6 +93,7 @@ def test_an_ansible_playbook_is_idempotent(cluster: Cluster, tmp_path: Path) -> 
     assert again["changed"] == 0
 
 
+@pytest.mark.variant(of="test_the_docker_cli_deploys_scales_and_removes_a_stack")
 def test_python_on_whales_works(cluster: Cluster, tmp_path: Path) -> None:
     variables = {"PYTHONPATH": str(tool("python-on-whales"))}
     said = run([sys.executable, SCRIPTS / "whales.py", IMAGE], cluster, tmp_path, **variables)
@@ -150,6 +154,7 @@ def behind_traefik(cluster: Cluster) -> dict[str, Any]:
     }
 
 
+@pytest.mark.variant(of="test_the_example_with_traefik_serves_from_each_manager")
 def test_traefik_finds_tasks_and_passes_the_clients_address(cluster: Cluster) -> None:
     """At any node, through the published port and Traefik, to tasks on all hosts in turn."""
     cluster.deploy("shop", behind_traefik(cluster))

@@ -8,6 +8,8 @@ import json
 import shutil
 from pathlib import Path
 
+import pytest
+
 from tests.support.compose_projects import failures, projects
 from tests.support.deploying_machines import Machine, laptop, manager, pipeline
 from tools.lab.cluster import MANAGER, Cluster, wait_for
@@ -122,6 +124,7 @@ def test_the_example_keeps_its_data_whatever_is_deployed_from_a_laptop(cluster: 
         cluster.stack("rm", "notes")
 
 
+@pytest.mark.variant(of="test_after_a_trial_from_a_laptop_the_server_is_asked_which_data_counts")
 def test_on_a_manager_the_example_goes_on_with_the_data_that_was_there(cluster: Cluster) -> None:
     with manager(cluster) as machine:
         provide_official_images(machine)

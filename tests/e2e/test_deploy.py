@@ -6,6 +6,8 @@ import json
 from functools import partial
 from typing import Any
 
+import pytest
+
 from tests.e2e.conftest import Measure
 from tools.lab.cluster import HOSTS, Cluster, idle, lean, wait_for
 
@@ -87,6 +89,7 @@ def test_a_removed_stack_is_gone_when_the_command_returns(
     cluster.deploy("hello", {"web": idle()})
 
 
+@pytest.mark.variant(of="test_the_example_keeps_its_data_whatever_is_deployed_from_a_laptop")
 def test_the_guestbook_keeps_its_entries(cluster: Cluster, measure: Measure) -> None:
     cluster.load_images("guestbook")
     with measure("stack deploy of guestbook"):
@@ -131,6 +134,7 @@ def test_scaling_keeps_the_other_tasks(cluster: Cluster, measure: Measure) -> No
     cluster.wait_running("shop_web", 0)
 
 
+@pytest.mark.variant(of="test_an_update_replaces_two_tasks_at_a_time_with_a_delay")
 def test_an_update_replaces_one_task_at_a_time(cluster: Cluster, measure: Measure) -> None:
     service = lean(
         replicas=3, update_config={"parallelism": 1, "order": "stop-first", "monitor": "1s"}
@@ -148,6 +152,7 @@ def test_an_update_replaces_one_task_at_a_time(cluster: Cluster, measure: Measur
     assert moments == sorted(moments)
 
 
+@pytest.mark.variant(of="test_an_update_to_a_missing_image_keeps_the_old_tasks_and_is_rolled_back")
 def test_an_update_to_a_missing_image_keeps_the_old_tasks(
     cluster: Cluster, measure: Measure
 ) -> None:
@@ -166,6 +171,7 @@ def test_an_update_to_a_missing_image_keeps_the_old_tasks(
     cluster.wait_running("shop_web", 3)
 
 
+@pytest.mark.variant(of="test_prune_removes_services_files_and_networks")
 def test_prune_removes_services_that_the_file_no_longer_lists(cluster: Cluster) -> None:
     cluster.deploy("shop", {"web": lean(), "old": lean()})
     web = cluster.container_ids("shop_web")

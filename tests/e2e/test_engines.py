@@ -115,7 +115,13 @@ def origins(cluster: Cluster, service: str) -> dict[int, str]:
     }
 
 
-@pytest.mark.parametrize("asked", [OLD, NEW])
+OLDER_ENGINE = pytest.mark.variant(
+    of="test_an_image_from_a_registry_is_pinned_and_pulled_by_all_nodes"
+)
+ASKED = [pytest.param(OLD, marks=OLDER_ENGINE), NEW]
+
+
+@pytest.mark.parametrize("asked", ASKED)
 def test_local_images_without_a_registry_are_neither_pinned_nor_replaced(
     cluster: Cluster, registry: Registry, asked: int
 ) -> None:
@@ -136,7 +142,7 @@ def test_local_images_without_a_registry_are_neither_pinned_nor_replaced(
     assert origins(cluster, "shop_web") == made_here
 
 
-@pytest.mark.parametrize("asked", [OLD, NEW])
+@pytest.mark.parametrize("asked", ASKED)
 def test_no_registry_is_queried_for_images_that_only_nodes_have(
     cluster: Cluster, listener: Listener, asked: int
 ) -> None:
@@ -163,7 +169,7 @@ def test_no_registry_is_queried_for_images_that_only_nodes_have(
     assert questions() == before
 
 
-@pytest.mark.parametrize("asked", [OLD, NEW])
+@pytest.mark.parametrize("asked", ASKED)
 def test_an_image_from_a_registry_is_pinned_and_pulled_by_all_nodes(
     cluster: Cluster, registry: Registry, asked: int
 ) -> None:

@@ -6,6 +6,8 @@ import json
 from functools import partial
 from typing import Any
 
+import pytest
+
 from tools.lab.cluster import HOSTS, Cluster, wait_for
 
 STAGES = "compose_examples/stages"
@@ -18,6 +20,7 @@ def inspected(cluster: Cluster, service: str) -> Any:
     return cluster.lab.engine(container.host, "GET", f"/containers/{container.id}/json")
 
 
+@pytest.mark.variant(of="test_staging_runs_beside_production_and_gets_its_data")
 def test_an_application_has_two_stages(cluster: Cluster) -> None:
     production = (
         "-c", f"{STAGES}/docker-compose.yml", "-c", f"{STAGES}/docker-compose.production.yml",
@@ -33,6 +36,7 @@ def test_an_application_has_two_stages(cluster: Cluster) -> None:
     assert environment["WORKERS"] == "4"
 
 
+@pytest.mark.variant(of="test_projects_run_from_a_machine_that_is_no_node")
 def test_a_project_can_have_several_files(cluster: Cluster) -> None:
     cluster.stack("deploy", "-c", PARTS, "parts")
     assert {row["Name"] for row in cluster.rows("services", "parts")} == {
@@ -53,6 +57,7 @@ def test_a_project_can_have_several_files(cluster: Cluster) -> None:
     assert "pdating" not in again.stdout
 
 
+@pytest.mark.variant(of="test_secrets_and_configs_of_a_compose_file_are_mounted")
 def test_settings_come_from_files_and_a_job_runs_first(cluster: Cluster) -> None:
     file = ("-c", f"{SETTINGS}/docker-compose.yml")
     said = cluster.stack("deploy", *file, "settings", code=2)

@@ -214,6 +214,7 @@ def test_a_host_that_is_shut_down_is_marked_down_at_once(
     steady(cluster, "shop_web", 4)
 
 
+@pytest.mark.variant(of="test_the_whole_cluster_returns_after_a_power_failure")
 def test_a_manager_that_lost_power_returns_with_its_state(cluster: Cluster) -> None:
     cluster.deploy("shop", {"web": idle(replicas=3)})
     workers = {c.id for c in cluster.containers() if c.host != MANAGER}
@@ -359,6 +360,7 @@ def test_an_engine_killed_while_it_starts_tasks_gets_its_tasks_again_without_dup
     assert cluster.container_ids("shop_web") > others
 
 
+@pytest.mark.variant(of="test_tasks_of_a_host_that_lost_power_are_replaced")
 def test_a_host_that_is_lost_while_the_manager_is_down_is_replaced(cluster: Cluster) -> None:
     cluster.deploy("shop", {"web": lean(replicas=3)})
     stay = {c.id for c in cluster.containers("shop_web") if c.host != 2}
@@ -370,6 +372,7 @@ def test_a_host_that_is_lost_while_the_manager_is_down_is_replaced(cluster: Clus
     assert {c.host for c in after} == {1, 3}
 
 
+@pytest.mark.variant(of="test_tasks_of_a_disconnected_worker_are_replaced")
 def test_a_manager_disconnected_from_its_workers_leaves_no_duplicates(cluster: Cluster) -> None:
     cluster.deploy("shop", {"web": lean(replicas=3)})
     cluster.lab.link(MANAGER, "down")

@@ -49,7 +49,18 @@ def log_of(cluster: Cluster, container: Container) -> list[str]:
     return cluster.enter(container, "cat", "/data/log").stdout.splitlines()
 
 
-@pytest.mark.parametrize("host", [1, 2])
+@pytest.mark.parametrize(
+    "host",
+    [
+        1,
+        pytest.param(
+            2,
+            marks=pytest.mark.variant(
+                of="test_steps_run_once_although_the_leader_is_killed_between_them[1]"
+            ),
+        ),
+    ],
+)
 def test_steps_run_once_although_the_leader_is_killed_between_them(
     cluster: Cluster, host: int
 ) -> None:

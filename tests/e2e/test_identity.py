@@ -178,6 +178,7 @@ def is_worker(cluster: Cluster, host: int) -> bool:
     return not cluster.swarm_state(host)["ControlAvailable"] and "ManagerStatus" not in node
 
 
+@pytest.mark.variant(of="test_the_root_is_rotated_while_a_node_is_away")
 def test_a_root_rotation_continues_under_a_new_leader(managers: Cluster, measure: Measure) -> None:
     cluster = managers
     before = swarm(cluster)["TLSInfo"]["TrustRoot"]

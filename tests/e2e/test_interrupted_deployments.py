@@ -18,6 +18,9 @@ from tools.lab.host import ROOT, environment
 LONGEST_S = 3.0
 """The victim dies within this time after the deployment's begin: before it, in it, or after it."""
 
+OTHER_VICTIM = pytest.mark.variant(
+    of="test_an_interrupted_atomic_deployment_is_kept_or_rolled_back_completely"
+)
 QUICK = {"update_config": {"monitor": "1s"}}
 
 
@@ -80,8 +83,15 @@ def test_the_next_deployment_repairs_an_interrupted_one(
     assert numbers in ([3, 2, 1], [2, 1]), "each deployment is there as a whole or not at all"
 
 
-@pytest.mark.parametrize("victim", [the_client, the_leader])
-@pytest.mark.parametrize("is_bad", [True, False])
+@pytest.mark.parametrize(
+    ("is_bad", "victim"),
+    [
+        (True, the_client),
+        pytest.param(False, the_client, marks=OTHER_VICTIM),
+        pytest.param(True, the_leader, marks=OTHER_VICTIM),
+        (False, the_leader),
+    ],
+)
 def test_an_interrupted_atomic_deployment_is_kept_or_rolled_back_completely(
     cluster: Cluster, victim: Callable[[Cluster, Any], None], is_bad: bool
 ) -> None:

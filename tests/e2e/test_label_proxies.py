@@ -91,6 +91,7 @@ def test_the_example_with_traefik_serves_from_each_manager(two_managers: Cluster
     wait_for_answers(cluster, "localhost")
 
 
+@pytest.mark.variant(of="test_the_example_with_traefik_serves_from_each_manager")
 def test_the_requests_of_caddy_docker_proxy_find_its_example(two_managers: Cluster) -> None:
     cluster = two_managers
     proxy = {

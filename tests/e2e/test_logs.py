@@ -6,6 +6,8 @@ import subprocess
 from collections.abc import Iterator
 from contextlib import contextmanager
 
+import pytest
+
 from tools.lab.cluster import WORKERS, Cluster, Task, wait_for
 
 LINES = "echo out; echo err >&2; sleep 1000"
@@ -115,6 +117,7 @@ def test_an_absent_node_gives_a_warning_without_delay(cluster: Cluster) -> None:
     assert len([line for line in lines if "@h1 " in line or "@h3 " in line]) == 4
 
 
+@pytest.mark.variant(of="test_an_absent_node_gives_a_warning_without_delay")
 def test_the_log_of_a_service_on_a_host_without_power_is_a_warning(cluster: Cluster) -> None:
     """Its connection looks alive until the manager knows better; nothing else ends the log."""
     _create(cluster, LINES, "--constraint", "node.hostname == h2", replicas=1)

@@ -207,6 +207,9 @@ def follow_the_status(project: Checkout) -> None:
         commands = advice()
 
 
+@pytest.mark.variant(
+    of="test_files_and_dumps_are_verified_and_restored_also_after_the_loss_of_their_node"
+)
 def test_the_site_returns_with_its_data_when_the_old_server_dies(cluster: Cluster) -> None:
     visitor = Visitor(cluster)
     compose = f"env -u DOCKER_HOST DOCKER_BUILDKIT=0 {tool('compose')}/cli-plugins/docker-compose"

@@ -27,7 +27,17 @@ def replace_ingress(cluster: Cluster, options: dict[str, str]) -> None:
     cluster.api("POST", "/networks/create", request)
 
 
-@pytest.fixture(params=["plain", "encrypted"])
+@pytest.fixture(
+    params=[
+        pytest.param(
+            "plain",
+            marks=pytest.mark.variant(
+                of="test_a_published_port_leads_to_a_task_on_another_node[encrypted]"
+            ),
+        ),
+        "encrypted",
+    ]
+)
 def options(request: pytest.FixtureRequest, cluster: Cluster) -> Iterator[dict[str, str]]:
     """The driver options that the ingress network has."""
     if request.param == "plain":

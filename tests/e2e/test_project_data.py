@@ -100,7 +100,19 @@ def python(program: str, interpreter: str = "python3") -> str:
     return f"{interpreter} - <<'END'\n{program}\nEND"
 
 
-@pytest.mark.parametrize("has_git", [False, True], ids=["without git", "tracked by git"])
+@pytest.mark.parametrize(
+    "has_git",
+    [
+        pytest.param(
+            False,
+            marks=pytest.mark.variant(
+                of="test_the_logs_of_a_laptops_databases_do_not_reach_production_and_are_named"
+            ),
+        ),
+        True,
+    ],
+    ids=["without git", "tracked by git"],
+)
 def test_the_logs_of_a_laptops_databases_do_not_reach_production_and_are_named(
     cluster: Cluster, tmp_path: Path, has_git: bool
 ) -> None:

@@ -303,6 +303,9 @@ def test_a_site_on_port_80_moves_behind_the_proxy_and_gets_the_port_back_after_a
     assert typed(cluster, tmp_path, "stack proxy")[0] == 0
 
 
+@pytest.mark.variant(
+    of="test_domains_are_served_and_keep_their_certificates_when_the_proxys_node_is_lost"
+)
 def test_twenty_names_are_issued_and_renewed_for_two_replicas_without_a_failed_check(
     cluster: Cluster, authority: Authority, tmp_path: Path
 ) -> None:

@@ -240,6 +240,7 @@ def test_a_stored_image_outlasts_its_login_its_registry_and_its_node(
         cluster.restore()
 
 
+@pytest.mark.variant(of="test_a_forced_update_pulls_the_current_image_on_every_engine")
 def test_a_forced_update_pulls_the_current_image_of_a_tag(
     cluster: Cluster, registry: Registry
 ) -> None:

@@ -258,6 +258,7 @@ def _tree(directory: Path) -> dict[str, tuple[int, str]]:
 
 
 @pytest.mark.filterwarnings("ignore::pytest.PytestUnraisableExceptionWarning")
+@pytest.mark.variant(of="test_commands_have_equal_results_on_local_and_remote_tasks")
 def test_the_python_sdk_can_enter_a_remote_task(cluster: Cluster, tasks: dict[int, str]) -> None:
     url = f"unix://{cluster.lab.host(FOLLOWER).stackd_socket}"
     with contextlib.closing(docker.DockerClient(base_url=url)) as client:

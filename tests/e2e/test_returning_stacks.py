@@ -83,6 +83,9 @@ def type_printed(project: Checkout, said: str, word: str) -> None:
         project.type(command)
 
 
+@pytest.mark.variant(
+    of="test_files_and_dumps_are_verified_and_restored_also_after_the_loss_of_their_node"
+)
 def test_a_rollback_after_down_names_the_restore_that_brings_the_rows_back(
     machine: Machine,
 ) -> None:

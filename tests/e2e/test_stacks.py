@@ -7,6 +7,8 @@ import signal
 import subprocess
 from typing import Any
 
+import pytest
+
 from tests.e2e.conftest import Measure
 from tools.lab.cluster import MANAGER, Cluster, idle, lean, wait_for
 from tools.lab.host import ROOT, environment
@@ -214,6 +216,7 @@ def test_an_operator_can_break_the_lock_of_a_deployment(cluster: Cluster) -> Non
     assert "Stack shop is not locked" in cluster.stack("unlock", "shop").stdout
 
 
+@pytest.mark.variant(of="test_an_interrupted_atomic_deployment_is_kept_or_rolled_back_completely")
 def test_a_deployment_continues_under_a_new_leader(cluster: Cluster) -> None:
     cluster.deploy("shop", services("1"))
     before = specs(cluster)

@@ -15,6 +15,9 @@ from tools.lab.manager_group import HOSTS, MANAGERS, WORKERS, ManagerGroup, heal
 FAULTS = ("kill", "freeze", "cut")
 NO_LEADER = "more than half of the managers"
 UNKNOWN = "check before you retry"
+ANOTHER_FAULT = pytest.mark.variant(
+    of="test_a_cluster_recovers_from_the_loss_of_two_managers[kill]"
+)
 ON_WORKERS = {"constraints": ["node.role==worker"]}
 
 
@@ -74,7 +77,10 @@ def test_a_cluster_survives_the_loss_of_a_follower(group: ManagerGroup) -> None:
         assert group.container_ids() == before, how
 
 
-@pytest.mark.parametrize("how", FAULTS)
+@pytest.mark.parametrize(
+    "how",
+    ["kill", pytest.param("freeze", marks=ANOTHER_FAULT), pytest.param("cut", marks=ANOTHER_FAULT)],
+)
 def test_a_cluster_recovers_from_the_loss_of_two_managers(group: ManagerGroup, how: str) -> None:
     leader = group.asked = group.leader()
     group.deploy("shop", {"web": lean(replicas=2, placement=ON_WORKERS)})
@@ -133,6 +139,7 @@ def test_a_cluster_recovers_after_all_managers_were_killed(
     assert {c.id for c in group.wait_running("shop_web", 2)} == before
 
 
+@pytest.mark.variant(of="test_tasks_of_a_host_that_lost_power_are_replaced")
 def test_tasks_of_a_lost_worker_run_elsewhere(group: ManagerGroup, measure: Measure) -> None:
     leader = group.asked = group.leader()
     group.deploy("shop", {"web": lean(placement=ON_WORKERS)})

@@ -15,6 +15,9 @@ LIMIT_S = 1200  # cuts, power off and on: a busy machine takes long
 
 
 @pytest.mark.timeout(LIMIT_S)
+@pytest.mark.variant(
+    of="test_ports_and_virtual_addresses_follow_updates_scaling_and_drains_under_load"
+)
 def test_names_resolve_to_exactly_the_running_tasks(
     cluster: Cluster, record_property: Callable[[str, object], None]
 ) -> None:

@@ -247,6 +247,7 @@ def test_a_port_belongs_to_its_service_until_it_is_changed_or_removed(
     answers_everywhere(cluster, client, 8080, {"1"})
 
 
+@pytest.mark.variant(of="test_connections_survive_an_engine_restart_with_live_restore")
 def test_connections_and_tasks_survive_killed_engines_with_live_restore(
     cluster: Cluster, client: ClientHost, measure: Measure
 ) -> None:
@@ -294,6 +295,7 @@ def test_connections_and_tasks_survive_killed_engines_with_live_restore(
             wait_for(f"nothing left on h{host}", partial(port_is_gone, cluster, host))
 
 
+@pytest.mark.variant(of="test_connections_survive_a_restart_of_the_network_process")
 def test_connections_survive_restarts_of_the_daemons(
     cluster: Cluster, client: ClientHost, measure: Measure
 ) -> None:

@@ -166,7 +166,18 @@ def test_the_name_of_an_unhealthy_task_is_removed_while_it_still_runs(cluster: C
         cluster.lab.engine(task.host, "POST", f"/containers/{task.id}/kill")
 
 
-@pytest.mark.parametrize("netd_dies", [False, True])
+@pytest.mark.parametrize(
+    "netd_dies",
+    [
+        pytest.param(
+            False,
+            marks=pytest.mark.variant(
+                of="test_nothing_is_left_of_a_removed_stack_after_its_engine_was_killed[True]"
+            ),
+        ),
+        True,
+    ],
+)
 def test_nothing_is_left_of_a_removed_stack_after_its_engine_was_killed(
     cluster: Cluster, *, netd_dies: bool
 ) -> None:

@@ -15,6 +15,10 @@ from cluster.model.network_view import ServiceEndpoint
 from tests.support.data_plane import PORT, PROBE, PYTHON, DataPlane, Net, eventually
 
 KINDS = [f"{ip}-{way}" for ip in ("ipv4", "ipv6", "both") for way in ("plain", "encrypted")]
+VARIANTS = dict.fromkeys(
+    ("ipv4-encrypted", "both-plain"),
+    pytest.mark.variant(of="test_tasks_reach_each_other_across_nodes[both-encrypted]"),
+)
 GATEWAY, NEAR, FAR, CLIENT, ISOLATED, VIP = 1, 11, 12, 21, 22, 200  # host numbers
 SERVICE = ServiceId("idm_web")
 
@@ -84,7 +88,7 @@ def cells(plane: DataPlane) -> Iterator[dict[str, Cell]]:
         plane.send()
 
 
-@pytest.fixture(params=KINDS)
+@pytest.fixture(params=[pytest.param(kind, marks=VARIANTS.get(kind, ())) for kind in KINDS])
 def cell(request: pytest.FixtureRequest, cells: dict[str, Cell]) -> Cell:
     return cells[request.param]
 

@@ -1,0 +1,31 @@
+"""A run without the costly variants still has a test of each mechanism."""
+
+from __future__ import annotations
+
+import re
+
+from tests.architecture.test_api_coverage import TESTS as TESTS_OF_THE_API
+from tools.checks.quick_tests import QUICK_TESTS
+from tools.lab.host import ROOT
+
+SOURCE = "\n".join(path.read_text() for path in ROOT.glob("tests/**/test_*.py"))
+MARK = r"mark\.variant\(\s*of=\"(\w+)[^\"]*\",?\s*\)"
+DEFINITION = r"def (test_\w+)\("
+
+# The mark of a single case stands inside another decorator, and has no @ of its own.
+WHOLE_VARIANTS = {
+    name for _, name in re.findall(rf"@pytest\.{MARK}.*?{DEFINITION}", SOURCE, re.DOTALL)
+}
+
+
+def test_each_variant_names_a_test_that_stays() -> None:
+    covering = re.findall(MARK, SOURCE)
+    assert len(covering) == len(re.findall(r"mark\.variant\b", SOURCE)), 'write of="test_name"'
+    assert set(covering) - set(re.findall(DEFINITION, SOURCE)) == set()
+    assert set(covering) & WHOLE_VARIANTS == set()
+
+
+def test_no_variant_is_in_the_quick_selection_or_stands_for_a_part_of_the_api() -> None:
+    needed = {test.rpartition("::")[2] for test in (*QUICK_TESTS, *TESTS_OF_THE_API)}
+    assert WHOLE_VARIANTS
+    assert WHOLE_VARIANTS & needed == set()
