@@ -60,6 +60,11 @@ def listed(cluster: Cluster) -> Any:
     return cluster.api("GET", "/stackyard/volumes")
 
 
+def with_results(cluster: Cluster) -> set[str]:
+    """The volumes that have had a restore test, including those of earlier tests."""
+    return {one["Name"] for one in listed(cluster)["Volumes"] if "Proof" in one}
+
+
 def verified(cluster: Cluster, name: str) -> str:
     return "".join(r.get("Proven", "") for r in cluster.rows("volume", "ls") if r["Name"] == name)
 
@@ -153,11 +158,8 @@ def test_restore_tests_come_at_their_time_and_say_what_they_have_not_verified(
     for name, text in (("good", "right"), ("bad", "wrong")):
         volumes[name] = {"x-stack": {**soon, "dump": f"echo {text}", "restore": restore}}
     deploy(cluster, {"services": services, "volumes": volumes})
-    wait_for(
-        "a restore test of each volume",
-        lambda: sum("Proof" in one for one in listed(cluster)["Volumes"]) == len(volumes),
-        limit_s=300,
-    )
+    names = {f"tested_{name}" for name in volumes}
+    wait_for("a restore test of each volume", lambda: names <= with_results(cluster), limit_s=300)
     found = {name: verified(cluster, f"tested_{name}") for name in ("plain", "pinned", "good")}
     assert found["plain"].endswith("ago (no health check)")
     assert found["pinned"].endswith("ago (files only)")
