@@ -371,6 +371,10 @@ OWN_OPERATIONS: dict[str, str] = {
     "DELETE /stackyard/alerts/{name}": _ALERTS,
     "POST /stackyard/alerts/{name}/test": _ALERTS,
     "POST /stackyard/paths": "unit/cluster/api/test_node_paths.py::test_nodes_say_which_paths_they_have",
+    "GET /stackyard/nodes/{id}/loss": "e2e/managers/test_dashboard.py::test_a_killed_leader_has_the_foretold_effects",
+    "GET /stackyard/dependences": "e2e/managers/test_dashboard.py::test_a_killed_leader_has_the_foretold_effects",
+    "POST /stackyard/volumes/{name}/offsite-backup": "e2e/managers/test_dashboard.py::test_backups_are_shown_with_their_age_and_taken_by_a_button",
+    "POST /stackyard/tokens/{id}/grant": "unit/cluster/api/test_token_port.py::test_a_token_gets_more_rights_and_keeps_its_text",
     "POST /stackyard/diagnosis": "e2e/network/test_doctor.py::test_closed_ports_are_found_between_the_affected_nodes",
 }  # fmt: skip
 """The other operations that are served here, the project's own among them."""
