@@ -337,10 +337,10 @@ MARKDOWN = {
     "service-fields": ("docs/api.md", service_fields_block),
     "reconcilers": ("docs/design/orchestration.md", reconcilers_block),
     "writers": ("docs/design/task-model.md", writers_block),
-    "filters": ("docs/design/scheduling.md", filters_block),
+    "filters": ("docs/placement.md", filters_block),
     "error-differences": ("docs/api.md", error_differences_block),
     "stack-differences": ("docs/compose.md", stack_differences_block),
-    "compose-differences": ("docs/design/compose-differences.md", compose_differences_block),
+    "compose-differences": ("docs/compose-differences.md", compose_differences_block),
 }
 
 
