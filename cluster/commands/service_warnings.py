@@ -10,7 +10,7 @@ from typing import Final
 from msgspec.structs import replace
 
 from cluster.commands.ipv6 import unused_addresses
-from cluster.commands.storage_warnings import spec_warnings
+from cluster.commands.storage_warnings import spec_warnings, unshared_volumes
 from cluster.locality.mount_conflicts import other_writers
 from cluster.model.constraint import node_fits
 from cluster.model.container import Mount
@@ -46,6 +46,11 @@ def service_warnings(state: ClusterState, spec: ServiceSpec) -> tuple[str, ...]:
         *(text for one in state.admission for text in one.warnings(state, spec)),
         *(f"{text}: {remedy}" for _, text, remedy in other_writers(state, spec)),
     )
+
+
+def data_warnings(state: ClusterState, spec: ServiceSpec) -> tuple[str, ...]:
+    """Return those of `service_warnings` that say that a task starts without its data."""
+    return (*_missing_volumes(state, spec), *unshared_volumes(state, spec))
 
 
 def unapplied_warnings(state: ClusterState, spec: ServiceSpec) -> tuple[str, ...]:

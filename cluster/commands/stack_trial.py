@@ -12,7 +12,8 @@ from msgspec.structs import replace
 
 from cluster.commands.leases import held_lease
 from cluster.commands.name_owners import OtherStacks
-from cluster.commands.stacks import Deployment, deploy_stack
+from cluster.commands.service_warnings import data_warnings
+from cluster.commands.stacks import Deployed, Deployment, deploy_stack
 from cluster.commands.token_quota import Sizes, check_quota, limit_mounts
 from cluster.commands.token_scope import anonymous, check_change, without_others
 from cluster.errors import ClusterError, NotFound, OutOfSequence, PermissionDenied
@@ -39,12 +40,13 @@ class Outcome(NamedTuple):
 
     `refusals` has the first refusal of each object, by its kind and name. A refusal of the whole
     deployment has the kind "stack". If nothing is refused, `tx` is the uncommitted transaction that
-    has deployed the stack on the whole state.
+    has deployed the stack on the whole state. `data_warnings` are the warnings about data.
     """
 
     refusals: Mapping[tuple[str, str], Refusal]
     warnings: tuple[str, ...]
     tx: Transaction | None = None
+    data_warnings: tuple[str, ...] = ()
 
 
 def try_deployment(
@@ -110,8 +112,11 @@ def _run_trial(
             refused_kinds.add(kind)
 
     warnings: tuple[str, ...] = ()
+    about_data: tuple[str, ...] = ()
     with attempt("stack", name):
-        warnings = deploy_stack(tx, name, wanted, new_id, attempt).warnings
+        deployed = deploy_stack(tx, name, wanted, new_id, attempt)
+        warnings = deployed.warnings
+        about_data = _data_warnings(tx.state, deployed)
     if token is not None:
         others = OtherStacks(tx.state, token)
         for change in tx.changes:
@@ -123,4 +128,12 @@ def _run_trial(
                 check_change(change, tx.state, before, token, others)
         with attempt("stack", name):
             check_quota(tx, before, token, sizes)
-    return Outcome(refusals, warnings, None if refusals else tx)
+    return Outcome(refusals, warnings, None if refusals else tx, about_data)
+
+
+def _data_warnings(state: ClusterState, deployed: Deployed) -> tuple[str, ...]:
+    """Return the warnings of a deployment that are about data, in their order."""
+    about_data = set(deployed.data_warnings)
+    for service in filter(None, map(state.service, deployed.service_ids)):
+        about_data.update(data_warnings(state, service.spec))
+    return tuple(text for text in deployed.warnings if text in about_data)

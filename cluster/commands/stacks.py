@@ -141,6 +141,7 @@ class Deployed(ObjectStruct, frozen=True, kw_only=True, gc=False):
     former_revision: int
     is_watched: bool = False
     warnings: tuple[str, ...] = ()
+    data_warnings: tuple[str, ...] = ()  # those about data that is left behind or has two writers
 
 
 Attempt = Callable[[str, str], AbstractContextManager[None]]
@@ -220,9 +221,12 @@ def deploy_stack(
     for one in wanted.services:  # checked last, as the services may have swapped names
         with attempt("service", one.spec.name):
             tx.admit(one.spec, leaving)
-    warnings += map(_second_writer_warning, writers)
     names = (one.spec.name for one in wanted.services)
-    warnings += change_warnings(before, tx.state, names, None if wanted.named is None else unnamed)
+    data_warnings = (
+        *map(_second_writer_warning, writers),
+        *change_warnings(before, tx.state, names, None if wanted.named is None else unnamed),
+    )
+    warnings += data_warnings
     warnings += encryption_warnings(filter(None, map(tx.state.network, made.networks)), tx.state)
     number = record_revision(tx, name, new_id, message=message, author=wanted.author)
     watched = _rollout(tx, name, wanted, former, made, surplus) if is_change else None
@@ -235,6 +239,7 @@ def deploy_stack(
         former_revision=former,
         is_watched=watched is not None,
         warnings=tuple(dict.fromkeys(warnings)),
+        data_warnings=data_warnings,
     )
 
 

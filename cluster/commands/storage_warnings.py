@@ -42,26 +42,33 @@ def spec_warnings(state: ClusterState, spec: ServiceSpec) -> Iterator[str]:
     service = state.service_by_name(spec.name)
     if service is None or spec.is_global or not mounts_of(spec.task_template):
         return
-    uses = list(uses_of(service))
-    if not is_single(spec) and not _is_pinned(state, spec):
-        for use in uses:
-            is_on_each_node = use.storage.kind == "volume" and not use.is_binding
-            if not is_on_each_node or is_renewable(state, use.storage.name):
-                continue
-            yield (
-                f"the tasks of service {spec.name} {NOT_SHARED} {use.storage}: each node has its"
-                " own, which starts empty. If they need the same data, run one task, or keep all"
-                " on one node with `x-stack: {shared: true}` at the volume"
-            )
+    yield from unshared_volumes(state, spec)
     policies = (spec.update_config, spec.rollback_config)
     is_start_first = any(one is not None and one.order == "start-first" for one in policies)
     if is_start_first and VolumePlaces(state, Timestamp(0)).has_one_writer(service):
-        names = dict.fromkeys(str(one.storage) for one in uses if one.is_binding)
+        names = dict.fromkeys(str(one.storage) for one in uses_of(service) if one.is_binding)
         yield (
             f"service {spec.name} is updated stop-first, with downtime, although it asks for "
             f"start-first: two tasks must not use its data ({', '.join(names)}) at once. If they "
             "may, as with uploads, use a volume with `x-stack: {shared: true}`"
         )
+
+
+def unshared_volumes(state: ClusterState, spec: ServiceSpec) -> Iterator[str]:
+    """Yield a sentence for each volume of which the replicas of a stored spec get several."""
+    service = state.service_by_name(spec.name)
+    if service is None or spec.is_global or not mounts_of(spec.task_template):
+        return
+    if is_single(spec) or _is_pinned(state, spec):
+        return
+    for use in uses_of(service):
+        is_on_each_node = use.storage.kind == "volume" and not use.is_binding
+        if is_on_each_node and not is_renewable(state, use.storage.name):
+            yield (
+                f"the tasks of service {spec.name} {NOT_SHARED} {use.storage}: each node has its"
+                " own, which starts empty. If they need the same data, run one task, or keep all"
+                " on one node with `x-stack: {shared: true}` at the volume"
+            )
 
 
 def change_warnings(

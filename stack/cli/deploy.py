@@ -126,6 +126,12 @@ _path_options = option_group(
     is_flag=True,
     help="Fail if a ${VARIABLE} in the compose file is not set and has no default.",
 )
+@click.option(
+    "--protect-data",
+    "protects_data",
+    is_flag=True,
+    help="Fail if a service would start without its data, or write beside another writer.",
+)
 @repeated_option("--ignore RULE", "Silence a rule of stack check. Repeatable.", "ignored")
 @click.pass_context
 def deploy(  # noqa: PLR0913, PLR0915 (one for each group of options)
@@ -146,6 +152,7 @@ def deploy(  # noqa: PLR0913, PLR0915 (one for each group of options)
     no_build: bool,
     stores: bool,
     require_variables: bool,
+    protects_data: bool,
     ignored: tuple[str, ...],
     names: tuple[str, ...] = (),  # the rest and the returned stack are for `stack up`
     no_deps: bool = False,
@@ -179,7 +186,12 @@ def deploy(  # noqa: PLR0913, PLR0915 (one for each group of options)
         )
         prune = plan.prune if plan else stack_options.prune
         preflight = Preflight(
-            output.show, prune, is_detached=waiting.is_detached, is_dry=dry_run, ignored=ignored
+            output.show,
+            prune,
+            is_detached=waiting.is_detached,
+            is_dry=dry_run,
+            ignored=ignored,
+            protects_data=protects_data,
         )
         connect = functools.cache(lambda: api_client(ctx))
         before_build = functools.partial(_before_build, preflight, kept)

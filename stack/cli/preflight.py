@@ -27,6 +27,7 @@ class Preflight(msgspec.Struct):
     is_detached: bool  # if so, what nodes lack is only a warning, as a node may join later
     is_dry: bool
     ignored: Collection[str]  # IDs of rules
+    protects_data: bool = False  # if so, a warning about data stops the deployment
     shown: set[str] = set()
 
     def __post_init__(self) -> None:
@@ -56,7 +57,11 @@ class Preflight(msgspec.Struct):
     ) -> None:
         """Check the planned steps; refusals are left to the deployment, which reports them."""
         verdict = Verdict()
-        if any(map(_needs_nodes, steps)):
+        if self.protects_data:  # without a verdict nothing may be deployed
+            verdict = try_steps(client, wanted, steps, prune=self.prune)
+            if verdict.refusals:
+                raise StackError("\n".join(verdict.refusals))
+        elif any(map(_needs_nodes, steps)):
             with suppress(EngineError):
                 verdict = try_steps(client, wanted, steps, prune=self.prune)
         self._judge(client, wanted, steps, Verdict() if verdict.refusals else verdict)
@@ -65,6 +70,8 @@ class Preflight(msgspec.Struct):
         self, client: EngineClient, wanted: StackSpec, steps: Sequence[Step], verdict: Verdict
     ) -> None:
         """Show the warnings about the steps, and fail if nodes lack what tasks need to start."""
+        if self.protects_data:
+            _check_data(verdict)
         # An unchanged stack needs no rules.
         from stack.check.deploy_warnings import deploy_warnings, selinux_warnings
 
@@ -83,6 +90,19 @@ class Preflight(msgspec.Struct):
             error = kind("\n".join(refused))
             error.add_note("nothing was deployed; use --detach to deploy the stack anyway")
             raise error
+
+
+def _check_data(verdict: Verdict) -> None:
+    """Refuse a deployment of which the managers say that it endangers data, or cannot tell."""
+    if verdict.data_warnings is None:
+        raise StackError(
+            "--protect-data: the managers cannot check this deployment's data: run"
+            " 'stack cluster upgrade', or leave out --protect-data"
+        )
+    if verdict.data_warnings:
+        error = StackError("\n".join(verdict.data_warnings))
+        error.add_note("nothing was deployed; if this is intended, leave out --protect-data")
+        raise error
 
 
 def _has_selinux(client: EngineClient) -> bool:

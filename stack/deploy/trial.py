@@ -36,13 +36,15 @@ class Lack(NamedTuple):
 class Verdict(msgspec.Struct, frozen=True):
     """What the managers would refuse, each with its place, and what they would warn of.
 
-    `lacks` has the paths and devices that nodes lack.
+    `lacks` has the paths and devices that nodes lack. `data_warnings` has those of the warnings
+    that are about data; it is None if the managers do not tell them apart, or were not asked.
     """
 
     refusals: tuple[str, ...] = ()
     warnings: tuple[str, ...] = ()
     lacks: tuple[Lack, ...] = ()
     is_tried: bool = False
+    data_warnings: tuple[str, ...] | None = ()
 
 
 def try_stack(
@@ -126,7 +128,7 @@ def try_steps(
     request |= named_services(wanted, prune=prune)
     answer = client.try_stack(wanted.name, request, checks_images=logins is not None)
     if answer is None:
-        return Verdict(warnings=(_NOT_ASKED,))
+        return Verdict(warnings=(_NOT_ASKED,), data_warnings=None)
     # The managers name the version of a secret or config, and the files know its plain name.
     names_in_files = {(step.kind, step.name): base_of(step.request) for step in changes}
     refusals = []
@@ -139,4 +141,10 @@ def try_steps(
         if lack["Path"] not in wanted.created_paths:
             message = refusal_of(wanted, "service", lack["Name"], lack["Member"], lack["Message"])
             lacks.append(Lack(message, lack["Failure"]))
-    return Verdict(tuple(refusals), tuple(answer["Warnings"]), tuple(lacks), is_tried=True)
+    return Verdict(
+        refusals=tuple(refusals),
+        warnings=tuple(answer["Warnings"]),
+        lacks=tuple(lacks),
+        is_tried=True,
+        data_warnings=tuple(answer["DataWarnings"]) if "DataWarnings" in answer else None,
+    )

@@ -194,7 +194,11 @@ async def try_revision(api: RequestContext, request: ApiRequest) -> web.StreamRe
         {"Kind": kind, "Name": called, "Member": refusal.member, "Message": refusal.text}
         for (kind, called), refusal in refusals.items()
     ]
-    answer: dict[str, object] = {"Refusals": shown, "Warnings": list(outcome.warnings)}
+    answer: dict[str, object] = {
+        "Refusals": shown,
+        "Warnings": list(outcome.warnings),
+        "DataWarnings": list(outcome.data_warnings),
+    }
     if outcome.tx is not None and strict_flag(request.query, "nodes"):
         names = (one.spec.name for one in wanted.services)
         needs = NodeNeeds(state, outcome.tx.state, names, api.clock.now())

@@ -30,6 +30,7 @@ from tests.compat.memory_node import MANAGER_ID, MemoryNode
 from tests.support.builders import make_node, make_task
 from tests.support.manual_clock import ManualClock
 from tests.unit.cluster.api.api_client import HeaderClient, cluster_client
+from tests.unit.stack.cli.command_line import DEPLOY, Cli
 from tests.unit.stack.engine_server import EngineServer, serving
 
 GPU = GenericResource(discrete_resource_spec=DiscreteResource(kind="gpu", value=1))
@@ -310,3 +311,44 @@ async def test_warnings_about_data_come_once_and_before_the_change(shop: Shop) -
     first, *rest = shop.capsys.readouterr().out.splitlines()
     assert "do not share volume shop_data" in first
     assert '"warning"' not in "".join(rest)
+
+
+async def test_protect_data_stops_a_deployment_that_leaves_data_behind(shop: Shop) -> None:
+    await shop.deploy("volumes: ['/all:/data']", "-d", "--protect-data", code=0)
+    assert shop.node.memory is not None
+    before = list(shop.node.memory.view().services)
+    moved = "volumes: ['/two:/data']"
+    for option in ("-d", "--dry-run"):
+        said = await shop.deploy(moved, option, "--protect-data", code=1)
+        assert "the data stays in" in said
+        assert "leave out --protect-data" in said
+    assert list(shop.node.memory.view().services) == before
+    assert "the data stays in" in await shop.deploy(moved, "-d", code=0)
+    await shop.deploy(f"{moved}\nuser: a", "-d", "--protect-data", code=0)
+
+
+@pytest.mark.parametrize(
+    ("replicas", "volume", "said"),
+    [(2, "{}", "each node has its own"), (1, "{external: true}", "external volume data does not")],
+)
+async def test_protect_data_stops_a_service_that_would_get_an_empty_volume(
+    shop: Shop, replicas: int, volume: str, said: str
+) -> None:
+    assert shop.node.memory is not None
+    reported = [replace(node, volumes=()) for node in shop.node.memory.view().nodes]
+    await shop.node.memory.update(lambda tx: [tx.update(node) for node in reported])
+    web = f"volumes: ['data:/data']\nscale: {replicas}"
+    more = f"volumes: {{data: {volume}}}"
+    assert said in await shop.deploy(web, "-d", "--protect-data", code=1, more=more)
+    assert shop.is_empty
+
+
+async def test_protect_data_lets_other_warnings_pass(shop: Shop) -> None:
+    web = "volumes: ['/all:/data']\ndeploy: {update_config: {order: start-first}}"
+    assert "is updated stop-first" in await shop.deploy(web, "-d", "--protect-data", code=0)
+
+
+def test_protect_data_fails_on_a_server_that_cannot_check(cli: Cli) -> None:
+    cli(*DEPLOY, "--protect-data", code=1)
+    assert "the managers cannot check" in cli.err
+    assert not cli.engine.services
