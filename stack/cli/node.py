@@ -9,6 +9,7 @@ import click
 from stack.cli.filters import NODE_KEYS, Wanted, filter_option, of_tasks, within
 from stack.cli.lazy_commands import LazyCommands
 from stack.console.command_context import now_s, pairs, pass_client, print_warnings
+from stack.console.confirmation import name_cluster
 from stack.console.duration_type import TASKS_TIMEOUT_S, seconds_option
 from stack.console.option_groups import repeated_option
 from stack.console.output.listings import show_tasks
@@ -365,6 +366,7 @@ def remove(client: EngineClient, names: tuple[str, ...], *, force: bool) -> None
     Run 'stack cluster leave' on the node first, if it still exists. A removed node must join again.
     'stack node uninstall' does both through ssh, and cleans the host.
     """
+    name_cluster()
     for one in [_find(client, name) for name in names]:
         client.remove_node(one["ID"], force=force)
         say(one["ID"])

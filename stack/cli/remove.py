@@ -15,7 +15,7 @@ import msgspec
 from stack.cli.removed_volumes import NO_VOLUMES, chosen_volumes
 from stack.console.command_context import pass_client, print_warnings
 from stack.console.compose_options import stop_timeout_option, with_time_to_stop
-from stack.console.confirmation import confirm, yes_option
+from stack.console.confirmation import confirm, name_cluster, yes_option
 from stack.console.duration_type import seconds_option
 from stack.console.option_groups import default_flag, option_group
 from stack.console.project_choice import command_here, declared_services, stack_here
@@ -174,6 +174,7 @@ def down(
     if images:
         check_removable(client, stack)
     data = chosen_volumes(client, stack, full_names, with_declared=True) if volumes else NO_VOLUMES
+    name_cluster()
     has_data = data.confirm(", ".join(full_names) or stack, yes=yes)
     times = _Times(with_time_to_stop(times.timeout_s, stop_s), times.wait_s)
     with stopping_within(client, chosen, stop_s):

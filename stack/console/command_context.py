@@ -59,6 +59,25 @@ def cluster_in_use() -> str:
     return f"{node} ({address})" if node else address
 
 
+def why_cluster_is_used() -> str:
+    """Name the setting that has chosen the cluster of the running command."""
+    from stack.engine.endpoint import remembered_host  # as in `new_client`
+    from stack.engine.own_cluster import cluster_file
+
+    ctx = click.get_current_context()
+    if given_host(ctx) is not None:
+        return "chosen by -H"
+    if ctx.meta.get(_IS_REMOTE) and not ctx.meta.get(_IS_PERSONAL):
+        return "named by the token"
+    if remembered_host(None, os.environ, given_context(ctx)):
+        return f"saved in {cluster_file(os.environ)}"
+    if context := context_of(ctx):
+        return f"chosen by Docker's {context}"
+    if os.environ.get("DOCKER_HOST"):
+        return "chosen by DOCKER_HOST"
+    return "the default on this machine"
+
+
 def pass_client(command: Callable[..., Any]) -> Callable[..., Any]:
     """Pass the API client that `api_client` returns as the first argument."""
 

@@ -2,13 +2,17 @@
 
 import os
 import sys
+from typing import Final
 
 import click
 
-from stack.console.command_context import cluster_in_use
+from stack.console.command_context import cluster_in_use, why_cluster_is_used
 from stack.console.files import read_text
 from stack.console.terminal import harmless, one_line, say
 from stack.errors import StackError, UsageError
+
+_IS_NAMED: Final = "stack.has_named_cluster"
+"""The key in click's `meta` that keeps a command from naming its cluster twice."""
 
 yes_option = click.option("-y", "--yes", is_flag=True, help="Do not ask for confirmation.")
 
@@ -18,19 +22,29 @@ def can_ask() -> bool:
     return sys.stdin.isatty() and sys.stderr.isatty()
 
 
+def name_cluster() -> None:
+    """Tell a person at a terminal on which cluster a command destroys something, and why there."""
+    if not sys.stderr.isatty():
+        return
+    meta = click.get_current_context().meta
+    cluster = "" if meta.get(_IS_NAMED) else cluster_in_use()
+    if cluster:
+        meta[_IS_NAMED] = True
+        say(one_line(f"Cluster: {cluster}, {why_cluster_is_used()}"), err=True)
+
+
 def confirm(question: str, *, yes: bool) -> None:
     """Ask for confirmation on a terminal; scripts are not asked.
 
-    The cluster is named first, because a variable or a context may have chosen it. The question
-    must name its objects in full, with their stacks.
+    The cluster is named first, even with `yes`, because a variable or a context may have chosen it.
+    The question must name its objects in full, with their stacks.
 
     Raises:
         StackError: the user declined.
     """
+    name_cluster()
     if yes or not can_ask():
         return
-    if cluster := cluster_in_use():
-        say(f"Cluster: {one_line(cluster)}", err=True)
     if not click.confirm(harmless(question, err=True), err=True):
         raise StackError("aborted, nothing was changed")
 

@@ -5,20 +5,25 @@ from __future__ import annotations
 import os
 import subprocess
 import sys
+from pathlib import Path
 
 import pytest
 
+from stack.engine.own_cluster import remember_cluster
 from tests.unit.stack.cli.command_line import DEPLOY, Cli
 
 RUN = "import sys; from stack.cli.main import run; sys.exit(run(sys.argv[1:]))"
 
 
-def run_on_terminal(cli: Cli, answer: str, *arguments: str) -> tuple[int, str]:
+def run_on_terminal(
+    cli: Cli, answer: str, *arguments: str, names_host: bool = True
+) -> tuple[int, str]:
     """Run a command on a terminal with typed input; return its exit code and output."""
+    host = ("-H", cli.host) if names_host else ()
     keyboard, terminal = os.openpty()
     try:
         os.write(keyboard, f"{answer}\n".encode())
-        command = [sys.executable, "-c", RUN, "-H", cli.host, *arguments]
+        command = [sys.executable, "-c", RUN, *host, *arguments]
         done = subprocess.run(
             command, stdin=terminal, stderr=terminal, stdout=subprocess.PIPE, check=False
         )
@@ -86,3 +91,24 @@ def test_removing_a_secret_or_service_needs_a_confirmation(cli: Cli) -> None:
         assert f"Remove {name}" in shown
         assert run_on_terminal(cli, "y", kind, "rm", name)[0] == 0
         assert len(left) == before - 1
+
+
+@pytest.mark.parametrize("command", ["down", "down web", "rm --yes shop"])
+def test_a_removal_without_a_question_names_the_cluster_once(cli: Cli, command: str) -> None:
+    cli(*DEPLOY)
+    code, shown = run_on_terminal(cli, "", *command.split())
+    assert (code, shown.count("Cluster: ")) == (0, 1)
+    assert f"Cluster: {cli.host}, chosen by -H" in shown
+
+
+def test_the_setting_that_has_chosen_the_cluster_is_named(
+    cli: Cli, monkeypatch: pytest.MonkeyPatch, tmp_path: Path
+) -> None:
+    cli(*DEPLOY)
+    monkeypatch.setenv("DOCKER_CONFIG", str(tmp_path))
+    monkeypatch.setenv("DOCKER_HOST", cli.host)
+    remember_cluster(cli.host, os.environ)
+    assert "chosen by DOCKER_HOST" in run_on_terminal(cli, "n", "rm", "shop", names_host=False)[1]
+    monkeypatch.delenv("DOCKER_HOST")
+    _, shown = run_on_terminal(cli, "n", "rm", "shop", names_host=False)
+    assert f"saved in {tmp_path}/stackyard.json" in shown
