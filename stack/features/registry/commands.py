@@ -73,7 +73,7 @@ def prune(client: EngineClient, *, yes: bool) -> None:
 
     Images stay if a service or a container uses them, and if they were built or loaded on the node
     itself. Those of earlier revisions stay on a node only if it could not pull them again for a
-    rollback. Containers of finished tasks, and their logs, are removed with their images.
+    rollback. Containers of finished tasks are removed with their images; their logs are kept.
     """
     confirm("Remove unused images from all nodes?", yes=yes)
     found = client.prune_images()
