@@ -19,7 +19,7 @@ from stack.compose.resolve import Options, Resolved, resolve
 from stack.compose.source import Source
 from stack.compose.tree import Notice
 from stack.compose.yaml_output import write_yaml
-from stack.console.command_context import api_client
+from stack.console.command_context import api_client, print_warnings
 from stack.console.files import write_private
 from stack.console.option_groups import choice_option, option_group
 from stack.console.project import ProjectOptions, load_project, project_options, report
@@ -143,9 +143,20 @@ def _project(options: _Options) -> str:
         report(resolved.notices, strict=False)
         if is_whole and options.hashed is None:
             _report_as_deployed(source, options, resolved, resolved.notices)
+    is_deployable = options.lists is None and options.hashed is None and not options.quiet
+    if is_deployable and resolved.name != resolved.name.lower():
+        print_warnings([_lower_case_warning(resolved.name)])
     if services:
         resolved = _with_dependencies(resolved, services)
     return _text(resolved, options)
+
+
+def _lower_case_warning(stack: str) -> str:
+    """Compose reads the `name` of a file in lower case, whereas its objects keep their names."""
+    return (
+        f"without a name, this output would deploy a second stack, {stack.lower()}, on the same"
+        f" volumes: deploy it with 'stack deploy -c FILE {stack}'"
+    )
 
 
 def _with_dependencies(resolved: Resolved, names: tuple[str, ...]) -> Resolved:

@@ -196,3 +196,18 @@ networks: {default: {enable_ipv4: false}}
     (directory / "compose.yaml").write_text(text % "stop")
     assert run(["config", "-q"]) == 0
     assert "expected pause, continue or rollback (stack deploy fails)" in capsys.readouterr().err
+
+
+@pytest.mark.parametrize(("name", "is_warned"), [("Shop", True), ("shop", False)])
+def test_output_that_would_deploy_as_another_stack_gets_a_warning(
+    capsys: pytest.CaptureFixture[str], name: str, is_warned: bool
+) -> None:
+    Path("plain.yaml").write_text(
+        "services: {db: {image: i, volumes: ['data:/d']}}\nvolumes: {data: }"
+    )
+    assert run(["config", "-c", "plain.yaml", "-o", "out.yaml", name]) == 0
+    assert (f"'stack deploy -c FILE {name}'" in capsys.readouterr().err) == is_warned
+    for given, stack in (((), "shop"), ((name,), name)):
+        objects = config(capsys, "-c", "out.yaml", "--objects", *given)
+        assert f"{stack}_db" in objects
+        assert f"{name}_data\n" in objects
