@@ -38,7 +38,7 @@ from cluster.daemon.addresses import NodeAddresses
 from cluster.daemon.feature_list import FEATURES
 from cluster.daemon.leader_duties import all_reconcilers
 from cluster.dispatcher import restarts
-from cluster.dispatcher.dispatcher import _Term
+from cluster.dispatcher.leader_term import LeaderTerm
 from cluster.dispatcher.node_status import DOWN_MESSAGE
 from cluster.dispatcher.volume_reports import ReportedVolumes
 from cluster.errors import ClusterError, NotFound, NotLeader
@@ -355,7 +355,9 @@ class Leader:
         requests = HostRequests(cluster)
         self._cluster = cluster
         self.store = store
-        self._term = _Term(store, store.view(), clock, lambda: 0.5, new_id, restarts.never_responds)
+        self._term = LeaderTerm(
+            store, store.view(), clock, lambda: 0.5, new_id, restarts.never_responds
+        )
         self.reports = ReportedVolumes(store)
         self.reports.additions.append(lambda state, node, r: with_backups(state, node, r.backups))
         volumes = VolumeControl(store, requests, clock, new_id)
