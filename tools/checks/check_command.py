@@ -51,7 +51,7 @@ def main(arguments: Sequence[str] | None = None) -> int:
     """Run all parts; return the exit code."""
     parser = argparse.ArgumentParser(
         prog="scripts/check",
-        description="Run everything that needs only Python: format, lint, types, imports, fast tests.",
+        description="Run everything that needs only Python: format, lint, types, imports, the manual, fast tests.",
     )
     parser.add_argument(
         "--all-cases",
@@ -91,6 +91,7 @@ def static_parts() -> list[Part]:
         Part("lint", ["ruff", "check", "-q", ".", *programs], "scripts/format fixes a part of it"),
         Part("shell", ["shellcheck", *shell_scripts()], "fix what shellcheck names above"),
         Part("js", ["oxlint", *JAVASCRIPT], "fix what oxlint names above"),
+        Part("manual", ["mkdocs", "build"], "scripts/manual repeats it"),
         Part("types", ["mypy", "--no-error-summary"], "fix what mypy names above"),
         Part(
             "imports",
