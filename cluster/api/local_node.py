@@ -286,6 +286,9 @@ class LocalManager(Protocol):
             NotLeader: there is none for longer than an election takes.
         """
 
+    def is_voter(self, raft_id: int) -> bool:
+        """Whether a manager counts for the majority, which a new one does once it has caught up."""
+
     def lag_of(self, node: Node) -> ManagerLag | None:
         """Return how far a manager lags behind the leader, None if it keeps up.
 

@@ -229,6 +229,9 @@ class ManagerRole:
         leader = self.store.leader
         return self._peers.address_of(leader) if leader else ""
 
+    def is_voter(self, raft_id: int) -> bool:
+        return raft_id in self.raft.conf.voters
+
     def lag_of(self, node: Node) -> ManagerLag | None:
         if node.manager_status is None:
             return None

@@ -124,7 +124,12 @@ def encoded_node(
     if api.is_limited:
         return api.json_cache.encode(node, lambda: node_summary_json(node))
     is_leader = node.id == api.node.leader_id()
-    lag = api.node.manager().lag_of(node)
+    manager = api.node.manager()
+    lag = manager.lag_of(node)
+    if node.manager_status is not None and not manager.is_voter(node.manager_status.raft_id):
+        shown = show(node, is_leader=is_leader, lag=lag)
+        shown["ManagerStatus"]["IsCatchingUp"] = True
+        return msgspec.json.encode(shown)
     if lag is not None:  # changes all the time, so it is not cached
         return msgspec.json.encode(show(node, is_leader=is_leader, lag=lag))
     variant = f"{variant} of the leader" if is_leader else variant

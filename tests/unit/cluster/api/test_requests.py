@@ -245,6 +245,15 @@ async def test_a_changed_node_is_listed_with_its_changes(
     assert shown["Status"]["State"] == "down"
 
 
+async def test_a_manager_is_shown_as_catching_up_until_it_votes(
+    manager: Client, local_node: MemoryNode, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    for votes in (True, False, True):
+        monkeypatch.setattr(local_node, "is_voter", lambda _, votes=votes: votes)
+        _, (shown,) = await manager("GET", "/nodes")
+        assert shown["ManagerStatus"].get("IsCatchingUp", False) is not votes
+
+
 @pytest.mark.parametrize("kind", ["secret", "config"])
 async def test_templates_need_an_api_version_that_has_them(manager: Client, kind: str) -> None:
     wanted = {"Name": "t", "Data": "YQ==", "Templating": {"Name": "golang"}}
