@@ -25,7 +25,7 @@ from stack.console.confirmation import can_ask, confirm, yes_option
 from stack.console.duration_type import seconds_option
 from stack.console.option_groups import repeated_option, text_option
 from stack.console.remembered_manager import find_manager
-from stack.console.terminal import one_line, say
+from stack.console.terminal import harmless, one_line, say
 from stack.engine.client import EngineClient
 from stack.engine.endpoint import DOCKER_SOCKET
 from stack.engine.own_cluster import cluster_file, own_cluster, remember_cluster
@@ -62,8 +62,8 @@ _WORKER_VARIABLE = "STACK_WORKER_SUDO_PASSWORD"
 
 package_option = repeated_option(
     "--package FILE",
-    "Stackyard package to install; repeat it for other architectures. Default: the"
-    " package that this command runs from, or one built from its git clone.",
+    "Stackyard package to install; repeat it for other architectures. Default: a"
+    " package of this client's own code.",
     "packages",
 )
 
@@ -74,6 +74,8 @@ package_option = repeated_option(
 Examples:
   stack node add root@h1 root@h2 root@h3    a new cluster with three managers
   stack node add admin@h4=10.0.0.4          a worker, with its private address
+  stack node add --promote --availability drain root@h3
+                                            a small third manager that runs no tasks
 """,
 )
 @click.argument("hosts", nargs=-1, required=True, metavar="[USER@]HOST[:PORT][=ADDRESS]...")
@@ -85,6 +87,17 @@ Examples:
     " cluster of three hosts or more, 1 for a smaller one, and 0 for an existing one.",
 )
 @click.option(
+    "--promote/--no-promote",
+    default=None,
+    help="Promote workers until there are three managers, if the cluster then has three nodes or"
+    " more. Default: ask on a terminal, unless --managers or --yes is given.",
+)
+@click.option(
+    "--availability",
+    type=click.Choice(["active", "pause", "drain"]),
+    help="For the hosts that are not nodes yet; drain keeps tasks and backups off them.",
+)
+@click.option(
     "--encrypt/--no-encrypt", default=None, help="Encrypt a new cluster's networks. Default: yes."
 )
 @package_option
@@ -93,11 +106,13 @@ Examples:
 )
 @yes_option
 @click.pass_context
-def add(
+def add(  # noqa: PLR0913
     ctx: click.Context,
     hosts: tuple[str, ...],
     *,
     managers: int | None,
+    promote: bool | None,
+    availability: str | None,
     encrypt: bool | None,
     packages: tuple[str, ...],
     timeout_s: float,
@@ -120,11 +135,17 @@ def add(
     if client and encrypt is not None and encrypt != is_encrypted(client.cluster()):
         option = "--encrypt" if encrypt else "--no-encrypt"
         raise UsageError(f"{option} is for a new cluster: see 'stack cluster encryption'")
+    request = Request(
+        addresses, managers, encrypt is not False, timeout_s, availability or "", bool(promote)
+    )
+    may_offer = promote is None and managers is None and not yes and can_ask()
     with Packages(packages) as brought, open_fleet() as fleet:
-        request = Request(addresses, managers, encrypt is not False, timeout_s)
         addition = Addition(fleet, brought, request, lambda text: print_warnings([text]))
         summary = addition.run(
-            client, remember_manager, lambda question: confirm(question, yes=yes)
+            client,
+            remember_manager,
+            lambda question: confirm(question, yes=yes),
+            lambda offer: may_offer and click.confirm(harmless(offer, err=True), err=True),
         )
         say(f"\n{summary}")
         raise_failures(fleet, addition.hosts)

@@ -11,7 +11,7 @@ pending managers lists the hosts that have yet to join as managers, for a later 
 
 import contextlib
 import ipaddress
-from collections.abc import Callable, Mapping, Sequence
+from collections.abc import Callable, Iterable, Mapping, Sequence
 from typing import Final, NamedTuple
 
 from stack.deploy.poller import Poller
@@ -22,6 +22,7 @@ from stack.engine_api.well_known import ENCRYPT_LABEL
 from stack.errors import StackError
 from stack.hosts.destination import SSH_LABEL, Destination, address_of
 from stack.hosts.fleet import Fleet
+from stack.hosts.growth import offer, plan_growth
 from stack.hosts.host import Host, HostError
 from stack.hosts.nodes import (
     change_pending_managers,
@@ -45,6 +46,8 @@ class Request(NamedTuple):
     managers: int | None  # how many of the first hosts become managers
     encrypt: bool
     timeout_s: float
+    availability: str = ""  # of the newcomers; "" for the default
+    promote: bool = False  # whether the cluster must get three managers if it has three nodes
 
 
 class Addition:
@@ -69,11 +72,13 @@ class Addition:
         client: EngineClient | None,
         on_founded: Callable[[Destination], None],
         confirm: Callable[[str], None],
+        accepts: Callable[[str], bool] = lambda _: False,
     ) -> str:
         """Add the hosts to the cluster of `client`, or else to the first host's cluster.
 
         That cluster is founded if the first host has none. Hosts that fail are in the fleet's
-        `failures`. `confirm` raises if the user declines. Returns a description of the cluster.
+        `failures`. `confirm` raises if the user declines. `accepts` gets the offer to promote
+        workers, and returns the answer. Returns a description of the cluster.
 
         Raises:
             StackError: the cluster refuses, or there is none as the first host has failed.
@@ -83,11 +88,8 @@ class Addition:
         memberships = self._fleet.each(self.hosts, membership)
         managers = [*filter(self._is_manager, self.hosts)]
         managers += [host for host, swarm in memberships.items() if swarm.get("ControlAvailable")]
-        if names := [host.name for host in self._fleet.working(managers) if host.has_password]:
-            self._warn(
-                f"a rule in /etc/sudoers.d will let {', '.join(names)} manage the cluster without a"
-                " password, which is root on every node: log in as root to do without it"
-            )
+        if warning := _sudo_rule_warning(self._fleet.working(managers)):
+            self._warn(warning)
             confirm("Add that rule?")
         with contextlib.ExitStack() as closing:
             if client is None and memberships.get(first, {}).get("ControlAvailable"):
@@ -108,7 +110,11 @@ class Addition:
             self._join_all(client)
             joined = host_names(host.destination for host in self._fleet.working(self.hosts))
             change_pending_managers(client, lambda pending: pending - joined)
-            return describe(client.cluster(), client.nodes())
+            working = self._fleet.working(self.hosts)
+            if len(working) == len(self.hosts):
+                self._grow(client, accepts)
+            named = (working or self.hosts)[-1].destination
+            return describe(client.cluster(), client.nodes(), named)
 
     def _connect(self, client: EngineClient | None) -> None:
         """Choose the managers and log in; a host's role decides which password it gets."""
@@ -243,7 +249,7 @@ class Addition:
     def _found_cluster(self, host: Host) -> None:
         """Initialize a new cluster on its first host."""
         peer = self._peers[host]
-        options = _address_options(peer)
+        options = self._member_options(peer)
         if self._request.encrypt:
             options.append("--encrypt")
         try:
@@ -286,7 +292,7 @@ class Addition:
                 host.run(
                     't=$1; shift; echo "$t" | stack cluster join --token-file /dev/stdin "$@"',
                     tokens["Manager" if peer.is_manager else "Worker"],
-                    *_address_options(peer),
+                    *self._member_options(peer),
                     *managers,
                 )
 
@@ -309,18 +315,92 @@ class Addition:
         role = "manager" if self._is_manager(host) else node["Spec"]["Role"]
         change_spec(client, node["ID"], {SSH_LABEL: str(host.destination)}, Role=role)
         if role == "manager":
-            self._add_sudo_rule(host)
-            if any(token.get("Fingerprint") for token in client.tokens()):
-                open_token_port(host, self._peers[host].address)
+            self._admit_clients(client, host, self._peers[host].address)
+        late = HostError("it has joined, but is not ready: see 'stack cluster doctor'")
+        self._wait_until_ready(client, node, role, late)
+        host.say(f"ready: {role} {node_name(node)} at {self._peers[host].address}")
+
+    def _grow(self, client: EngineClient, accepts: Callable[[str], bool]) -> None:
+        """Promote workers until there are three managers, if the user wants that.
+
+        Raises:
+            StackError: the request demands it, and it is not possible; or a promotion has failed.
+        """
+        nodes = client.nodes()
+        growth = plan_growth(nodes)
+        if growth.obstacle and self._request.promote:
+            raise StackError(f"the hosts were added, but no worker was promoted: {growth.obstacle}")
+        if not growth.workers:
+            return
+        if not (self._request.promote or accepts(offer(growth, client.cluster()))):
+            return
+        hosts = self._log_in_to(client, growth.workers, nodes)
+        if warning := _sudo_rule_warning(hosts.values()):
+            self._warn(warning)
+            if not (self._request.promote or accepts("Add that rule?")):
+                return
+        for node in growth.workers:
+            name = node_name(node)
+            host = hosts.get(node["ID"])
+            change_spec(client, node["ID"], {}, Role="manager")
+            late = StackError(f"{name} has not become a manager: see 'stack cluster doctor'")
+            self._wait_until_ready(client, node, "manager", late)
+            if host is not None:
+                host.say(f"ready: manager {name} at {address_of(node)}")
+        for node in growth.workers:  # last, so that a failure does not leave two managers
+            if node["ID"] in hosts:
+                self._admit_clients(client, hosts[node["ID"]], checked_address(address_of(node)))
+            else:
+                self._warn(
+                    f"no login to {node_name(node)}, so commands may not reach this manager:"
+                    " 'stack node add USER@HOST' records a login"
+                )
+
+    def _log_in_to(
+        self, client: EngineClient, workers: Sequence[Node], nodes: Sequence[Node]
+    ) -> dict[str, Host]:
+        """Return the hosts of those workers that have a recorded login, by node ID.
+
+        Raises:
+            StackError: a login fails, or leads to a host that is not that node.
+        """
+        destinations = self._fleet.locate(client, nodes)
+        ids = [node["ID"] for node in workers if node["ID"] in destinations]
+        hosts = dict(zip(ids, self._fleet.connect(destinations[one] for one in ids), strict=True))
+        memberships = self._fleet.each(hosts.values(), membership)
+        for node_id, host in hosts.items():
+            if memberships.get(host, {}).get("NodeID") != node_id:
+                raise StackError(
+                    f"the hosts were added, but no worker was promoted: {host.name} does not lead"
+                    f" to node {node_id}: repair that login, or use 'stack node promote'"
+                )
+        return hosts
+
+    def _admit_clients(self, client: EngineClient, manager: Host, address: str) -> None:
+        """Let the SSH user and remote tokens reach a manager's API."""
+        self._add_sudo_rule(manager)
+        if any(token.get("Fingerprint") for token in client.tokens()):
+            open_token_port(manager, address)
+
+    def _wait_until_ready(
+        self, client: EngineClient, node: Node, role: str, late: StackError
+    ) -> None:
+        """Wait until a node is ready, and votes if it is a manager; this updates `node`."""
 
         def is_ready() -> bool:
             node.update(client.node(node["ID"]))
-            votes = (node.get("ManagerStatus") or {}).get("Reachability") == "reachable"
+            status = node.get("ManagerStatus") or {}
+            votes = status.get("Reachability") == "reachable" and not status.get("IsCatchingUp")
             return node["Status"]["State"] == "ready" and (votes or role != "manager")
 
-        late = HostError("it has joined, but is not ready: see 'stack cluster doctor'")
         Poller().wait_until(is_ready, lambda: late, self._request.timeout_s)
-        host.say(f"ready: {role} {node_name(node)} at {self._peers[host].address}")
+
+    def _member_options(self, peer: Peer) -> list[str]:
+        """Return the options that ``stack cluster init`` and ``join`` have in common."""
+        options = _address_options(peer)
+        if self._request.availability:
+            options += ["--availability", self._request.availability]
+        return options
 
     def _client_of(self, host: Host) -> EngineClient:
         """Return a client for a manager's API, after adding the sudo rule if that is needed."""
@@ -344,6 +424,17 @@ class Addition:
         """End the command if the host that founds the cluster has failed."""
         if first in self._fleet.failures:
             raise StackError(f"no cluster was made, as its first host {first.name} has failed")
+
+
+def _sudo_rule_warning(managers: Iterable[Host]) -> str:
+    """Return what the sudo rule will allow on these hosts, "" if none needs it."""
+    names = [host.name for host in managers if host.has_password]
+    if not names:
+        return ""
+    return (
+        f"a rule in /etc/sudoers.d will let {', '.join(names)} manage the cluster without a"
+        " password, which is root on every node: log in as root to do without it"
+    )
 
 
 def _address_options(peer: Peer) -> list[str]:

@@ -1,6 +1,7 @@
 """Changes nodes and their cluster through the API, and chooses the managers of a new cluster."""
 
 import contextlib
+import shlex
 from collections.abc import Callable, Iterable, Mapping, Sequence
 from typing import Final
 
@@ -11,12 +12,10 @@ from stack.engine_api.well_known import ENCRYPT_LABEL
 from stack.engine_api.wording import counted
 from stack.errors import OutOfSequence, StackError
 from stack.hosts.destination import Destination
+from stack.hosts.growth import SAFE_MANAGERS, plan_growth
 
 _CONFLICT_TIMEOUT_S: Final = 60
 """How long an update is repeated while others keep changing the same object."""
-
-_SAFE_MANAGERS: Final = 3
-"""The fewest managers that keep a majority when one of them is lost."""
 
 
 def change_spec(
@@ -77,7 +76,7 @@ def choose_managers(
     if cluster is not None and count is None:
         return [one for one in named if host_names([one]) <= pending_managers(cluster)]
     if count is None:
-        count = _SAFE_MANAGERS if len(named) >= _SAFE_MANAGERS else 1
+        count = SAFE_MANAGERS if len(named) >= SAFE_MANAGERS else 1
     if cluster is None:
         count = max(count, 1)  # the first host founds the cluster
     return named[:count]
@@ -98,8 +97,8 @@ def is_encrypted(cluster: Json) -> bool:
     return str((cluster.get("Spec", {}).get("Labels") or {}).get(ENCRYPT_LABEL, "false")) != "false"
 
 
-def describe(cluster: Json, nodes: Sequence[Node]) -> str:
-    """Say what a cluster consists of, and which failure it survives."""
+def describe(cluster: Json, nodes: Sequence[Node], named: Destination) -> str:
+    """Say what a cluster consists of, and which failure it survives; `named` is a host of it."""
     managers = [node["ManagerStatus"] for node in nodes if node.get("ManagerStatus")]
     reachable = sum(one.get("Reachability") == "reachable" for one in managers)
     majority = len(managers) // 2 + 1
@@ -109,13 +108,22 @@ def describe(cluster: Json, nodes: Sequence[Node]) -> str:
     elif reachable < len(managers):
         outlook = "It does not survive the loss of another manager: see 'stack cluster doctor'."
     else:
-        has_enough_nodes = len(nodes) >= _SAFE_MANAGERS
-        remedy = "stack node promote NODE" if has_enough_nodes else "stack node add --managers N"
-        outlook = (
-            f"It does not survive the loss of a manager; that needs three managers: '{remedy}'."
-        )
+        remedy = _way_to_three_managers(nodes, named)
+        outlook = f"It does not survive the loss of a manager; that needs three managers.\n{remedy}"
     return (
         f"The cluster has {counted(len(nodes), 'node')}, with {counted(len(managers), 'manager')}."
         f" Its networks are {'encrypted' if is_encrypted(cluster) else 'not encrypted by default'}."
         f"\n{outlook}"
     )
+
+
+def _way_to_three_managers(nodes: Sequence[Node], named: Destination) -> str:
+    growth = plan_growth(nodes)
+    command = f"stack node add --promote {shlex.quote(str(named))}"
+    if growth.workers:
+        return f"To promote {growth.names}: {command}"
+    if growth.obstacle:
+        return f"{growth.obstacle}. Then: {command}"
+    if len(nodes) < SAFE_MANAGERS:
+        return "'stack node add' offers them with the third host, which may be a small one."
+    return "A promotion is under way: see 'stack node ls'."

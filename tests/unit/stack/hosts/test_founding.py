@@ -35,8 +35,8 @@ def test_only_a_new_cluster_gets_managers_by_default(
 @pytest.mark.parametrize(
     ("up", "down", "workers", "words"),
     [
-        (1, 0, 0, "--managers"),
-        (2, 0, 1, "stack node promote"),
+        (1, 0, 0, "with the third host"),
+        (2, 0, 1, "To promote n2: stack node add --promote root@h"),
         (2, 1, 0, "not survive the loss of another"),
         (4, 0, 0, "any 1 host"),
         (4, 1, 0, "any 1 host"),
@@ -47,6 +47,14 @@ def test_what_a_cluster_survives_depends_on_its_reachable_managers(
     up: int, down: int, workers: int, words: str
 ) -> None:
     states = ["reachable"] * up + ["unreachable"] * down
-    nodes: Any = [{"ManagerStatus": {"Reachability": one}} for one in states] + [{}] * workers
-    assert words in describe(EXISTING, nodes)
-    assert "not encrypted" in describe(EXISTING, nodes)
+    roles: Any = [
+        {"Spec": {"Role": "manager"}, "ManagerStatus": {"Reachability": one}} for one in states
+    ]
+    roles += [{"Spec": {"Role": "worker"}}] * workers
+    nodes = [
+        {"ID": f"n{number}", "Status": {"State": "ready"}, **role}
+        for number, role in enumerate(roles)
+    ]
+    said = describe(EXISTING, nodes, Destination("h", "root"))
+    assert words in said
+    assert "not encrypted" in said
