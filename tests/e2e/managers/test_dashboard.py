@@ -1,4 +1,4 @@
-"""The dashboard in a real browser: all views and actions, the loss of a leader, and signing in.
+"""The dashboard in a real browser: all views and actions, the loss of a node, and signing in.
 
 All tests share one cluster, one stack, one browser and mostly one page.
 """
@@ -6,10 +6,12 @@ All tests share one cluster, one stack, one browser and mostly one page.
 from __future__ import annotations
 
 import base64
+import json
 import re
 from collections.abc import Collection, Iterator, Mapping, Sequence
 from contextlib import ExitStack, contextmanager
 from dataclasses import dataclass
+from functools import partial
 from pathlib import Path
 from typing import TYPE_CHECKING
 
@@ -89,6 +91,12 @@ class View:
             question.locator(f"[name={name}]").fill(value)
         question.locator("button[type=submit]").click()
         return question
+
+    def outcomes(self, section: str) -> dict[str, str]:
+        """The outcomes by name, in a section of what happens if a node dies."""
+        rows = self.watched.page.locator(".loss").get_by_label(section, exact=True).locator("li")
+        pairs = "rows => rows.map(row => [row.dataset.name, row.querySelector('.badge').innerText])"
+        return dict(rows.evaluate_all(pairs))
 
     def buttons(self) -> set[str]:
         """The names of the buttons in the view."""
@@ -229,7 +237,7 @@ def visit_all(shop: Shop, view: View) -> None:
     view.go(f"{web}?tab=usage", "CPU")
     view.go(f"{web}?tab=history", "root@")
     view.go("nodes", "5 nodes, all ready", "leader", "h5")
-    view.go(shop.node(5), "h5", f"note={MARKUP}", "Traffic")
+    view.go(shop.node(5), "h5", f"note={MARKUP}", "Traffic", "Managers left: 3 of 3")
     view.go("networks", "shop_default", "ingress")
     network = next(one for one in group.api("GET", "/networks") if one["Name"] == "shop_default")
     view.go(f"networks/{network['Id']}", "Members", "shop_web", "Traffic by node", "Connections")
@@ -348,41 +356,18 @@ def test_buttons_change_services_and_nodes(shop: Shop, view: View) -> None:
     assert {one["Who"] for one in entries} == {"user root"}
 
 
-def test_a_cron_job_shows_its_runs_and_is_run_by_a_button(shop: Shop) -> None:
+def test_a_cron_job_shows_its_runs_and_is_run_by_a_button(shop: Shop, view: View) -> None:
     job = {**lean(), "command": [MARKUP], "x-stack": {"schedule": "0 3 29 2 *"}}
     del job["deploy"]
     shop.group.deploy("night", {"job": job})
-    with shop.dashboard_at(MANAGERS[0]) as view:
-        view.go(shop.service("night_job"), "scheduled", "0 3 29 2 *", "next run", "No runs yet")
-        view.act("Run now", said="night_job runs")
-        view.go(shop.service("night_job"), "last run failed", "by hand", MARKUP)
-        view.go("", "night_job", "last run failed")
+    view.go(shop.service("night_job"), "scheduled", "0 3 29 2 *", "next run", "No runs yet")
+    view.act("Run now", said="night_job runs")
+    view.go(shop.service("night_job"), "last run failed", "by hand", MARKUP)
+    view.go("", "night_job", "last run failed")
     # Docker's client does not wait for replicas.
     shop.group.docker("service", "update", "--no-resolve-image", "--env-add", "A=1", "night_job")
     shop.group.docker("service", "rollback", "night_job")
     shop.group.stack("rm", "night")
-
-
-def test_the_backups_of_a_volume_and_their_restore_test_are_shown(shop: Shop) -> None:
-    group = shop.group
-    check = {"test": ["CMD", "true"], "interval": "1s"}
-    service = {**lean(), "volumes": ["rows:/rows", "/srv:/files"], "healthcheck": check}
-    volumes = {"rows": {"x-stack": {"backups": 1, "offsite": True}}}
-    file = group.compose_file({"services": {"db": service}, "volumes": volumes})
-    group.stack("deploy", "--resolve-image", "never", "-c", file, "kept")
-    wait_for(
-        "a restore test",
-        lambda: not group.stack("backup", "verify", "kept_rows", code=None).returncode,
-    )
-    with shop.dashboard_at(MANAGERS[0], PHONE) as view:
-        view.go("volumes", "Kept on", "healthy", "It is not backed up off-site")
-        (size,) = re.findall(r"kept_rows .*?([\d.]+ k?B)", group.stack("volume", "ls").stdout)
-        view.see("not enough", "path /srv has no backups", f"the volume's files{size}")
-        view.see("Bind mounts that keep services on a node", "/srv")
-        view.go("", "kept_rows", "is not backed up off-site")
-    group.stack("rm", "kept")
-    group.stack("backup", "rm", "--yes", "kept_rows")
-    group.stack("volume", "rm", "--yes", "kept_rows")
 
 
 def test_redeploy_gets_a_moved_tag_and_rollback_returns_to_the_old_image(
@@ -403,40 +388,146 @@ def test_redeploy_gets_a_moved_tag_and_rollback_returns_to_the_old_image(
     assert view.watched.wrong == []
 
 
-def test_the_dashboard_continues_after_the_leader_was_killed(shop: Shop) -> None:
+@dataclass
+class Kept:
+    """The stack `kept`, all of which runs on `host`, and the dashboard of another manager."""
+
+    host: int
+    view: View
+
+
+@pytest.fixture(scope="module")
+def kept(shop: Shop) -> Iterator[Kept]:
+    """A database with backups and a service without data, both on the leader, seen on a phone."""
     group = shop.group
     leader = group.leader()
-    follower = next(host for host in MANAGERS if host != leader)
-    service = shop.service("shop_db")
-    with shop.dashboard_at(leader) as lost, shop.dashboard_at(follower) as kept:
+    check = {"test": ["CMD", "true"], "interval": "1s"}
+    db = {**lean(), "volumes": ["rows:/rows", "/srv:/files"], "healthcheck": check}
+    volumes = {"rows": {"x-stack": {"backups": 1, "offsite": True}}}
+    file = group.compose_file({"services": {"db": db, "free": lean()}, "volumes": volumes})
+    with paused(group, [host for host in (*MANAGERS, *WORKERS) if host != leader]):
+        group.stack("deploy", "--stable", "0", "--resolve-image", "never", "-c", file, "kept")
+    wait_for(
+        "a restore test",
+        lambda: not group.stack("backup", "verify", "kept_rows", code=None).returncode,
+    )
+    with shop.dashboard_at(next(host for host in MANAGERS if host != leader), PHONE) as view:
+        yield Kept(leader, view)
+    group.stack("rm", "kept")
+    group.stack("backup", "rm", "--yes", "kept_rows")
+    group.stack("volume", "rm", "--yes", "kept_rows")
+
+
+@contextmanager
+def paused(group: ManagerGroup, hosts: Sequence[int]) -> Iterator[None]:
+    """Keep new tasks off some hosts."""
+
+    def make(availability: str) -> None:
+        for node in map(group.node_of, hosts):
+            path = f"/nodes/{node['ID']}/update?version={node['Version']['Index']}"
+            group.api("POST", path, {**node["Spec"], "Availability": availability})
+
+    make("pause")
+    try:
+        yield
+    finally:
+        make("active")
+
+
+def test_backups_are_shown_with_their_age_and_taken_by_a_button(shop: Shop, kept: Kept) -> None:
+    group = shop.group
+    view = kept.view
+    view.go("volumes", "Kept on", "healthy", "It is not backed up off-site")
+    (size,) = re.findall(r"kept_rows .*?([\d.]+ k?B)", group.stack("volume", "ls").stdout)
+    view.see("not enough", "path /srv has no backups", f"the volume's files{size}")
+    view.see("Bind mounts that keep services on a node", "/srv")
+    view.go("", "is not backed up off-site", "none off-site", "Volumes without backups: shop_data")
+
+    def newest() -> str:
+        listed = group.api("GET", "/stackyard/volumes")["Copies"]
+        return str(next(one for one in listed if one["Name"] == "kept_rows")["Kept"][0]["TakenAt"])
+
+    before = newest()
+    view.act("Back up kept_rows", said="the backup is kept until")
+    view.see("Backed up")
+    wait_for("the new backup", lambda: newest() > before)
+    second = newest()[: len("2000-01-01T00:00:00")]
+    view.watched.page.locator(
+        f".newest [data-name=kept_rows] time[datetime^='{second}']"
+    ).wait_for()
+
+    view.watched.page.get_by_role("button", name="Back up kept_rows").click()
+    view.watched.page.get_by_label("Where").select_option("off-site")
+    view.watched.page.locator("dialog button[type=submit]").click()
+    view.go("", "The backup has failed", "stack backup offsite set")
+    entries = group.api("GET", "/stackyard/audit?limit=20")
+    audited = {(one["Action"], one["Who"]) for one in entries}
+    assert {("backup run", "user root"), ("backup offsite run", "user root")} <= audited
+
+
+def test_a_killed_leader_has_the_foretold_effects(shop: Shop, kept: Kept) -> None:
+    group = shop.group
+    view = kept.view
+    name = f"h{kept.host}"
+    view.go("", f"kept without {name}", "kept_db stops")
+    view.go(shop.node(kept.host), "Managers left: 2 of 3", "stack backup restore kept_rows")
+    services = view.outcomes("Services")
+    assert services["kept_db"] == "stops"
+    assert services["kept_free"] in ("moves", "may move")  # the lab's image is in no registry
+    data = view.outcomes("Data")
+    assert (data["kept_rows"], data["path /srv"]) == ("restore by hand", "lost")
+    assert view.outcomes("Cluster") == {"managers": "majority", "registry": "keeps running"}
+    printed = json.loads(
+        group.stack("cluster", "doctor", "--if-lost", name, "--json", code=1).stdout
+    )
+    assert {one["Name"]: one["Outcome"] for one in printed if one["Kind"] == "service"} == services
+    [of_volume] = [one for one in printed if one["Name"] == "kept_rows"]
+    node = shop.node(kept.host)
+    free = shop.service("kept_free")
+
+    def has_happened(service: str, outcome: str) -> bool:
+        tasks = [task for task in group.tasks(service) if task.desired == "running"]
+        if not tasks:
+            return False
+        if outcome == "stops":
+            return all(task.state == "pending" and name in task.error for task in tasks)
+        return all(task.state == "running" and task.node != name for task in tasks)
+
+    with shop.dashboard_at(kept.host) as lost:
         lost.go("nodes", "5 nodes, all ready")
-        kept.go("nodes", "5 nodes, all ready")
+        view.go("nodes", "5 nodes, all ready")
         with healed(group):
-            group.hurt(leader, "kill")
+            group.hurt(kept.host, "kill")
+            group.asked = next(host for host in MANAGERS if host != kept.host)
             lost.see("Connection lost", "What you see is from")
-            kept.see("1 not ready")
-            kept.go(service, "1 of 1")
-            kept.act("Scale", replicas="0", said="0 of 0")
+            view.see("1 not ready")
+            view.go(node, "If this node does not come back", "stack backup restore kept_rows")
+            for service, outcome in services.items():
+                wait_for(f"that {service} {outcome}", partial(has_happened, service, outcome))
+            restored = group.api("GET", "/stackyard/volumes/kept_rows/recovery")
+            assert restored["TakenAt"] == of_volume["BackupAt"]
+            view.go(free, "1 of 1")
+            view.act("Scale", replicas="0", said="0 of 0")
         lost.see("5 nodes, all ready")
         lost.watched.page.get_by_text("Connection lost").wait_for(state="detached")
-        assert kept.watched.wrong == lost.watched.wrong == []
+        assert view.watched.wrong == lost.watched.wrong == []
 
 
-def test_other_answers_do_not_make_an_old_state_look_newer(shop: Shop) -> None:
-    with shop.dashboard_at(MANAGERS[0]) as view:
-        page = view.watched.page
-        view.go("nodes", "5 nodes")
-        page.route("**/stackyard/changes*", lambda route: route.abort())
-        view.see("What you see is from")
-        first = page.locator(".notices").inner_text()
-        for _ in range(2):
-            with page.expect_event("requestfailed"):
-                page.evaluate("import('./api.js').then((api) => api.getText('/_ping'))")
-                assert page.locator(".notices").inner_text() == first
-        page.unroute("**/stackyard/changes*")
-        page.get_by_text("Connection lost").wait_for(state="detached")
+def test_other_answers_do_not_make_an_old_state_look_newer(shop: Shop, view: View) -> None:
+    page = view.watched.page
+    view.go("nodes", "5 nodes")
+    page.route("**/stackyard/changes*", lambda route: route.abort())
+    view.see("What you see is from")
+    first = page.locator(".notices").inner_text()
+    for _ in range(2):
+        with page.expect_event("requestfailed"):
+            page.evaluate("import('./api.js').then((api) => api.getText('/_ping'))")
+            assert page.locator(".notices").inner_text() == first
+    page.unroute("**/stackyard/changes*")
+    page.get_by_text("Connection lost").wait_for(state="detached")
 
 
+@pytest.mark.usefixtures("kept")
 def test_tokens_sign_in_with_their_permissions(shop: Shop) -> None:
     group = shop.group
     looking = group.stack("token", "create", "wallboard", "--read-only").stdout.strip()
@@ -454,8 +545,10 @@ def test_tokens_sign_in_with_their_permissions(shop: Shop) -> None:
         view.see("token wallboard, read-only")
         view.go(shop.service("shop_web"), "web.1")
         assert not view.buttons() & {"Scale", "Redeploy", "Restart", "Roll back"}
-        view.go(shop.node(WORKERS[0]), f"h{WORKERS[0]}", "Traffic")
+        view.go(shop.node(WORKERS[0]), f"h{WORKERS[0]}", "Traffic", "Managers left")
         assert not view.buttons() & {"Drain", "Promote to manager"}
+        view.go("", "Newest backups", "none off-site", "kept without h")
+        assert "Back up" not in view.buttons()
         view.go("activity", "token create")
         group.stack("token", "rm", "wallboard")
         view.see("Sign in with a token")
@@ -465,6 +558,8 @@ def test_tokens_sign_in_with_their_permissions(shop: Shop) -> None:
         assert page.get_by_role("link", name="Activity").count() == 0
         view.go("activity", "signed in with a token for shop")
         view.go("volumes", "shop_data")
+        view.go("", "Volumes without backups: shop_data")
+        assert "kept" not in page.locator("main").inner_text()
         view.go("stacks/shop?tab=logs", MARKUP)
         view.go(f"{shop.service('shop_web')}?tab=settings", "PASSWORD", "shop_default")
         view.go(shop.node(WORKERS[0]), f"h{WORKERS[0]}")
