@@ -11,7 +11,7 @@ from typing import Final, NamedTuple
 
 from cluster.clock import Clock
 from cluster.computation import compute
-from cluster.features.backups.rules.node_loss import Dependence, LossForecast
+from cluster.features.backups.rules.node_loss import Dependence, LossForecast, uncertainty
 from cluster.model.ids import NodeId
 from cluster.model.units import Timestamp
 from cluster.store.state import ClusterState
@@ -26,6 +26,7 @@ class _Result(NamedTuple):
     dependences: list[Dependence]
     at: Timestamp
     monotonic_s: float
+    is_certain: bool  # all nodes had registered
 
 
 class RecentDependences:
@@ -38,15 +39,20 @@ class RecentDependences:
         """Return the dependences on all nodes that are not down, and the time of the oldest."""
         now = clock.now()
         kept_s = min(LONGEST_KEPT_S, KEPT_S_A_TASK * len(state.tasks))
+        is_certain = not uncertainty(state)
         nodes = [node for node in state.nodes if node.status.state != "down"]
         forecast: LossForecast | None = None
         results: list[_Result] = []
         for node in nodes:  # one computation each, as that of a token is limited
             result = self._results.get(node.id)
-            if result is None or clock.monotonic_s() - result.monotonic_s >= kept_s:
+            if (
+                result is None
+                or clock.monotonic_s() - result.monotonic_s >= kept_s
+                or (is_certain and not result.is_certain)
+            ):
                 forecast = forecast or await compute(partial(LossForecast, state, now))
                 found = await compute(partial(forecast.dependences, node))
-                result = _Result(found, now, clock.monotonic_s())
+                result = _Result(found, now, clock.monotonic_s(), is_certain)
                 self._results[node.id] = result
             results.append(result)
         for node_id in self._results.keys() - {node.id for node in nodes}:

@@ -11,7 +11,7 @@ import { finishedBackups, FirstRows } from "./backups.js";
 const EVERY_S = 15;
 const EFFECTS_SHOWN = 12; // of services, and of data
 const LOOKS = { error: "bad", warning: "warn", note: "ok" };
-const TITLES = { managers: "Managers", backups: "Backups kept here", domains: "Domains", images: "Pushed images" };
+const TITLES = { nodes: "Nodes", managers: "Managers", backups: "Backups kept here", domains: "Domains", images: "Pushed images" };
 
 // `changes` is a text that differs whenever the answer may.
 export function NodeLoss({ node, changes }) {
@@ -75,6 +75,7 @@ export function Dependences() {
   const age = serverTime() - at > FRESH_MS && html`<span class="muted small">as of <${Ago} time=${at} /></span>`;
   return html`<${Card} title="Depends on one node" aside=${age}>
     ${live.error ? html`<${NoAnswer} error=${live.error} />` : live.isReady ? html`<${DependenceList} ...${live.dependences} />` : html`<${Waiting} />`}
+    ${live.dependences?.Uncertainty && html`<p class="note">${live.dependences.Uncertainty}</p>`}
   </${Card}>`;
 }
 

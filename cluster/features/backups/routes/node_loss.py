@@ -17,7 +17,7 @@ from cluster.commands.lookup import find_node
 from cluster.computation import compute
 from cluster.features.backups.dependences import RecentDependences
 from cluster.features.backups.rules.loss_trial import managers_without
-from cluster.features.backups.rules.node_loss import Dependence, Effect, LossForecast
+from cluster.features.backups.rules.node_loss import Dependence, Effect, LossForecast, uncertainty
 
 ROUTES = Routes()
 
@@ -52,6 +52,7 @@ async def list_dependences(api: RequestContext, request: ApiRequest) -> web.Stre
     return json_response(
         {
             "At": rfc3339(found_at),
+            "Uncertainty": uncertainty(state),
             "Managers": [{"NodeID": node.id, "Node": node.shown_name} for node in needed],
             "Stacks": [_dependence_json(one) for one in found],
         }

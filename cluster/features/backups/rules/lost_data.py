@@ -60,7 +60,7 @@ def fates(
     anonymous = before.cluster.anonymous_volumes if before.cluster else {}
     for name in names:
         volume = Storage("volume", name)
-        if name in in_dumps:
+        if name in in_dumps or elsewhere_in(before).has(volume):
             continue
         if not is_renewable(before, name):
             yield _fate_of(trial, volume, failovers, now)

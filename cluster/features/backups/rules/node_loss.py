@@ -39,7 +39,7 @@ from stack.engine_api.wording import counted, name_some
 _MOST_NAMED: Final = 5  # in one sentence; the others are counted
 _OWN_HOSTS: Final = ("localhost", "127.")  # a registry there is a service of the cluster
 
-Kind = Literal["managers", "service", "data", "backups", "domains", "images"]
+Kind = Literal["nodes", "managers", "service", "data", "backups", "domains", "images"]
 
 _SEVERITIES: Final[Mapping[str, Severity]] = {
     "no majority": "error",
@@ -47,6 +47,7 @@ _SEVERITIES: Final[Mapping[str, Severity]] = {
     "lost": "error",
     "blocked": "error",
     "down": "error",
+    "uncertain": "warning",
     "may move": "warning",
     "fails over": "warning",
     "interrupted": "warning",
@@ -104,6 +105,7 @@ class LossForecast:
         loss = self._loss_of(node)
         services = self._services(loss)
         return [
+            *_of_unregistered(self._state),
             _of_managers(loss.trial),
             *services,
             *(_of_data(self._state, fate) for fate in loss.fates.values()),
@@ -152,6 +154,17 @@ class LossForecast:
         return sorted(found.values(), key=lambda effect: effect.name)
 
 
+def uncertainty(state: ClusterState) -> str:
+    """Return why forecasts may be too gloomy at present, as just after an election; else ""."""
+    names = sorted(node.shown_name for node in state.nodes.find("state", "unknown"))
+    if not names:
+        return ""
+    return (
+        "Nodes count as absent until they have registered with the leader again:"
+        f" {name_some(names, _MOST_NAMED)}. Ask again in a minute."
+    )
+
+
 class _Loss:
     """Compares the services before and after one trial."""
 
@@ -181,6 +194,8 @@ class _Loss:
         sentences += doubts
         if missing:
             sentences.append(self._why_missing(service, missing[0]))
+        if kept and not self.trial.managers.have_majority:
+            sentences.append("Some connections may still be sent to the lost node, and fail.")
         if kept:
             is_reduced = bool(missing or doubts) and not service.spec.is_global
             outcome = "reduced" if is_reduced else "keeps running"
@@ -307,6 +322,11 @@ def _has_run(state: ClusterState, node: Node, image: str) -> bool:
     return any(task.is_serving and task.spec.container.image == image for task in tasks)
 
 
+def _of_unregistered(state: ClusterState) -> Iterator[Effect]:
+    if text := uncertainty(state):
+        yield Effect("nodes", "nodes", "uncertain", text)
+
+
 def _of_managers(trial: Trial) -> Effect:
     managers = trial.managers
     left = len(managers.left)
@@ -354,7 +374,7 @@ def _of_domains(state: ClusterState, node: Node, services: Sequence[Effect]) -> 
     sentences = []
     if outcomes.get(proxy.id) in starting:
         outcome = "interrupted"
-        sentences.append("All domains are down until the reverse proxy has started elsewhere.")
+        sentences.append("All domains are down until the reverse proxy has moved.")
     else:
         sentences.append("The reverse proxy goes on.")
     if paused:
@@ -371,7 +391,7 @@ def _of_images(trial: Trial) -> Iterator[Effect]:
     if trial.node.manager_status is None:
         return
     if trial.managers.left:
-        text = "The other managers have copies of the images that were pushed to the cluster."
+        text = "The other managers also keep the images that were pushed to the cluster."
         yield Effect("images", "registry", "keeps running", text)
     else:
         text = "No other manager is up, so no node can pull the images that were pushed."

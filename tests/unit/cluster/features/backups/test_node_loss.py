@@ -275,6 +275,17 @@ async def test_dependences_are_kept_for_a_time_that_grows_with_the_tasks() -> No
     assert await recent.find(site.state, site.clock) == ([], site.clock.now())
 
 
+async def test_an_answer_during_an_election_says_that_it_is_uncertain_and_is_not_kept() -> None:
+    site = site_of(service("web", image=PINNED))
+    recent = RecentDependences()
+    mark(site, "b", "unknown")
+    assert "registered with the leader again: b." in forecast(site)["nodes"].text
+    assert (await recent.find(site.state, site.clock))[0]
+    mark(site, "b", "ready")
+    assert "nodes" not in forecast(site)
+    assert not (await recent.find(site.state, site.clock))[0]
+
+
 async def test_the_routes_answer_the_dashboard(manager: Client) -> None:
     async with manager.session.get(
         f"http://d/stackyard/nodes/{MANAGER_ID}/loss", headers={PAGE_HEADER: "1"}
