@@ -1,7 +1,6 @@
 """Sets up the measuring of resource usage on every node."""
 
 from contextlib import suppress
-from functools import partial
 from pathlib import Path
 
 from cluster.features.interface import NodeContext
@@ -25,11 +24,14 @@ def set_up(node: NodeContext) -> None:
         lambda: node.executor.engine_directory,
     )
 
+    async def record_history() -> None:
+        await sampler.run(HistoryFile(node.directories.tasks))
+
     async def add_metrics(page: MetricsPage) -> None:
         with suppress(OSError):  # the kernel's counters cannot be read: the sampler logs it
             convert.add_usage(page, await sampler.counters(), node.agent.tasks)
 
     node.capabilities.append(FEATURE)
-    node.loops.append(partial(sampler.run, HistoryFile(node.directories.tasks)))
+    node.loops.append(record_history)
     node.metrics.append(add_metrics)
     node.queries.handle(UsageOrder, sampler.respond, methods.REPORT_USAGE)
