@@ -168,6 +168,8 @@ class RequestHandler:
             else:
                 # First: an unauthenticated client gets a 401, whatever else is wrong.
                 caller = await self._caller_of(request, is_remote=is_remote)
+                if caller.person is not None and is_dashboard_file(http.rel_url.raw_path):
+                    return self._dashboard.answer(http)  # for `stack dashboard` on the token port
                 request.headers = await _common_headers(engine, str(offered))
                 await self._settle_version(request, offered)
                 with self._watching_person(request, caller):

@@ -19,8 +19,9 @@ from stack.console.remembered_manager import FollowingClient
 from stack.console.terminal import one_line, say
 from stack.engine.client import EngineClient
 from stack.engine.endpoint import remembered_host
-from stack.engine.own_cluster import cluster_file, remember_cluster
+from stack.engine.own_cluster import IN_HELPER, cluster_file, known_managers, remember_cluster
 from stack.engine.payloads import Json
+from stack.engine.personal_token import erase_token, helper_program, store_token
 from stack.engine_api.well_known import PAGE_HEADER, PERSON, PERSONAL
 from stack.errors import EngineError, StackError, UsageError
 
@@ -88,12 +89,23 @@ def add(
 
 
 @team.command("login")
-def login() -> None:
+@click.option(
+    "--plain-file",
+    is_flag=True,
+    help="Store the token unencrypted, in a file that only you can read.",
+)
+def login(*, plain_file: bool) -> None:
     """Connect this machine to a cluster with your personal token.
 
-    You are asked for the token, unless it is in STACK_TOKEN or on standard input. It is stored in a
-    file that only you can read, and replaces the cluster that this machine has used so far.
+    You are asked for the token, unless it is in STACK_TOKEN or on standard input. Docker's
+    credential helper stores it. The login replaces the cluster that this machine has used so far.
     """
+    place = cluster_file(os.environ) if plain_file else helper_program(os.environ)
+    if not place:
+        raise UsageError(
+            "no credential helper can store the token: name one as credsStore in Docker's"
+            " config.json, or pass --plain-file, or skip the login and set STACK_TOKEN"
+        )
     text = read_secret(None, "STACK_TOKEN", "Personal token").strip()
     if "@" not in text:
         raise UsageError("invalid personal token: use the whole line that 'stack team add' printed")
@@ -104,13 +116,25 @@ def login() -> None:
         raise UsageError(
             "this is a deploy token: set it in STACK_TOKEN, or ask for 'stack team add NAME'"
         )
-    remember_cluster(url, os.environ, token=text)
+    if not plain_file:
+        store_token(text, os.environ)
+    remember_cluster(url, os.environ, token=text if plain_file else IN_HELPER)
     name = one_line(session["Name"].removeprefix(PERSON))
     access = "full" if session["CanWrite"] else "read-only"
-    say(f"Logged in as {name}, with {access} access ({cluster_file(os.environ)}).")
+    say(f"Logged in as {name}, with {access} access. The token is in {place}.")
     if not remembered_host(None, os.environ):
         problem = "DOCKER_HOST, DOCKER_CONTEXT or this host's stackd takes precedence"
         print_warnings([f"{problem} over the login: unset it, or set the token in STACK_TOKEN"])
+
+
+@team.command("logout")
+def logout() -> None:
+    """Delete your personal token from this machine. It stays valid until 'stack team rm'."""
+    has_login = bool(known_managers(os.environ).token)
+    if has_login:
+        remember_cluster("", os.environ)
+    was_in_helper = erase_token(os.environ)
+    say("Logged out." if has_login or was_in_helper else "You are not logged in.")
 
 
 @team.command("ls")

@@ -183,7 +183,8 @@ class _Upstream:
                 if not _has_ended(opened):
                     return opened
                 opened.close()
-            if self.client.endpoint.scheme == "ssh":  # log in once, at a manager that is there
+            endpoint = self.client.endpoint
+            if endpoint.scheme == "ssh" or endpoint.managers:  # choose a manager that is there
                 self.client.request("GET", "/_ping", newest=True)
         return open_socket(self.client.endpoint)
 

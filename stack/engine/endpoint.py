@@ -11,7 +11,7 @@ from urllib.parse import urlsplit
 
 from stack.engine import dial
 from stack.engine.docker_contexts import DEFAULT, config_directory, current_context, read_context
-from stack.engine.own_cluster import KnownManagers, known_managers, own_cluster
+from stack.engine.own_cluster import IN_HELPER, KnownManagers, known_managers, own_cluster
 from stack.engine_api.well_known import TOKEN_PORT
 from stack.errors import UsageError
 
@@ -101,7 +101,7 @@ def find_endpoint(host: str | None, environment: Mapping[str, str], context: str
     if remembered := remembered_host(host, environment, context):
         known = known_managers(environment)
         if known.token:
-            own = _personal_endpoint(known)
+            own = _personal_endpoint(known, environment)
             return own._replace(token=token, is_personal=False) if token else own
         host = remembered
     endpoint = find_address(host, environment, context)
@@ -127,13 +127,16 @@ def _remote_endpoint(token: str, fingerprint: str, managers: tuple[str, ...]) ->
     return first._replace(fingerprint=fingerprint, managers=managers)
 
 
-def _personal_endpoint(known: KnownManagers) -> Endpoint:
+def _personal_endpoint(known: KnownManagers, environment: Mapping[str, str]) -> Endpoint:
     """Return the endpoint of a stored token, with the managers that were found since it was made.
 
     Raises:
         UsageError: the stored token is invalid.
     """
-    token, fingerprint, named = _parse_token(known.token)
+    from stack.engine.personal_token import read_token  # few users need it
+
+    text = read_token(environment) if known.token == IN_HELPER else known.token
+    token, fingerprint, named = _parse_token(text)
     if not fingerprint:
         raise UsageError("the stored personal token is incomplete: run 'stack team login' again")
     found = [_parse(url).address for url in known.by_id.values()]

@@ -4,7 +4,8 @@ This is not a Docker context, so ``docker`` keeps using its own engine. The file
 context was current when it was written. If ``docker context use`` has chosen another one since,
 that context takes precedence.
 
-After ``stack team login`` the file also has a personal token, so only its owner may read it.
+After ``stack team login`` the file also says where the personal token is. It may have the token
+itself, so only its owner may read it.
 """
 
 import json
@@ -19,13 +20,16 @@ from stack.errors import UsageError
 _SUFFIX_BYTES = 4
 """The random part of a temporary file's name, as commands may run side by side."""
 
+IN_HELPER = "in the credential helper"
+"""Stands for a personal token that `stack.engine.personal_token` keeps."""
+
 
 class KnownManagers(NamedTuple):
     """The managers of the remembered cluster, as values of -H; empty if there is none."""
 
     last_used: str
     by_id: Mapping[str, str]
-    token: str = ""  # the whole text of a personal token
+    token: str = ""  # the whole text of a personal token, or `IN_HELPER`
 
     def __repr__(self) -> str:
         """Omit the token."""

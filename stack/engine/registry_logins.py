@@ -83,14 +83,29 @@ class RegistryLogins:
         """Return the members of the login at a registry; errors as for `encoded`."""
         if given := self._logins_of_variable.get(registry):
             return {**given, "serveraddress": registry}
-        config = self._read()
-        helper = (config.cred_helpers or {}).get(registry) or config.creds_store
-        if helper:
-            return self._from_helper(helper, registry)
-        for name, entry in (config.auths or {}).items():
+        if program := self.helper_program(registry):
+            return self._from_helper(program, registry)
+        for name, entry in (self._read().auths or {}).items():
             if name == registry or _host(name) == registry:
                 return self._from_entry(entry or _Login(), registry)
         return {}
+
+    def helper_program(self, registry: str) -> str:
+        """Return the credential helper that keeps the login at a registry, "" for none."""
+        config = self._read()
+        helper = (config.cred_helpers or {}).get(registry) or config.creds_store
+        return f"docker-credential-{helper}" if helper else ""
+
+    def store(self, registry: str, user: str, password: str) -> None:
+        """Give a login to the registry's `helper_program`; errors as for `encoded`."""
+        login = {"ServerURL": registry, "Username": user, "Secret": password}
+        program = self.helper_program(registry)
+        if self._ask_helper(program, "store", json.dumps(login)) is None:
+            raise StackError(f"{program} store: the login was not stored")
+
+    def erase(self, registry: str) -> None:
+        """Delete a login from the registry's `helper_program`; errors as for `encoded`."""
+        self._ask_helper(self.helper_program(registry), "erase", registry)
 
     @functools.cached_property
     def _logins_of_variable(self) -> dict[str, dict[str, str]]:
@@ -142,14 +157,14 @@ class RegistryLogins:
         known = {name: value for name, value in known.items() if value}
         return {**known, "serveraddress": registry} if known else {}
 
-    def _from_helper(self, helper: str, registry: str) -> dict[str, str]:
+    def _ask_helper(self, program: str, action: str, text: str) -> str | None:
+        """Return what a credential helper prints, None if it does not have the login."""
         import subprocess  # slow to import, and few users have a credential helper
 
-        program = f"docker-credential-{helper}"
         try:
             done = subprocess.run(
-                [program, "get"],
-                input=registry,
+                [program, action],
+                input=text,
                 capture_output=True,
                 text=True,
                 timeout=_HELPER_TIMEOUT_S,
@@ -161,10 +176,16 @@ class RegistryLogins:
             raise StackError(f"{program} (from {self._path}): {reason}") from None
         if done.returncode:
             if _NOT_FOUND in done.stdout + done.stderr:
-                return {}
-            raise StackError(f"{program} get: exit code {done.returncode}")
+                return None
+            raise StackError(f"{program} {action}: exit code {done.returncode}")
+        return done.stdout
+
+    def _from_helper(self, program: str, registry: str) -> dict[str, str]:
+        printed = self._ask_helper(program, "get", registry)
+        if printed is None:
+            return {}
         try:
-            output = json.loads(done.stdout)
+            output = json.loads(printed)
             user = str(output["Username"])
             secret = str(output["Secret"])
         except (ValueError, KeyError, TypeError):

@@ -2,6 +2,7 @@
 
 import asyncio
 import json
+import os
 import stat
 from collections.abc import Awaitable, Callable
 from pathlib import Path
@@ -10,8 +11,11 @@ import aiohttp
 import pytest
 
 from cluster.api import request_handler
+from cluster.commands.tokens import find_token
 from cluster.errors import NotLeader
+from cluster.store.added_members import additions_in
 from stack.cli.main import run
+from stack.engine_api.well_known import TOKEN_PORT
 from tests.compat.memory_node import MemoryNode
 from tests.support.all_routes import ROUTES
 from tests.unit.cluster.api.api_client import Client
@@ -19,6 +23,7 @@ from tests.unit.cluster.api.test_token_port import DEPLOY, HOST, OTHER, Shell, a
 
 __all__ = ["api", "shell"]
 
+LOGIN = ("team", "login", "--plain-file")
 Laptop = Callable[..., Awaitable[str]]
 
 
@@ -57,7 +62,7 @@ async def test_a_person_deploys_under_their_name_until_removed(
     text = await add(shell, "alice")
     assert "root on every node" in shell.err
     assert "personal, full access" in await shell.stack("audit", "--limit=1")
-    assert "as alice, with full access" in await laptop("team", "login", token=text)
+    assert "as alice, with full access" in await laptop(*LOGIN, token=text)
     assert stat.S_IMODE((shell.directory / "laptop/stackyard.json").stat().st_mode) == 0o600
     shell.write("services: {web: {image: i, privileged: true}}")
     await laptop(*DEPLOY, "shop")
@@ -121,7 +126,7 @@ async def test_an_open_connection_ends(
 
 async def test_a_manager_that_the_token_does_not_name_is_used(shell: Shell, laptop: Laptop) -> None:
     text = await add(shell, "alice")
-    await laptop("team", "login", token=text)
+    await laptop(*LOGIN, token=text)
     file = shell.directory / "laptop/stackyard.json"
     stored = json.loads(file.read_text())
     stored["token"] = text.replace(HOST, OTHER)
@@ -134,8 +139,8 @@ async def test_a_manager_that_the_token_does_not_name_is_used(shell: Shell, lapt
 
 async def test_a_login_needs_a_whole_personal_token(shell: Shell, laptop: Laptop) -> None:
     text = await shell.remote()
-    assert "this is a deploy token" in await laptop("team", "login", token=text, code=2)
-    said = await laptop("team", "login", token=text.partition(".")[0], code=2)
+    assert "this is a deploy token" in await laptop(*LOGIN, token=text, code=2)
+    said = await laptop(*LOGIN, token=text.partition(".")[0], code=2)
     assert "the whole line" in said
     assert not Path(shell.directory, "laptop").exists()
     await shell.stack("team", "rm", "ci", code=1)
@@ -157,3 +162,57 @@ async def test_limits_that_would_not_hold_are_refused(manager: Client, more: obj
     status, said = await manager("POST", "/stackyard/tokens/create", request)
     assert status == 400
     assert "for the whole cluster" in said["message"]
+
+
+HELPER = """#!/bin/sh
+case $1 in
+store) cat >"$0.kept" ;;
+get) cat "$0.kept" 2>/dev/null || { echo credentials not found; exit 1; } ;;
+erase) rm "$0.kept" ;;
+esac
+"""
+
+
+async def test_the_token_goes_to_a_credential_helper_and_not_to_disk_unasked(
+    shell: Shell, laptop: Laptop, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    text = await add(shell, "alice")
+    directory = shell.directory / "laptop"
+    assert "--plain-file" in await laptop("team", "login", token=text, code=2)
+    directory.mkdir()
+    (directory / "config.json").write_text('{"credsStore": "test"}')
+    assert "docker-credential-test" in await laptop("team", "login", token=text, code=1)
+    assert not (directory / "stackyard.json").exists()
+
+    helper = shell.directory / "docker-credential-test"
+    helper.write_text(HELPER)
+    helper.chmod(0o755)
+    monkeypatch.setenv("PATH", f"{shell.directory}:{os.environ['PATH']}")
+    await laptop("team", "login", token=text)
+    assert "alice" in await laptop("team", "ls")
+    assert "stk_" not in (directory / "stackyard.json").read_text()
+    assert "Logged out" in await laptop("team", "logout")
+    assert not helper.with_suffix(".kept").exists()
+    assert not (directory / "stackyard.json").exists()
+
+
+@pytest.mark.parametrize("options", [(), ("--read-only",)])
+async def test_an_older_manager_neither_creates_nor_stores_it(
+    shell: Shell, local_node: MemoryNode, monkeypatch: pytest.MonkeyPatch, options: tuple[str, ...]
+) -> None:
+    await add(shell, "alice", *options)
+    token = find_token(local_node.replica().view(), "alice")
+    assert max(addition.format for addition in additions_in(token)) == 4
+    monkeypatch.setattr("cluster.api.routes.tokens.PERSONAL", "unknown to it")
+    await shell.stack("team", "add", "bob", *options, code=1)
+    assert "needs newer managers" in shell.err
+
+
+async def test_a_person_gets_the_dashboard_on_the_port_for_tokens(shell: Shell) -> None:
+    headers = header_of(await add(shell, "bob", "--read-only"))
+    url = f"https://{HOST}:{TOKEN_PORT}/ui/"
+    async with aiohttp.ClientSession() as session:
+        async with session.get(url, headers=headers, ssl=False) as page:
+            assert (page.status, page.content_type) == (200, "text/html")
+        async with session.get(url, ssl=False) as refusal:
+            assert refusal.status == 401
