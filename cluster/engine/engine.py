@@ -72,7 +72,7 @@ class Engine:
         self._client = EngineClient(socket_path)
         self._sdk = SdkCalls(self._client)
         self._pulls = asyncio.Semaphore(PULLS)
-        self._origins: tuple[RunningEngine, OriginSource] | None = None
+        self._last_info: tuple[RunningEngine, Json] | None = None
         # Features add what must be done before any container is removed; each gets its ID or name.
         self.before_removal: list[Callable[[str], Awaitable[None]]] = []
 
@@ -99,8 +99,20 @@ class Engine:
         if response.status != _OK:
             raise response_error(response.status, response.body)
         info: Json = response.json()
-        self._origins = running, origin_source(info, running.newest)
+        self._last_info = running, info
         return info
+
+    async def root_directory(self) -> Path:
+        """Return the directory in which the engine keeps its data."""
+        _, info = await self._info_of_this_run()
+        return Path(info["DockerRootDir"])
+
+    async def _info_of_this_run(self) -> tuple[RunningEngine, Json]:
+        """Return the engine and its last ``/info``, as each new one makes it run three programs."""
+        if self._last_info is None or self._last_info[0].has_ended():
+            await self.info()
+        assert self._last_info is not None
+        return self._last_info
 
     # ---- containers
 
@@ -356,14 +368,9 @@ class Engine:
         return list((inspected.get("Config") or {}).get("Volumes") or ())
 
     async def origin_source(self) -> OriginSource:
-        """Return how the engine tells where images come from.
-
-        The result is cached until the engine restarts, as ``/info`` makes it run three programs.
-        """
-        if self._origins is None or self._origins[0].has_ended():
-            await self.info()
-        assert self._origins is not None
-        return self._origins[1]
+        """Return how the engine tells where images come from."""
+        running, info = await self._info_of_this_run()
+        return origin_source(info, running.newest)
 
     async def list_images(self) -> list[Json]:
         """Return all images but intermediate ones."""

@@ -54,7 +54,7 @@ class BackupDirectories:
 
     async def top(self) -> Path:
         """Return the directory of all backups, which need not exist."""
-        return Path((await self._engine.info())["DockerRootDir"], "stackyard-copies")
+        return await self._engine.root_directory() / "stackyard-copies"
 
     async def directory(self, volume: str, backup_id: str = "") -> Path:
         """Return the directory of a backup, or that of all backups of a volume.

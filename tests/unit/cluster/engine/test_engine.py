@@ -139,6 +139,19 @@ async def test_requests_use_the_version_of_a_replaced_engine(
         assert str((await engine.running()).newest) == newest
 
 
+async def test_the_root_directory_is_asked_for_once_in_each_run_of_an_engine(
+    server: RefusingEngine, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    monkeypatch.setattr(Refusal, "protocol_version", "HTTP/1.1")  # connections stay open
+    server.status, server.answer = 200, {"DockerRootDir": "/first"}
+    async with Engine(Path(str(server.server_address))) as engine:
+        assert await engine.root_directory() == Path("/first")
+        server.answer = {"DockerRootDir": "/second"}
+        assert await engine.root_directory() == Path("/first")
+        server.become(server.oldest, server.newest)
+        assert await engine.root_directory() == Path("/second")
+
+
 @pytest.mark.parametrize(("oldest", "newest"), [("1.44", "1.52"), ("1.24", "1.39")])
 async def test_a_request_in_progress_while_the_engine_is_replaced_can_be_repeated(
     server: RefusingEngine, oldest: str, newest: str

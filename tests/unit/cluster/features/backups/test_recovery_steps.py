@@ -46,8 +46,8 @@ class FakeEngine:
         self.containers: list[dict[str, Any]] = []  # all have the volume "data"
         self.labels: dict[str, object] = {}
 
-    async def info(self) -> dict[str, Any]:
-        return {"DockerRootDir": str(self.root)}
+    async def root_directory(self) -> Path:
+        return self.root
 
     async def volume(self, name: str) -> dict[str, Any]:
         if not (self.root / name).exists():

@@ -52,6 +52,9 @@ class FakeEngine:
         found = {"Name": name, "Driver": "local", "Mountpoint": str(self.root / name / "_data")}
         return {**found, "Labels": self.labels.get(name)}
 
+    async def root_directory(self) -> Path:
+        return self.root.parent
+
     async def info(self) -> dict[str, Any]:
         return {"DockerRootDir": str(self.root.parent)}
 
