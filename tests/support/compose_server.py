@@ -23,6 +23,7 @@ from tools.lab.engine import call, image_archive
 from tools.lab.host import environment, in_parallel
 from tools.lab.lab import Lab
 from tools.lab.programs import tool
+from tools.lab.seccomp import short_profile
 from tools.lab.ssh_hosts import SshHosts
 
 Json = dict[str, Any]
@@ -47,6 +48,10 @@ class Servers:
         release = releases(engine)[0]
         self.hosts.up(count)
         self.package = ("--package", shutil.copy(release_archive(), self.hosts.home))
+        for index in self.indexes:
+            if profile := short_profile(self.hosts.path_in(index, "/etc")):
+                options = f"DOCKER_OPTS=--seccomp-profile=/etc/{profile.name}\n"
+                self.hosts.path_in(index, "/etc/default/docker").write_text(options)
         in_parallel(
             lambda host: self.hosts.start_engine(host.index, release), map(lab.host, self.indexes)
         )

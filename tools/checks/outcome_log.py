@@ -9,7 +9,7 @@ from __future__ import annotations
 
 import json
 import os
-from collections.abc import Iterator
+from collections.abc import Iterator, Sequence
 from dataclasses import dataclass, field
 from pathlib import Path
 from typing import Literal, TextIO
@@ -18,7 +18,12 @@ import pytest
 
 from tools.lab.host import ROOT, cpu_seconds_of_labs
 
-Outcome = Literal["passed", "failed", "skipped", "unfinished"]
+Outcome = Literal["passed", "failed", "skipped", "unfinished", "left out"]
+
+VARIANT = "variant"
+"""The mark of a costly test whose mechanism another test covers."""
+
+WITHOUT_VARIANTS = f"not {VARIANT}"
 
 
 @dataclass
@@ -27,7 +32,8 @@ class TestRecord:
 
     Attributes:
         name: the test's node ID, which pytest takes as an argument.
-        outcome: "unfinished" for the one during which the run ended.
+        outcome: "unfinished" for the one during which the run ended, and "left out" for a variant
+            in a run without them.
         seconds: its duration with setup and teardown.
         cpu_seconds: what pytest, its commands and the hosts of its labs used meanwhile.
         text: why it failed or was skipped.
@@ -51,6 +57,7 @@ def read_outcomes(file: Path) -> dict[str, TestRecord]:
         event = json.loads(line)
         record = records.setdefault(event["test"], TestRecord(event["test"]))
         if "phase" not in event:
+            record.outcome = event.get("outcome", record.outcome)
             continue
         record.seconds += event["seconds"]
         record.cpu_seconds += event["cpu"]
@@ -82,6 +89,12 @@ class OutcomeLog:
         self._file = file
         self._labs = Path(os.environ.get("STACKYARD_LAB") or ROOT / ".lab")
         self._cpu_seconds = 0.0  # used until the last phase ended
+
+    def pytest_deselected(self, items: Sequence[pytest.Item]) -> None:
+        """Note the variants that the run leaves out."""
+        for item in items:
+            if item.get_closest_marker(VARIANT) and WITHOUT_VARIANTS in item.config.option.markexpr:
+                self._write({"test": item.nodeid, "outcome": "left out"})
 
     def pytest_runtest_logstart(self, nodeid: str) -> None:
         """Note which test begins."""

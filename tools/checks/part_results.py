@@ -69,6 +69,12 @@ class PartResult:
             if record.outcome in {"passed", "skipped"}
         }
 
+    @property
+    def left_out(self) -> list[str]:
+        """The names of the variants that were not run."""
+        records = (record for run in self.runs for record in run.records.values())
+        return list(dict.fromkeys(one.name for one in records if one.outcome == "left out"))
+
     def failures(self, name: str) -> list[TestRecord]:
         """The times that a test failed or did not end."""
         records = [run.records[name] for run in self.runs if name in run.records]
@@ -108,5 +114,17 @@ class PartResult:
             return [*files, *(f"--deselect={name}" for name in known)]
         names = [record.name for record in self.failed if record.name not in given_up]
         if self.part.is_in_order:
-            return list(dict.fromkeys(name.partition("::")[0] for name in names))
+            return list(dict.fromkeys(one for name in names for one in self._leading_to(name)))
         return names
+
+    def _leading_to(self, name: str) -> list[str]:
+        """Return the tests of a class up to the named one; without a class, those of its file."""
+        begun = dict.fromkeys(one for run in self.runs for one in run.records)
+        group = [one for one in begun if _group(one) == _group(name) and one not in self.left_out]
+        return group[: group.index(name) + 1]
+
+
+def _group(name: str) -> str:
+    """Return the file and the class in a test's name."""
+    without_parameters = name.partition("[")[0]
+    return without_parameters.rpartition("::")[0]

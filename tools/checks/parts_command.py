@@ -1,7 +1,8 @@
 """The command behind `scripts/test`: the tests on real engines, in parts side by side.
 
 Real engines keep tests waiting most of the time, so several parts share the machine. What fails is run
-once more at the end, alone. A test that passes then is named as unstable and does not fail the run.
+once more at the end, when a core is free. A test that passes then is named as unstable and does not
+fail the run.
 `scripts/test quick` runs a selection that touches every feature in about ten minutes.
 """
 
@@ -9,6 +10,7 @@ from __future__ import annotations
 
 import argparse
 import contextlib
+import dataclasses
 import os
 import shutil
 import signal
@@ -16,24 +18,28 @@ import subprocess
 import sys
 import time
 from collections.abc import Iterable, Sequence
-from concurrent.futures import ThreadPoolExecutor
+from concurrent.futures import FIRST_COMPLETED, Future, ThreadPoolExecutor, wait
 from threading import Lock
 
 from tools.checks.engine_parts import NO_ENGINE, PARTS, Part, files_of
-from tools.checks.outcome_log import TestRecord, read_outcomes
+from tools.checks.outcome_log import WITHOUT_VARIANTS, TestRecord, read_outcomes
 from tools.checks.part_results import PartResult, Run
 from tools.checks.quick_tests import QUICK, quick_parts
 from tools.checks.stray_files import watched_paths
+from tools.lab import seccomp
 from tools.lab.host import ROOT, LabError
 from tools.lab.image_store import keep_images
 from tools.lab.lab import Lab
 from tools.lab.programs import REQUIRE_TOOLS
 
 RESULTS = ROOT / ".lab/results"
-AT_ONCE = (os.cpu_count() or 1) + 4
+CORES = os.cpu_count() or 1
+AT_ONCE = CORES + 4
 """Enough to keep the cores busy. More only cost CPU time, as clusters that wait are not idle."""
 NAMES = (QUICK, *(part.name for part in PARTS))
 EARLIER_NAMES = {"copies": "backups", "entry": "proxy"}
+WITH_DOCKERS_SECCOMP = ("one-engine", "engines", "data-plane", "hosts", "upgrade")
+"""The parts whose engines keep Docker's own profile in a reduced run."""
 SLOWEST = 10
 FAILURE_LINES = 80
 IMAGES = ("hello", "guestbook")
@@ -59,6 +65,7 @@ class Pytest:
             "STACKYARD_LAB": str(ROOT / ".lab" / f"of-{result.part.name}"),
             "STACKYARD_LAB_ENGINE": result.part.engine,
             REQUIRE_TOOLS: "1",
+            seccomp.VARIABLE: "1" if result.part.has_short_seccomp else "",
             "GOMAXPROCS": "1",  # on busy cores, more threads only cost Docker's programs CPU time
         }
         environment.pop("PYTHONDONTWRITEBYTECODE", None)  # parts would compile the same modules
@@ -102,11 +109,18 @@ def main(arguments: Sequence[str] | None = None) -> int:
     parser = argparse.ArgumentParser(prog="scripts/test", description=__doc__)
     parser.add_argument("parts", metavar="PART", nargs="*", help=", ".join(NAMES))
     parser.add_argument("--at-once", type=int, default=AT_ONCE, help="parts side by side")
+    parser.add_argument(
+        "--reduced",
+        action="store_true",
+        help="leave out costly variants of tests, and give most engines a short seccomp profile",
+    )
     options = parser.parse_args(arguments)
     try:
         parts = parts_named(options.parts)
     except ValueError as error:
         parser.error(str(error))
+    if options.reduced:
+        parts = [reduced(part) for part in parts]
     shutil.rmtree(RESULTS, ignore_errors=True)
     RESULTS.mkdir(parents=True)
     # A shell may have started this in the background with SIGINT ignored, which pytest would inherit.
@@ -140,6 +154,15 @@ def parts_named(names: Sequence[str]) -> list[Part]:
     return [part for part in PARTS if not wanted or part.name in wanted]
 
 
+def reduced(part: Part) -> Part:
+    """Return a part without the tests that are marked as variants, and with cheaper engines."""
+    return dataclasses.replace(
+        part,
+        marks=f"({part.marks}) and {WITHOUT_VARIANTS}",
+        has_short_seccomp=part.name not in WITH_DOCKERS_SECCOMP,
+    )
+
+
 def releases_of(parts: Sequence[Part]) -> set[str]:
     """Return the releases of Docker that the hosts of these parts have."""
     engines = [part.engine for part in parts if part.engine != NO_ENGINE]
@@ -163,27 +186,33 @@ def prepare_images(releases: Iterable[str]) -> None:
         list(pool.map(prepare, releases))
 
 
-def run_parts(pytest: Pytest, parts: Sequence[Part], *, at_once: int) -> list[PartResult]:
-    """Run parts side by side, then what failed, alone."""
+def run_parts(
+    pytest: Pytest, parts: Sequence[Part], *, at_once: int, cores: int = CORES
+) -> list[PartResult]:
+    """Run parts side by side, and then what failed, as soon as fewer parts run than there are cores."""
     results = [PartResult(part) for part in parts]
+    waiting = [(result, files_of(result.part)) for result in results]
+    running: dict[Future[None], PartResult] = {}
 
-    def run(result: PartResult) -> None:
-        pytest.run(result, files_of(result.part))
-        print_run(result)
+    def has_room_for(result: PartResult) -> bool:
+        most = min(at_once, cores) if result.runs else at_once
+        return len(running) < most
 
     with ThreadPoolExecutor(at_once) as pool:
-        futures = [pool.submit(run, result) for result in results]
         try:
-            for future in futures:
-                future.result()
+            while waiting or running:
+                while waiting and has_room_for(waiting[0][0]):
+                    result, what = waiting.pop(0)
+                    running[pool.submit(pytest.run, result, what)] = result
+                for ended in wait(running, return_when=FIRST_COMPLETED).done:
+                    result = running.pop(ended)
+                    ended.result()
+                    print_run(result)
+                    if what := result.to_run_again(files_of(result.part)):
+                        waiting.append((result, what))
         except BaseException:
-            pool.shutdown(wait=False, cancel_futures=True)
             pytest.close()
             raise
-    for result in results:
-        while what := result.to_run_again(files_of(result.part)):
-            pytest.run(result, what)
-            print_run(result)
     return results
 
 
@@ -192,7 +221,7 @@ def print_run(result: PartResult) -> None:
     run = result.runs[-1]
     counts = [
         f"{run.count(outcome)} {outcome}"
-        for outcome in ("passed", "failed", "unfinished", "skipped")
+        for outcome in ("passed", "failed", "unfinished", "skipped", "left out")
         if run.count(outcome)
     ]
     if not run.is_whole:
@@ -225,8 +254,10 @@ def print_summary(results: Sequence[PartResult]) -> int:
     )
     skipped = [record for record in settled if record.outcome == "skipped"]
     print_list("Skipped", [f"{r.name}: {r.text}" for r in skipped])
-    print_list("Unstable: failed, and passed when run again alone", [r.name for r in unstable])
+    print_list("Unstable: failed, and passed when run again", [r.name for r in unstable])
     print_list("Failed", [r.name for r in failed])
+    if left_out := sum(len(result.left_out) for result in results):
+        print(f"\n{left_out} costly variants were left out; `sudo scripts/test` runs them too")
     passed = len(settled) - len(skipped)
     print(f"\n{passed} passed, {len(failed)} failed, {len(skipped)} skipped")
     return 1 if failed or not passed else 0

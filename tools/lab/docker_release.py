@@ -16,6 +16,7 @@ from collections.abc import Sequence
 from pathlib import Path
 
 from tools.lab.host import ROOT, Host, LabError, environment, run
+from tools.lab.seccomp import short_profile
 
 VARIABLE = "STACKYARD_LAB_ENGINE"
 MACHINE = "machine"
@@ -91,6 +92,8 @@ def engine_command(host: Host, release: str, registries: str, options: Sequence[
         *("--cgroup-parent", f"/{host.label}/containers", "--insecure-registry", registries),
         *(*store_options(release, host.directory / "data"), *options),
     ]
+    if profile := short_profile(host.directory):
+        command += ["--seccomp-profile", str(profile)]
     # A process ID of before may belong to another process by now; dockerd would refuse to start.
     stale = "/run/docker.pid /run/docker/containerd/containerd.pid"
     return f"rm -f {stale}; exec {shlex.join(command)}"

@@ -7,8 +7,9 @@ import sys
 from pathlib import Path
 
 from tools.checks.engine_parts import DIRECTORIES, NO_ENGINE, PARTS, Part, files_of
-from tools.checks.outcome_log import TestRecord, read_outcomes
+from tools.checks.outcome_log import VARIANT, TestRecord, read_outcomes
 from tools.checks.part_results import PartResult, Run
+from tools.checks.parts_command import reduced
 from tools.lab.host import ROOT
 
 FILES = ["tests/e2e/test_a.py"]
@@ -89,6 +90,8 @@ def test_outcomes_of_pytest_are_read(tmp_path: Path) -> None:
         "def test_good(record_property): record_property('what', 7)\n"
         "def test_bad(): assert 'this' == 'that'\n"
         "def test_unwanted(): pytest.skip('no need')\n"
+        f"@pytest.mark.{VARIANT}\n"
+        "def test_costly(): pass\n"
         "@pytest.fixture\n"
         "def broken():\n"
         "    yield\n"
@@ -99,6 +102,7 @@ def test_outcomes_of_pytest_are_read(tmp_path: Path) -> None:
     )
     plugin = ["-p", "tools.checks.outcome_log", "--outcomes", str(tmp_path / "outcomes")]
     options = ["-q", "-p", "no:cacheprovider", "--rootdir", str(tmp_path), "-c", "/dev/null"]
+    options += ["-m", reduced(Part("some", "28", marks="not slow")).marks]
     command = [sys.executable, "-m", "pytest", *plugin, *options, str(tmp_path)]
     done = subprocess.run(command, cwd=ROOT, capture_output=True, text=True, check=False)
     found = read_outcomes(tmp_path / "outcomes")
@@ -106,6 +110,7 @@ def test_outcomes_of_pytest_are_read(tmp_path: Path) -> None:
         "test_good": "passed",
         "test_bad": "failed",
         "test_unwanted": "skipped",
+        "test_costly": "left out",
         "test_teardown": "failed",
         "test_killed": "unfinished",
     }, done.stdout + done.stderr
@@ -116,7 +121,17 @@ def test_outcomes_of_pytest_are_read(tmp_path: Path) -> None:
     assert "at the end" in by_name["test_teardown"].text
 
 
-def test_tests_that_build_on_each_other_are_repeated_with_their_file() -> None:
-    red = result((1, {"x.py::a": "failed", "x.py::b": "failed", "y.py::c": "passed"}))
-    in_order = PartResult(Part("some", "28", is_in_order=True), red.runs)
-    assert in_order.to_run_again(FILES) == ["x.py"]
+def in_order(tests: dict[str, str]) -> PartResult:
+    return PartResult(Part("some", "28", is_in_order=True), result((1, tests)).runs)
+
+
+def test_tests_that_build_on_each_other_are_repeated_up_to_the_last_failure() -> None:
+    tests = {"x.py::a": "failed", "x.py::b[::1]": "passed", "x.py::c": "failed"}
+    red = in_order({"w.py::a": "passed", **tests, "x.py::d": "passed"})
+    assert red.to_run_again(FILES) == list(tests)
+
+
+def test_a_class_of_tests_that_build_on_each_other_is_repeated_without_the_others() -> None:
+    tests = {"x.py::TestB::a": "passed", "x.py::TestB::b": "failed"}
+    red = in_order({"x.py::TestB::c": "left out", "x.py::TestA::a": "passed", **tests})
+    assert red.to_run_again(FILES) == list(tests)

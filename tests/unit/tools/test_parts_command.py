@@ -2,12 +2,15 @@
 
 from __future__ import annotations
 
+from collections.abc import Sequence
+from threading import Event
+
 import pytest
 
 from tools.checks.engine_parts import DIRECTORIES, NO_ENGINE, PARTS, Part, files_of
 from tools.checks.outcome_log import TestRecord
 from tools.checks.part_results import PartResult, Run
-from tools.checks.parts_command import parts_named, print_summary, releases_of
+from tools.checks.parts_command import Pytest, parts_named, print_summary, releases_of, run_parts
 from tools.checks.quick_tests import OF_FEATURES, QUICK_TESTS
 from tools.lab.host import ROOT
 
@@ -69,3 +72,49 @@ def test_the_summary_names_the_slowest_parts_first(capsys: pytest.CaptureFixture
         "Slowest parts:\n    2:04,   0:31 of CPU  repeated\n    1:40,   0:25 of CPU  short\n"
         in capsys.readouterr().out
     )
+
+
+def test_the_summary_counts_the_variants_that_were_left_out(
+    capsys: pytest.CaptureFixture[str],
+) -> None:
+    records = [TestRecord("a", "passed"), TestRecord("b", "left out"), TestRecord("c", "left out")]
+    run = Run(0, 1, {record.name: record for record in records})
+    assert print_summary([PartResult(Part("some", "28"), [run])]) == 0
+    printed = capsys.readouterr().out
+    assert "2 costly variants were left out" in printed
+    assert "1 passed, 0 failed, 0 skipped" in printed
+
+
+class UnstablePytest(Pytest):
+    """The part `unstable` fails once, and the part `long` lasts until it has been repeated."""
+
+    def __init__(self, long_s: float) -> None:
+        super().__init__()
+        self.ended: list[str] = []
+        self._long_s = long_s
+        self._is_repeated = Event()
+
+    def run(self, result: PartResult, what: Sequence[str]) -> None:
+        name = result.part.name
+        if name == "long":
+            self._is_repeated.wait(self._long_s)
+        self.ended.append(name)
+        if result.runs:
+            self._is_repeated.set()
+        is_failing = name == "unstable" and not result.runs
+        record = TestRecord("a", "failed" if is_failing else "passed")
+        result.runs.append(Run(int(is_failing), 1, {"a": record}))
+
+
+@pytest.mark.parametrize(
+    ("cores", "long_s", "last"), [(2, 60, "long"), (1, 0.1, "unstable")], ids=["free", "busy"]
+)
+def test_a_failure_is_repeated_once_all_parts_have_begun_and_a_core_is_free(
+    cores: int, long_s: float, last: str
+) -> None:
+    parts = [Part(name, "28", selection=("a",)) for name in ("unstable", "long", "short")]
+    runner = UnstablePytest(long_s)
+    results = run_parts(runner, parts, at_once=2, cores=cores)
+    assert [len(result.runs) for result in results] == [2, 1, 1]
+    assert runner.ended[-1] == last
+    assert [name for name in runner.ended if name != "long"] == ["unstable", "short", "unstable"]
