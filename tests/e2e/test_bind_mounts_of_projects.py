@@ -32,7 +32,9 @@ def test_a_directory_with_data_is_taken_over_in_place_and_outlives_its_volume(
 def test_a_bind_mount_that_no_node_has_taken_becomes_a_volume(cluster: Cluster) -> None:
     with laptop(cluster) as machine:
         project = Checkout(machine, "never")
-        project.describe({"db": with_mounts(bind("./data", "/data", host_path=True))})
+        # While a further attempt is on its way to a node, that node might still take the path.
+        once = lean(restart_policy={"condition": "none"})
+        project.describe({"db": {**once, "volumes": [bind("./data", "/data", host_path=True)]}})
         assert "does not exist on h1, h2, h3" in project.deploy("--detach")
         wait_for("a rejection", lambda: "rejected" in [t.state for t in cluster.tasks("never_db")])
         project.describe({"db": with_mounts("./data:/data")})
