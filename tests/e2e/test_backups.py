@@ -251,6 +251,9 @@ def test_hanging_commands_delay_no_other_stack_and_end_with_a_deployment(
         job = cluster.api("POST", f"/stackyard/volumes/slow_rows/{action}")["ID"]
         return lambda: str(cluster.api("GET", f"/stackyard/volume-jobs/{job}"))
 
+    def processes() -> str:
+        return cluster.stack("exec", "-T", "slow_db", "ps", "-o", "args").stdout
+
     deploy_with("slow", restore="sleep 99999")
     deploy_with("kept")
     wait_for("the volumes to be reported", lambda: len(cluster.rows("volume", "ls")) == 2)
@@ -262,8 +265,12 @@ def test_hanging_commands_delay_no_other_stack_and_end_with_a_deployment(
     cluster.stack("backup", "verify", "kept_rows")
     assert "waits for slow_rows, as stack slow is limited to 1 restore test" in waiting()
 
+    wait_for("the dump to begin", lambda: "sleep 99999" in processes())
+    containers = cluster.container_ids("slow_db")
     deploy_with("slow", dump="sleep 88888")
     wait_for("both to end", lambda: all("have changed" in job() for job in (hanging, dumping)))
+    wait_for("the dump to be killed", lambda: "sleep 99999" not in processes())
+    assert cluster.container_ids("slow_db") <= containers, "only the restore test has ended"
     begin("backup")
     wait_for("the next test", lambda: "verified" in waiting())
     doctor = partial(cluster.stack, "cluster", "doctor", "--json", code=None)

@@ -31,6 +31,7 @@ from cluster.features.backups.node.checksums import (
     read_listing,
     write_listing,
 )
+from cluster.features.backups.node.command_processes import kill_command
 from cluster.features.backups.node.directories import BackupDirectories
 from cluster.features.backups.node.dumps import check_dump, stage_dump, why_failed
 from cluster.features.backups.node.large_files import create_empty
@@ -178,8 +179,17 @@ class BackupSteps:
                     await in_thread(file.write, data)
                     limit.reschedule(loop.time() + DUMP_SILENT_S)
 
-                work = self._engine.execute(found[0]["Id"], payload, write=write)
-                status, errors = await run_beside(work, watch_room(files, step.volume))
+                container_id = found[0]["Id"]
+                created = list[str]()
+                work = self._engine.execute(
+                    container_id, payload, write=write, on_created=created.append
+                )
+                try:
+                    status, errors = await run_beside(work, watch_room(files, step.volume))
+                except BaseException:  # a dump that nobody reads would keep its locks for ever
+                    for exec_id in created:
+                        await kill_command(self._engine, container_id, exec_id)
+                    raise
                 size = file.tell()
         if status or not size:
             how = f"ended with status {status}" if status else "wrote nothing to its output"
