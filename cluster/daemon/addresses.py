@@ -26,6 +26,8 @@ _IPV6_ADDR_PREFERENCES = 72  # a socket option of RFC 5014
 _IPV6_PREFER_SRC_PUBLIC = 2  # its value that avoids temporary addresses
 _LONGEST_INTERFACE_NAME = 15
 _ADDRESS_IN_IFREQ = slice(20, 24)  # where the kernel's `struct ifreq` has an IPv4 address
+_VPN_RANGES = (ipaddress.ip_network("100.64.0.0/10"), ipaddress.ip_network("fd7a:115c:a1e0::/48"))
+"""Where Tailscale and similar VPNs take their addresses from."""
 
 
 class NodeAddresses(NamedTuple):
@@ -221,14 +223,22 @@ def with_current_address(membership: Membership) -> Membership:
 
     The new address is the one from which the worker reaches its managers now. A manager's address
     is never changed automatically, because the other nodes look for it at its old address.
+    Nor does a worker leave a VPN: after a boot, the default route is there before the VPN is.
     """
     is_lost = not membership.is_translated and not is_own(membership.advertise_addr)
     if not is_lost or membership.role != "worker" or not membership.managers:
         return membership
     try:
-        return with_addresses(membership, address_towards(membership.managers[0]))
+        moved = with_addresses(membership, address_towards(membership.managers[0]))
     except InvalidArgument:  # there is no network yet
         return membership
+    if _is_in_vpn(membership.advertise_addr) and not _is_in_vpn(moved.advertise_addr):
+        return membership
+    return moved
+
+
+def _is_in_vpn(ip: str) -> bool:
+    return any(ipaddress.ip_address(ip) in addresses for addresses in _VPN_RANGES)
 
 
 def seeds_of(membership: Membership) -> tuple[str, ...]:

@@ -147,7 +147,8 @@ class Overlay:
             if self.mtu < MIN_IPV6_MTU:
                 raise FailedPrecondition(
                     f"IPv6 needs an MTU of {MIN_IPV6_MTU} bytes, and the tunnels of this node "
-                    f"carry {self.mtu}: raise the MTU of the host's link, or leave enable_ipv6 out"
+                    f"carry {self.mtu}: raise the MTU of the host's link, encrypt the network, or "
+                    "leave enable_ipv6 out"
                 )
             if not source_guard.exists(self.name):
                 source_guard.load(self.name, strict=strict)

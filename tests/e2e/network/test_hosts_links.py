@@ -2,20 +2,30 @@
 
 from __future__ import annotations
 
+import base64
 import contextlib
+import os
 import tempfile
-from collections.abc import Iterator
+from collections.abc import Collection, Iterator
 from pathlib import Path
 
 import pytest
 
+from tests.support import vpn
 from tests.support.small_image import SMALL, import_small
-from tools.lab.cluster import Cluster, idle, wait_for
+from tools.lab.client_host import ClientHost
+from tools.lab.cluster import Cluster, Container, idle, wait_for
 from tools.lab.host import Families, run
 from tools.lab.lab import Lab
 from tools.lab.warm_start import WarmStarts
 
 NODES, OUTSIDER = (1, 2), 3
+
+NETWORKS = {
+    "plain": {"enable_ipv6": True},
+    "secret": {"enable_ipv6": True, "driver_opts": {"encrypted": ""}},
+}
+DEPLOY_OPTIONS = ("--stable", "0", "--resolve-image", "never", "--timeout", "120s")
 
 ECHO = """
 import socket, threading
@@ -107,11 +117,44 @@ def on(host: int) -> dict[str, object]:
     return {"constraints": [f"node.hostname == h{host}"]}
 
 
+def python(program: str, *arguments: str) -> tuple[str, ...]:
+    return ("python3", "-c", program, *arguments)
+
+
+@contextlib.contextmanager
+def echo_and_client(
+    pair: Cluster, networks: Collection[str], **of_echo: object
+) -> Iterator[Container]:
+    """Run a server on h1 and yield a container on h2, with some of `NETWORKS` between them."""
+    echo = {"command": python(ECHO), "stop_signal": "SIGKILL", **of_echo}
+    services = {
+        "echo": {**idle(placement=on(1)), **echo, "networks": list(networks)},
+        "client": {**idle(placement=on(2)), "networks": list(networks)},
+    }
+    file = pair.compose_file({"services": services, "networks": NETWORKS})
+    try:
+        pair.stack("deploy", "-c", file, *DEPLOY_OPTIONS, "shop")
+        [client] = pair.wait_running("shop_client", 1)
+        yield client
+    finally:
+        pair.remove_services()
+        wait_for("the containers to go", lambda: not pair.containers(all_states=True))
+
+
+def exchange_megabytes(pair: Cluster, client: Container, networks: Collection[str]) -> None:
+    """Send by TCP and UDP, in both families, over each of the networks."""
+    names = [f"echo.shop_{network}" for network in networks]
+    for name in names:
+        wait_for(name, lambda n=name: pair.enter(client, *python(RESOLVE, n)))
+    said = pair.enter(client, *python(SEND, *names)).stdout.splitlines()
+    assert set(said) == {f"{n} {kind}" for n in names for kind in ("AF_INET", "AF_INET6")}
+
+
 @pytest.mark.parametrize(
     ("family", "size", "path"),
     [
         ("ipv4", 1450, 1450),
-        ("ipv4", 1400, 1400),
+        ("ipv4", 1280, 1280),  # IPv6 needs all of that inside, so the tunnels send fragments
         ("ipv4", 9000, 1500),  # whose tunnels are those of links of 1500 bytes
         ("ipv6", 1400, 1400),
     ],
@@ -120,42 +163,61 @@ def test_containers_send_a_megabyte_in_both_families_plain_and_encrypted(
     request: pytest.FixtureRequest, family: str, size: int, path: int
 ) -> None:
     pair: Cluster = request.getfixturevalue(family)
-    networks = {
-        "plain": {"enable_ipv6": True},
-        "secret": {"enable_ipv6": True, "driver_opts": {"encrypted": ""}},
-    }
-    echo = {
-        "command": ["python3", "-c", ECHO],
-        "stop_signal": "SIGKILL",
-    }
-    services = {
-        "echo": {**idle(placement=on(1)), **echo, "networks": list(networks)},
-        "client": {**idle(placement=on(2)), "networks": list(networks)},
-    }
-    file = pair.compose_file({"services": services, "networks": networks})
-    with links(pair, size, path):
+    with links(pair, size, path), echo_and_client(pair, NETWORKS) as client:
+        exchange_megabytes(pair, client, NETWORKS)
+
+
+def test_a_cluster_works_inside_a_vpn_with_an_mtu_of_1280(ipv4: Cluster) -> None:
+    """It forms a new cluster on the hosts of `ipv4`, so it is the last test that uses them."""
+    pair = ipv4
+    lab = pair.lab
+    for host in reversed(NODES):
+        pair.stack("cluster", "leave", "--force", host=host)
+    vpn.connect(lab, NODES)
+    pair.stack("cluster", "init", "--advertise-addr", vpn.address(1))
+    pair.docker("swarm", "update", "--dispatcher-heartbeat", "10s")
+    pair.stack("cluster", "join", "--token", pair.token(), vpn.address(1), host=2)
+
+    for host in NODES:
+        with vpn.not_up_yet(lab, host):
+            lab.kill_stackd(host)
+            lab.start_stackd(host)
+        wait_for("its address", lambda h=host: pair.swarm_state(h)["NodeAddr"])
+        assert pair.swarm_state(host)["NodeAddr"] == vpn.address(host)
+
+    pair.stack("node", "promote", "h2")
+    wait_for("its role", lambda: "ManagerStatus" in pair.node(2))
+    wait_for("its vote", lambda: "IsCatchingUp" not in pair.node(2)["ManagerStatus"])
+    # With two managers, an entry of Raft is committed only when it has crossed the VPN.
+    large = {"Name": "large", "Data": base64.b64encode(os.urandom(900_000)).decode()}
+    pair.api("POST", "/configs/create", large)
+    assert pair.api("GET", "/configs/large", host=2)["Spec"]["Data"] == large["Data"]
+
+    with echo_and_client(pair, NETWORKS, ports=["8000:8000", "8000:8000/udp"]) as client:
+        exchange_megabytes(pair, client, NETWORKS)
+        with ClientHost(lab).plugged_in() as outside:  # whose link has 1500 bytes
+            for host in NODES:
+                wait_for(
+                    "the port",
+                    lambda h=host: not outside.run(*python(RESOLVE, pair.address(h))).returncode,
+                )
+            sent = outside.run(*python(SEND, *map(pair.address, NODES)))
+            assert sent.returncode == 0, sent.stderr
+        lab.enter(1, *python(SEND, vpn.address(2)))  # in through the VPN, and back to the task
+        assert pair.problems() == []
+
+
+def test_ipv6_inside_ipv6_at_1280_is_refused_and_the_advice_helps(ipv6: Cluster) -> None:
+    services = {"one": {**idle(placement=on(1)), "networks": ["plain"]}}
+    file = ipv6.compose_file({"services": services, "networks": {"plain": NETWORKS["plain"]}})
+    with links(ipv6, 1280, 1280):
         try:
-            pair.stack(
-                "deploy",
-                "-c",
-                file,
-                "--stable",
-                "0",
-                "--resolve-image",
-                "never",
-                "--timeout",
-                "120s",
-                "shop",
-            )
-            [client] = pair.wait_running("shop_client", 1)
-            names = [f"echo.shop_{network}" for network in networks]
-            for name in names:
-                wait_for(name, lambda n=name: pair.enter(client, "python3", "-c", RESOLVE, n))
-            said = pair.enter(client, "python3", "-c", SEND, *names).stdout.splitlines()
-            assert set(said) == {f"{n} {kind}" for n in names for kind in ("AF_INET", "AF_INET6")}
+            ipv6.stack("deploy", "-c", file, "--detach", "--resolve-image", "never", "shop")
+            wait_for("the advice", lambda: "encrypt the network" in str(ipv6.api("GET", "/tasks")))
         finally:
-            pair.remove_services()
-            wait_for("the containers to go", lambda: not pair.containers(all_states=True))
+            ipv6.remove_services()
+        with echo_and_client(ipv6, ["secret"]) as client:
+            exchange_megabytes(ipv6, client, ["secret"])
 
 
 def test_the_doctor_names_a_pair_whose_path_is_too_small_and_its_remedy_helps(

@@ -37,6 +37,12 @@ def test_a_worker_that_lost_its_address_uses_the_one_towards_its_managers() -> N
     assert with_current_address(WORKER) == replace(WORKER, advertise_addr="127.0.0.1")
 
 
+@pytest.mark.parametrize("address", ["100.101.2.3", "fd7a:115c:a1e0::3"])
+def test_a_worker_that_starts_before_its_vpn_keeps_its_address_there(address: str) -> None:
+    member = replace(WORKER, advertise_addr=address)
+    assert with_current_address(member) == member
+
+
 @pytest.mark.parametrize(
     "member",
     [
