@@ -11,6 +11,7 @@ import pytest
 
 from tests.support.ssh_server import ssh_server
 from tools.lab.cluster import MANAGER, ROOT, Cluster, idle
+from tools.lab.host import NETNS
 
 BIN = ROOT / ".venv/bin"
 SYSTEM = "/usr/bin:/bin"
@@ -67,3 +68,31 @@ def test_errors_of_ssh_are_explained(cluster: Cluster, login: Login, tmp_path: P
         bare = Login(url, tmp_path / "bare")
         assert "command stack not found on 127.0.0.1" in bare("stack", "ls", code=1)
     assert "Connection refused" in bare("stack", "ls", code=1)
+
+
+def test_a_second_laptop_learns_the_host_keys_of_the_managers(
+    cluster: Cluster, tmp_path: Path
+) -> None:
+    directory = tmp_path / "ssh"
+    address = cluster.address(MANAGER)
+    socket = cluster.lab.host(MANAGER).stackd_socket
+    environment = {"PATH": f"{BIN}:{SYSTEM}", "DOCKER_HOST": f"unix://{socket}"}
+    in_lab = ("nsenter", f"--net={NETNS / cluster.lab.host(MANAGER).label}")
+
+    def use(url: str, checking: str) -> subprocess.CompletedProcess[str]:
+        alias = f"Host first\nHostName {address}\nHostKeyAlias first\n"
+        settings = strict.replace("StrictHostKeyChecking yes", f"StrictHostKeyChecking {checking}")
+        (directory / "ssh_config").write_text(settings + alias)
+        variables = (f"HOME={tmp_path}", f"PATH={directory / 'bin'}:{BIN}:{SYSTEM}")
+        command = ("stack", "cluster", "use", url.replace(address, "first"))
+        return cluster.lab.enter(MANAGER, "env", *variables, *command, check=False)
+
+    with ssh_server(directory, environment, address, in_lab) as url:
+        strict = (directory / "ssh_config").read_text()
+        known_hosts = directory / "known_hosts"
+        known_hosts.write_text("")
+        assert "Host key verification failed" in use(url, "yes").stderr
+        done = use(url, "ask")
+        assert done.returncode == 0, done.stderr
+        assert "Permanently added 'first'" in done.stderr
+        assert f"Permanently added '[{address}]" in done.stderr
