@@ -18,12 +18,14 @@ export const finishedBackups = makeCell(0);
 // Nothing if the cluster has no data. Without `isWhole`, a long list begins with the oldest backups only.
 export function NewestBackups({ isWhole, text = "" }) {
   const { volumes } = useLive("volumes");
+  const begun = useCell(jobs);
   if (!volumes) return null;
   const rows = volumes.backups.filter((one) => one.Wanted || one.Elsewhere).map(withNewest);
   const saved = new Set(rows.map((one) => one.Name));
   const unsaved = volumes.filter((one) => one.Use === "data" && !saved.has(one.Name)).map((one) => one.Name);
   if (!rows.length && !unsaved.length) return null;
-  const shown = rows.filter((one) => one.Name.toLowerCase().includes(text)).sort((one, other) => one.newestAt - other.newestAt);
+  const place = (one) => (begun.has(one.Name) ? 0 : one.newestAt); // a new backup must not push its result out of sight
+  const shown = rows.filter((one) => one.Name.toLowerCase().includes(text)).sort((one, other) => place(one) - place(other));
   const more = unsaved.length > UNSAVED_NAMED ? ` and ${unsaved.length - UNSAVED_NAMED} more` : "";
   return html`<${Card} title="Newest backups">
     <${FirstRows} class="newest" most=${isWhole ? Infinity : BACKUPS_SHOWN} rows=${shown} show=${(one) => html`<${Row} key=${one.Name} volume=${one} />`} />

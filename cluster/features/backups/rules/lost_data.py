@@ -139,7 +139,7 @@ def _fate_of(
         chosen, command = restore
         text = _about_backup(f"on {chosen.node.shown_name}", chosen.taken_at, now)
         if offsite_at > chosen.taken_at:
-            text += f" An off-site backup is only {age_of(offsite_at, now).text} old."
+            text += f" The off-site backup is newer: {age_of(offsite_at, now).text} old."
         failover = failovers.get(name, _Failover())
         if failover.after_s:
             text += f" It is restored once the node has been down for over {failover.after_s}s."
