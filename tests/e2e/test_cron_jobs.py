@@ -59,3 +59,9 @@ def test_jobs_run_at_their_times_and_by_hand_but_never_by_a_deployment(
     assert NEVER in (tmp_path / "out/docker-compose.yml").read_text()
     cluster.stack("service", "run", "clock_night")
     assert "clock_night" not in cluster.stack("cluster", "doctor", code=None).stdout
+
+    cluster.stack("service", "update", "-d", "--entrypoint", "sleep 600", "clock_night")
+    cluster.stack("service", "run", "-d", "clock_night")
+    wait_for("the run", lambda: any(t.state == "running" for t in cluster.tasks("clock_night")))
+    cluster.stack("stop", "-t", "0", "--timeout", "60", "clock_night")
+    assert outcomes(cluster, "clock_night")[0] == "failed"

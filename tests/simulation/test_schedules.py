@@ -21,7 +21,7 @@ from cluster.model.timetable import KEPT_RUNS, Run
 from cluster.model.units import SECOND_NS, Timestamp
 from cluster.store.formats import format_of
 from cluster.store.transaction import Transaction
-from stack.engine_api.well_known import EXTENSION_LABEL
+from stack.engine_api.well_known import EXTENSION_LABEL, INTERIM_STOP_LABEL, STOPPED_LABEL
 from tests.support.builders import make_cluster, make_node, make_service
 from tests.support.cluster_model import Behaviour, ClusterModel
 from tests.support.random_cases import cases, seeds, slow_after
@@ -218,6 +218,49 @@ def test_a_run_that_never_ends_stays_on_record_and_is_reported() -> None:
     assert "the previous run had not ended" in model.findings
     with pytest.raises(FailedPrecondition, match="is running already"):
         model.request(lambda tx: run_now(tx, "job"))
+
+
+def stopped(service: Service, *more_labels: str) -> Service:
+    """Return a service without replicas as `stack stop` marks it."""
+    labels = {**service.spec.labels, **dict.fromkeys((STOPPED_LABEL, *more_labels), "1")}
+    return replace(service, spec=replace(service.spec, labels=labels))
+
+
+@pytest.mark.parametrize("restart", [ONCE, RestartPolicy(condition="on-failure")])
+@pytest.mark.parametrize("by_hand", [False, True])
+def test_stack_stop_ends_a_run_and_the_schedule_goes_on_after_a_start(
+    restart: RestartPolicy, by_hand: bool
+) -> None:
+    model = Model(own(image="server", restart=restart))
+    if by_hand:
+        model.request(lambda tx: run_now(tx, "job"))
+    model.run_for(10 if by_hand else 70)
+    model.deploy(stopped(own(image="server", restart=restart, replicas=0)))
+    model.run_for(120)
+    assert [task.status.state for task in model.tasks("job")] == [TaskState.SHUTDOWN]
+    assert [(run.outcome, run.reason) for run in model.runs] == [
+        ("failed", "its service was stopped")
+    ]
+    model.deploy(own(restart=restart))
+    model.run_for(60)
+    assert model.outcomes == ["failed", "completed"]
+
+
+@pytest.mark.parametrize("is_interim", [False, True])
+def test_a_run_outlasts_zero_replicas_and_the_stop_of_another_command(is_interim: bool) -> None:
+    model = Model(own(image="slow"))
+    model.run_for(70)
+    paused = own(image="slow", replicas=0)
+    model.deploy(stopped(paused, INTERIM_STOP_LABEL) if is_interim else paused)
+    model.run_for(120)
+    assert model.outcomes == ["completed"]
+
+
+def test_a_stopped_job_can_be_run_by_hand() -> None:
+    model = Model(stopped(own(replicas=0)))
+    model.request(lambda tx: run_now(tx, "job"))
+    model.run_for(30)
+    assert model.outcomes == ["completed"]
 
 
 def test_a_failure_is_tried_again_as_the_policy_says_and_reported_until_a_run_completes() -> None:

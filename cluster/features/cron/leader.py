@@ -45,6 +45,7 @@ from cluster.orchestrator.slots import TASK_WRITES, Slot, with_desired_state
 from cluster.store.change import NOTHING, Change, Plan
 from cluster.store.state import ClusterState, is_swarm_cronjob
 from stack.engine_api.redaction import redacted
+from stack.engine_api.well_known import INTERIM_STOP_LABEL, STOPPED_LABEL
 
 CATCH_UP_NS: Final = 3600 * SECOND_NS
 """Runs that were missed by less than this are caught up once."""
@@ -94,6 +95,8 @@ class Schedules(ServiceKeys):
         if schedule is None:
             return _end_schedule(state, stored, now)
         service = replace(stored, timetable=stored.timetable or Timetable(), update_status=None)
+        if _is_run_cancelled(state, service):
+            return _cancel_run(state, service, schedule, now)
         service, plan = _advance(state, service, now, new_id)
         number = service.job_iteration
         service = _follow_clock(state, service, schedule, now)
@@ -113,6 +116,30 @@ def _end_schedule(state: ClusterState, service: Service, now: Timestamp) -> Plan
     tasks = (task for task in state.tasks_of_service(service.id) if task.is_of_job)
     removed = (with_desired_state(task, TaskState.REMOVE, now) for task in tasks)
     return Plan(update=(*removed, replace(released, job_iteration=0, job_began_at=Timestamp(0))))
+
+
+def _is_run_cancelled(state: ClusterState, service: Service) -> bool:
+    """Whether ``stack stop`` has stopped a service since its present run began.
+
+    A run that a user has begun while the service was stopped goes on, and so does any run during
+    the interim stop of another command.
+    """
+    labels = service.spec.labels
+    run = _timetable(service).last_started
+    if run is None or not _timetable(service).is_running or tasks_of_run(service.spec):
+        return False
+    if STOPPED_LABEL not in labels or INTERIM_STOP_LABEL in labels:
+        return False
+    tasks = (t for t in state.tasks_of_service(service.id) if t.job_iteration == run.number)
+    return not run.is_manual or any(STOPPED_LABEL not in task.service_labels for task in tasks)
+
+
+def _cancel_run(state: ClusterState, service: Service, schedule: Schedule, now: Timestamp) -> Plan:
+    """Plan to stop the tasks of the present run, and to record that it has not succeeded."""
+    tasks = (task for task in state.tasks_of_service(service.id) if task.is_active)
+    stops = (with_desired_state(task, TaskState.SHUTDOWN, now) for task in tasks)
+    ended = _with_result(service, "failed", now, "its service was stopped")
+    return Plan(update=(*stops, _follow_clock(state, ended, schedule, now)))
 
 
 # The clock
