@@ -63,6 +63,8 @@ class OffsiteStep(TransferStep, frozen=True, kw_only=True):
 class SaveOffsite(OffsiteStep, frozen=True, kw_only=True, tag="backup"):
     """Saves the mirror as a snapshot in an off-site repository."""
 
+    bytes_per_s: int = 0  # the limit of the upload; 0 for none
+
 
 class CheckRestic(NodeStep, frozen=True, kw_only=True, tag="restic"):
     """Checks that restic is installed."""

@@ -59,6 +59,7 @@ from cluster.store.state import ClusterState
 from cluster.store.transaction import ClusterStore, Transaction
 from cluster.task_group import TaskGroup, results_of
 from stack.engine_api.anonymous_volumes import is_anonymous
+from stack.engine_api.backup_policy import rate_of
 
 LOOK_S: Final = 2.0
 CHECK_TIMEOUT_S: Final = 30.0
@@ -323,7 +324,8 @@ class OffsiteBackups:
         lacking = await self._images.incomplete()
         images.mkdir(mode=0o700, exist_ok=True)
         new = OffsiteSnapshot(at=now, line=setting.line, cluster_id=state.cluster.id)
-        await restic.save(images, new, {_BACKUP: backup}, but=("blobs/*.part",))
+        files = {_BACKUP: backup}
+        await restic.save(images, new, files, but=("blobs/*.part",), bytes_per_s=self._rate())
         self._saved_places = rules.places_of(state)
         await self._note(setting, (CLUSTER,), at=now, error="")
         if lacking:
@@ -363,7 +365,11 @@ class OffsiteBackups:
     ) -> None:
         """Have the node of a frozen volume save it as the snapshot `new`, and record that."""
         step = steps.SaveOffsite(
-            volume=name, transfer_id=frozen.run_id, repository=setting.for_node(name), snapshot=new
+            volume=name,
+            transfer_id=frozen.run_id,
+            repository=setting.for_node(name),
+            snapshot=new,
+            bytes_per_s=self._rate(),
         )
         await self._carry_out(frozen.source, step)
         record = frozen.records[name]
@@ -371,6 +377,11 @@ class OffsiteBackups:
         outcome = offsite_shrinking(setting.saved.get(name, Saved()), new, size_bytes)
         outcome |= {"at": new.at, "size_bytes": size_bytes, "is_dump": new.is_dump}
         await self._note(setting, (name,), error="", **outcome)
+
+    def _rate(self) -> int:
+        """Return the bytes per second that each upload may send."""
+        cluster = self._store.view().cluster
+        return rate_of(cluster.spec.labels if cluster is not None else {})
 
     async def _pause_if_replaced(self, setting: Offsite) -> None:
         """Pause and raise if the destination has a newer line, which a restored cluster writes."""

@@ -11,6 +11,7 @@ This module matches text of restic.
 
 import asyncio
 import contextlib
+import math
 import os
 import re
 import shutil
@@ -154,8 +155,12 @@ class Restic:
         new: OffsiteSnapshot,
         files: Mapping[str, bytes] = {},
         but: Sequence[str] = (),
+        bytes_per_s: int = 0,
     ) -> None:
-        """Add a snapshot of a directory and further `files`; `but` are patterns to exclude."""
+        """Add a snapshot of a directory and further `files`; `but` are patterns to exclude.
+
+        `bytes_per_s` limits the upload, unless it is 0.
+        """
         check_mounts(directory)
         if not self._relay:
             await self.unlock()
@@ -163,10 +168,11 @@ class Restic:
         tags = [f"--tag={tag}" for tag in _tags_of(new)]
         excluded = [f"--exclude={DIRECTORY}/{pattern}" for pattern in but]
         paths = [DIRECTORY, *(f"/{name}" for name in files)]
+        limit = f"--limit-upload={math.ceil(bytes_per_s / 1024)}"  # in KiB/s
         try:
             await self._run(
                 "backup", "--quiet", "--cleanup-cache", "--host=stackyard", f"--time={time}",
-                *tags, *excluded, *paths, directory=directory, files=files,
+                limit, *tags, *excluded, *paths, directory=directory, files=files,
             )  # fmt: skip
         except _Incomplete:  # restic has saved the rest, which must not count as a snapshot
             whole_second = new.at - new.at % SECOND_NS

@@ -234,7 +234,8 @@ class BackupSteps:
     async def _save_offsite(self, step: steps.SaveOffsite, received: Received, send: Send) -> None:
         files = self._volumes.mirror(step.transfer_id, step.volume).files
         async with relayed(received, send) if step.is_relayed else _DIRECT as relay:
-            await Restic(step.repository, self._state_dir, relay).save(files, step.snapshot)
+            restic = Restic(step.repository, self._state_dir, relay)
+            await restic.save(files, step.snapshot, bytes_per_s=step.bytes_per_s)
 
     # -- at the target -----------------------------------------------------------------------
 

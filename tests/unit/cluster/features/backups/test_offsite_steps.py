@@ -44,3 +44,4 @@ async def test_a_worker_gets_no_credentials_and_cannot_choose_the_time(
     [step] = save.call_args.args
     assert b"hush" not in msgspec.msgpack.encode(step)
     assert step.snapshot.at <= clock.now()
+    assert step.bytes_per_s == 50_000_000
