@@ -344,6 +344,9 @@ OWN_OPERATIONS: dict[str, str] = {
     "POST /stackyard/elsewhere": _ELSEWHERE,
     "DELETE /stackyard/elsewhere": _ELSEWHERE,
     "GET /stackyard/elsewhere/generations": _ELSEWHERE,
+    "DELETE /stackyard/elsewhere/generations": (
+        "integration/test_offsite_forget.py::test_snapshots_are_deleted_with_their_data"
+    ),
     "POST /stackyard/elsewhere/pause": _ELSEWHERE,
     "POST /stackyard/elsewhere/restore": _ELSEWHERE,
     "POST /stackyard/elsewhere/restore-cluster": _ELSEWHERE,

@@ -9,7 +9,7 @@ from typing import Any
 
 import click
 
-from stack.console.command_context import pass_client, print_warnings
+from stack.console.command_context import if_unsupported, pass_client, print_warnings
 from stack.console.confirmation import confirm, read_secret, yes_option
 from stack.console.files import read_text
 from stack.console.option_groups import option_group, text_option
@@ -198,6 +198,40 @@ def snapshots(client: EngineClient, name: str, *, listing: Listing) -> None:
     listing.show(
         [{**one, "ID": one["ID"][:_SHORT_ID_LENGTH]} for one in found], {"ID": "ID", "Time": "TIME"}
     )
+
+
+@offsite.command("forget")
+@click.argument("name", required=False, metavar="[VOLUME]")
+@click.option(
+    "--snapshot", "ids", multiple=True, metavar="ID", help="Delete this snapshot. Repeatable."
+)
+@click.option("--all", "is_all", is_flag=True, help="Delete all snapshots of the volume.")
+@yes_option
+@pass_client
+def forget(
+    client: EngineClient, name: str | None, *, ids: tuple[str, ...], is_all: bool, yes: bool
+) -> None:
+    """Delete snapshots of a volume, or of the cluster's state.
+
+    This frees their space at the destination. The newest snapshot cannot be deleted while the
+    volume is still backed up off-site.
+    """
+    if bool(ids) == is_all:
+        raise UsageError("give either --snapshot ID or --all")
+    if name == "" or (is_all and name is None):
+        raise UsageError("name the volume whose snapshots are to be deleted")
+    for one in ids:
+        if not one.isalnum():
+            raise UsageError(
+                f"--snapshot {one!r} is not an ID from 'stack backup offsite snapshots'"
+            )
+    which = "all off-site snapshots" if is_all else f"off-site snapshot {', '.join(ids)}"
+    confirm(f"Delete {which} of {name or 'the cluster'}?", yes=yes)
+    query = {"volume": name, "generations": ",".join(ids) or None, "all": 1 if is_all else None}
+    too_old = "this cluster cannot delete snapshots: upgrade stackd on the managers"
+    with if_unsupported(StackError(too_old)):
+        job = client.request("DELETE", f"{_PATH}/generations", query)
+    follow_job(client, name or "cluster", job["ID"])
 
 
 @offsite.command("pause")

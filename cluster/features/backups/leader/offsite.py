@@ -254,6 +254,32 @@ class OffsiteBackups:
         if any(errors):
             raise FailedPrecondition("; ".join(dict.fromkeys(filter(None, errors))))
 
+    def begin_delete(self, name: str, wanted: Sequence[str]) -> str:
+        """Begin `delete`, and return the ID of the job, which ends if another manager leads."""
+        volumes = () if name == CLUSTER else (name,)  # so that no restore of it runs meanwhile
+        return self._volumes.start(volumes, partial(self.delete, name, wanted))
+
+    async def delete(self, name: str, wanted: Sequence[str], report: Report) -> None:
+        """Delete the snapshots that `rules.choose_to_delete` returns, between two backups."""
+        if name in self._busy:
+            report("waiting for an off-site backup to end")
+        while name in self._busy:  # noqa: ASYNC110
+            await asyncio.sleep(_POLL_S)
+        self._busy.add(name)
+        try:
+            setting = rules.the_offsite(self._store.view(), writes=True)
+            await self._pause_if_replaced(setting)
+            restic = self._restic(setting.destination, name)
+            found = await restic.snapshots()
+            chosen = rules.choose_to_delete(self._store.view(), name, found, wanted)
+            await restic.delete(chosen)
+            if found[-1] in chosen and name in setting.saved:  # the record is of the newest
+                left_at = [snapshot.at for snapshot in found if snapshot not in chosen]
+                await self._note(setting, (name,), at=max(left_at, default=0))
+        finally:
+            self._busy.discard(name)
+        report(f"deleted {len(chosen)} of {len(found)} snapshots")
+
     async def snapshots(self, name: str) -> list[OffsiteSnapshot]:
         """Return the snapshots of a volume or of `CLUSTER`, the newest last."""
         destination = rules.the_offsite(self._store.view()).destination

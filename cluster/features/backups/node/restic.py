@@ -189,6 +189,11 @@ class Restic:
             options.append("--prune")
         await self._run("forget", "--quiet", f"--tag=line={line}", *options)
 
+    async def delete(self, snapshots: Sequence[OffsiteSnapshot]) -> None:
+        """Remove these snapshots, and free their room."""
+        await self.unlock()
+        await self._run("forget", "--quiet", "--prune", "--", *(one.id for one in snapshots))
+
     async def fetch(self, snapshot: OffsiteSnapshot, directory: Path) -> None:
         """Fill an empty directory with that of a snapshot, and write it to the disk."""
         await self.open()

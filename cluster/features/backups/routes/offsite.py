@@ -15,6 +15,7 @@ from cluster.api.error_response import empty_response, json_response
 from cluster.api.local_node import already_in_swarm
 from cluster.api.payloads.decoding import decode_body
 from cluster.api.payloads.swarm import decode_restore_from
+from cluster.api.query import lenient_flag
 from cluster.api.request import ApiRequest
 from cluster.api.routing import NOT_AUDITED, Routes
 from cluster.errors import InvalidArgument, NotFound, Unavailable
@@ -111,6 +112,19 @@ async def list_snapshots(api: RequestContext, request: ApiRequest) -> web.Stream
     names = _volumes(request)
     found = await api.node.leading_part(OffsiteBackups).snapshots(names[0] if names else CLUSTER)
     return json_response([{"ID": snapshot.id, "Time": rfc3339(snapshot.at)} for snapshot in found])
+
+
+@ROUTES.add("DELETE", "/stackyard/elsewhere/generations", audit="backup offsite forget")
+async def delete_snapshots(api: RequestContext, request: ApiRequest) -> web.StreamResponse:
+    """Begin to delete the snapshots ``generations``, or ``all``, of ``volume`` or the cluster."""
+    control = api.node.leading_part(OffsiteBackups)
+    name = request.query.get("volume", CLUSTER)
+    wanted = [one for one in request.query.get("generations", "").split(",") if one]
+    if bool(wanted) == lenient_flag(request.query, "all"):
+        raise InvalidArgument("give either generations or all")
+    setting = rules.the_offsite(api.store.view(), writes=True)
+    setting.destination.repository(name)  # an invalid name must not reach the audit log
+    return await job_begun(api, control.begin_delete(name, wanted), [name or "(cluster)"], None)
 
 
 @ROUTES.add("POST", "/stackyard/elsewhere/restore", audit="volume restore")

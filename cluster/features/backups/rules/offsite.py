@@ -412,3 +412,28 @@ def choose(
         f"the destination has no matching snapshot of {', '.join(found)} together: restore them"
         " one by one, with `stack backup restore --offsite`"
     )
+
+
+def choose_to_delete(
+    state: ClusterState, name: str, found: Sequence[OffsiteSnapshot], wanted: Sequence[str]
+) -> list[OffsiteSnapshot]:
+    """Return the snapshots whose IDs begin with one of `wanted`, or all if it is empty.
+
+    `found` has the snapshots of a volume or of `CLUSTER`, the newest last.
+
+    Raises:
+        NotFound: there are none, or an ID is not that of exactly one snapshot.
+        FailedPrecondition: a restore of the cluster would need one of them.
+    """
+    subject = f"volume {name}" if name else "the cluster"
+    if not found:
+        raise NotFound(f"the destination has no snapshot of {subject}")
+    named = {choose({name: found}, beginning)[name] for beginning in wanted}
+    chosen = [snapshot for snapshot in found if snapshot in named or not wanted]
+    is_in_use = name == CLUSTER or any(name in group.names for group in groups_with(state, ()))
+    if is_in_use and found[-1] in chosen:
+        raise FailedPrecondition(
+            f"{subject} is still backed up off-site, so its newest snapshot must stay",
+            "name only older ones with --snapshot",
+        )
+    return chosen

@@ -1,0 +1,86 @@
+"""`stack backup offsite forget`, from the command to the real restic."""
+
+from __future__ import annotations
+
+import asyncio
+import os
+from collections.abc import AsyncIterator
+from pathlib import Path
+from unittest.mock import Mock
+
+import pytest
+
+from cluster.clock import SystemClock
+from cluster.features.backups.leader.offsite import OffsiteBackups
+from cluster.features.backups.node.restic import Restic
+from cluster.features.backups.rules.offsite import the_offsite, write_offsite
+from cluster.features.volumes.leader.control import VolumeControl
+from cluster.model.offsite import Destination, Offsite, Saved
+from stack.cli.main import run
+from tests.compat.memory_node import MemoryNode, counting_ids
+from tests.integration import test_restic
+from tests.integration.test_restic import PASSWORD, snapshot
+from tests.support.manual_clock import ManualClock
+from tests.support.restic_keys import create_repository
+from tests.unit.cluster.api.api_client import HeaderClient, cluster_client
+
+_restic = test_restic._restic
+
+SIZE_BYTES = 100_000
+
+
+@pytest.fixture
+async def leader(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> AsyncIterator[MemoryNode]:
+    """A manager in memory that runs jobs, and makes no backups by itself."""
+    node = MemoryNode()
+    async with cluster_client(HeaderClient, node, ManualClock(), tmp_path):
+        clock = SystemClock()
+        volumes = VolumeControl(node.store(), Mock(), clock, counting_ids())
+        directories = Mock(tasks=tmp_path / "state")
+        saver = OffsiteBackups(node.store(), Mock(), volumes, Mock(), Mock(), directories, clock)
+        parts = {VolumeControl: volumes, OffsiteBackups: saver}
+        monkeypatch.setattr(node, "leading_part", parts.get)
+        monkeypatch.setattr(node, "part", parts.get)
+        term = asyncio.ensure_future(volumes.run())
+        yield node
+        term.cancel()
+
+
+async def test_snapshots_are_deleted_with_their_data(
+    leader: MemoryNode, tmp_path: Path, capsys: pytest.CaptureFixture[str]
+) -> None:
+    async def stack(line: str, code: int = 0) -> str:
+        words = ["-H", f"unix://{tmp_path}/stackd.sock", "backup", "offsite", *line.split()]
+        found = await asyncio.to_thread(run, words)
+        said = "".join(capsys.readouterr())
+        assert found == code, said
+        return said
+
+    there = Destination(url=str(tmp_path / "there"), password=PASSWORD)
+    for below in ("cluster", "volumes/gone"):
+        create_repository(tmp_path / "there" / below, PASSWORD)
+    restic = Restic(there.repository("gone"), tmp_path / "state")
+    (data := tmp_path / "data").mkdir()
+    for second in range(2):
+        (data / "file").write_bytes(os.urandom(SIZE_BYTES))
+        await restic.save(data, snapshot(second))
+    older, newer = await restic.snapshots()
+    saved = {"gone": Saved(at=newer.at)}
+    setting = Offsite(destination=there, key="key", line=newer.line, keep={}, saved=saved)
+    await leader.store().update(lambda tx: write_offsite(tx, setting))
+
+    for wrong in ("gone", "--all", "gone --all --snapshot 1f", "gone --snapshot ,"):
+        await stack(f"forget -y {wrong}", code=2)
+    await stack("pause")
+    assert "paused" in await stack("forget -y gone --all", code=1)
+    await stack("resume")
+    assert "has 0 snapshots" in await stack(
+        f"forget -y gone --snapshot {older.id} --snapshot x", code=1
+    )
+
+    assert "deleted 1 of 2" in await stack(f"forget -y gone --snapshot {newer.id[:8]}")
+    assert the_offsite(leader.store().view()).saved["gone"].at == older.at
+    assert "deleted 1 of 1" in await stack("forget -y gone --all")
+    assert the_offsite(leader.store().view()).saved["gone"].at == 0
+    files = (one for one in (tmp_path / "there").rglob("*") if one.is_file())
+    assert sum(one.stat().st_size for one in files) < SIZE_BYTES
