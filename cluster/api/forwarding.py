@@ -37,7 +37,12 @@ from cluster.rpc import methods
 from cluster.rpc.messages import ForwardPart, ForwardRequest
 from cluster.rpc.server import RpcServer
 from stack.engine_api.docker_phrases import PAGE_NOT_FOUND
-from stack.engine_api.well_known import LEASE_HEADER, PAGE_HEADER, REGISTRY_AUTH_HEADER
+from stack.engine_api.well_known import (
+    LEASE_HEADER,
+    OLDEST_RELEASE_HEADER,
+    PAGE_HEADER,
+    REGISTRY_AUTH_HEADER,
+)
 
 _FORWARDED_HEADERS: Final = (
     "content-type",
@@ -45,7 +50,7 @@ _FORWARDED_HEADERS: Final = (
     "accept",
     LEASE_HEADER.lower(),
 )
-_RETURNED_HEADERS: Final = ("content-type", "content-length")
+_RETURNED_HEADERS: Final = ("content-type", "content-length", OLDEST_RELEASE_HEADER.lower())
 _CHUNK_BYTES: Final = 256 * 1024
 _NOT_FOUND: Final = 404
 _VOLUME: Final = "/stackyard/volumes/"

@@ -27,7 +27,7 @@ connections never reach this module: `client_connection` relays them to the engi
 
 import asyncio
 from collections.abc import Callable, Sequence
-from contextlib import AbstractContextManager, nullcontext
+from contextlib import AbstractContextManager, nullcontext, suppress
 from http import HTTPStatus
 from pathlib import Path
 
@@ -56,7 +56,7 @@ from cluster.api.error_response import (
 )
 from cluster.api.foreign_pages import check_page
 from cluster.api.forwarding import forward_to_leader, is_forwarded
-from cluster.api.local_node import LeaderRequired
+from cluster.api.local_node import LeaderRequired, LocalNode
 from cluster.api.passthrough import pass_through
 from cluster.api.request import ApiRequest
 from cluster.api.routes import (
@@ -106,7 +106,9 @@ from cluster.errors import (
 from cluster.log import log
 from cluster.model.token import DeployToken
 from cluster.model.units import QUOTED_CHARACTERS
+from cluster.store.formats import FIRST_RELEASES, format_of
 from stack.engine_api.docker_phrases import PAGE_NOT_FOUND
+from stack.engine_api.well_known import OLDEST_RELEASE_HEADER
 
 CORE_ROUTES = (
     *system.ROUTES,
@@ -409,7 +411,7 @@ class RequestHandler:
         node = context.node
         for _ in range(_FORWARD_ATTEMPTS):
             try:
-                return await handler(context, request)
+                return _with_oldest_release(await handler(context, request), node)
             except LeaderRequired:
                 if is_forwarded(request):  # never twice
                     raise NotLeader("the leader changed during the request: try again") from None
@@ -420,6 +422,15 @@ class RequestHandler:
             except NotLeader:
                 continue  # the leader changes: nothing was done
         raise NotLeader("the cluster's leadership is changing: try again")
+
+
+def _with_oldest_release(response: web.StreamResponse, node: LocalNode) -> web.StreamResponse:
+    """Add the header by which a client notices that its command has prevented a downgrade."""
+    with suppress(ClusterError):  # this node has no state
+        state = node.replica().view()
+        if state.cluster is not None and not response.prepared:
+            response.headers[OLDEST_RELEASE_HEADER] = FIRST_RELEASES[format_of(state)]
+    return response
 
 
 def _match_for_token(

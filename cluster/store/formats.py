@@ -22,6 +22,9 @@ NEWEST_FORMAT: Final = 4
 FORMAT_FEATURES: Final = tuple(f"format {number}" for number in range(2, NEWEST_FORMAT + 1))
 """A node reports its formats as features, since an older leader would drop a new struct member."""
 
+FIRST_RELEASES: Final = {1: "0.1.0", 2: "0.3.0", 3: "0.4.0", 4: "0.5.0"}
+"""The first release that reads each format."""
+
 
 def format_of(state: ClusterState) -> int:
     """Return the format that the cluster writes."""

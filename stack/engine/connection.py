@@ -25,6 +25,7 @@ from stack.engine.endpoint import DOCKER_SOCKET, STACKD_SOCKET, Endpoint, find_e
 from stack.engine.http_connection import HttpError, Response, exchange
 from stack.engine.transport import TIMEOUT_S, open_socket
 from stack.engine_api.docker_phrases import OUT_OF_SEQUENCE, PAGE_NOT_FOUND
+from stack.engine_api.well_known import OLDEST_RELEASE_HEADER
 from stack.errors import (
     Conflict,
     EngineError,
@@ -73,6 +74,7 @@ class Connection:
         self._offered_version: str | None = None  # the newest version in the server's last response
         self._date = ""  # of the server's last response
         self._date_at_s = 0.0  # when that arrived, by this process's monotonic clock
+        self._oldest_releases: list[str] = []  # that responses have named; `another` shares it
         self._socket: socket | None = None
         self._lock = RLock()
         self.default_headers: Mapping[str, str] = {}
@@ -121,6 +123,15 @@ class Connection:
         except ValueError:  # the server sends no time: this machine's has to do
             return time.time()  # noqa: TID251
         return sent_at_s + time.monotonic() - self._date_at_s
+
+    def new_oldest_release(self) -> str:
+        """Return the oldest release that can run the cluster, if it has risen since the beginning.
+
+        A manager that lags behind may still name the former one.
+        """
+        named = self._oldest_releases
+        highest = max(named, key=lambda text: [*map(int, re.findall(r"\d+", text))], default="")
+        return highest if named and highest != named[0] else ""
 
     def request(
         self,
@@ -271,6 +282,9 @@ class Connection:
         self._offered_version = response.headers.get("api-version")
         self._date = response.headers.get("date", "")
         self._date_at_s = time.monotonic()
+        oldest_release = response.headers.get(OLDEST_RELEASE_HEADER.lower())
+        if oldest_release and oldest_release not in self._oldest_releases:
+            self._oldest_releases.append(oldest_release)
         if response.status >= HTTPStatus.BAD_REQUEST:
             raise _error(response.status, data)
         return _decode(response.headers.get("content-type", ""), data)
