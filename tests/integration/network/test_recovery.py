@@ -29,7 +29,7 @@ def test_connections_survive_a_restart_of_the_network_process(plane: DataPlane) 
     assert plane.lab.netd(1, "GET", "/status")["problems"] == {}
 
 
-def test_a_network_process_restores_a_lost_state(plane: DataPlane) -> None:
+def test_a_network_process_rebuilds_a_damaged_state(plane: DataPlane) -> None:
     def endpoints() -> dict[str, list[tuple[str, bool]]]:
         found = plane.lab.netd(1, "GET", "/status")["networks"]
         return {n["id"]: [(e["address"], bool(e["link"])) for e in n["endpoints"]] for n in found}
@@ -39,7 +39,7 @@ def test_a_network_process_restores_a_lost_state(plane: DataPlane) -> None:
     entry = plane.lab.host(1).address
     with plane.holding("cli.1", VIP) as inner, plane.holding("client", entry, 8080) as outer:
         plane.lab.kill_netd(1, signal.SIGKILL)
-        (plane.lab.host(1).directory / "netd" / "network.json").unlink()
+        (plane.lab.host(1).directory / "netd" / "network.json").write_text("{")
         plane.lab.start_netd(1)
         plane.send(1)
         eventually(lambda: endpoints() == before, "the engine has told of its containers")
