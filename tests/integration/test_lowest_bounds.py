@@ -28,6 +28,9 @@ TESTS = {
     "tabulate": "stack/cli/output/test_tables.py",
     "msgspec": "stack/engine/test_registry_logins.py cluster/store/test_codec.py",
     "immutables": "cluster/store/test_table.py",
+    "packaging": "stack/hosts/test_building.py",
+    "pip": "stack/hosts/test_building.py",
+    "zstandard": "stack/hosts/test_building.py",
 }
 """Below tests/unit. They include those that fail with releases which were once allowed."""
 

@@ -60,7 +60,7 @@ def _programs(code: OwnCode) -> Tree:
     """Return the programs in bin/, and for each a link that gives its process its name."""
     template = Path(__file__).with_name("program.in").read_text()
     tree = {}
-    for name, module in re.findall(r"(\S+) = (\S+):main", code.metadata("entry_points.txt")):
+    for name, module in re.findall(r"(?m)^(\S+) = (\S+):main$", code.metadata("entry_points.txt")):
         text = template.replace("@NAME@", name).replace("@MODULE@", module)
         tree[f"bin/{name}"] = File(text.encode(), is_program=True)
         tree[f"python/libexec/{name}"] = File(target=f"../bin/python{PYTHON}")

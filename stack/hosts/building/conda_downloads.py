@@ -10,6 +10,7 @@ from pathlib import Path
 from typing import Final
 from urllib.parse import unquote, urlsplit
 
+from stack.engine.tls_context import client_context
 from stack.hosts.building.cache import keep, kept
 from stack.hosts.building.errors import BuildError
 from stack.hosts.building.file_tree import sha256
@@ -75,9 +76,7 @@ def _request(url: str) -> urllib.request.Request:
 def _trusted() -> ssl.SSLContext:
     import certifi
 
-    context = ssl.create_default_context()
-    # The authorities of company proxies often fail the checks that Python 3.13 has added.
-    context.verify_flags &= ~ssl.VERIFY_X509_STRICT
+    context = client_context()
     context.load_verify_locations(certifi.where())  # python.org's Python for macOS has none
     for variable in _AUTHORITY_VARIABLES:
         file = os.environ.get(variable, "")

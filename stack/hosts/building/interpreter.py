@@ -100,12 +100,16 @@ def _relocated(content: bytes, prefix: str | None) -> bytes:
         return content
     if not content.startswith(b"\x7fELF"):
         return content.replace(prefix.encode(), b"/usr")
-
-    def replaced(found: re.Match[bytes]) -> bytes:
-        own = found[0].replace(prefix.encode(), f"/{DEB_DIRECTORY}/python".encode())
-        return _HOST_PATHS.get(found[1], own).ljust(len(found[0]), b"\0")
-
-    return re.sub(re.escape(prefix.encode()) + rb"([^\0]*)", replaced, content)
+    old = prefix.encode()
+    result = bytearray(content)
+    start = content.find(old)
+    while start >= 0:  # each string keeps its length, so that nothing in the program moves
+        end = content.index(b"\0", start)
+        text = content[start:end]
+        own = text.replace(old, f"/{DEB_DIRECTORY}/python".encode())
+        result[start:end] = _HOST_PATHS.get(text.removeprefix(old), own).ljust(len(text), b"\0")
+        start = content.find(old, end)
+    return bytes(result)
 
 
 def _stripped(content: bytes) -> bytes:

@@ -80,13 +80,14 @@ def requirements_for(architecture: str, lock: str) -> list[Requirement]:
         "python_version": PYTHON,
         "python_full_version": f"{PYTHON}.0",
     }
-    entries = re.findall(r"(?m)^(\w\S+) *(?:;(.*?))? (--hash.*)", lock.replace("\\\n", " "))
-    return [
-        Requirement(pin, re.findall(r"sha256:(\w+)", hashes))
-        for pin, marker, hashes in entries
-        if pin.partition("==")[0] not in _ONLY_FOR_BUILDING
-        if not marker or Marker(marker).evaluate(system)
-    ]
+    requirements = []
+    for line in lock.replace("\\\n", " ").splitlines():
+        wanted, *digests = map(str.strip, line.split("--hash=sha256:"))
+        pin, _, marker = map(str.strip, wanted.partition(";"))
+        is_needed = bool(digests) and pin.partition("==")[0] not in _ONLY_FOR_BUILDING
+        if is_needed and (not marker or Marker(marker).evaluate(system)):
+            requirements.append(Requirement(pin, digests))
+    return requirements
 
 
 def download_wheels(architecture: str, requirements: list[Requirement], directory: Path) -> None:
@@ -97,6 +98,7 @@ def download_wheels(architecture: str, requirements: list[Requirement], director
     """
     minors = range(NEWEST_GLIBC_MINOR, _OLDEST_GLIBC_MINOR - 1, -1)
     tags = [*(f"manylinux_2_{minor}" for minor in minors), "manylinux2014"]
+    search_path = {"PYTHONPATH": os.environ.get("PYTHONPATH", "")}  # pip may be installed there
     with tempfile.TemporaryDirectory() as scratch:
         Path(scratch, "lock").write_text("".join(f"{one}\n" for one in requirements))
         try:
@@ -107,7 +109,7 @@ def download_wheels(architecture: str, requirements: list[Requirement], director
                 *(f"--platform={tag}_{architecture}" for tag in tags),
                 *("--require-hashes", "--no-deps", f"--requirement={scratch}/lock"),
                 f"--dest={directory}",
-                variables=_index_of_uv(),
+                variables={**search_path, **_index_of_uv()},
             )
         except BuildError as error:
             advice = "check the connection, or set HTTPS_PROXY or PIP_INDEX_URL"

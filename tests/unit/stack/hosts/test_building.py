@@ -4,6 +4,7 @@ from __future__ import annotations
 
 import base64
 import io
+import tarfile
 import threading
 import zipfile
 from collections.abc import Iterator
@@ -12,10 +13,12 @@ from http.server import BaseHTTPRequestHandler, ThreadingHTTPServer
 from pathlib import Path
 
 import pytest
+import zstandard
 
 from stack.hosts.building.conda_downloads import CHANNELS, download
 from stack.hosts.building.errors import BuildError
-from stack.hosts.building.file_tree import sha256
+from stack.hosts.building.file_tree import File, sha256
+from stack.hosts.building.interpreter import _conda_files
 from stack.hosts.building.libraries import library_files, requirements_for
 from stack.hosts.building.own_code import code_of_wheel, installed_code
 
@@ -71,7 +74,7 @@ def fetch(cache: Path) -> bytes:
     return download(CHANNELS + PATH, sha256(CONTENT), cache)
 
 
-def zipped(files: dict[str, str]) -> bytes:
+def zipped(files: dict[str, str | bytes]) -> bytes:
     packed = io.BytesIO()
     with zipfile.ZipFile(packed, "w") as archive:
         for name, text in files.items():
@@ -120,6 +123,20 @@ def test_the_login_of_a_mirror_is_sent_and_never_shown(
             fetch(tmp_path)
         assert "sesame" not in str(raised.value)
     assert mirror.logins == [f"Basic {base64.b64encode(b'me:open sesame').decode()}"]
+
+
+def test_a_package_of_conda_is_unpacked_with_its_programs_and_links(tmp_path: Path) -> None:
+    (tmp_path / "python3.13").write_bytes(CONTENT)
+    (tmp_path / "python3.13").chmod(0o755)
+    (tmp_path / "python").symlink_to("python3.13")
+    plain = io.BytesIO()
+    with tarfile.open(fileobj=plain, mode="w") as archive:
+        archive.add(tmp_path, "bin")
+    package = zipped({"metadata.json": "{}", "pkg.tar.zst": zstandard.compress(plain.getvalue())})
+    assert _conda_files(package) == {
+        "bin/python": File(target="python3.13"),
+        "bin/python3.13": File(CONTENT, is_program=True),
+    }
 
 
 @pytest.mark.slow
