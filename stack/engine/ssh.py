@@ -10,7 +10,6 @@ Connections share one login, which ssh keeps open for a while for the commands t
 import errno
 import hashlib
 import os
-import re
 import shlex
 import socket
 import subprocess
@@ -82,8 +81,8 @@ def accept_new_host_key(endpoint: Endpoint) -> str:
     )
     command = [*login_command(endpoint, *options), "true"]
     done = subprocess.run(command, input=b"", capture_output=True, check=False)
-    added = re.search(r"Permanently added .*\.", done.stderr.decode(errors="replace"))
-    return added[0] if added else ""
+    lines = done.stderr.decode(errors="replace").splitlines()
+    return next((line for line in lines if line.startswith("Warning: Permanently added ")), "")
 
 
 class SshSocket(socket.socket):
