@@ -1,11 +1,13 @@
 """Stacks of 2fae4e63 with each kind of path keep their containers and data through an upgrade.
 
+A site answers every request meanwhile; `scripts/soak upgrade` has the same with systemd and HTTPS.
 That release made volumes of the writable paths of a laptop, and bind mounts of those of a node.
 """
 
 from __future__ import annotations
 
 from collections.abc import Iterator, Mapping
+from contextlib import contextmanager
 from dataclasses import dataclass
 
 import pytest
@@ -13,11 +15,13 @@ import pytest
 from tests.e2e.test_upgrade import hosts_with, upgrade
 from tests.support.checkouts import AT_ONCE, Checkout, Json, bind, on, printed_commands
 from tests.support.deploying_machines import laptop, manager
+from tests.support.probe_service import PORT, load, probe, unchecked_server
 from tests.support.real_databases import add_keys, keys, redis
 from tools.lab.cluster import HOSTS, MANAGER, WORKERS, Cluster, lean, wait_for
 from tools.lab.programs import tool
 
 RELEASE = "2fae4e63"
+SITE_PORT = 8080
 LARGE_LINES = 1_000_000  # more than the 4 MiB that travel with a deployment
 
 
@@ -132,6 +136,25 @@ def check_that_previews_are_refused(cluster: Cluster, project: Checkout) -> None
         assert "draft" not in str(cluster.lab.engine(host, "GET", "/volumes"))
 
 
+@contextmanager
+def visited(site: Checkout) -> Iterator[None]:
+    """Deploy a site with the old client, and ask it through each node as long as the context lasts."""
+    cluster = site.cluster
+    site.describe({"web": unchecked_server(f"{SITE_PORT}:{PORT}", replicas=2)})
+    old_stack(site, f"deploy {AT_ONCE}")
+    addresses = [cluster.address(host) for host in HOSTS]
+
+    def answers(address: str) -> bool:
+        said = cluster.lab.enter(MANAGER, *probe("ask", "tcp", address, SITE_PORT, 2))
+        return "error" not in said.stdout
+
+    wait_for("the site on all nodes", lambda: all(map(answers, addresses)))
+    with load(cluster.lab.argv_in(MANAGER, *probe("load", SITE_PORT, *addresses))) as requests:
+        yield
+    assert not requests.bad, requests.errors
+    assert requests.good > len(addresses)
+
+
 def upgrade_all(cluster: Cluster) -> None:
     with cluster.long_heartbeats():
         for host in (WORKERS[0], MANAGER, WORKERS[1]):
@@ -161,10 +184,14 @@ def test_stacks_with_each_kind_of_path_are_upgraded_without_a_restart_and_lose_n
         assert mount_types(cluster, "held_app") == {"bind"}
         old_stack(first[REMOVED.name], "rm removed")
 
-        containers = cluster.container_ids()
         check_that_previews_are_refused(cluster, Checkout(own_machine, "branch"))
-        upgrade_all(cluster)
+        site = Checkout(own_machine, "site")
+        with visited(site):
+            containers = cluster.container_ids()
+            upgrade_all(cluster)
         assert cluster.container_ids() == containers
+        containers -= cluster.container_ids("site_web")
+        site.type("stack rm site")
 
         # A declared bind mount names the directory of its checkout, so it is deployed from there.
         later = {DECLARED.name: first[DECLARED.name]}

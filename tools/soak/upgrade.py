@@ -1,0 +1,229 @@
+"""`scripts/soak upgrade`: a site of the last release is upgraded as the changelog says, while in use.
+
+The client of that release sets up three hosts with systemd, the reverse proxy, and PostgreSQL with
+backups. This checkout's client then takes the steps. All the while, a laptop requests the domain over
+HTTPS through each node, and writes rows over one connection. Needs root.
+"""
+
+from __future__ import annotations
+
+import argparse
+import json
+import shlex
+import subprocess
+import sys
+import threading
+import time
+from collections import Counter
+from collections.abc import Callable, Iterator
+from concurrent.futures import ThreadPoolExecutor
+from contextlib import contextmanager
+from itertools import cycle
+from pathlib import Path
+
+from tests.support.packages import release_archive
+from tests.support.proxy_lab import IMAGE, caddy_archive
+from tests.support.real_databases import ACCOUNT, PASSWORD, PGDATA, POSTGRES_IMAGE
+from tools.lab.cluster import wait_for
+from tools.lab.ending import until_signal
+from tools.lab.host import ROOT, LabError, environment, run
+from tools.lab.lab import Lab
+from tools.lab.programs import tool
+from tools.lab.ssh_hosts import SshHosts
+
+RELEASE = "2fae4e63"
+HOSTS = (1, 2, 3)
+DOMAIN = "shop.test"
+PAUSE_S = 0.1
+"""Between two requests, and between two rows."""
+NO_REGISTRY = "--resolve-image never"
+PROJECT = {
+    "services": {
+        "web": {
+            "image": IMAGE,
+            "command": ["caddy", "file-server", "--listen", ":8080", "--root", "/site"],
+            "volumes": ["./site:/site:ro"],
+            "x-stack": {"http": f"{DOMAIN}:8080"},
+            "deploy": {"replicas": 2},
+        },
+        "db": {
+            "image": POSTGRES_IMAGE,
+            "environment": ACCOUNT,
+            "ports": ["5432:5432"],
+            "volumes": [f"data:{PGDATA}"],
+        },
+    },
+    "volumes": {"data": {"x-stack": {"backups": 1, "every": "1m"}}},
+}
+CONTAINERS = "docker ps -q --no-trunc --filter name=shop_"
+
+
+class Site:
+    """The hosts, and the project's directory on the laptop."""
+
+    def __init__(self, hosts: SshHosts) -> None:
+        self.hosts = hosts
+        self.directory = hosts.home / "shop"
+        self.addresses = [hosts.lab.host(host).address for host in HOSTS]
+
+    def set_up(self) -> None:
+        """Install the last release with its own client, and deploy the site."""
+        self.hosts.up(len(HOSTS))
+        (self.directory / "site").mkdir(parents=True)
+        (self.directory / "site/index.html").write_text("hello")
+        (self.directory / "compose.yaml").write_text(json.dumps(PROJECT))
+        caddy = self.hosts.home / "caddy.tar"
+        caddy.write_bytes(caddy_archive())
+        for host in HOSTS:
+            self.hosts.start_engine(host, "20.10")
+            self.hosts.run(host, f"docker import {caddy} {IMAGE}")
+            self.hosts.run(host, f"docker load -qi {ROOT}/.lab/images/guestbook.tar")
+        made = run(
+            "openssl", "req", "-x509", "-newkey", "rsa:2048", "-nodes", "-days", "90",
+            "-subj", "/CN=shop", "-addext", f"subjectAltName=DNS:{DOMAIN}", "-keyout", "-",
+        )  # fmt: skip
+        (self.directory / "site.pem").write_text(made.stdout)
+        old = f"{tool(f'stackyard-{RELEASE}')}/.venv/bin/stack"
+        self.type(f"{old} node add --package {release_archive(RELEASE)} root@h1 root@h2 root@h3")
+        self.type(f"{old} proxy up --image {IMAGE} {NO_REGISTRY} --certificate site.pem")
+        self.type(f"{old} deploy {NO_REGISTRY}")
+        wait_for("the domain", lambda: all(self.get(one) == "hello" for one in self.addresses))
+        wait_for("PostgreSQL", lambda: self.sql("create table items (id int primary key)"))
+        self.type(f"{old} backup run shop_data")
+
+    def type(self, command: str) -> str:
+        """Type a command in the project's directory; it must succeed."""
+        script = f"cd {shlex.quote(str(self.directory))}; {command} 2>&1"
+        done = self.hosts.on_laptop(
+            "sh", "-c", script, variables={"STACK_BACKUP_PASSPHRASE": PASSWORD}
+        )
+        print(f"$ {command}\n{done.stdout}", flush=True)
+        if done.returncode:
+            raise LabError(f"{command} ended with exit code {done.returncode}")
+        return done.stdout
+
+    def get(self, address: str) -> str:
+        """Return the domain's page through a node, or curl's error."""
+        done = self.hosts.on_laptop(
+            "curl", "-sS", "-m", "30", "--noproxy", "*", "--cacert", str(self.directory / "site.pem"),
+            "--connect-to", f"::{address}:", f"https://{DOMAIN}/",
+        )  # fmt: skip
+        return done.stdout + done.stderr
+
+    def psql(self, address: str) -> list[str]:
+        """Return the command that talks to the database through a node."""
+        unpacked = tool("psql")
+        libraries = ":".join(map(str, unpacked.glob("usr/lib/*-linux-gnu")))
+        return [
+            *("env", f"LD_LIBRARY_PATH={libraries}", f"PGPASSWORD={PASSWORD}"),
+            *(str(unpacked / "usr/lib/postgresql/15/bin/psql"), "-h", address, "-U", "app"),
+            *("-At", "-v", "ON_ERROR_STOP=1"),
+        ]
+
+    def sql(self, statement: str) -> str:
+        """Return the result of a statement; nothing if it fails."""
+        return self.hosts.on_laptop(*self.psql(self.addresses[0]), "-c", statement).stdout.strip()
+
+    def containers(self) -> list[list[str]]:
+        """Return the IDs of the site's containers on each host."""
+        return [sorted(self.hosts.run(host, CONTAINERS).split()) for host in HOSTS]
+
+    def address_beside_database(self) -> str:
+        """Return a node from which the way to the database leads over the cluster's network."""
+        host = next(one for one in HOSTS if not self.hosts.run(one, f"{CONTAINERS}db"))
+        return self.hosts.lab.host(host).address
+
+
+def visit(site: Site, is_over: Callable[[], bool]) -> Counter[str]:
+    """Request the domain through the nodes in turn, and count the answers."""
+    answers: Counter[str] = Counter()
+    addresses = cycle(site.addresses)
+    while not is_over():
+        answers[site.get(next(addresses))] += 1
+    return answers
+
+
+def write_rows(site: Site, is_over: Callable[[], bool]) -> int:
+    """Insert rows over one connection, and return how many the database has acknowledged."""
+    command = site.hosts.argv_on_laptop(*site.psql(site.address_beside_database()))
+    rows = 0
+    with subprocess.Popen(
+        command, stdin=subprocess.PIPE, stdout=subprocess.PIPE, bufsize=0, env=environment()
+    ) as session:
+        assert session.stdin
+        assert session.stdout
+        while not is_over():
+            session.stdin.write(f"insert into items values ({rows});\n".encode())
+            if not session.stdout.readline():
+                raise LabError(f"the connection to the database ended after {rows} rows")
+            rows += 1
+    return rows
+
+
+@contextmanager
+def in_use(site: Site) -> Iterator[None]:
+    """Use the site as long as the context lasts; no request may fail, and no row be missing."""
+    end = threading.Event()
+    with ThreadPoolExecutor() as pool:
+        visits = pool.submit(visit, site, lambda: end.wait(PAUSE_S))
+        writes = pool.submit(write_rows, site, lambda: end.wait(PAUSE_S))
+        try:
+            yield
+        finally:
+            end.set()
+    stored = site.sql("select count(*) from items")
+    print(
+        f"answers: {dict(visits.result())}; rows: {writes.result()} acknowledged, {stored} stored"
+    )
+    if set(visits.result()) != {"hello"} or stored != str(writes.result()):
+        raise LabError("a request has failed, or a row is missing")
+
+
+def upgrade(site: Site) -> None:
+    """Take the changelog's steps, and then restore the database from a backup of the new release."""
+    new = Path(sys.executable).with_name("stack")
+    package = release_archive()
+    containers = site.containers()
+    with in_use(site):
+        began = time.monotonic()
+        site.type(f"{new} cluster upgrade --package {package}")
+        print(f"the upgrade took {time.monotonic() - began:.0f} s")
+        site.type(f"{new} proxy up {NO_REGISTRY}")
+        site.type(f"{new} diff {NO_REGISTRY}")
+        site.type(f"{new} deploy {NO_REGISTRY}")
+        site.type(f"{new} cluster doctor")
+    if site.containers() != containers:
+        raise LabError(f"containers were replaced: {containers} are now {site.containers()}")
+    nodes = json.loads(site.type(f"{new} node ls --format json"))
+    if not all(f"-{node['StackdVersion']}-linux" in package.name for node in nodes):
+        raise LabError(f"not all nodes run {package.name}")
+    rows = site.sql("select count(*) from items")
+    site.type(f"{new} backup run shop_data")
+    backups = json.loads(site.type(f"{new} backup ls --format json shop_data"))
+    site.sql("delete from items")
+    site.type(f"{new} backup restore --yes --id {backups[0]['ID']} shop_data")
+    if wait_for("PostgreSQL", lambda: site.sql("select count(*) from items")) != rows:
+        raise LabError(f"the restored database does not have its {rows} rows")
+
+
+def main() -> int:
+    """Run the soak test in a lab of its own."""
+    argparse.ArgumentParser("scripts/soak upgrade", description=__doc__).parse_args()
+    run(str(ROOT / "scripts/build-test-image"), "guestbook")
+    with Lab("upgrade-soak", subnet="10.104.0.0/24") as lab:
+        lab.down()  # what a run that was killed has left
+        site = Site(SshHosts(lab, with_engine=HOSTS))
+        try:
+            site.set_up()
+            upgrade(site)
+        except LabError as error:
+            for host in HOSTS:
+                print(site.hosts.run(host, "journalctl -u stackd -n 60 -o cat", check=False))
+            print(f"FAILED: {error}")
+            return 1
+    print("passed")
+    return 0
+
+
+if __name__ == "__main__":
+    sys.exit(until_signal(main))
