@@ -37,6 +37,11 @@ for name in stack-netd stackd; do
     systemctl show --property=InvocationID $name
 done
 """
+# A traceback can end with lines that have no words.
+_LAST_LOG_LINE: Final = """
+journalctl -q -t stackd -t stack-netd -n 10 -o cat --no-pager | grep '[[:alpha:]]' | tail -n 1 |
+    cut -c -300
+"""
 _REMOVE_OTHERS: Final = """
 for directory in /opt/stackyard-*; do
     case " $* " in *" $directory "*) continue ;; esac
@@ -82,8 +87,7 @@ class Installed(NamedTuple):
     def last_log_line(self) -> str:
         """Return what the services have logged last, "" if that cannot be read."""
         try:
-            script = "journalctl -q -t stackd -t stack-netd -n 1 -o cat --no-pager | cut -c -300"
-            return self.host.run(script).strip()
+            return self.host.run(_LAST_LOG_LINE).strip()
         except HostError:
             return ""
 
