@@ -106,7 +106,9 @@ def test_a_ruined_volume_goes_back_to_yesterday(cluster: Cluster, soak: BackupSo
     assert f"--id {yesterday}`" in cluster.stack("backup", "ls").stderr
     [ruined], containers = ids("newest"), cluster.container_ids("kept_app")
 
-    cluster.stack("backup", "restore", "--yes", VOLUMES[0], "--id", yesterday)
+    (data / "rows").write_text("in no backup")
+    said = cluster.stack("backup", "restore", "--yes", VOLUMES[0], "--id", yesterday)
+    undo = said.stdout.partition(" --id ")[2].partition("`")[0]
     assert (data / "rows").read_bytes() == rows
     assert [task.host for task in cluster.wait_running("kept_app", 1)] == [soak.source]
     assert cluster.container_ids("kept_app") != containers
@@ -115,6 +117,8 @@ def test_a_ruined_volume_goes_back_to_yesterday(cluster: Cluster, soak: BackupSo
     cluster.stack("backup", "rm", "--yes", VOLUMES[0], "--id", ruined)
     wait_for("the backup to go", lambda: ruined not in ids(""))
     assert yesterday in ids("")
+    cluster.stack("backup", "restore", "--yes", VOLUMES[0], "--id", undo, "--no-backup")
+    assert (data / "rows").read_text() == "in no backup"
 
 
 def test_a_large_file_is_stored_by_its_changes_and_every_reader_gets_it_whole(

@@ -171,7 +171,7 @@ def test_files_and_dumps_are_verified_and_restored_also_after_the_loss_of_their_
         assert project.findings() == []
         add_rows(project, 50)
         newest = json.loads(project.type(f"stack backup ls --json {data}"))[0]["ID"]
-        project.type(f"stack backup restore {data} --id {newest}")
+        project.type(f"stack backup restore {data} --id {newest} --no-backup")
         assert rows(project) == 100
     assert not cluster.lab.engine(KEEPER, "GET", "/volumes")["Volumes"], "no test leaves one"
 

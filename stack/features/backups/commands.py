@@ -135,6 +135,7 @@ def verify(client: EngineClient, name: str) -> None:
 @_id_option("Restore")
 @click.option("--from", "source", default="", metavar="NODE", help="Use the backup on this node.")
 @click.option("--dry-run", is_flag=True, help="Only show which backup would be used.")
+@click.option("--no-backup", is_flag=True, help="With --id: do not back up the present data first.")
 @click.option("--offsite", "is_offsite", is_flag=True, help="Restore from an off-site snapshot.")
 @snapshot_option
 @click.option("--to", "target", metavar="VOLUME", help="Fill this volume from the backup instead.")
@@ -150,6 +151,7 @@ def restore(  # noqa: PLR0913 - one for each option
     backup_id: str,
     source: str,
     dry_run: bool,
+    no_backup: bool,
     is_offsite: bool,
     snapshot: str,
     target: str | None,
@@ -159,7 +161,8 @@ def restore(  # noqa: PLR0913 - one for each option
     """Restore volumes from a backup on a node, or off-site.
 
     With --id, that backup replaces the data of one VOLUME, and the other volumes of its services go
-    back to the same moment. Nothing changes until all data has arrived and was checked.
+    back to the same moment. Nothing changes until all data has arrived and was checked. The present
+    data is backed up first; if that fails, the restore warns and goes on.
 
     Without an option, the newest backup replaces one VOLUME whose node is lost. Its services
     continue on the node with the backup, and their other volumes are restored with it. Data that
@@ -174,6 +177,8 @@ def restore(  # noqa: PLR0913 - one for each option
     is created if necessary. VOLUME and its services are left alone. If the other volume exists, a
     script needs --yes.
     """
+    if no_backup and (not backup_id or target is not None):
+        raise UsageError("--no-backup is only for --id without --to: no other restore makes one")
     if target is not None:
         choice = choice_of(names, backup_id, source, snapshot, is_offsite=is_offsite)
         restore_into(client, choice, target, node=node, dry_run=dry_run, yes=yes)
@@ -191,7 +196,7 @@ def restore(  # noqa: PLR0913 - one for each option
     if others:
         raise UsageError("name one volume: the other volumes of its services are restored with it")
     if backup_id:
-        plan = _on_backup(client, "GET", name, backup_id, source)
+        plan = _on_backup(client, "GET", name, backup_id, source, no_backup=no_backup)
     else:
         plan = client.volume_recovery(name, source)
     for sentence in plan["Consequences"]:
@@ -200,18 +205,29 @@ def restore(  # noqa: PLR0913 - one for each option
         there = plan.get("Target", plan["Node"])
         confirm(f"Restore {', '.join(plan['Volumes'])} on {there}?", yes=yes)
         if backup_id:
-            job_id = _on_backup(client, "POST", name, f"{backup_id}/restore", plan["NodeID"])["ID"]
+            rest = f"{backup_id}/restore"
+            job = _on_backup(client, "POST", name, rest, plan["NodeID"], no_backup=no_backup)
+            job_id = job["ID"]
         else:
             job_id = client.start_volume_job(name, "recover", plan["NodeID"])
         follow_job(client, name, job_id)
 
 
-def _on_backup(client: EngineClient, method: str, name: str, rest: str, node: str = "") -> Json:
+def _on_backup(
+    client: EngineClient,
+    method: str,
+    name: str,
+    rest: str,
+    node: str = "",
+    *,
+    no_backup: bool = False,
+) -> Json:
     """Send a request about one backup; `rest` begins with its ID."""
     path = f"/stackyard/volumes/{quote(name, safe='')}/backups/{quote(rest)}"
     too_old = "this cluster keeps no older backups: upgrade stackd on the managers"
+    query = {"node": node or None, "no_backup": 1 if no_backup else None}
     with if_unsupported(StackError(too_old)):
-        return dict(client.request(method, path, {"node": node or None}))
+        return dict(client.request(method, path, query))
 
 
 @backup.command("rm")
@@ -286,7 +302,8 @@ def remove_backups(
 def rate(client: EngineClient, megabytes: int | None) -> None:
     """Show or set the bandwidth limit of backups.
 
-    It is in megabytes per second, for all backup runs of the cluster together.
+    It is in megabytes per second, for all backup runs of the cluster together. Each off-site upload
+    that begins afterwards has the same limit on its own.
     """
     found = client.cluster()
     labels = found["Spec"].get("Labels") or {}

@@ -99,19 +99,19 @@ class BackupControl:
 
         self._volumes.start(lost_with(self._store.view(), name), work)
 
-    def plan(self, name: str, backup_id: str, node: Node | None) -> RestorePlan:
+    def plan(self, name: str, backup_id: str, node: Node | None, *, backs_up: bool) -> RestorePlan:
         """Return the backups that `restore` would take, their target, and what a user must know."""
         state = self._store.view()
         if backup_id and node_with_data(state, name):
-            return plan_restore(state, name, backup_id, node)
+            return plan_restore(state, name, backup_id, node, backs_up=backs_up)
         chosen, consequences = self.recovery.plan(name, node, backup_id)
         return RestorePlan(chosen, chosen.node, consequences)
 
-    def restore(self, name: str, backup_id: str, node: Node) -> str:
+    def restore(self, name: str, backup_id: str, node: Node, *, backs_up: bool) -> str:
         """Begin to restore a backup on `node` as planned; without an ID only of a lost volume."""
         state = self._store.view()
         if backup_id and node_with_data(state, name):
-            work = partial(self.restores.restore, name, backup_id, node)
+            work = partial(self.restores.restore, name, backup_id, node, backs_up=backs_up)
         else:
             work = partial(self.recovery.recover, name, node, backup_id=backup_id)
         return self._volumes.start(lost_with(state, name), work)

@@ -1,8 +1,9 @@
 """Restores a backup that a user has chosen over a volume that is not lost; runs on the leader.
 
 The backup is sent to the volume's own node and checked there while the service runs. Only then does
-the service stop for a moment. Later backups become stale ones, so a restore can be undone. For a
-lost volume, `leader.recovery` restores the backup on the node that keeps it.
+the service stop for a moment. The present data is backed up first. That backup and all others after
+the chosen one become stale, so a restore can be undone. For a lost volume, `leader.recovery`
+restores the backup on the node that keeps it.
 
 A *stale* backup is one that no run renews or removes. A volume's *home* is the node with its data.
 """
@@ -15,7 +16,7 @@ from typing import Final, NamedTuple
 from msgspec.structs import replace
 
 from cluster.dispatcher.node_requests import NodeRequests
-from cluster.errors import RUN_AGAIN, FailedPrecondition, Unavailable
+from cluster.errors import RUN_AGAIN, ClusterError, FailedPrecondition, Unavailable
 from cluster.features.backups import steps
 from cluster.features.backups.leader.recovery import kept_directories
 from cluster.features.backups.leader.runs import BackupRuns
@@ -36,10 +37,14 @@ from cluster.model.volume import BLOCKS_FEATURE, VolumeBackup
 from cluster.store.formats import newest_format_of
 from cluster.store.state import ClusterState
 from cluster.store.transaction import ClusterStore, Transaction
+from stack.engine_api.backup_policy import ID_CHARACTERS
 
 _LOOK_S: Final = 0.2
 _IDLE_LOOKS: Final = 100  # after so many polls that find no task, the job stops waiting
 _SENDING_FORMAT: Final = 3  # the releases that read this format can send a backup to another node
+
+_BACKUP_MINUTES: Final = 10
+"""The backup of the present data may take so long. The dump of a broken database may never end."""
 
 
 class RestorePlan(NamedTuple):
@@ -65,19 +70,45 @@ class BackupRestores:
         self._transfers = transfers
         self._runs = runs
 
-    async def restore(self, name: str, backup_id: str, node: Node | None, report: Report) -> None:
+    async def restore(
+        self,
+        name: str,
+        backup_id: str,
+        node: Node | None,
+        report: Report,
+        *,
+        backs_up: bool = False,
+    ) -> None:
         """Restore a backup of a volume, and the backups of that moment of the rest of its group.
+
+        With `backs_up`, the present data is backed up first if that is possible.
 
         Raises:
             ClusterError: the volumes are as they were, or the service has failed to read a dump.
         """
         async with self._runs.suspended(lost_with(self._store.view(), name), report):
             chosen, home, _ = plan_restore(self._store.view(), name, backup_id, node)
+            if backs_up:
+                await self._back_up_present(name, report)
             services = {service.spec.name for service in self._store.view().services}
             await self._replace(chosen, home, report, services)
             for volume in chosen.dumps:
                 await self.until_read(volume, home, report)
         report(f"restored to {time_text(chosen.taken_at)} on {home.shown_name}")
+
+    async def _back_up_present(self, name: str, report: Report) -> None:
+        """Back up the data that is about to be replaced, or warn: it may well be broken."""
+        report("backing up the present data")
+        try:
+            async with asyncio.timeout(_BACKUP_MINUTES * 60):
+                undo_id = await self._runs.add_backup(name, report)
+        except TimeoutError:
+            report(f"warning: the present data was not backed up within {_BACKUP_MINUTES} minutes")
+        except ClusterError as error:
+            report(f"warning: the present data was not backed up: {error.text}")
+        else:
+            command = f"stack backup restore {name} --id {undo_id[:ID_CHARACTERS]}"
+            report(f"the present data is backed up: `{command}` brings it back")
 
     async def restore_revision(self, target: Target, report: Report) -> None:
         """Restore the backups of a revision, without waiting for its services to read dumps.
@@ -182,7 +213,9 @@ def node_with_data(state: ClusterState, name: str) -> Node | None:
     return node if node and node.has_volume(name) and node.status.state == "ready" else None
 
 
-def plan_restore(state: ClusterState, name: str, backup_id: str, node: Node | None) -> RestorePlan:
+def plan_restore(
+    state: ClusterState, name: str, backup_id: str, node: Node | None, *, backs_up: bool = False
+) -> RestorePlan:
     """Plan to restore the backup with this ID over a volume; `node` may say whose copy to take.
 
     Raises:
@@ -206,11 +239,11 @@ def plan_restore(state: ClusterState, name: str, backup_id: str, node: Node | No
                 f"the backup of volume {volume} is a dump, and no service has a command that"
                 " reads it: deploy the volume with dump and restore in x-stack first"
             )
-    return RestorePlan(chosen, home, _consequences(state, name, chosen, home))
+    return RestorePlan(chosen, home, _consequences(state, name, chosen, home, backs_up=backs_up))
 
 
 def _consequences(
-    state: ClusterState, name: str, chosen: groups.BackupSet, home: Node
+    state: ClusterState, name: str, chosen: groups.BackupSet, home: Node, *, backs_up: bool
 ) -> list[str]:
     """Return what a user must know before backups replace the data on `home`, a sentence each."""
     names = ", ".join(chosen.names)
@@ -220,6 +253,11 @@ def _consequences(
         "The services that use it stop for a moment.",
         "What was written after the newest backup is lost. Later backups stay, as stale ones.",
     ]
+    if backs_up:
+        sentences.append(
+            "The present data is backed up first. If that fails or takes over"
+            f" {_BACKUP_MINUTES} minutes, the restore goes on without that backup."
+        )
     replaced = {*chosen.names, *groups.below_dumps(state, chosen.dumps)}
     sentences += [
         f"Volume {volume} has no backup from that time, and is unchanged."

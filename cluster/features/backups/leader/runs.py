@@ -155,6 +155,34 @@ class BackupRuns:
             if warning := retention.shrink_warning(self._store.view(), present, volume):
                 report(f"warning: volume {volume} {warning.problem}: {warning.remedy}")
 
+    async def add_backup(self, name: str, report: Report) -> str:
+        """Back up a volume's group on one node, and return the ID; the caller has `suspended` runs.
+
+        Unlike a run, this neither removes nor renews a backup, so a restore that was planned before
+        finds its backups as they were.
+
+        Raises:
+            ClusterError: the backup cannot begin, or has failed.
+        """
+        group = plans.group_to_back_up(self._store.view(), name, self._clock.now())
+        turn = self.turns.transfers.turn(group.names, report)
+        await self._until_reported(group)
+        async with (
+            AsyncExitStack() as held,
+            self.frozen(group, partial(held.enter_async_context, turn)) as frozen,
+        ):
+            nodes = plans.requested_targets(self._store.view(), group, frozen.source)
+            errors = []
+            for node in nodes[: 1 + SPARE_TARGETS]:
+                try:
+                    await self._deliver(group, frozen, node, renews=False)
+                except ClusterError as error:
+                    errors.append(error)
+                else:
+                    return frozen.run_id
+        lack = plans.lack_of_nodes(self._store.view(), group, 0)
+        raise FailedPrecondition(plans.error_text(errors) or lack)
+
     @asynccontextmanager
     async def suspended(self, names: Sequence[str], report: Report) -> AsyncIterator[None]:
         """Wait until no run has one of the volumes, and let none begin until the context ends."""
@@ -440,11 +468,13 @@ class BackupRuns:
         in_use = {(read.volume, read.id) for kept in on_node for read in kept.backups}
         return (backup.volume, backup.id) in in_use
 
-    async def _deliver(self, group: Group, frozen: Frozen, node: Node) -> list[VolumeBackup]:
+    async def _deliver(
+        self, group: Group, frozen: Frozen, node: Node, *, renews: bool = True
+    ) -> list[VolumeBackup]:
         """Give a node backups of all volumes, and return their records.
 
-        If a volume has not changed, its last backup only gets the new time. No backup counts until
-        all have arrived.
+        With `renews`, the last backup of a volume that has not changed only gets the new time. No
+        backup counts until all have arrived.
         """
         await self._store.update(lambda tx: plans.add_keeper(tx, group, node.id))
         made: list[steps.RenewBackup | steps.PublishBackup] = []
@@ -457,7 +487,8 @@ class BackupRuns:
                 basis = plans.basis_on(state, node, name)
                 record = await self._record_for(node, basis, frozen.source, described)
                 if (
-                    basis
+                    renews
+                    and basis
                     and basis.digest == record.digest
                     and basis.generation == record.generation
                 ):

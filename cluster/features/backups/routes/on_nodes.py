@@ -56,10 +56,14 @@ async def plan_recovery(api: RequestContext, request: ApiRequest) -> web.StreamR
 @ROUTES.add("POST", "/stackyard/volumes/{name}/recover", audit="volume recover")
 @ROUTES.add("POST", "/stackyard/volumes/{name}/backups/{id}/restore", audit="backup restore")
 async def restore_backup(api: RequestContext, request: ApiRequest) -> web.StreamResponse:
-    """Begin to replace the data of a volume and its group by the backups of one moment."""
+    """Begin to replace the data of a volume and its group by the backups of one moment.
+
+    Data that is not lost is backed up first, unless the request has ``no_backup``.
+    """
     chosen, target, _ = _recovery(api, request)
     control = api.node.leading_part(BackupControl)
-    job_id = control.restore(request.parameter("name"), _backup_id(request), chosen.node)
+    name = request.parameter("name")
+    job_id = control.restore(name, _backup_id(request), chosen.node, backs_up=_backs_up(request))
     return await job_begun(api, job_id, chosen.names, target)
 
 
@@ -102,7 +106,12 @@ def _used_volume(api: RequestContext, request: ApiRequest) -> str:
 def _recovery(api: RequestContext, request: ApiRequest) -> RestorePlan:
     node = named_node(api.store.view(), request)
     control = api.node.leading_part(BackupControl)
-    return control.plan(request.parameter("name"), _backup_id(request), node)
+    name = request.parameter("name")
+    return control.plan(name, _backup_id(request), node, backs_up=_backs_up(request))
+
+
+def _backs_up(request: ApiRequest) -> bool:
+    return not lenient_flag(request.query, "no_backup")
 
 
 def _backup_id(request: ApiRequest) -> str:

@@ -125,7 +125,15 @@ def test_a_backup_run_asks_to_upgrade_an_older_leader(cli: Cli) -> None:
 
 @pytest.mark.parametrize(
     "words",
-    ["a b", "a --snapshot 1f", "a --node h2", "a --offsite --dry-run", "a --offsite --from h2"],
+    [
+        "a b",
+        "a --snapshot 1f",
+        "a --node h2",
+        "a --offsite --dry-run",
+        "a --offsite --from h2",
+        "a --no-backup",
+        "a --id b --to c --no-backup",
+    ],
 )
 def test_a_restore_with_options_of_the_other_kind_changes_nothing(cli, requests, words) -> None:
     cli("backup", "restore", "--yes", *words.split(), code=2)
@@ -141,11 +149,13 @@ def test_older_backups_are_listed_restored_and_removed_by_their_id(cli, requests
     ]
     assert "2 MB; 1 older; off-site" in cli("volume", "ls")
     cli("backup", "restore", "data", "--id", "aaa", "-y")
+    cli("backup", "restore", "data", "--id", "aaa", "-y", "--no-backup")
     assert cli("backup", "rm", "data", "--id", "aaa", "-y").startswith("backup aaa of data on")
     for words, code in ((("rm", "data", "--id", "b"), 1), (("rm", "data", "--id", ""), 2)):
         cli("backup", *words, "-y", code=code)
     assert requests == [
         "POST volumes/data/backups/aaa/restore node=id-h3",
+        "POST volumes/data/backups/aaa/restore node=id-h3 no_backup=1",
         "DELETE volumes/data/backups/aaa",
     ]
 

@@ -86,11 +86,11 @@ class Days(SystemClock):
             for node, one in self.lab.backups()
         }
 
-    async def restore(self, backup_id: str, name: str = "data") -> None:
+    async def restore(self, backup_id: str, name: str = "data", *, backs_up: bool = False) -> None:
         lab = self.lab
         transfers = VolumeTransfers(lab.store, lab.requests, SystemClock(), lab.new_id)
         restores = BackupRestores(lab.store, lab.requests, transfers, lab.runs)
-        await restores.restore(name, backup_id, None, lab.said.append)
+        await restores.restore(name, backup_id, None, lab.said.append, backs_up=backs_up)
 
     async def verified(self) -> None:
         at = backup_sets(self.lab.store.view(), self.lab.names)[0].taken_at

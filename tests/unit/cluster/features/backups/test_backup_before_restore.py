@@ -1,0 +1,62 @@
+"""A restore backs up the data that it replaces, and never fails for that."""
+
+from __future__ import annotations
+
+import asyncio
+import os
+import re
+
+import pytest
+
+from cluster.features.backups.leader import restores
+from cluster.features.backups.rules.groups import is_current
+from cluster.locality.homes import homes_of
+from cluster.store.backup_pins import pins_in
+from tests.unit.cluster.features.backups.backup_lab import NAMES, Lab
+from tests.unit.cluster.features.backups.test_retention import Days, days, names, size_bytes
+
+__all__ = ["days", "names", "size_bytes"]
+
+pytestmark = [
+    pytest.mark.slow,
+    pytest.mark.skipif(os.geteuid() != 0, reason="needs root: files of other owners"),
+]
+
+
+@pytest.mark.parametrize("names", [NAMES])
+async def test_the_printed_command_undoes_a_restore(lab: Lab, days: Days) -> None:
+    lab.ask(backups=1, keep_days=0)  # an ordinary run would replace the chosen backup
+    chosen = await days.run(0)
+    before = lab.present()
+    (lab.a.data("logs") / "late").write_text("in no backup")  # a run would renew that of "data"
+    replaced = lab.present()
+
+    await days.restore(chosen, backs_up=True)
+    await lab.report()
+    assert lab.present() == before
+    home = homes_of(lab.store.view())["data"]
+    assert [one.id for _, one in lab.backups() if is_current(one, home)] == [chosen]
+    assert not pins_in(lab.store.view()), "a pin would prevent a downgrade"
+
+    [undo] = re.findall(r"`stack backup restore data --id (\w+)`", " ".join(lab.said))
+    await days.run(1)
+    await days.restore(undo)
+    assert lab.present() == replaced
+
+
+@pytest.mark.parametrize("obstacle", ["is empty", "within"])
+async def test_a_restore_goes_on_without_a_backup(
+    lab: Lab, days: Days, monkeypatch: pytest.MonkeyPatch, obstacle: str
+) -> None:
+    chosen = await days.run(0)
+    before = lab.present()
+    for file in lab.a.data().iterdir():
+        file.unlink()
+    if obstacle == "within":
+        monkeypatch.setattr(restores, "_BACKUP_MINUTES", 0.001)
+        monkeypatch.setattr(lab.runs, "_describe", lambda *_, **__: asyncio.Event().wait())
+
+    await days.restore(chosen, backs_up=True)
+    assert lab.present() == before
+    [warning] = [line for line in lab.said if line.startswith("warning: the present data was not")]
+    assert obstacle in warning
