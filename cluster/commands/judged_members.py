@@ -66,7 +66,7 @@ JUDGED: Final[Mapping[str, str]] = {
     # settings beyond the Engine API
     "Extensions": "http "
     "container depends_on networks ports post_start pre_start pre_stop pull_policy "
-    "schedule shared_volumes",
+    "schedule shared_volumes time_limit_ns",
     "TaskExtensions": "has_http "
     "container ports pull_policy addresses post_start pre_start pre_stop",
     "Dependency": "condition restart required",

@@ -6,13 +6,19 @@ ordinary one, with a warning.
 """
 
 from collections.abc import Iterator
+from typing import Final
 
 import msgspec
 
 from cluster.model.service import ServiceSpec
 from cluster.model.timetable import CRONJOB, schedule_of
+from cluster.model.units import SECOND_NS
 from cluster.rules.extensions import PLACE
 from cluster.rules.problem import Problem
+from stack.engine_api.extensions import Extensions
+
+_LONGEST_RUN_NS: Final = 366 * 24 * 3600 * SECOND_NS
+"""The highest time limit, which is also the longest interval of ``@every``."""
 
 
 def schedule_problems(schedule: str) -> Iterator[Problem]:
@@ -22,6 +28,19 @@ def schedule_problems(schedule: str) -> Iterator[Problem]:
 
         if problem := schedule_problem(schedule):
             yield Problem(f"{PLACE}.schedule", problem, "limit")
+
+
+def time_limit_problems(extensions: Extensions) -> Iterator[Problem]:
+    """Yield what is wrong with the value of ``x-stack.time_limit``."""
+    if not extensions.time_limit_ns:
+        return
+    place = f"{PLACE}.time_limit_ns"
+    if not extensions.schedule:
+        yield Problem(
+            place, "only limits the runs of a cron job: add x-stack.schedule, or remove it"
+        )
+    elif not SECOND_NS <= extensions.time_limit_ns <= _LONGEST_RUN_NS:
+        yield Problem(place, "must be between 1s and 366d, or 0 for no limit", "limit")
 
 
 def request_problem(request: object) -> str:

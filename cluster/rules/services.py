@@ -36,7 +36,7 @@ from cluster.rules.engine_limits import engine_problems
 from cluster.rules.extensions import PLACE, decode_extensions
 from cluster.rules.http_routes import route_problems
 from cluster.rules.problem import Problem, of_error, shown, unplaced
-from cluster.rules.schedules import schedule_problems
+from cluster.rules.schedules import schedule_problems, time_limit_problems
 from cluster.rules.spec_forms import form_problems
 from cluster.rules.storage import project_problems, storage_problems
 from cluster.rules.value_checks import value_problems
@@ -320,6 +320,7 @@ def _of_extensions(extensions: Extensions, name: str, endpoint: EndpointSpec) ->
     for network, membership in extensions.networks.items():
         yield from _of_network_settings(f"{PLACE}.networks.{network}", membership)
     yield from schedule_problems(extensions.schedule)
+    yield from time_limit_problems(extensions)
     for other in extensions.depends_on:
         if other in {"", name}:
             yield Problem(f"{PLACE}.depends_on.{other}", "a service cannot depend on itself")

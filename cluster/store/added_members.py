@@ -15,6 +15,7 @@ from cluster.model.secrets_configs import Config, Secret
 from cluster.model.service import Service
 from cluster.model.volume_mounts import is_shared, mounts_of
 from cluster.store.change import StoredObject
+from stack.engine_api.extensions import time_limit_ns_in
 
 _OLDER_LONGEST_SERVICE_NAME: Final = 63
 _OLDER_LONGEST_FILE_NAME: Final = 64
@@ -116,13 +117,8 @@ older releases from joining.
 
 def additions_in(value: Any) -> Iterator[Addition]:
     """Yield the values of `ADDED` for all that a stored object, or a part of one, makes use of."""
-    if isinstance(value, Service) and any(map(is_shared, mounts_of(value.spec.task_template))):
-        # This is only a label, which an older leader would keep and not follow.
-        yield Addition(3, "shared volumes")
     if isinstance(value, Service):
-        name = value.spec.name
-        if "." in name or len(name) > _OLDER_LONGEST_SERVICE_NAME:
-            yield Addition(3, "service names with dots or over 63 characters")
+        yield from _additions_in_texts(value)
     if isinstance(value, Secret | Config) and len(value.spec.name) > _OLDER_LONGEST_FILE_NAME:
         yield Addition(3, "names of secrets and configs over 64 characters")
     if isinstance(value, msgspec.Struct):
@@ -138,6 +134,20 @@ def additions_in(value: Any) -> Iterator[Addition]:
         elements = value.values() if isinstance(value, Mapping) else value
         for element in elements:
             yield from additions_in(element)
+
+
+def _additions_in_texts(service: Service) -> Iterator[Addition]:
+    """Yield the additions in a service's name and labels.
+
+    An older leader would keep such a label and not follow it.
+    """
+    if any(map(is_shared, mounts_of(service.spec.task_template))):
+        yield Addition(3, "shared volumes")
+    if time_limit_ns_in(service.spec.labels):
+        yield Addition(4, "time limits of cron jobs")
+    name = service.spec.name
+    if "." in name or len(name) > _OLDER_LONGEST_SERVICE_NAME:
+        yield Addition(3, "service names with dots or over 63 characters")
 
 
 @functools.cache

@@ -71,6 +71,7 @@ _KEYS: Final = {
     f"{_LABEL}.container.device_requests": f"{_RESERVED}.devices gpus",
     f"{_LABEL}.http": "x-stack.http",
     f"{_LABEL}.schedule": "x-stack.schedule",
+    f"{_LABEL}.time_limit_ns": "x-stack.time_limit",
     f"{_LABEL}.shared_volumes": "volumes",
     f"{_LABEL}.hooks": "pre_start post_start pre_stop",
 }

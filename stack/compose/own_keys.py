@@ -67,6 +67,11 @@ SERVICE_KEYS: Final = {
         "deployment updates the others.",
     ),
     "schedule": described(TEXT, 'The service runs as a cron job at these times, as "0 3 * * *".'),
+    "time_limit": described(
+        DURATION,
+        "A run of the cron job that takes longer, such as 30m, is stopped and counts as failed. "
+        "Default: no limit.",
+    ),
 }
 """The keys in ``x-stack`` of a service."""
 

@@ -232,6 +232,7 @@ class Service(_Part, frozen=True, kw_only=True):
     early_checks: bool = True  # x-stack.early_checks
     pre_deploy: bool = False  # x-stack.pre_deploy: must complete before all others are touched
     schedule: str = ""  # x-stack.schedule: it runs at these times only
+    time_limit_ns: int = 0  # x-stack.time_limit: of each scheduled run; 0 is no limit
     links: Mapping[str, str] = {}  # alias -> service
     network_mode: str = ""  # host, none, bridge, service:NAME, container:NAME
     container_name: str = ""

@@ -250,6 +250,7 @@ class Extensions(ExtensionStruct, frozen=True, kw_only=True, gc=False):
     pull_policy: PullPolicy = ""
     schedule: str = ""
     shared_volumes: bool = False  # makes an older leader refuse; the mounts' labels are what counts
+    time_limit_ns: int = 0  # of each run of the schedule; 0 is no limit
 
 
 def label_text(document: Extensions) -> str:
@@ -410,6 +411,11 @@ def schedule_in(labels: Mapping[str, str]) -> str:
     return _decode_common(labels.get(EXTENSION_LABEL, "")).schedule
 
 
+def time_limit_ns_in(labels: Mapping[str, str]) -> int:
+    """Return how long a run of a cron job may take, 0 if any time; see `dependencies_of`."""
+    return _decode_common(labels.get(EXTENSION_LABEL, "")).time_limit_ns
+
+
 def routes_of(labels: Mapping[str, str]) -> tuple[HttpRoute, ...]:
     """Return a service's routes at the reverse proxy; see `dependencies_of`."""
     text = labels.get(EXTENSION_LABEL)
@@ -420,6 +426,7 @@ class _CommonMembers(ExtensionStruct, frozen=True, kw_only=True, gc=False):
     """The few members that are read without decoding and checking the whole document."""
 
     schedule: str = ""
+    time_limit_ns: int = 0
     depends_on: Mapping[str, Dependency] = {}
     http: tuple[HttpRoute, ...] = ()
     ports: tuple[PortExtensions, ...] = ()

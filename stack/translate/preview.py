@@ -194,7 +194,7 @@ def _without_schedule(service: Mapping, about: _Service) -> Mapping:
     if "schedule" not in service.entries_at("x-stack"):
         return service
     about.changes.add("no scheduled runs of", about.name)
-    service = service.change_maps("x-stack", lambda keys: keys.without("schedule"))
+    service = service.change_maps("x-stack", lambda keys: keys.without("schedule", "time_limit"))
     return _with_deploy_keys(service, mode="replicated", replicas=0)
 
 

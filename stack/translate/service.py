@@ -113,6 +113,7 @@ def _extension_label(compose: Compose, service: Service) -> dict[str, str]:
         pull_policy=cast("extensions.PullPolicy", policy),
         schedule=service.schedule,
         shared_volumes=has_shared_volumes(compose, service),
+        time_limit_ns=service.time_limit_ns,
     )
     text = extensions.label_text(document)
     return {EXTENSION_LABEL: text} if text else {}

@@ -181,6 +181,8 @@ def service_entry(spec: Json) -> tuple[Json, list[str]]:
         entry["x-stack"] = {"http": [without_empty({**one, "path": ""}) for one in routes]}
     if "schedule" in document:
         entry.setdefault("x-stack", {})["schedule"] = document["schedule"]
+    if "time_limit_ns" in document:
+        entry.setdefault("x-stack", {})["time_limit"] = duration_text(document["time_limit_ns"])
     return entry, list(_notes(spec, container))
 
 
@@ -241,7 +243,8 @@ def _notes(spec: Json, container: Json) -> Iterator[str]:
     document = beyond_the_api(spec)
     if not set(document.get("container", ())) - {"project_files", "volume_fills"}:
         document.pop("container", None)
-    if others := sorted(set(document) - {"http", "ports", "shared_volumes", *_SAME_IN_FILES}):
+    written = {"http", "ports", "schedule", "shared_volumes", "time_limit_ns", *_SAME_IN_FILES}
+    if others := sorted(set(document) - written):
         yield f"settings of Stackyard's own label are not in the file: {', '.join(others)}"
 
 

@@ -65,3 +65,11 @@ def test_jobs_run_at_their_times_and_by_hand_but_never_by_a_deployment(
     wait_for("the run", lambda: any(t.state == "running" for t in cluster.tasks("clock_night")))
     cluster.stack("stop", "-t", "0", "--timeout", "60", "clock_night")
     assert outcomes(cluster, "clock_night")[0] == "failed"
+
+    limited = {"x-stack": {"schedule": NEVER, "time_limit": "3s"}, "stop_grace_period": "1s"}
+    cluster.deploy("clock", {"stuck": job("sleep 600", **limited)}, "--prune")
+    overdue = cluster.stack("service", "run", "clock_stuck", code=1)
+    assert "run 1 of clock_stuck failed: it reached its time limit" in overdue.stderr
+    wait_for("its end", lambda: all(t.state == "shutdown" for t in cluster.tasks("clock_stuck")))
+    cluster.stack("import", "clock", "-o", str(tmp_path / "limited"))
+    assert "time_limit: 3s" in (tmp_path / "limited/docker-compose.yml").read_text()

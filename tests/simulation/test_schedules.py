@@ -263,6 +263,54 @@ def test_a_stopped_job_can_be_run_by_hand() -> None:
     assert model.outcomes == ["completed"]
 
 
+def limited(limit_s: int, **more: Any) -> Service:
+    """Return a job that is due every minute, and whose runs have a time limit."""
+    service = own(**more)
+    document = {"schedule": "* * * * *", "time_limit_ns": limit_s * SECOND_NS}
+    labels = {**service.spec.labels, EXTENSION_LABEL: json.dumps(document)}
+    return replace(service, spec=replace(service.spec, labels=labels))
+
+
+@pytest.mark.parametrize("restart", [ONCE, RestartPolicy(condition="any")])
+@pytest.mark.parametrize("is_global", [False, True])
+def test_a_run_fails_at_its_time_limit_also_under_a_new_leader_and_the_next_one_starts(
+    restart: RestartPolicy, is_global: bool
+) -> None:
+    model = Model(limited(20, image="server", restart=restart, is_global=is_global))
+    model.run_for(70)
+    model.change_leader()
+    model.run_for(40)
+    [run] = model.runs
+    assert (run.outcome, run.ended_at - run.began_at) == ("failed", 20 * SECOND_NS)
+    assert {task.status.state for task in model.tasks("job")} == {TaskState.SHUTDOWN}
+    assert "failed: it reached its time limit" in model.findings
+    model.deploy(limited(20, restart=restart, is_global=is_global))
+    model.run_for(60)
+    assert model.outcomes == ["failed", "completed"]
+    assert not model.findings
+
+
+def test_the_time_limit_ends_the_retries_of_a_run_and_names_their_failure() -> None:
+    model = Model(limited(20, image="bad", restart=RestartPolicy(condition="any")))
+    model.run_for(85)
+    attempts = len(model.started)
+    model.run_for(25)
+    assert len(model.started) == attempts > 1
+    assert "its time limit (x-stack.time_limit): an attempt failed" in model.findings
+
+
+def test_a_new_time_limit_ends_the_present_run() -> None:
+    model = Model(own(image="server"))
+    model.run_for(100)
+    model.deploy(limited(20, image="server"))
+    assert model.outcomes == ["failed"]
+
+
+def test_a_time_limit_is_refused_while_a_manager_would_ignore_it() -> None:
+    with pytest.raises(FailedPrecondition, match="cannot store time limits of cron jobs"):
+        Model(limited(20), features=("format 2", "format 3"))
+
+
 def test_a_failure_is_tried_again_as_the_policy_says_and_reported_until_a_run_completes() -> None:
     model = Model(own(image="bad", restart=RestartPolicy(condition="on-failure", max_attempts=2)))
     for minute in (1, 2):

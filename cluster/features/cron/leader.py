@@ -9,6 +9,9 @@ before then, another node takes over. After that, only the node knows whether th
 Unless the restart policy allows a repetition, the run waits for the node until the next scheduled
 time, or for an hour.
 
+A run that reaches its time limit is stopped, and has failed. The limit counts from the stored start
+of the run, so it includes all waiting and all attempts, and a new leader keeps to it.
+
 A run that has ended gets no more tasks, whatever happens to the service or the nodes.
 
 A service's *timetable* stores its schedule, its recent runs and the next time. swarm-cronjob is an
@@ -44,6 +47,7 @@ from cluster.orchestrator.scheduled_services import (
 from cluster.orchestrator.slots import TASK_WRITES, Slot, with_desired_state
 from cluster.store.change import NOTHING, Change, Plan
 from cluster.store.state import ClusterState, is_swarm_cronjob
+from stack.engine_api.extensions import time_limit_ns_in
 from stack.engine_api.redaction import redacted
 from stack.engine_api.well_known import INTERIM_STOP_LABEL, STOPPED_LABEL
 
@@ -56,6 +60,7 @@ CORRECTION_NS: Final = 3 * 3600 * SECOND_NS
 _MAX_REASON: Final = 300
 _REASON_HEAD: Final = 97  # characters that a shortened reason keeps of its beginning
 _LOST: Final = "its node was lost"
+_TOO_LONG: Final = "it reached its time limit (x-stack.time_limit)"
 
 
 class Schedules(ServiceKeys):
@@ -96,13 +101,16 @@ class Schedules(ServiceKeys):
             return _end_schedule(state, stored, now)
         service = replace(stored, timetable=stored.timetable or Timetable(), update_status=None)
         if _is_run_cancelled(state, service):
-            return _cancel_run(state, service, schedule, now)
+            return _cancel_run(state, service, schedule, now, "its service was stopped")
         service, plan = _advance(state, service, now, new_id)
+        deadline = _deadline(service)
+        if deadline is not None and deadline <= now:
+            return _cancel_run(state, service, schedule, now, _overdue_reason(state, service))
         number = service.job_iteration
         service = _follow_clock(state, service, schedule, now)
         if service.job_iteration != number:
             service, plan = _advance(state, service, now, new_id)
-        wakes = filter(None, (plan.wake_at, _timetable(service).next_at))
+        wakes = filter(None, (plan.wake_at, _timetable(service).next_at, _deadline(service)))
         changed = (service,) if service != stored else ()
         return replace(plan, update=(*plan.update, *changed), wake_at=min(wakes, default=None))
 
@@ -134,11 +142,36 @@ def _is_run_cancelled(state: ClusterState, service: Service) -> bool:
     return not run.is_manual or any(STOPPED_LABEL not in task.service_labels for task in tasks)
 
 
-def _cancel_run(state: ClusterState, service: Service, schedule: Schedule, now: Timestamp) -> Plan:
+def _deadline(service: Service) -> Timestamp | None:
+    """Return when the present run reaches its time limit; None without a run or without a limit."""
+    run = _timetable(service).last_started
+    limit_ns = time_limit_ns_in(service.spec.labels)
+    if run is None or not _timetable(service).is_running or not limit_ns:
+        return None
+    return Timestamp(run.began_at + limit_ns)
+
+
+def _overdue_reason(state: ClusterState, service: Service) -> str:
+    """Say that a run has reached its time limit, and what has held it up if that is known."""
+    detail = _hindrance(state, service)
+    return _shortened(f"{_TOO_LONG}: {detail}") if detail else _TOO_LONG
+
+
+def _hindrance(state: ClusterState, service: Service) -> str:
+    """Describe what the last run waits for, or else its newest failure; "" if there is neither."""
+    tasks = state.tasks_of_service(service.id)
+    waiting = (task.status.error for task in tasks if task.is_active and task.status.error)
+    detail = next(waiting, "") or " and ".join(unmet_dependencies(state, as_job(service)))
+    return f"waiting: {detail}" if detail else _failed_attempt(service, tasks)
+
+
+def _cancel_run(
+    state: ClusterState, service: Service, schedule: Schedule, now: Timestamp, reason: str
+) -> Plan:
     """Plan to stop the tasks of the present run, and to record that it has not succeeded."""
     tasks = (task for task in state.tasks_of_service(service.id) if task.is_active)
     stops = (with_desired_state(task, TaskState.SHUTDOWN, now) for task in tasks)
-    ended = _with_result(service, "failed", now, "its service was stopped")
+    ended = _with_result(service, "failed", now, reason)
     return Plan(update=(*stops, _follow_clock(state, ended, schedule, now)))
 
 
@@ -194,9 +227,7 @@ def _handle_due(
     if schedule.skips_running and (
         table.is_running or any(_is_inherited(service, t) for t in tasks)
     ):
-        waiting = (task.status.error for task in tasks if task.is_active and task.status.error)
-        detail = next(waiting, "") or " and ".join(unmet_dependencies(state, as_job(service)))
-        detail = f"waiting: {detail}" if detail else _failed_attempt(service, tasks)
+        detail = _hindrance(state, service)
         reason = _shortened(f"the previous run had not ended{detail and f': {detail}'}")
         return _with_run(
             service, Run(due_at=due_at, outcome="skipped", ended_at=now, reason=reason)

@@ -190,6 +190,8 @@ REFUSED = [
     web("x-stack.http[0]", "'*' only", "x-stack:\n  http:\n  - a.test, b*.test #!\n  - c.test"),
     web("x-stack.http", "virtual address", "x-stack: {http: a.test} #!\nnetwork_mode: host"),
     web("x-stack.schedule", "is not a valid schedule: bad hour", 'x-stack: {schedule: "0 25 * * *"} #!'),
+    web("x-stack.time_limit", "add x-stack.schedule", "x-stack: {time_limit: 1h} #!"),
+    web("x-stack.time_limit", "between 1s and 366d", "x-stack:\n  schedule: '@daily'\n  time_limit: 5ms #!"),
     volume("x-stack.backups", "9 is not between", "x-stack:\n      every: 1h\n      backups: 9 #!"),
     volume("x-stack.copies", "9 is not between", "x-stack:\n      every: 1h\n      copies: 9 #!"),
     volume("x-stack.prove_at", "is not a valid schedule", "x-stack:\n      backups: 1\n      prove_at: soon #!"),

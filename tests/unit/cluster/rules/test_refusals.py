@@ -394,6 +394,16 @@ async def test_an_older_leader_s_refusal_of_a_shared_volume_names_key_and_upgrad
     assert re.match(r"compose.yaml:2: services.web.volumes: .*shared: true.*cluster upgrade", said)
 
 
+def test_an_older_leader_s_refusal_of_a_time_limit_names_key_and_upgrade() -> None:
+    keys = "{image: a, x-stack: {schedule: '@daily', time_limit: 1 hour}}"
+    wanted = wanted_by(f"services:\n  web: {keys}\n")
+    document = json.loads(wanted.services[0]["Labels"]["com.stackyard.ext"])
+    assert document["time_limit_ns"] == 3600 * 10**9
+    member = 'Labels["com.stackyard.ext"].time_limit_ns'
+    said = refusal_of(wanted, "service", "shop_web", member, "this version knows no such setting")
+    assert re.match(r"compose.yaml:2: services.web.x-stack.time_limit: .*cluster upgrade", said)
+
+
 async def test_a_restore_that_hides_errors_is_deployed_with_a_warning(shop: Shop) -> None:
     file = SHARING.replace("shared: true", "backups: 1, dump: a, restore: psql")
     err = await shop(*DEPLOY, "--strict", file=file.replace("scale: 2, ", ""))

@@ -66,6 +66,7 @@ SAMPLES: dict[str, Any] = {
     "platform": "linux",
     "pull_policy": "always",
     "schedule": "@daily",
+    "time_limit_ns": 10**9,
     "early_checks": False,
     "annotations": {"a": "1"},
     "domainname": "x",

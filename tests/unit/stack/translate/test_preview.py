@@ -80,6 +80,7 @@ def test_nothing_that_is_fixed_in_the_file_reaches_the_cluster() -> None:
         ("deploy: {mode: global}", {"Replicated": {"Replicas": 1}}),
         ("deploy: {mode: global-job}", {"ReplicatedJob": {"MaxConcurrent": 1, "TotalCompletions": 1}}),
         ("x-stack: {schedule: '@daily'}", {"Replicated": {"Replicas": 0}}),
+        ("x-stack: {schedule: '@daily', time_limit: 1h}", {"Replicated": {"Replicas": 0}}),
         ("x-stack: {schedule: '@daily'}\n    deploy: {mode: global-job}", {"Replicated": {"Replicas": 0}}),
     ],
 )  # fmt: skip
