@@ -33,6 +33,7 @@ from stack.engine.payloads import Node
 from stack.errors import EngineUnreachable, StackError, UsageError
 from stack.features.backups.cluster import write_backup
 from stack.features.backups.offsite import passphrase_option
+from stack.features.proxy.replicas import second_replica_advice
 from stack.features.volumes.transfers import move_volume
 from stack.hosts.adding import Addition, Request
 from stack.hosts.destination import Destination, parse_destination
@@ -146,6 +147,7 @@ def add(  # noqa: PLR0913
             remember_manager,
             lambda question: confirm(question, yes=yes),
             lambda offer: may_offer and click.confirm(harmless(offer, err=True), err=True),
+            second_replica_advice,
         )
         say(f"\n{summary}")
         raise_failures(fleet, addition.hosts)

@@ -73,12 +73,14 @@ class Addition:
         on_founded: Callable[[Destination], None],
         confirm: Callable[[str], None],
         accepts: Callable[[str], bool] = lambda _: False,
+        advise: Callable[[EngineClient], str] = lambda _: "",
     ) -> str:
         """Add the hosts to the cluster of `client`, or else to the first host's cluster.
 
         That cluster is founded if the first host has none. Hosts that fail are in the fleet's
         `failures`. `confirm` raises if the user declines. `accepts` gets the offer to promote
-        workers, and returns the answer. Returns a description of the cluster.
+        workers, and returns the answer. Returns a description of the cluster, which ends with what
+        `advise` says about the grown cluster.
 
         Raises:
             StackError: the cluster refuses, or there is none as the first host has failed.
@@ -114,7 +116,8 @@ class Addition:
             if len(working) == len(self.hosts):
                 self._grow(client, accepts)
             named = (working or self.hosts)[-1].destination
-            return describe(client.cluster(), client.nodes(), named)
+            summary = describe(client.cluster(), client.nodes(), named)
+            return "\n".join(filter(None, (summary, advise(client))))
 
     def _connect(self, client: EngineClient | None) -> None:
         """Choose the managers and log in; a host's role decides which password it gets."""

@@ -15,6 +15,9 @@ from cluster.store.formats import FORMAT_FEATURES, format_of
 from stack.engine_api.extensions import routes_of
 from stack.engine_api.proxy import FILES_FEATURE, SERVICE, STACK
 from stack.engine_api.well_known import EXTENSION_LABEL
+from stack.hosts.adding import Addition
+from stack.hosts.fleet import Fleet
+from stack.hosts.host import Finished, Host
 from tests.support.builders import counting_ids, make_node, make_task_spec
 from tests.support.proxy_leader import allocate
 from tests.unit.cluster.rules.test_refusals import DEPLOY, DRY_RUN, Shop, shop, wanted_by
@@ -215,6 +218,37 @@ async def test_the_proxy_gets_a_second_replica_when_a_second_manager_can_run_it(
         assert len(list(PROXY.findings(shop.state, 0))) == findings
         await shop(*UP)
         assert shop.state.service_by_name(SERVICE).spec.replicas == replicas
+
+
+async def test_node_add_says_how_the_proxy_gets_a_second_replica_and_leaves_its_number(
+    shop: Shop, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    async def is_advised() -> bool:
+        await shop("node", "add", "root@added.invalid")
+        return "To start a second one, with the same options: stack proxy up\n" in shop.out
+
+    # There is no host to log in to, so `add_nodes` does the joining.
+    monkeypatch.setattr(Fleet, "locate", lambda *_: {})
+    monkeypatch.setattr(Host, "connect", lambda _: None)
+    monkeypatch.setattr(Host, "needs_password", lambda _: False)
+    monkeypatch.setattr(Host, "_shell", lambda *_: Finished(0, "=stackyard=\n", ""))
+    for work in ("_inspect_hosts", "_copy_package_and_test_ports", "_join_all"):
+        monkeypatch.setattr(Addition, work, lambda *_, **__: None)
+    monkeypatch.setattr(Addition, "_newcomers", lambda _: [])
+
+    await add_nodes(shop, "worker")
+    assert not await is_advised()  # there is no proxy
+    await shop(*UP, "--constraint", "node.role==worker")
+    await add_nodes(shop, "manager", "manager")
+    assert not await is_advised()  # the new nodes do not qualify
+    await add_nodes(shop, "worker")
+    assert await is_advised()
+    assert shop.state.service_by_name(SERVICE).spec.replicas == 1
+    await shop(*UP)
+    assert shop.state.service_by_name(SERVICE).spec.replicas == 2
+    assert not await is_advised()
+    await shop("service", "scale", "--detach", f"{SERVICE}=0")
+    assert not await is_advised()
 
 
 def test_a_byte_order_mark_is_no_part_of_the_first_login() -> None:
