@@ -24,7 +24,7 @@ from stack.console.output.deploy_output import JsonLines, Output, output_option
 from stack.console.preview_options import PreviewChoice, check_named, preview_options
 from stack.console.project import ProjectOptions, load_project, project_options, report
 from stack.console.stack_or_services import check_new_stack
-from stack.console.terminal import show_progress
+from stack.console.terminal import one_line, say, show_progress
 from stack.console.wait_options import lock_options, waiting_options
 from stack.deploy.deployment import Deployment, DeployOptions
 from stack.deploy.events import AddressEvent, WarningEvent
@@ -223,6 +223,7 @@ def deploy(  # noqa: PLR0913, PLR0915 (one for each group of options)
         renewal = Renewal(client, wanted, names, output.show, waiting.timeout_s) if renew else None
         if dry_run:
             preflight.before_build(client, wanted)
+            _try_data_from(client, wanted, preview.data_from if preview else "")
             return _show_dry_run(client, wanted, images, output, renewal, prune=prune)
 
         def foresee(steps: Sequence[Step]) -> None:
@@ -287,6 +288,14 @@ def _show_expiry(
     """Let a preview's time count from the end of its deployment, and say when it is over."""
     if wanted.preview_lifetime_s:
         output.show(kept.keep(client, wanted.name, wanted.preview_lifetime_s))
+
+
+def _try_data_from(client: EngineClient, wanted: StackSpec, source: str) -> None:
+    if source:
+        from stack.deploy.preview_data import try_copy  # few deployments need it
+
+        for sentence in try_copy(client, wanted, source):
+            say(f"note: {one_line(sentence)}", err=True)
 
 
 def _show_dry_run(

@@ -10,10 +10,12 @@ from urllib.parse import quote
 from stack.deploy.apply import deployment_request, named_services
 from stack.deploy.events import AnyEvent, BackupEvent, WarningEvent
 from stack.deploy.lease import StackLease
-from stack.deploy.plan import Step
+from stack.deploy.plan import Step, make_plan
+from stack.deploy.stack_reader import read_stack
 from stack.deploy.volume_backups import follow_backup_job
 from stack.engine.client import EngineClient
-from stack.errors import StackError
+from stack.engine_api.docker_phrases import PAGE_NOT_FOUND
+from stack.errors import NotFound, StackError
 from stack.translate.stack_spec import StackSpec
 
 
@@ -31,9 +33,8 @@ def copy_data(
         StackError: not all volumes have their data, and so nothing may be deployed.
     """
     name = wanted.name
-    path = f"/stacks/{quote(name, safe='')}/data-from/{quote(source, safe='')}"
     body = deployment_request(steps, {}) | named_services(wanted, prune=False)
-    begun = client.request("POST", path, body=body | {"Lease": lease.token})
+    begun = client.request("POST", _path(name, source), body=body | {"Lease": lease.token})
     if not begun["ID"]:
         notify(_kept_data(name, source, begun["KeepsDataFrom"]))
         return
@@ -47,7 +48,33 @@ def copy_data(
         raise
 
 
-def _kept_data(name: str, source: str, first_source: str) -> AnyEvent:
+def try_copy(client: EngineClient, wanted: StackSpec, source: str) -> list[str]:
+    """Return a sentence for each thing that `copy_data` would do or leave out; change nothing.
+
+    Raises:
+        StackError: it would be refused.
+    """
+    name = wanted.name
+    observed = read_stack(client, wanted, is_dry=True, beside_compose=True)
+    steps = make_plan(wanted, observed, prune=False)
+    body = deployment_request(steps, {}) | named_services(wanted, prune=False)
+    try:
+        tried = client.request("POST", f"{_path(name, source)}/try", body=body)
+    except NotFound as error:
+        if PAGE_NOT_FOUND not in str(error):
+            raise
+        return [f"the backups of {source} were not checked, as that needs a newer stackd"]
+    if not tried["Volumes"]:
+        return [_kept_data(name, source, tried["KeepsDataFrom"]).message]
+    volumes = ", ".join(tried["Volumes"])
+    return [f"the newest backups of {source} would fill {volumes}", *tried["Omissions"]]
+
+
+def _path(name: str, source: str) -> str:
+    return f"/stacks/{quote(name, safe='')}/data-from/{quote(source, safe='')}"
+
+
+def _kept_data(name: str, source: str, first_source: str) -> BackupEvent | WarningEvent:
     way_out = f"`stack rm {name}` before a deployment gets the newest data of {source}"
     if first_source == source:
         return BackupEvent(message=f"{name} keeps its data; {way_out}")

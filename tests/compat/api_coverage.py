@@ -306,6 +306,7 @@ OWN_OPERATIONS: dict[str, str] = {
     "DELETE /stackyard/volumes/{name}/backups/{id}": _YESTERDAY,
     "GET /stackyard/volumes/{name}/restore-to/{target}": _STAGING,
     "POST /stackyard/volumes/{name}/restore-to/{target}": _STAGING,
+    "POST /stacks/{name}/data-from/{source}/try": "unit/cluster/api/test_preview_data_trial.py::test_a_dry_run_checks_the_backups",
     "POST /stacks/{name}/data-from/{source}": "e2e/test_previews.py::test_a_preview_begins_with_the_backups_of_staging",
     "POST /stackyard/volumes/{name}/use": _VOLUMES,
     "PUT /stackyard/project-paths/{name}": "unit/cluster/features/volumes/test_path_table.py::test_records_are_stored_listed_and_audited_once",

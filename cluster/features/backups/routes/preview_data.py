@@ -1,4 +1,4 @@
-"""Handles the request to fill a new preview's volumes from the backups of another stack."""
+"""Handles requests to fill a new preview's volumes from the backups of another stack."""
 
 from functools import partial
 from http import HTTPStatus
@@ -9,8 +9,9 @@ from cluster.api.context import RequestContext
 from cluster.api.error_response import json_response
 from cluster.api.payloads.stacks import decode_deployment
 from cluster.api.request import ApiRequest
-from cluster.api.routing import Routes
-from cluster.commands.leases import check_lease
+from cluster.api.routing import NOT_AUDITED, Routes
+from cluster.commands.leases import check_lease, held_lease
+from cluster.commands.previews import follow_deployment
 from cluster.commands.token_scope import denied
 from cluster.computation import compute
 from cluster.features.backups.leader.preview_data import PreviewData
@@ -38,9 +39,7 @@ async def fill_preview(api: RequestContext, request: ApiRequest) -> web.StreamRe
     name = request.parameter("name")
     source = request.parameter("source")
     token = api.caller.token
-    if token is not None and not token.may_copy(source):
-        way_out = f"ask an administrator for a token with --allow {DATA_FROM}{source}"
-        raise denied(token, f"copy the data of stack {source}", way_out)
+    _check_may_copy(api, source)
     deployment = await request.decoded(decode_deployment, request.version)
     state = api.node.store().view()
     now = api.clock.now()
@@ -56,3 +55,37 @@ async def fill_preview(api: RequestContext, request: ApiRequest) -> web.StreamRe
     for part in plan.parts:
         await record(api, part.target, "created", None)
     return json_response({"ID": job_id, "Omissions": plan.omissions}, status=HTTPStatus.CREATED)
+
+
+@ROUTES.add("POST", "/stacks/{name}/data-from/{source}/try", audit=NOT_AUDITED, tokens="stack")
+async def try_fill(api: RequestContext, request: ApiRequest) -> web.StreamResponse:
+    """Refuse what a fill would refuse, and list its ``Volumes``; the preview need not exist.
+
+    The other members are those of a fill. Nothing is changed.
+    """
+    store = api.node.store()
+    name = request.parameter("name")
+    source = request.parameter("source")
+    _check_may_copy(api, source)
+    deployment = await request.decoded(decode_deployment, request.version)
+    if api.caller.token is not None:
+        await check_deployment(api, name, deployment, api.caller.token)
+    tx = Transaction(store.view(), api.clock.now())
+    lease = held_lease(tx.state.stack_by_name(name), tx.now)
+
+    def attempt() -> dict[str, object]:
+        token = lease.token if lease else ""
+        follow_deployment(tx, name, deployment.preview, api.new_id, lease=token)
+        if has_own_data(tx.state, name):
+            return {"Volumes": [], "KeepsDataFrom": present_preview(tx.state, name).data_from}
+        plan = plan_data(tx.state, WantedData(name, source, deployment), tx.now, api.new_id)
+        return {"Volumes": [part.target for part in plan.parts], "Omissions": plan.omissions}
+
+    return json_response(await compute(attempt))
+
+
+def _check_may_copy(api: RequestContext, source: str) -> None:
+    token = api.caller.token
+    if token is not None and not token.may_copy(source):
+        way_out = f"ask an administrator for a token with --allow {DATA_FROM}{source}"
+        raise denied(token, f"copy the data of stack {source}", way_out)

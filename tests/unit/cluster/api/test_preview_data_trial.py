@@ -1,0 +1,51 @@
+"""A dry run of a preview says what ``--data-from`` would do, and changes nothing."""
+
+from __future__ import annotations
+
+import pytest
+from msgspec.structs import replace
+
+from cluster.locality.homes import set_home
+from cluster.model import volume
+from cluster.model.volume import NodeVolume, VolumeBackup, VolumeHome
+from cluster.store.transaction import Transaction
+from tests.compat.memory_node import MANAGER_ID
+from tests.unit.cluster.api.test_preview_tokens import DEPLOY, PREVIEW, Pipeline, ci, shop
+from tests.unit.cluster.api.test_token_limits import give_features
+from tests.unit.cluster.rules.test_refusals import Shop
+
+__all__ = ["ci", "shop"]
+
+pytestmark = pytest.mark.with_features
+
+FILE = """
+services: {web: {image: web, network_mode: none, volumes: ['data:/data', 'cache:/cache']}}
+volumes: {data: {x-stack: {backups: 1}}, cache: {}}
+"""
+DRY_RUN = (*PREVIEW, "--dry-run", "--data-from")
+
+
+def add_backup(tx: Transaction) -> None:
+    home = VolumeHome(node_id=MANAGER_ID, node_name="vm", generation=1, keepers=(MANAGER_ID,))
+    set_home(tx, "shop_data", home)
+    backup = VolumeBackup(volume="shop_data", id="b", generation=1, taken_at=1, same_since=1)
+    node = tx.state.node(MANAGER_ID)
+    tx.update(replace(node, volumes=(NodeVolume(name="shop_data"),), backups=(backup,)))
+
+
+async def test_a_dry_run_checks_the_backups(shop: Shop, ci: Pipeline) -> None:
+    give_features(shop, lambda features: (*features, volume.FEATURE, volume.BACKUPS_FEATURE))
+    await shop(*DEPLOY, "shop", file=FILE)
+    assert "stack nope not found" in await shop(*DRY_RUN, "nope", "shop-pr", code=1)
+    assert "has no backup yet" in await shop(*DRY_RUN, "shop", "shop-pr", code=1)
+
+    await shop.node.store().update(add_backup)
+    before = shop.state
+    said = await shop(*DRY_RUN, "shop", "shop-pr", code=10)
+    assert "the newest backups of shop would fill shop-pr_data" in said
+    assert "volume shop-pr_cache gets no data" in said
+    assert shop.state is before
+
+    assert "--allow data-from" in await ci(*DRY_RUN, "shop", "shop-pr", code=1)
+    await shop(*PREVIEW, "shop-pr")
+    assert "shop-pr keeps its data" in await shop(*DRY_RUN, "shop", "shop-pr", code=0)
