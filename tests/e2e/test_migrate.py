@@ -2,7 +2,8 @@
 
 The tests share two servers, and each begins where the one before has ended. The Django shop founds
 a cluster on h1 and leaves it for h2. Then h1 joins that cluster with the kiosk, which is small
-enough to be migrated many times. `scripts/soak migrate` runs these tests on both engines.
+enough to be migrated many times. Each class also runs without the other one. `scripts/soak migrate`
+runs these tests on both engines.
 """
 
 from __future__ import annotations
@@ -43,6 +44,10 @@ pytestmark = pytest.mark.skipif(not SYSTEMD.exists(), reason="systemd is not ins
 
 NEW_SERVER = 2
 LOG_PAUSE_S = 0.005
+ORDER_PAUSE_S = 0.3  # orders take CPU time for as long as the tests last
+ANOTHER_PHASE = pytest.mark.variant(
+    of="test_after_a_kill_a_second_run_ends_with_one_side_serving[preparing-returning]"
+)
 BLOG = f"""
 services:
   cache: {{image: "{REDIS_IMAGE}", networks: [shop]}}
@@ -101,6 +106,7 @@ def nothing_changes(site: Site) -> Iterator[None]:
         f"file {site.directory}/data/",
         "file /var/lib/containerd/",
         "file /tmp/runc-process",
+        "mount /run/docker/runtime-runc/",
         "route local fe80:",
     )
 
@@ -161,7 +167,7 @@ class TestShop:
     @pytest.fixture(scope="class")
     @staticmethod
     def customer(shop: Shop) -> Iterator[Customer]:
-        with ordering(shop) as one:
+        with ordering(shop, ORDER_PAUSE_S) as one:
             yield one
 
     @pytest.fixture(scope="class")
@@ -187,6 +193,7 @@ class TestShop:
         assert "Downtime" in said
         assert DATABASE_PASSWORD not in said
 
+    @pytest.mark.variant(of="test_a_file_outside_the_volumes_stops_it_before_any_change")
     def test_a_variable_from_a_shell_stops_it_before_any_change(self, shop: Shop) -> None:
         shop.run("DATABASE_PASSWORD=typed-in-a-shell docker compose up -d --no-deps worker")
         try:
@@ -209,6 +216,7 @@ class TestShop:
         print(said)
         assert "/app/report.csv" in said
 
+    @pytest.mark.variant(of="test_a_file_outside_the_volumes_stops_it_before_any_change")
     def test_a_network_shared_with_another_project_stops_it_before_any_change(
         self, shop: Shop
     ) -> None:
@@ -286,7 +294,7 @@ class TestKiosk:
     @pytest.fixture(scope="class")
     @staticmethod
     def customer(kiosk: Kiosk) -> Iterator[Customer]:
-        with ordering(kiosk) as one:
+        with ordering(kiosk, ORDER_PAUSE_S) as one:
             yield one
 
     def test_a_second_run_finishes_when_the_laptops_command_is_killed(
@@ -329,9 +337,9 @@ class TestKiosk:
     @pytest.mark.parametrize(
         ("phase", "phase_of_undo"),
         [
-            (phases.STORING, phases.REMOVING_STACK),
+            pytest.param(phases.STORING, phases.REMOVING_STACK, marks=ANOTHER_PHASE),
             (phases.PREPARING, phases.RETURNING_DATA),
-            (phases.STOPPING, phases.STARTING),
+            pytest.param(phases.STOPPING, phases.STARTING, marks=ANOTHER_PHASE),
         ],
         ids=["storing-removing", "preparing-returning", "stopping-starting"],
     )

@@ -1,4 +1,4 @@
-"""A program that places orders at a site until its input ends: order_client.py PORT ADDRESS...
+"""Places orders at a site until its input ends: order_client.py PAUSE PORT ADDRESS...
 
 It prints the number and the monotonic time of each order that the site has acknowledged. It repeats
 no order, and after a failure it goes on with the next address, as with several records in DNS.
@@ -12,7 +12,6 @@ import time
 from contextlib import closing
 from http import HTTPStatus
 
-PAUSE_S = 0.1
 CONNECT_LIMIT_S = 0.5  # a packet that is dropped during a switch must not count as a longer outage
 ANSWER_LIMIT_S = 5
 
@@ -28,7 +27,7 @@ def is_acknowledged(address: str, port: int, number: int) -> bool:
             return False
 
 
-def main(port: str, *addresses: str) -> None:
+def main(pause_s: str, port: str, *addresses: str) -> None:
     turns = itertools.cycle(addresses)
     address = next(turns)
     for number in itertools.count(1):
@@ -36,7 +35,7 @@ def main(port: str, *addresses: str) -> None:
             print(number, time.monotonic(), flush=True)
         else:
             address = next(turns)
-        readable, _, _ = select.select([sys.stdin], [], [], PAUSE_S)
+        readable, _, _ = select.select([sys.stdin], [], [], float(pause_s))
         if readable:
             return
 

@@ -25,6 +25,8 @@ DATABASE_PASSWORD = "canary-of-the-shop"
 NEW_ORDERS = 3
 """So many more orders show that a site serves."""
 
+ORDER_PAUSE_S = 0.1
+
 OUTAGE_S = 1.0
 """A site that acknowledges no order for longer than this is down, and not just busy."""
 
@@ -161,9 +163,9 @@ class Customer:
 
 
 @contextmanager
-def ordering(site: Site) -> Iterator[Customer]:
+def ordering(site: Site, pause_s: float = ORDER_PAUSE_S) -> Iterator[Customer]:
     """Have a customer at the laptop place orders as long as the context lasts."""
-    program = (sys.executable, str(ROOT / "tests/support/order_client.py"))
+    program = (sys.executable, str(ROOT / "tests/support/order_client.py"), str(pause_s))
     command = site.servers.hosts.argv_on_laptop(*program, str(site.port), *site.servers.addresses)
     with (
         tempfile.NamedTemporaryFile() as log,

@@ -21,7 +21,7 @@ services:
       - postgres_data:/var/lib/postgresql/data
     healthcheck:
       test: [CMD, pg_isready, -h, 127.0.0.1, -U, shop]
-      interval: 2s
+      interval: 5s
       retries: 60
 
   redis:
