@@ -130,7 +130,7 @@ def login(*, plain_file: bool) -> None:
 @team.command("logout")
 def logout() -> None:
     """Delete your personal token from this machine. It stays valid until 'stack team rm'."""
-    has_login = bool(known_managers(os.environ).token)
+    has_login = bool(known_managers(os.environ, in_any_context=True).token)
     if has_login:
         remember_cluster("", os.environ)
     was_in_helper = erase_token(os.environ)

@@ -196,7 +196,8 @@ def find_manager() -> str:
     Connecting to it also updates the stored list of managers.
     """
     if url := remembered_host(None, os.environ):
-        with suppress(StackError), FollowingClient.at(url) as client:
+        host = None if known_managers(os.environ).token else url  # a named host gets no login
+        with suppress(StackError), FollowingClient.at(host) as client:
             return client.endpoint.url if client.info()["Swarm"].get("ControlAvailable") else ""
     return ""
 

@@ -49,8 +49,12 @@ def own_cluster(environment: Mapping[str, str]) -> str:
     return known_managers(environment).last_used
 
 
-def known_managers(environment: Mapping[str, str]) -> KnownManagers:
+def known_managers(
+    environment: Mapping[str, str], *, in_any_context: bool = False
+) -> KnownManagers:
     """Return the manager that has answered last, and all managers by node ID, as values of -H.
+
+    There are none while another context takes precedence, except with `in_any_context`.
 
     Raises:
         UsageError: the file is invalid.
@@ -62,7 +66,7 @@ def known_managers(environment: Mapping[str, str]) -> KnownManagers:
         found = json.loads(Path(path).read_bytes())
         # Adding "" raises a TypeError for a value that is not a string.
         managers = {key: "" + url for key, url in found.get("managers", {}).items()}
-        applies = found["context"] == _context(environment)
+        applies = in_any_context or found["context"] == _context(environment)
         if not applies:
             return NO_MANAGERS
         return KnownManagers("" + found["host"], managers, "" + found.get("token", ""))

@@ -15,6 +15,7 @@ from cluster.commands.tokens import find_token
 from cluster.errors import NotLeader
 from cluster.store.added_members import additions_in
 from stack.cli.main import run
+from stack.console.remembered_manager import find_manager
 from stack.engine_api.well_known import TOKEN_PORT
 from tests.compat.memory_node import MemoryNode
 from tests.support.all_routes import ROUTES
@@ -216,3 +217,23 @@ async def test_a_person_gets_the_dashboard_on_the_port_for_tokens(shell: Shell) 
             assert (page.status, page.content_type) == (200, "text/html")
         async with session.get(url, ssl=False) as refusal:
             assert refusal.status == 401
+
+
+async def test_a_logout_deletes_the_token_while_another_context_is_current(
+    shell: Shell, laptop: Laptop
+) -> None:
+    await laptop(*LOGIN, token=await add(shell, "alice"))
+    directory = shell.directory / "laptop"
+    (directory / "config.json").write_text('{"currentContext": "other"}')
+    said = await laptop("team", "logout")
+    assert not (directory / "stackyard.json").exists()
+    assert "Logged out" in said
+
+
+@pytest.mark.parametrize("options", [(), ("--read-only",)])
+async def test_the_cluster_of_a_login_is_found_to_work(
+    shell: Shell, laptop: Laptop, options: tuple[str, ...]
+) -> None:
+    """Otherwise the rehearsal of a restore would take the place of that cluster."""
+    await laptop(*LOGIN, token=await add(shell, "alice", *options))
+    assert await asyncio.to_thread(find_manager) == f"tcp://{HOST}:{TOKEN_PORT}"
