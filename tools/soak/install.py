@@ -18,6 +18,7 @@ import functools
 import platform
 import re
 import shlex
+import shutil
 import subprocess
 import sys
 import tempfile
@@ -34,6 +35,7 @@ from stack.hosts.building.libraries import download_wheels, requirements_for
 from tests.support.proxy_lab import IMAGE, caddy_archive, pebble_command
 from tests.support.small_image import SMALL, busybox_archive
 from tools.lab.cluster import wait_for
+from tools.lab.ending import until_signal
 from tools.lab.host import ROOT, LabError, run
 from tools.lab.lab import Lab
 from tools.lab.ssh_hosts import SYSTEMS, SshHosts
@@ -160,7 +162,11 @@ class NewUser:
 
     def _publish_first(self) -> str:
         run("git", "clone", "--quiet", "--depth=1", f"file://{ROOT}", str(self._repository))
-        self._git("checkout", "--quiet", "--orphan", "published")  # pip cannot clone a shallow one
+        # pip asks for a partial clone, which never ends with a shallow repository.
+        shutil.rmtree(self._repository / ".git")
+        self._git("init", "--quiet", "--initial-branch=main")
+        self._git("config", "uploadpack.allowFilter", "true")  # as at a code host
+        self._git("add", "--all", "--force")
         if self._source == "wheel":
             version = self._repository / "stack/version.py"
             version.write_text(re.sub(r'(?m)^(VERSION = .*)\.dev"', r'\1"', version.read_text()))
@@ -272,4 +278,4 @@ class NewUser:
 
 
 if __name__ == "__main__":
-    sys.exit(main())
+    sys.exit(until_signal(main))
