@@ -124,7 +124,7 @@ _path_options = option_group(
 @click.option(
     "--require-variables",
     is_flag=True,
-    help="Fail if a ${VARIABLE} in the compose file is not set and has no default.",
+    help="Fail if a ${VARIABLE} in a compose or environment file is not set and has no default.",
 )
 @click.option(
     "--protect-data",
