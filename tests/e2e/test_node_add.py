@@ -1,7 +1,8 @@
 """`stack node add` and `stack node uninstall` on hosts that have only systemd, sshd and apt.
 
 The tests share three hosts, and each begins where the one before has ended. h1 has ufw, the
-logins of h2 have zsh, and h3 has a Docker Engine already.
+logins of h2 have zsh, and h3 has a Docker Engine already. The laptop's client is installed from a
+wheel.
 """
 
 from __future__ import annotations
@@ -16,8 +17,10 @@ from pathlib import Path
 
 import pytest
 
+from stack.engine_api.code_feature import reported_code
+from stack.hosts.building.interpreter import INTERPRETER_LOCK
 from tests.support.canary import listening
-from tests.support.packages import release_archive
+from tests.support.packages import install_client, release_archive
 from tests.support.proxy_lab import IMAGE, caddy_archive
 from tests.support.small_image import SMALL, busybox_archive
 from tests.support.webhook_receiver import PORT, RECEIVER
@@ -33,7 +36,6 @@ pytestmark = [
     pytest.mark.timeout(1800),  # hosts install their packages
 ]
 
-STACK = str(Path(sys.executable).with_name("stack"))
 HOSTS = (1, 2, 3)
 SHOP = f"""
 services:
@@ -73,8 +75,10 @@ FOUNDERS = ("admin@h1", "cloud@h2", "root@far")
 class Site:
     """The hosts, what they were like at first, and the user at the laptop."""
 
-    def __init__(self, hosts: SshHosts) -> None:
+    def __init__(self, hosts: SshHosts, directory: Path) -> None:
         self.hosts = hosts
+        self.client = str(install_client(directory))
+        self._cache = str(directory)
         self.package = ("--package", str(release_archive()))
         for name in ("zsh", "sudo-rs", "old-sudo-rs", "old-restic"):
             tool(name)  # hosts see what is there when they start
@@ -87,7 +91,9 @@ class Site:
         self.at_first = {host: hosts.state(host) for host in HOSTS}
 
     def stack(self, *arguments: str, code: int = 0, password: str = PASSWORD) -> str:
-        done = self.hosts.on_laptop(STACK, *arguments, variables={"STACK_SUDO_PASSWORD": password})
+        variables = {"STACK_SUDO_PASSWORD": password, "XDG_CACHE_HOME": self._cache}
+        variables["PYTHONPATH"] = ""  # which could put this checkout before the installed code
+        done = self.hosts.on_laptop(self.client, *arguments, variables=variables)
         assert done.returncode == code, done.stdout + done.stderr
         assert PASSWORD not in done.stdout + done.stderr
         return done.stdout + done.stderr
@@ -128,10 +134,10 @@ class Site:
 
 
 @pytest.fixture(scope="module")
-def site() -> Iterator[Site]:
+def site(tmp_path_factory: pytest.TempPathFactory) -> Iterator[Site]:
     with Lab("node-add", subnet="10.94.0.0/24") as lab:
         lab.down()  # what a run that was killed has left
-        yield Site(SshHosts(lab, with_engine=[3]))
+        yield Site(SshHosts(lab, with_engine=[3]), tmp_path_factory.mktemp("laptop"))
 
 
 def failure(said: str, host: str) -> str:
@@ -253,7 +259,7 @@ def test_the_same_command_finishes_after_a_cut_cable_and_a_locked_apt(site: Site
     hosts.run(1, "ufw limit 22/tcp")
     said = []
     with subprocess.Popen(
-        hosts.argv_on_laptop(STACK, "node", "add", *site.package, *FOUNDERS),
+        hosts.argv_on_laptop(site.client, "node", "add", *site.package, *FOUNDERS),
         env={**environment(), "STACK_SUDO_PASSWORD": PASSWORD},
         stdin=subprocess.DEVNULL, stdout=subprocess.PIPE, text=True,
     ) as adding:  # fmt: skip
@@ -287,7 +293,7 @@ def test_the_same_command_finishes_after_a_cut_cable_and_a_locked_apt(site: Site
 @pytest.mark.parametrize("unit", ["stackd", "stack-netd"])
 def test_the_daemons_run_on_the_python_that_the_packages_ship(site: Site, unit: str) -> None:
     """Most other tests use the Python of `.venv`, which is older and checks certificates less."""
-    locked = (ROOT / "packaging/interpreter.lock").read_text()
+    locked = INTERPRETER_LOCK.read_text()
     for host in (1, 2):
         pid = site.hosts.run(host, f"systemctl show --value --property MainPID {unit}").strip()
         interpreter = site.hosts.run(host, f"readlink /proc/{pid}/exe").strip()
@@ -296,13 +302,11 @@ def test_the_daemons_run_on_the_python_that_the_packages_ship(site: Site, unit: 
         assert f"/python-{version}-" in locked
 
 
-def test_the_third_manager_is_let_in_later_with_a_package_that_the_clone_builds(
-    site: Site, tmp_path: Path
+def test_the_third_manager_is_let_in_later_with_a_package_that_the_client_builds(
+    site: Site,
 ) -> None:
     hosts = site.hosts
     hosts.run(3, "docker swarm leave --force")
-    build = (f"{ROOT}/scripts/package", "--hosts", platform.machine(), f"--output={tmp_path}")
-    subprocess.run(build, check=True)  # for its downloads: the laptop reaches no registry
     old_restic = f"cp {tool('old-restic').resolve()}/usr/bin/restic /usr/local/bin"
     with site.changed(3, old_restic, "rm /usr/local/bin/restic"):
         said = site.stack("node", "add", "root@far")
@@ -324,6 +328,14 @@ def test_the_third_manager_is_let_in_later_with_a_package_that_the_clone_builds(
     ]
 
 
+def test_the_client_has_brought_the_code_of_the_release(site: Site) -> None:
+    """h1 has the archive of `scripts/package`, and h3 the one that the client has built."""
+    nodes = json.loads(site.stack("node", "inspect", "h1", "h3"))
+    (code,) = {reported_code(node["Description"]["Features"]) for node in nodes}
+    assert code
+    assert site.stack("cluster", "upgrade", "--dry-run").startswith("All nodes run")
+
+
 def test_the_laptop_deploys_without_any_setting(site: Site) -> None:
     hosts = site.hosts
     for host in HOSTS:
@@ -334,7 +346,7 @@ def test_the_laptop_deploys_without_any_setting(site: Site) -> None:
     for name in ("h2", "h3"):
         site.stack("node", "update", "--availability", "active", name)
     wait_for("the row", lambda: _rows(site) == ["row"])
-    refused = hosts.on_laptop(STACK, "-H", "ssh://guest@h1", "ls")
+    refused = hosts.on_laptop(site.client, "-H", "ssh://guest@h1", "ls")
     assert "Permission denied" in refused.stderr
 
 
@@ -426,7 +438,7 @@ def test_the_sudo_rule_is_off_while_its_manager_is_demoted(site: Site) -> None:
     site.stack("-H", "ssh://root@h2", "node", "demote", "h1")
     wait_for("the rule to be off", lambda: not has_rule())
     site.stack("-H", "ssh://root@h2", "node", "promote", "h1")
-    use = (STACK, "cluster", "use", "admin@h1")
+    use = (site.client, "cluster", "use", "admin@h1")
     wait_for("the laptop to get in again", lambda: not site.hosts.on_laptop(*use).returncode)
 
 

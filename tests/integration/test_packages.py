@@ -15,6 +15,7 @@ import pytest
 
 from cluster.store.formats import NEWEST_FORMAT
 from stack.hosts.building.interpreter import INTERPRETER_LOCK
+from stack.hosts.building.own_code import running_code
 from stack.version import package_version
 from tests.support.packages import WHOLE_PACKAGE, release_archive, release_deb
 from tools.lab.host import ROOT
@@ -62,6 +63,7 @@ def test_the_archive_runs_in_any_directory_whatever_python_the_user_has(
     release = json.loads((unpacked / "release.json").read_text())
     assert (release["version"], release["format"]) == (package_version(), NEWEST_FORMAT)
     assert (release["architecture"], release["glibc"]) == (platform.machine(), "2.28")
+    assert release["code"] == running_code().digest  # which a client in the clone would bring
 
 
 def test_the_archive_names_no_directory_of_a_build_and_has_its_licences(unpacked: Path) -> None:

@@ -4,10 +4,17 @@ from __future__ import annotations
 
 import fcntl
 import hashlib
+import platform
 import shutil
 import subprocess
+import sys
+import sysconfig
+import venv
 from pathlib import Path
 
+from stack.hosts.building.conda_downloads import download
+from stack.hosts.building.interpreter import pinned
+from stack.hosts.building.libraries import wheels
 from stack.version import source_version
 
 ROOT = Path(__file__).resolve().parents[2]
@@ -37,6 +44,28 @@ def release_archive(source: str | Path = ROOT) -> Path:
 def release_deb(source: str | Path = ROOT) -> Path:
     """Return the same as a package for Debian."""
     return _built("*.deb", source)
+
+
+def install_client(directory: Path) -> Path:
+    """Install the wheel of this checkout into a new environment, and return its `stack`.
+
+    The libraries are those of `.venv`. `directory`/stackyard becomes a cache with all downloads, as
+    after an earlier command, since no registry can be reached from the lab.
+    """
+    venv.create(directory / "client", symlinks=True)
+    python = directory / "client/bin/python"
+    (own,) = directory.glob("client/lib/*/site-packages")
+    build = [sys.executable, "-m", "hatchling", "build", "-t", "wheel", "-d", directory]
+    subprocess.run(build, cwd=ROOT, check=True, capture_output=True)
+    pip = [sys.executable, "-m", "pip", f"--python={python}", "install", "--quiet", "--no-index"]
+    subprocess.run([*pip, "--no-deps", "--no-compile", *directory.glob("*.whl")], check=True)
+    (own / "libraries.pth").write_text(sysconfig.get_path("purelib"))
+
+    for pin in pinned(platform.machine()).values():
+        download(pin.url, pin.digest, _BUILT.parent)
+    wheels(platform.machine(), (ROOT / "requirements.lock").read_text(), _BUILT.parent)
+    (directory / "stackyard").symlink_to(_BUILT.parent)
+    return python.with_name("stack")
 
 
 def _built(pattern: str, source: str | Path) -> Path:
