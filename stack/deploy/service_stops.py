@@ -77,7 +77,7 @@ def _nodes_with_tasks(client: EngineClient, name: str) -> list[Node]:
 
 
 def _is_down(node: Node) -> bool:
-    return node["Status"]["State"] == "down"
+    return bool(node["Status"]["State"] == "down")
 
 
 def _may_still_run(name: str, node: Node) -> str:

@@ -346,6 +346,7 @@ def test_the_laptop_deploys_without_any_setting(site: Site) -> None:
     for name in ("h2", "h3"):
         site.stack("node", "update", "--availability", "active", name)
     wait_for("the row", lambda: _rows(site) == ["row"])
+    assert "admin@h1" in site.stack("audit", "--stack", "shop"), "the user behind sudo"
     refused = hosts.on_laptop(site.client, "-H", "ssh://guest@h1", "ls")
     assert "Permission denied" in refused.stderr
 
@@ -428,6 +429,13 @@ def test_once_the_cluster_is_complete_the_same_command_adds_workers(site: Site) 
     assert "copying" not in said  # the build has the same bytes
     assert "ufw: opened 2372/tcp" in said
     assert site.roles() == {"h1": "manager", "h2": "manager", "h3": "worker"}
+
+    advice = "stack node add --promote root@far"
+    assert f"To promote h3: {advice}\n" in said
+    assert "It survives the loss of any 1 host" in site.stack(*advice.split()[1:])
+    assert site.roles()["h3"] == "manager"
+    site.stack("node", "demote", "h3")
+    wait_for("the demotion", lambda: site.roles().get("h3") == "worker", pause_s=1)
 
 
 def test_the_sudo_rule_is_off_while_its_manager_is_demoted(site: Site) -> None:

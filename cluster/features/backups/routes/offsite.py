@@ -121,7 +121,7 @@ async def delete_snapshots(api: RequestContext, request: ApiRequest) -> web.Stre
     name = request.query.get("volume", CLUSTER)
     wanted = [one for one in request.query.get("generations", "").split(",") if one]
     if bool(wanted) == lenient_flag(request.query, "all"):
-        raise InvalidArgument("give either generations or all")
+        raise InvalidArgument("name the snapshots to delete, or pass all, but not both")
     setting = rules.the_offsite(api.store.view(), writes=True)
     setting.destination.repository(name)  # an invalid name must not reach the audit log
     return await job_begun(api, control.begin_delete(name, wanted), [name or "(cluster)"], None)

@@ -394,7 +394,10 @@ async def test_an_older_leader_s_refusal_of_a_shared_volume_names_key_and_upgrad
     assert re.match(r"compose.yaml:2: services.web.volumes: .*shared: true.*cluster upgrade", said)
 
 
-def test_an_older_leader_s_refusal_of_a_time_limit_names_key_and_upgrade() -> None:
+def test_an_older_leader_s_refusal_of_a_time_limit_names_key_and_upgrade(
+    tmp_path: Path, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    monkeypatch.chdir(tmp_path)
     keys = "{image: a, x-stack: {schedule: '@daily', time_limit: 1 hour}}"
     wanted = wanted_by(f"services:\n  web: {keys}\n")
     document = json.loads(wanted.services[0]["Labels"]["com.stackyard.ext"])
