@@ -97,6 +97,7 @@ async def test_a_preview_runs_beside_production_and_says_what_differs(cluster: C
         f"note: the preview has its own {names}",
         "note: the preview has no published ports for web",
         "note: the preview has one replica of web",
+        "note: the cluster now uses a feature of 0.5.0, and cannot be downgraded below that",
     ]
     assert "Preview shop-pr-1 expires at " in said
     assert (await cluster.get("/stacks/shop-pr-1"))["Preview"]["Lifetime"] == 72 * HOUR_NS
