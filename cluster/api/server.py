@@ -35,6 +35,7 @@ from cluster.api.routes import task_containers
 from cluster.api.routing import Route, RouteTable
 from cluster.api.scrape_endpoint import only_metrics
 from cluster.api.tcp_endpoint import TcpEndpoint, serve_when_free
+from cluster.api.tls_files import TlsFiles
 from cluster.api.tls_protocol import TlsProtocol
 from cluster.api.token_port import serve_remote_tokens
 from cluster.api.versions import NEWEST, check_version
@@ -133,15 +134,16 @@ class ApiServer:
         refusals = RefusalLog(self.clock)
         loop = asyncio.get_running_loop()
         servers: list[asyncio.Server] = []
-        remote = partial(_protocol_of, settings=settings, limit=token_limit, refusals=refusals)
+        protocol_of = partial(_protocol_of, refusals=refusals, clock=self.clock)
+        remote = partial(protocol_of, settings=settings, limit=token_limit)
         waiting = [group.create_task(serve_remote_tokens(context, remote), name="token port")]
         ports: list[int] = []
         try:
             for endpoint in tcp:
                 if endpoint.is_for_metrics:
-                    protocol = _protocol_of(endpoint, for_scrapes, scrape_limit, refusals)
+                    protocol = protocol_of(endpoint, for_scrapes, scrape_limit)
                 else:
-                    protocol = _protocol_of(endpoint, settings, limit, refusals)
+                    protocol = protocol_of(endpoint, settings, limit)
                 try:
                     server = await loop.create_server(protocol, endpoint.host, endpoint.port)
                 except OSError as error:
@@ -191,15 +193,19 @@ def _protocol_of(
     settings: ConnectionSettings,
     limit: ConnectionLimit,
     refusals: RefusalLog,
+    clock: Clock,
 ) -> Callable[[], asyncio.BaseProtocol]:
     context = endpoint.context
     if context is None and endpoint.is_for_metrics:
         return lambda: PlainRequestGate(ClientConnection(settings), limit)
     if context is None:
         return lambda: ClientConnection(settings)
-    return lambda: TlsProtocol(
-        context, limit, refusals, lambda: RequestGate(ClientConnection(settings))
-    )
+
+    def with_tls() -> TlsProtocol:
+        tls = context.refresh(clock.now()).context if isinstance(context, TlsFiles) else context
+        return TlsProtocol(tls, limit, refusals, lambda: RequestGate(ClientConnection(settings)))
+
+    return with_tls
 
 
 def listen(path: Path) -> socket.socket:

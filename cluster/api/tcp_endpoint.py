@@ -13,11 +13,12 @@ from contextlib import closing
 from typing import TYPE_CHECKING, Final, NamedTuple
 
 from cluster.log import log
-from cluster.model.units import Timestamp
 from cluster.task_group import listen
 
 if TYPE_CHECKING:
     import ssl
+
+    from cluster.api.tls_files import TlsFiles
 
 _RETRY_S: Final = 2.0
 
@@ -25,14 +26,13 @@ _RETRY_S: Final = 2.0
 class TcpEndpoint(NamedTuple):
     """A TCP address to serve on, with TLS unless `context` is None.
 
-    `expires_at` is when the server's certificate expires. An address that `is_for_metrics` serves
+    The context is either fixed, or follows a user's files. An address that `is_for_metrics` serves
     only metrics, and without TLS any client may read them.
     """
 
     host: str
     port: int
-    context: ssl.SSLContext | None = None
-    expires_at: Timestamp = Timestamp(0)
+    context: ssl.SSLContext | TlsFiles | None = None
     is_for_metrics: bool = False
 
 

@@ -39,7 +39,12 @@ _arrived: Final = memoryview(bytearray(64 * 1024))
 
 
 def server_context(
-    authority: Path, certificate: Path, key: Path, *, accepts_tokens: bool = False
+    authority: Path,
+    certificate: Path,
+    key: Path,
+    *,
+    accepts_tokens: bool = False,
+    password: str | None = None,
 ) -> ssl.SSLContext:
     """Return the TLS settings: the server's certificate, and which clients are accepted.
 
@@ -49,6 +54,7 @@ def server_context(
         key: PEM file of its private key.
         accepts_tokens: accept clients without a certificate, who then need a deploy token for each
             request; a certificate of another CA is rejected all the same.
+        password: of an encrypted key; with None, OpenSSL asks for it at the terminal.
 
     Raises:
         InvalidArgument: a file cannot be read or used; the message names it.
@@ -60,7 +66,7 @@ def server_context(
         context.load_verify_locations(cafile=str(authority))
     invalid = f"{certificate} and {key}: not a valid certificate and its key"
     with InvalidArgument.wraps(invalid, OSError):
-        context.load_cert_chain(str(certificate), str(key))
+        context.load_cert_chain(str(certificate), str(key), password)
     return context
 
 

@@ -12,6 +12,7 @@ from pathlib import Path
 from typing import TYPE_CHECKING, Final
 
 from cluster.api.convert.metrics import service_labels
+from cluster.api.tls_files import TlsFiles
 from cluster.ca.identity import expiry_of
 from cluster.clock import Clock
 from cluster.control.change_counts import ENDS_OF_ROLLOUTS, ENDS_OF_UPDATES
@@ -45,7 +46,7 @@ class NodeMetrics:
 
     def __init__(self, config: DaemonConfig, clock: Clock) -> None:
         self._hostname = config.hostname
-        self._tcp = config.tcp
+        self._tls_files = {one.context for one in config.tcp if isinstance(one.context, TlsFiles)}
         self._network_process = NetworkProcessClient(config.network_socket)
         self._clock = clock
         self._started_at = clock.now()
@@ -58,7 +59,8 @@ class NodeMetrics:
         """Add all metrics; `member` is the node's membership, None without one."""
         page.add(of_nodes.BUILD_INFO, 1, package_version())
         self._add_process(page)
-        for expires_at in {one.expires_at for one in self._tcp if one.expires_at}:
+        for files in self._tls_files:
+            expires_at = files.refresh(self._clock.now()).expires_at
             page.add(of_nodes.CERTIFICATE_EXPIRY, expires_at / SECOND_NS, "api")
         if member is None:
             return

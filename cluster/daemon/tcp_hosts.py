@@ -13,8 +13,7 @@ from typing import NamedTuple
 from urllib.parse import urlsplit
 
 from cluster.api.tcp_endpoint import TcpEndpoint
-from cluster.api.tls_protocol import server_context
-from cluster.ca.identity import expiry_of
+from cluster.api.tls_files import TlsFiles
 from cluster.errors import InvalidArgument
 
 TLS_PORT = 2376
@@ -68,15 +67,11 @@ def tcp_endpoints(
             "themselves by certificates "
             + ("(--insecure-tcp needs none, on 127.0.0.1)" if hosts else "(http:// needs none)")
         )
-    context = server_context(authority, certificate, key, accepts_tokens=accepts_tokens)
+    context = TlsFiles(authority, certificate, key, accepts_tokens=accepts_tokens)
     addresses = (_address(host, TLS_PORT) for host in hosts)
-    expires_at = expiry_of(certificate.read_text())
     return (
-        *(TcpEndpoint(host, port, context, expires_at) for host, port in addresses),
-        *(
-            TcpEndpoint(url.host, url.port, context, expires_at, is_for_metrics=True)
-            for url in secure
-        ),
+        *(TcpEndpoint(host, port, context) for host, port in addresses),
+        *(TcpEndpoint(url.host, url.port, context, is_for_metrics=True) for url in secure),
         *plain,
     )
 

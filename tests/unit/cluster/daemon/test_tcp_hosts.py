@@ -77,7 +77,6 @@ def test_metrics_have_their_own_addresses(tmp_path: Path) -> None:
     api, secure = endpoints("tcp://10.0.0.1", metrics=("https://0.0.0.0:9324",), directory=files)
     assert (api.is_for_metrics, secure.is_for_metrics) == (False, True)
     assert secure.context is api.context is not None
-    assert secure.expires_at > 0
     assert endpoints(metrics=("https://0.0.0.0:9324",), directory=files)[0].is_for_metrics
 
 
