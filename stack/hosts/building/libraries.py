@@ -1,6 +1,7 @@
 """Fetches the wheels of `requirements.lock` for the hosts' system, whatever this machine is.
 
 pip downloads them, so the user's settings of pip apply: index, logins, proxy and authorities.
+This module matches text of pip.
 """
 
 import os
@@ -15,6 +16,7 @@ from stack.hosts.building.errors import BuildError
 from stack.hosts.building.file_tree import Tree, below, unzipped
 from stack.hosts.building.target import NEWEST_GLIBC_MINOR, PYTHON, SITE_PACKAGES
 from stack.hosts.building.tool_calls import run
+from stack.hosts.building.uv_index import index_of_files, index_of_variables
 
 _ONLY_FOR_BUILDING: Final = ("packaging", "pip", "zstandard")
 """Hosts do without these libraries, as a client that runs from a package copies that package."""
@@ -109,16 +111,21 @@ def download_wheels(architecture: str, requirements: list[Requirement], director
                 *(f"--platform={tag}_{architecture}" for tag in tags),
                 *("--require-hashes", "--no-deps", f"--requirement={scratch}/lock"),
                 f"--dest={directory}",
-                variables={**search_path, **_index_of_uv()},
+                variables={**search_path, **_index_of_uv(search_path)},
             )
         except BuildError as error:
             advice = "check the connection, or set HTTPS_PROXY or PIP_INDEX_URL"
             raise BuildError(f"{error}; {advice}") from None
 
 
-def _index_of_uv() -> dict[str, str]:
+def _index_of_uv(search_path: dict[str, str]) -> dict[str, str]:
     """Return the variable that sends pip to the index which the user has set only for uv."""
-    index = os.environ.get("UV_DEFAULT_INDEX") or os.environ.get("UV_INDEX_URL")
-    if not index or os.environ.get("PIP_INDEX_URL"):
+    if os.environ.get("PIP_INDEX_URL"):
         return {}
-    return {"PIP_INDEX_URL": re.sub(r"^[\w.-]+=", "", index)}  # uv allows NAME=URL
+    if index := index_of_variables():
+        return {"PIP_INDEX_URL": index}
+    if index := index_of_files():
+        of_pip = run(sys.executable, "-Pm", "pip", "config", "list", variables=search_path)
+        if not re.search(r"(?m)^(global|download)\.index-url=", of_pip):
+            return {"PIP_INDEX_URL": index}
+    return {}

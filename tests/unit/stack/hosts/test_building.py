@@ -21,6 +21,7 @@ from stack.hosts.building.file_tree import File, sha256
 from stack.hosts.building.interpreter import _conda_files
 from stack.hosts.building.libraries import library_files, requirements_for
 from stack.hosts.building.own_code import code_of_wheel, installed_code
+from stack.hosts.building.uv_index import index_of_files
 
 PATH = "/conda-forge/linux-64/python-3-0.conda"
 CONTENT = b"an interpreter"
@@ -170,6 +171,70 @@ def test_pip_fetches_the_wheel_for_the_hosts_from_the_index_of_uv_and_checks_it(
     assert module("aarch64", lock) == b"aarch64"
     with pytest.raises(BuildError, match="a==1"):  # the cached wheel is not for this machine
         module("x86_64", lock)
+
+
+@pytest.fixture
+def uv_files(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> list[Path]:
+    """Empty files `uv.toml` of the user and of the system, and no other settings of uv."""
+    for name in ("UV_CONFIG_FILE", "UV_NO_CONFIG", "UV_DEFAULT_INDEX", "UV_INDEX_URL"):
+        monkeypatch.delenv(name, raising=False)
+    files = []
+    for name in ("XDG_CONFIG_HOME", "XDG_CONFIG_DIRS"):
+        monkeypatch.setenv(name, str(tmp_path / name))
+        files.append(tmp_path / name / "uv/uv.toml")
+        files[-1].parent.mkdir(parents=True)
+        files[-1].touch()
+    return files
+
+
+@pytest.mark.parametrize(
+    ("of_user", "of_system", "index"),
+    [
+        ("", "", ""),
+        ("index = [{url = 'extra'}]", "index-url = 'system'", "system"),
+        ("index-url = 'user'", "index-url = 'system'", "user"),
+        ("index-url = 'user'", "index = [{url = 'system', default = true}]", "system"),
+        ("index = [{url = 'a', default = true}]", "index = [{url = 'b', default = true}]", "a"),
+    ],
+)
+def test_the_files_of_uv_name_the_index_that_uv_takes(
+    uv_files: list[Path], monkeypatch: pytest.MonkeyPatch, of_user: str, of_system: str, index: str
+) -> None:
+    uv_files[0].write_text(of_user)
+    uv_files[1].write_text(of_system)
+    assert index_of_files() == index
+    monkeypatch.setenv("UV_NO_CONFIG", "1")
+    assert index_of_files() == ""
+
+
+@pytest.mark.parametrize("text", ["[[index", "index = 'a'", "index = [{default = true}]"])
+def test_an_invalid_file_of_uv_is_named(uv_files: list[Path], text: str) -> None:
+    uv_files[0].write_text(text)
+    with pytest.raises(BuildError, match=r"XDG_CONFIG_HOME/uv/uv\.toml: "):
+        index_of_files()
+
+
+@pytest.mark.slow
+@pytest.mark.parametrize(("of_pip", "asked"), [("", "uv"), ("index-url = {}/pip", "pip")])
+def test_pip_asks_the_index_in_the_file_of_uv_unless_it_has_its_own(
+    mirror: Mirror, uv_files: list[Path], monkeypatch: pytest.MonkeyPatch, of_pip: str, asked: str
+) -> None:
+    wheel = zipped(
+        {
+            "a-1.dist-info/METADATA": "Metadata-Version: 2.1\nName: a\nVersion: 1\n",
+            "a-1.dist-info/WHEEL": "Wheel-Version: 1.0\n",
+        }
+    )
+    name = "/a-1-py3-none-any.whl"
+    mirror.files = {name: wheel, f"/{asked}/a/": f'<a href="{name}">a</a>'.encode()}
+    url = f"http://{mirror.address}"
+    uv_files[0].write_text(f"[[index]]\nurl = '{url}/uv'\ndefault = true\n")
+    settings = uv_files[0].with_name("pip.conf")
+    settings.write_text(f"[global]\n{of_pip.format(url)}\n")
+    for variable in ("PIP_INDEX_URL", "PIP_EXTRA_INDEX_URL", "PIP_FIND_LINKS"):
+        monkeypatch.delenv(variable, raising=False)
+    monkeypatch.setenv("PIP_CONFIG_FILE", str(settings) if of_pip else "/dev/null")
+    assert library_files("x86_64", f"a==1 --hash=sha256:{sha256(wheel)}", settings.parent)
 
 
 def test_the_libraries_of_a_package_do_not_depend_on_the_machine_that_builds_it() -> None:
