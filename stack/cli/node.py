@@ -37,7 +37,14 @@ _COLUMNS = {
 }
 
 
-@click.group(commands=LazyCommands(add="cli.node_hosts:add", uninstall="cli.node_hosts:uninstall"))
+_OVER_SSH: Final = {
+    "add": "cli.node_hosts:add",
+    "close-ports": "cli.node_hosts:close_ports",
+    "uninstall": "cli.node_hosts:uninstall",
+}
+
+
+@click.group(commands=LazyCommands(**_OVER_SSH))
 def node() -> None:
     """Manage nodes."""
 
@@ -368,8 +375,27 @@ def remove(client: EngineClient, names: tuple[str, ...], *, force: bool) -> None
     """
     name_cluster()
     for one in [_find(client, name) for name in names]:
+        warning = _open_ports_warning(client, one)
         client.remove_node(one["ID"], force=force)
         say(one["ID"])
+        if warning:
+            print_warnings([warning])
+
+
+def _open_ports_warning(client: EngineClient, removed: Node) -> str:
+    """Say how to close the firewalls that 'stack node add' has opened to a node, if it has."""
+    from stack.hosts.destination import SSH_LABEL, address_of  # only this command needs it
+
+    if SSH_LABEL not in (removed["Spec"].get("Labels") or {}):
+        return ""
+    address = address_of(removed)
+    in_use = [address_of(one) for one in client.nodes() if one["ID"] != removed["ID"]]
+    if not address or address in in_use:
+        return ""
+    return (
+        f"ufw or firewalld on the other nodes may still let {address} reach the cluster's ports:"
+        f" run 'stack node close-ports {quote(address)}'"
+    )
 
 
 @repeated_if_changed

@@ -1,4 +1,4 @@
-"""``stack node add``, ``node uninstall`` and ``cluster upgrade``: work on hosts through ssh.
+"""``stack node add``, ``uninstall``, ``close-ports`` and ``cluster upgrade``: they use ssh.
 
 A fleet (`stack.hosts.fleet`) works on several hosts at once, and records which of them failed.
 """
@@ -38,6 +38,7 @@ from stack.features.volumes.transfers import move_volume
 from stack.hosts.adding import Addition, Request
 from stack.hosts.destination import Destination, parse_destination
 from stack.hosts.fleet import Fleet
+from stack.hosts.former_addresses import close_firewalls
 from stack.hosts.host import PASSWORD_VARIABLE, Host
 from stack.hosts.nodes import is_encrypted
 from stack.hosts.package import Packages
@@ -196,6 +197,23 @@ def uninstall(
             remember_manager if is_remembered else lambda _: None,
         )
         raise_failures(fleet, removal.hosts, removal.advice_for_dead_hosts())
+
+
+@click.command("close-ports")
+@click.argument("addresses", nargs=-1, required=True, metavar="ADDRESS...")
+@pass_client
+def close_ports(client: EngineClient, addresses: tuple[str, ...]) -> None:
+    """Close the nodes' firewalls to removed hosts, over SSH.
+
+    Deletes the rules of ufw or firewalld that 'stack node add' has made for these IP addresses.
+    Run it after 'stack node rm'; 'stack node uninstall' does it by itself.
+    """
+    try:
+        checked = sorted({*map(checked_address, addresses)})
+    except StackError as error:
+        raise UsageError(str(error)) from None
+    with open_fleet() as fleet:
+        raise_failures(fleet, close_firewalls(client, fleet, checked))
 
 
 def with_address(text: str) -> tuple[Destination, str]:

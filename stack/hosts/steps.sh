@@ -97,6 +97,9 @@ open_firewall() {
     done
 }
 
+# Prints the addresses for which open_firewall has made rules.
+opened_addresses() { [ ! -e $RECORD/firewall ] || cut -d ' ' -f 1 $RECORD/firewall; }
+
 # Removes the rules that open_firewall has made for some addresses, or for all.
 close_firewall() {
     [ -d $RECORD ] || return 0

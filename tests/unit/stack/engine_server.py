@@ -201,6 +201,9 @@ class EngineServer:
                 return self.nodes
             case "GET", ["nodes", name]:
                 return self._node(name)
+            case "DELETE", ["nodes", name]:
+                self.nodes.remove(self._node(name))
+                return None
             case "POST", ["nodes", name, "update"]:
                 node = self._node(name)
                 if int(query["version"]) != node["Version"]["Index"]:

@@ -375,6 +375,33 @@ def test_a_node_that_joined_again_is_distinguished_from_its_old_entry(cli: Cli) 
     )
 
 
+@pytest.mark.parametrize(
+    ("labels", "address", "is_said"),
+    [
+        ({"com.stackyard.ssh": "root@lost"}, "10.0.0.9", True),
+        ({"com.stackyard.ssh": "root@lost"}, "10.0.0.1", False),  # it has joined again
+        ({}, "10.0.0.9", False),
+    ],
+)
+def test_the_removal_of_an_added_host_says_how_to_close_its_ports(
+    cli: Cli, labels: dict[str, str], address: str, is_said: bool
+) -> None:
+    status = {"State": "down", "Addr": address}
+    cli.engine.nodes[0]["ManagerStatus"]["Addr"] = "10.0.0.1:2377"
+    lost = {"ID": "lost", "Description": {"Hostname": "lost"}, "Spec": {"Labels": labels}}
+    cli.engine.nodes.append({**lost, "Status": status})
+    assert cli("node", "rm", "lost") == "lost\n"
+    assert cli.err.endswith(f"run 'stack node close-ports {address}'\n") == is_said
+
+
+def test_ports_are_not_closed_to_a_node_or_to_what_is_no_address(cli: Cli) -> None:
+    cli.engine.nodes[0]["ManagerStatus"]["Addr"] = "10.0.0.1:2377"
+    cli("node", "close-ports", "10.0.0.9", "10.0.0.1", code=1)
+    assert "10.0.0.1 is the address of node alpha" in cli.err
+    cli("node", "close-ports", "any", code=2)
+    assert "'any' is not an IP address" in cli.err
+
+
 def test_a_cluster_is_initialized_joined_and_left(cli: Cli) -> None:
     assert (
         "    stack cluster join --token SWMTKN-1-w 10.0.0.1:2377"
