@@ -41,10 +41,19 @@ node_options = option_group(
 
 
 def print_address_warnings(node: Json, info: Json) -> None:
-    """Print the warnings in ``GET /info`` if the user has given --advertise-addr."""
+    """Print the warnings about the addresses that the user has given; `info` is ``GET /info``."""
+    swarm = info.get("Swarm") or {}
     if node["AdvertiseAddr"]:
-        warnings = (info.get("Swarm") or {}).get("Warnings") or ()
+        warnings = swarm.get("Warnings") or ()
         print_warnings(str(warning).removeprefix("WARNING: ") for warning in warnings)
+    data_path = node["DataPathAddr"]
+    if data_path and data_path not in (node["AdvertiseAddr"], swarm.get("NodeAddr")):
+        text = (
+            f"container traffic uses {data_path}, for which 'stack node add' opens no firewall:"
+            " on all nodes, allow the cluster's UDP ports (4788 and 4789 by default) from the"
+            " others' data path addresses"
+        )
+        print_warnings([text])
 
 
 UNPRIVILEGED_PORT = click.IntRange(1024, 65535)

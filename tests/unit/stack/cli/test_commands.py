@@ -402,6 +402,17 @@ def test_ports_are_not_closed_to_a_node_or_to_what_is_no_address(cli: Cli) -> No
     assert "'any' is not an IP address" in cli.err
 
 
+@pytest.mark.parametrize("command", [("init",), ("join", "--token", "SWMTKN-1-w", "10.0.0.2")])
+def test_a_separate_data_path_is_said_to_need_open_ports(
+    cli: Cli, command: tuple[str, ...]
+) -> None:
+    advertising = ("cluster", *command, "--advertise-addr", "10.0.0.1")
+    cli(*advertising, "--data-path-addr", "eth1")
+    assert "container traffic uses eth1, for which 'stack node add' opens no firewall" in cli.err
+    cli(*advertising, "--data-path-addr", "10.0.0.1")
+    assert not cli.err
+
+
 def test_a_cluster_is_initialized_joined_and_left(cli: Cli) -> None:
     assert (
         "    stack cluster join --token SWMTKN-1-w 10.0.0.1:2377"
