@@ -251,13 +251,16 @@ def _consequences(
     sentences = [
         f"The data of {names} on {home.shown_name} is replaced by that of {then}.",
         "The services that use it stop for a moment.",
-        "What was written after the newest backup is lost. Later backups stay, as stale ones.",
     ]
     if backs_up:
         sentences.append(
-            "The present data is backed up first. If that fails or takes over"
-            f" {_BACKUP_MINUTES} minutes, the restore goes on without that backup."
+            "The present data is backed up first, and what is written after that is lost. If this"
+            f" backup fails or takes over {_BACKUP_MINUTES} minutes, the restore goes on, and all"
+            " that was written after the newest earlier backup is lost."
         )
+    else:
+        sentences.append("What was written after the newest backup is lost.")
+    sentences.append("Later backups stay, as stale ones.")
     replaced = {*chosen.names, *groups.below_dumps(state, chosen.dumps)}
     sentences += [
         f"Volume {volume} has no backup from that time, and is unchanged."

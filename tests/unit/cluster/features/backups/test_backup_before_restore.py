@@ -60,3 +60,12 @@ async def test_a_restore_goes_on_without_a_backup(
     assert lab.present() == before
     [warning] = [line for line in lab.said if line.startswith("warning: the present data was not")]
     assert obstacle in warning
+
+
+async def test_the_question_says_which_writes_are_lost(lab: Lab, days: Days) -> None:
+    chosen = await days.run(0)
+    for backs_up in (True, False):
+        plan = restores.plan_restore(lab.store.view(), "data", chosen, None, backs_up=backs_up)
+        text = " ".join(plan.consequences)
+        assert ("is backed up first" in text) == backs_up
+        assert ("after the newest backup is lost" in text) != backs_up
