@@ -90,6 +90,22 @@ def read_site_certificate(pem: bytes) -> SiteCertificate | None:
         return None
 
 
+def issuer_key_and_serial(pem: bytes) -> tuple[bytes, bytes]:
+    """Return the identifier of the key that has signed a certificate, and its serial as in DER.
+
+    Raises:
+        ValueError: the certificate is unreadable, or does not name that key.
+    """
+    certificate = x509.load_pem_x509_certificate(pem)
+    serial = certificate.serial_number
+    for extension in certificate.extensions:
+        value = extension.value
+        if isinstance(value, x509.AuthorityKeyIdentifier) and value.key_identifier:
+            length = serial.bit_length() // 8 + 1  # with room for the sign
+            return value.key_identifier, serial.to_bytes(length, signed=True)
+    raise ValueError("the certificate does not name the key of its issuer")
+
+
 def _expiry(certificate: x509.Certificate) -> Timestamp:
     return Timestamp(int(certificate.not_valid_after_utc.timestamp()) * SECOND_NS)
 

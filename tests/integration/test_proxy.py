@@ -63,7 +63,9 @@ class Site:
 
         wait_for(name, listens)
 
-    def start_pebble(self, http_port: int, reuse: int = 0, **settings: object) -> tuple[str, ...]:
+    def start_pebble(
+        self, http_port: int, reuse: int = 0, release: str = "pebble", **settings: object
+    ) -> tuple[str, ...]:
         port, dns = free_port(), f"{HERE}:{free_port()}"
         self.start(
             "dns", self._dns_api, str(tool("pebble") / "usr/bin/pebble-challtestsrv"),
@@ -71,7 +73,7 @@ class Site:
             "-http01=", "-https01=", "-tlsalpn01=", "-defaultIPv6=",
         )  # fmt: skip
         ports = (port, free_port(), http_port, self.https)
-        command = pebble_command(self.top, HERE, ports, 90 * DAY_S, reuse)
+        command = pebble_command(self.top, HERE, ports, 90 * DAY_S, reuse, release)
         config = Path(command[command.index("-config") + 1])
         config.write_text(
             json.dumps({"pebble": json.loads(config.read_text())["pebble"] | settings})

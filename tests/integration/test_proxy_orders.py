@@ -11,12 +11,14 @@ import aiohttp
 import pytest
 from aiohttp import web
 
-from cluster.ca.account_key import base64url
+from cluster.ca.account_key import AccountKey, base64url
 from cluster.ca.authority import Authority
-from cluster.features.proxy import acme, storage
+from cluster.features.proxy import acme, renewal_info, storage
 from cluster.features.proxy.issuer import Issuer
+from cluster.features.proxy.renewal_info import RenewalInfo
+from cluster.model.units import SECOND_NS
 from stack.features.proxy import probe
-from tests.integration.test_proxy import CERTIFICATE, HERE, Site, shop, site
+from tests.integration.test_proxy import CERTIFICATE, HERE, HOUR_S, Site, shop, site
 from tests.support.free_port import free_port
 from tests.support.manual_clock import ManualClock
 from tests.support.proxy_leader import leading, run_tasks
@@ -107,6 +109,94 @@ async def test_a_replacement_that_fails_is_repeated_although_the_certificate_is_
     await site.lead()
     assert storage.key_pairs(site.shop.state) != leaked
     assert not site.findings()
+
+
+async def revoke(site: Site) -> None:
+    """Revoke the certificate of a.test, as anyone can who has its key."""
+    ca = storage.authority_of(site.shop.state)
+    files = storage.read(site.shop.state, ca.directory("a.test"))
+    leaf = files["a.test.crt"].decode().partition(ssl.PEM_FOOTER)[0] + ssl.PEM_FOOTER
+    async with aiohttp.ClientSession(connector=aiohttp.TCPConnector(ssl=False)) as session:
+        urls = await (await session.get(ca.url)).json()
+        client = acme.AcmeClient(session, AccountKey(files["a.test.key"]), None)
+        client._nonce_url = urls["newNonce"]
+        payload = {"certificate": base64url(ssl.PEM_cert_to_DER_cert(leaf))}
+        await client._post(urls["revokeCert"], payload)
+
+
+async def test_a_revoked_certificate_is_replaced_within_the_limits(site: Site) -> None:
+    async def certificates_after(hours: int) -> int:
+        site.clock.advance(hours * HOUR_S)
+        await site.lead()
+        assert not site.findings()
+        return site.count("certificates")
+
+    await site.up(*site.start_pebble(site.http, reuse=100, release="new-pebble"))
+    site.point_at(HERE)
+    await site.deploy("a.test")
+    assert await certificates_after(6) == 1
+    revoked = await site.get("https://a.test/", *CERTIFICATE)
+    await revoke(site)
+    assert await certificates_after(0) == 2
+    served = await site.get("https://a.test/", *CERTIFICATE)
+    assert "Pebble" in served
+    assert served != revoked
+
+    await revoke(site)
+    assert await certificates_after(5) == 2
+    assert await certificates_after(1) == 3
+    await revoke(site)
+    assert await certificates_after(6) == 4
+    await revoke(site)
+    assert await certificates_after(6) == 4, "the fifth of a week is for the user"
+
+
+async def test_only_a_usable_answer_of_the_authority_advises_a_renewal(
+    site: Site, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    past = {"start": "2020-01-01T00:00:00Z", "end": "2020-01-02T00:00:00Z"}
+    directory = {}
+    answers: list[web.Response | None] = []
+
+    async def authority(request: web.BaseRequest) -> web.Response:
+        if request.path == "/dir":
+            return web.json_response(directory)
+        answer = answers.pop()
+        if answer is None:
+            await asyncio.sleep(1)
+            return web.json_response({"suggestedWindow": past})
+        return answer
+
+    await site.up(*site.start_pebble(site.http))
+    site.point_at(HERE)
+    await site.deploy("a.test")
+    pem = storage.key_pairs(site.shop.state)["a.test"]
+    pebble = storage.authority_of(site.shop.state)
+    now_s = site.clock.now() // SECOND_NS
+    assert not await RenewalInfo().advises_renewal(pebble, "a.test", pem, now_s)
+
+    address = f"http://{HERE}:{await serve(site, authority)}"
+    directory["renewalInfo"] = f"{address}/info"
+    ca = pebble._replace(url=f"{address}/dir")
+    info = RenewalInfo()
+    for answer in (
+        web.json_response({"suggestedWindow": past}, status=500),
+        web.Response(text="<html>"),
+        web.json_response({"suggestedWindow": {"start": past["end"], "end": past["start"]}}),
+        web.json_response({"suggestedWindow": {**past, "end": None}}),
+    ):
+        answers.append(answer)
+        now_s += 6 * HOUR_S
+        assert not await info.advises_renewal(ca, "a.test", pem, now_s)
+        assert not answers
+
+    answers.append(web.json_response({"suggestedWindow": past}))
+    assert not await info.advises_renewal(ca, "a.test", pem, now_s + HOUR_S), "asked too often"
+    assert await info.advises_renewal(ca, "a.test", pem, now_s + 6 * HOUR_S)
+
+    answers.append(None)
+    monkeypatch.setattr(renewal_info, "_TIMEOUT_S", 0.1)
+    assert not await RenewalInfo().advises_renewal(ca, "a.test", pem, now_s)
 
 
 async def test_an_order_survives_lost_responses_and_errors_of_the_server(

@@ -66,11 +66,17 @@ def set_names(lab: Lab, addresses: Mapping[str, str]) -> None:
 
 
 def pebble_command(
-    directory: Path, address: str, ports: tuple[int, int, int, int], lifetime_s: int, reuse: int = 0
+    directory: Path,
+    address: str,
+    ports: tuple[int, int, int, int],
+    lifetime_s: int,
+    reuse: int = 0,
+    release: str = "pebble",
 ) -> list[str]:
     """Configure Pebble; `ports` are those of ACME, its root, and its checks by HTTP and TLS.
 
     It rejects a fifth of all nonces, and reuses `reuse` percent of the valid authorizations.
+    `release` is the name of its tool.
     """
     run(
         "openssl", "req", "-x509", "-newkey", "ec", "-pkeyopt", "ec_paramgen_curve:P-256", "-nodes",
@@ -87,7 +93,7 @@ def pebble_command(
         "certificateValidityPeriod": lifetime_s,
     }
     (directory / "pebble.json").write_text(json.dumps({"pebble": settings}))
-    program = str(tool("pebble") / "usr/bin/pebble")
+    program = str(tool(release) / "usr/bin/pebble")
     manners = ("PEBBLE_VA_NOSLEEP=1", f"PEBBLE_AUTHZREUSE={reuse}", "PEBBLE_WFE_NONCEREJECT=20")
     return ["env", *manners, program, "-strict", "-config", f"{directory}/pebble.json"]
 

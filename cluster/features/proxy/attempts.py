@@ -36,6 +36,10 @@ WEEK_S: Final = 7 * 86_400
 MAX_CERTIFICATES_PER_WEEK: Final = 5
 """Let's Encrypt's limit on certificates for the same domain."""
 
+ADVICE_EVERY_S: Final = 6 * HOUR_S
+"""How often the authority is asked whether to replace a certificate early. It may have only a day
+to revoke a certificate after it has learned of a problem."""
+
 _HTTP_CHALLENGE: Final = "http-01"
 _TLS_CHALLENGE: Final = "tls-alpn-01"
 
@@ -54,7 +58,7 @@ class Attempt(msgspec.Struct):
         is_here: whether the domain has led to this cluster since the failures began.
         error: why the last order that has ended has failed.
         challenge: what the proxy's replicas answer while the order runs, in JSON.
-        is_requested: whether a user has asked for an order that has not ended yet.
+        is_requested: whether a user or the authority has asked for an order that has not ended yet.
         retry_after_s: the part of the pause that the authority has demanded.
         failed_at_s: when the last failed validations were, the oldest first.
         issued_at_s: when the last certificates were issued, the oldest first.
@@ -115,6 +119,17 @@ def next_attempt_s(last: Attempt, now_s: int, *, is_urgent: bool) -> int:
 def next_certificate_s(last: Attempt, now_s: int) -> int:
     """Return the Unix time from which the weekly limit allows a certificate, at least `now_s`."""
     return _below_limit_s(last.issued_at_s, MAX_CERTIFICATES_PER_WEEK, WEEK_S, now_s)
+
+
+def may_replace_early(last: Attempt, now_s: int) -> bool:
+    """Return whether the authority's advice may start an order before the certificate is due.
+
+    An authority may advise that for every certificate. So a new certificate stays for a while, and
+    the last one that the weekly limit allows is left to the user.
+    """
+    old_enough_s = _end_of_pause_s(last.at_s, ADVICE_EVERY_S, now_s)
+    allowed_s = _below_limit_s(last.issued_at_s, MAX_CERTIFICATES_PER_WEEK - 1, WEEK_S, now_s)
+    return max(old_enough_s, allowed_s) <= now_s
 
 
 def challenge_kind(attempt: Attempt, lacking_ports: Collection[int] = ()) -> str:

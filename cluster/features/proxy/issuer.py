@@ -2,6 +2,7 @@
 
 `attempts` decides when to order, `acme` talks to the certificate authority, and `storage` keeps the
 certificates, the account and the last attempt for each domain in the cluster's state.
+`renewal_info` learns of certificates that the authority wants to be replaced early.
 """
 
 import asyncio
@@ -23,6 +24,7 @@ from cluster.features.proxy import attempts, previews, storage
 from cluster.features.proxy.acme import AcmeClient
 from cluster.features.proxy.attempts import Attempt
 from cluster.features.proxy.certificates import own_certificate
+from cluster.features.proxy.renewal_info import RenewalInfo
 from cluster.log import log
 from cluster.model.cluster import RootCa
 from cluster.model.units import SECOND_NS
@@ -53,6 +55,7 @@ class Issuer:
         self._ordering = asyncio.Lock()
         self._probing = asyncio.Lock()
         self._previewing = asyncio.Lock()  # so other domains wait for one preview at most
+        self._renewal_info = RenewalInfo()
 
     async def make_placeholder(self) -> None:
         """Store the self-signed certificate, unless the cluster has one."""
@@ -62,9 +65,28 @@ class Issuer:
 
     async def renew(self, name: str) -> None:
         """Order a certificate for a domain if it needs one, unless its last attempt is recent."""
+        await self._follow_advice(name)
         is_of_preview = previews.is_of_preview(self._store.view(), name)
         async with self._previewing if is_of_preview else nullcontext():
             await self._renew(name, is_of_preview=is_of_preview)
+
+    async def _follow_advice(self, name: str) -> None:
+        """Request a new certificate as a user would, if the authority advises that."""
+        state = self._store.view()
+        now_s = self._clock.now() // SECOND_NS
+        ca = storage.authority_of(state)
+        last = storage.last_attempt(state, ca, name)
+        pem = storage.read(state, ca.directory(name)).get(f"{name}.crt")
+        if not ca.url or pem is None or not attempts.may_replace_early(last, now_s):
+            return
+        if own_certificate(state, name) or _needs_certificate(state, ca, name, last, now_s):
+            return
+        if await self._renewal_info.advises_renewal(ca, name, pem, now_s):
+            log.info("early renewal advised", domain=name)
+            files = {"attempt": encode(replace(last, is_requested=True))}
+            await self._store.update(
+                lambda tx: storage.write(ca.directory(name), files, self._new_id, tx)
+            )
 
     async def _renew(self, name: str, *, is_of_preview: bool) -> None:
         state = self._store.view()
