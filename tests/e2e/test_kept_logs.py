@@ -85,7 +85,11 @@ def test_runs_steps_and_long_lines_are_kept_and_other_drivers_are_left_alone(
     wait_for("both", lambda: found(cluster, '<a "needle">', "--raw", "kinds") == [whole, whole])
     assert found(cluster, "more", "kinds") == ["kinds_api.1@h3 | more"]
     assert "without --first" in cluster.stack("logs", "--first-failure", "kinds", code=1).stderr
-    assert "migrated" not in cluster.stack("logs", "kinds").stdout
+    unkept = "node h3 keeps no logs of removed containers of kinds_api: "
+    assert unkept in cluster.stack("logs", "--since", "1h", "kinds").stderr
+    plain = cluster.stack("logs", "kinds")
+    assert "migrated" not in plain.stdout
+    assert "keeps no logs" not in plain.stderr
     project = ("-f", cluster.compose_file({"services": services}), "-p", "kinds")
     cluster.stack(*project, "run", "--rm", "web", "sh", "-c", "echo once; exit 4", code=4)
     [task] = cluster.running_tasks("kinds_web")

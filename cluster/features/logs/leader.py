@@ -119,12 +119,18 @@ class Search:
                     unread[part.source.task_id] = part
                 else:
                     await self._write(node, part)
+        unkept: set[str] = set()
         for task in self.tasks.get(node.id, ()):
             if task.id in unread:
+                unkept.add(record_of_task(task, stack_of(task.service_labels)).service)
                 await self._read_through_engine(node, task)
                 if end := unread[task.id].end:
                     await self._write(node, Part(source=unread[task.id].source, end=end))
-        return Part(searched=searched, error=_damage_text(node, damaged))
+        gaps = [_damage_text(node, damaged)]
+        query = self.step.query
+        if query.since or query.until or query.text:  # such a search asks about the past
+            gaps.append(_unkept_text(node, unkept))
+        return Part(searched=searched, error="; ".join(filter(None, gaps)))
 
     async def _read_through_engine(self, node: Node, task: Task) -> None:
         """Pass on the wanted lines of a task's container. The engine applies the tail first."""
@@ -152,10 +158,24 @@ def _damage_text(node: Node, names: set[str]) -> str:
     """Say that the logs of the tasks with these names are damaged; "" if there are none."""
     if not names:
         return ""
+    return f"node {node.shown_name} has damaged logs of {_some_of(names)}: lines may be missing"
+
+
+def _unkept_text(node: Node, services: set[str]) -> str:
+    """Say that the logs of these services end with their containers; "" if there are none."""
+    if not services:
+        return ""
+    return (
+        f"node {node.shown_name} keeps no logs of removed containers of {_some_of(services)}:"
+        " that needs `logging: {driver: json-file}`"
+    )
+
+
+def _some_of(names: set[str]) -> str:
     shown = ", ".join(sorted(names)[:_SHOWN_NAMES])
     if len(names) > _SHOWN_NAMES:
         shown += " and others"
-    return f"node {node.shown_name} has damaged logs of {shown}: lines may be missing"
+    return shown
 
 
 def _line(line: LogLine) -> Line:
