@@ -49,6 +49,7 @@ _OPTIONS: Final[tuple[Decorator, ...]] = (
     ),
     _option("--tlscert", type=_PEM_FILE, help="PEM file of the server certificate."),
     _option("--tlskey", type=_PEM_FILE, help="PEM file of the server's private key."),
+    _option("--tlscrl", type=_PEM_FILE, help="PEM file that lists revoked client certificates."),
     click.option(
         "--insecure-tcp",
         is_flag=True,
@@ -155,6 +156,7 @@ def daemon_config(options: Mapping[str, Any]) -> config.DaemonConfig:
             authority=options["tlscacert"],
             certificate=options["tlscert"],
             key=options["tlskey"],
+            revocations=options["tlscrl"],
             is_plain=options["insecure_tcp"],
             accepts_tokens=options["accept_tokens"],
         )

@@ -29,13 +29,14 @@ def tcp_endpoints(
     key: Path | None,
     is_plain: bool,
     accepts_tokens: bool = False,
+    revocations: Path | None = None,
 ) -> tuple[TcpEndpoint, ...]:
     """Return the addresses to serve on.
 
     `hosts` are ``tcp://ADDRESS[:PORT]``, served without TLS if `is_plain`; `metrics` are
     ``http://ADDRESS:PORT`` or ``https://ADDRESS:PORT``. The files are in PEM, and `authority` signs
     the certificates of clients. With `accepts_tokens`, a client may send a deploy token instead of
-    a certificate.
+    a certificate. `revocations` lists the certificates that are refused.
 
     Raises:
         InvalidArgument: a wrong address, a missing or unusable file, or a plain address that
@@ -48,7 +49,7 @@ def tcp_endpoints(
     secure = [url for url in scrapes if url.scheme == "https"]
     files = {"--tlscacert": authority, "--tlscert": certificate, "--tlskey": key}
     missing = [name for name, path in files.items() if path is None]
-    has_tls_options = len(missing) < len(files)
+    has_tls_options = len(missing) < len(files) or revocations is not None
     if not hosts and not secure:
         if has_tls_options or is_plain or accepts_tokens:
             raise InvalidArgument("--host: required by the TLS and TCP options")
@@ -67,7 +68,9 @@ def tcp_endpoints(
             "themselves by certificates "
             + ("(--insecure-tcp needs none, on 127.0.0.1)" if hosts else "(http:// needs none)")
         )
-    context = TlsFiles(authority, certificate, key, accepts_tokens=accepts_tokens)
+    context = TlsFiles(
+        authority, certificate, key, revocations=revocations, accepts_tokens=accepts_tokens
+    )
     addresses = (_address(host, TLS_PORT) for host in hosts)
     return (
         *(TcpEndpoint(host, port, context) for host, port in addresses),

@@ -18,12 +18,14 @@ from cluster.api.tls_files import RETRY_NS, TlsFiles
 from cluster.clock import SystemClock
 from cluster.daemon.config import DaemonConfig
 from cluster.daemon.node_metrics import NodeMetrics
+from cluster.daemon.options import config_of
 from cluster.metrics.page import MetricsPage
 from cluster.model.units import Timestamp
 from tests.compat.memory_node import MemoryNode, counting_ids
 from tests.support.captured_logs import captured_logs
 from tests.support.manual_clock import START
 from tests.unit.cluster.api.test_documented_certificates import ADDRESS, make_as_documented
+from tools.lab.host import ROOT
 
 pytestmark = pytest.mark.skipif(not shutil.which("openssl"), reason="openssl is not installed")
 
@@ -99,6 +101,48 @@ async def test_only_usable_files_replace_those_in_use(manager: Manager) -> None:
             assert reason in refusal["error"]
         manager.type(RENEW)
         assert await manager.ping() not in ("", first)
+
+
+async def test_a_revoked_certificate_is_refused_and_no_wrong_list_changes_that(
+    manager: Manager,
+) -> None:
+    page = (ROOT / "docs/operations/install.md").read_text()
+    revoke = page.partition("<!-- revocation -->\n```sh\n")[2].partition("```")[0]
+    sign = "openssl x509 -req -CA ca.pem -CAkey ca-key.pem -in alice.csr -extfile alice.ext"
+    manager.type(f"{sign} -out first.pem; {sign} -out last.pem")
+    manager.type(revoke.replace("cert.pem", "first.pem"))
+    names = {"cacert": "ca", "cert": "server-cert", "key": "server-key", "crl": "crl"}
+    options = {f"--tls{one}": (f"{manager.directory}/{name}.pem",) for one, name in names.items()}
+    (endpoint,) = config_of({"--host": (f"tcp://{ADDRESS}",), **options}).tcp
+    assert isinstance(endpoint.context, TlsFiles)
+    manager.files = endpoint.context
+    clients = [manager.client_with(f"{name}.pem", "key.pem") for name in ("first", "cert", "last")]
+
+    async def accepted() -> list[bool]:
+        return [bool(await manager.ping(client)) for client in clients]
+
+    (manager.directory / "other").mkdir()
+    await make_as_documented(manager.directory / "other", ADDRESS)
+    expire = "-crl_lastupdate 20200101000000Z -crl_nextupdate 20200102000000Z"
+    damages = {
+        ": >crl.pem": "no revocation list",
+        "truncate -s 200 crl.pem": "cannot load the revocation list",
+        "cat other/ca.pem >>crl.pem": "has a certificate",
+        f"cd other; {revoke} cp crl.pem ..": "not signed by a CA",
+        f"openssl ca -config crl.cnf -cert ca.pem -keyfile ca-key.pem -gencrl {expire} >crl.pem": (
+            "has expired"
+        ),
+    }
+    async with manager.serving():
+        assert await accepted() == [False, True, True]
+        manager.type(f"{revoke} cp crl.pem good.pem")
+        assert await accepted() == [False, False, True]
+        for damage, reason in damages.items():
+            manager.type(f"cp good.pem crl.pem; {damage}")
+            with captured_logs() as logs:
+                assert await accepted() == [False, False, True], damage
+            (refusal,) = (one for one in logs if "TLS files" in one["event"])
+            assert reason in refusal["error"]
 
 
 async def test_the_metric_follows_a_renewal_without_any_connection(manager: Manager) -> None:
