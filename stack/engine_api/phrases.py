@@ -80,6 +80,9 @@ USE_PUSHED_IMAGE: Final = Phrase("use the pushed image", released.USE_PUSHED_IMA
 CANNOT_ENCRYPT: Final = Phrase("cannot encrypt", released.CANNOT_ENCRYPT)
 """In the output of ``stack cluster init --encrypt`` on a host without WireGuard."""
 
+NO_DOWNGRADE: Final = Phrase("cannot be downgraded below", ())
+"""In the step of a job that has moved the cluster to a newer stored format."""
+
 PACKAGE_STAYS: Final = "The package itself stays"
 PURGE_DELETES: Final = "--purge deletes it"
 PUSHED: Final = ": pushed, "

@@ -23,6 +23,7 @@ from cluster.model.units import SECOND_NS, Timestamp, after
 from cluster.store.formats import format_of
 from cluster.store.transaction import ClusterStore
 from stack.engine_api.backup_policy import DEFAULT_KEEP_S
+from stack.engine_api.phrases import NO_DOWNGRADE
 
 _LOOK_EVERY_S: Final = 5.0  # an expired pin costs only disk space meanwhile
 
@@ -30,7 +31,7 @@ _UNFINISHED_NS: Final = 2 * 24 * 3600 * SECOND_NS
 """How long a pin lasts whose leader has not finished its backups; a dump may take a day."""
 
 _NO_DOWNGRADE: Final = (
-    "note: the cluster now stores which backups it keeps, so it cannot be downgraded below 0.5.0"
+    f"note: the cluster now stores which backups it keeps, so it {NO_DOWNGRADE} 0.5.0"
 )
 
 
