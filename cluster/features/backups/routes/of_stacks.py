@@ -157,6 +157,7 @@ async def restore_revision_data(api: RequestContext, request: ApiRequest) -> web
     _, target = data_rollbacks.begun_target(state, stack)
     _check_may_restore(api, state, target)
     await api.store.update(lambda tx: data_rollbacks.note_restore(tx, stack))
+    await api.node.store().update(lambda tx: data_rollbacks.note_undo_backups(tx, stack))
     job_id = control.restore_revision(target, api.caller.token)
     return await job_begun(api, job_id, target.pin.moments, None)
 

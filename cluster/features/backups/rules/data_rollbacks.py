@@ -376,6 +376,17 @@ def note_restore(tx: Transaction, stack: str) -> None:
     found = tx.state.stack_by_name(stack)
     assert found is not None, "it has a rollback"
     tx.update(replace(found, data_rollback=replace(begun, restore_version=tx.revision)))
+
+
+def note_undo_backups(tx: Transaction, stack: str) -> None:
+    """Store that the backups from before an unfinished rollback are now the way to undo it.
+
+    This changes the cluster object, so it cannot share a deploy token's transaction.
+
+    Raises:
+        Unavailable: the stack has no such rollback.
+    """
+    begun, _ = begun_target(tx.state, stack)
     left = find_revision(tx.state, stack, begun.left_revision)
     for pin in pins_in(tx.state):  # each attempt of the rollback may have made one
         if pin.occasion == "rollback" and pin.revision_id == left.id:

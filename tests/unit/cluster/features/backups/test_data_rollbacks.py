@@ -392,7 +392,10 @@ def test_an_unfinished_rollback_keeps_its_backups_and_records_no_stopped_state(s
     shop.write(stop)
     shop.back_up("rollback", begun.undo_pin_id)
     assert data_rollbacks.undo_state(shop.state, "shop", target) == "needed", "nothing is restored"
+    cluster = shop.state.cluster
     shop.write(lambda tx: data_rollbacks.note_restore(tx, "shop"))
+    assert shop.state.cluster == cluster, "a deploy token may not change it"
+    shop.write(lambda tx: data_rollbacks.note_undo_backups(tx, "shop"))
     assert shop.target() == target
     assert data_rollbacks.undo_state(shop.state, "shop", target) == "made"
     removal = Deployment(giving_way=("shop_web",))
