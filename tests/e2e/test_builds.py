@@ -62,6 +62,7 @@ def laptop(cluster: Cluster, tmp_path: Path) -> Laptop:
     return Laptop(cluster, tmp_path)
 
 
+@pytest.mark.variant(of="test_a_project_with_builds_runs_on_all_nodes")
 def test_an_image_gets_the_current_base_and_the_arguments_of_compose(
     cluster: Cluster, laptop: Laptop, tmp_path: Path
 ) -> None:

@@ -4,6 +4,8 @@ from __future__ import annotations
 
 from pathlib import Path
 
+import pytest
+
 from tests.support.built_project import BROKEN, BuiltProject
 from tests.support.small_image import SMALL, import_small
 from tools.lab.cluster import MANAGER, Cluster, wait_for
@@ -14,6 +16,7 @@ UP = "up -d --stable 0"
 ROLLED_BACK = "its last build was rolled back"
 
 
+@pytest.mark.variant(of="test_a_rollback_by_the_cluster_counts_although_no_client_sees_it")
 def test_an_image_that_was_rolled_back_does_not_return(cluster: Cluster, tmp_path: Path) -> None:
     import_small(cluster.lab, LAPTOP, OTHER_LAPTOP)
     project = BuiltProject(cluster, tmp_path, "returning", LAPTOP)

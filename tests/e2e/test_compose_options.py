@@ -119,6 +119,7 @@ services:
     assert either("ps --services").split() == []
 
 
+@pytest.mark.variant(of="test_services_of_all_modes_stop_after_their_dependents_and_start_again")
 def test_t_replaces_the_grace_period_for_one_command(cluster: Cluster, stack: Shell) -> None:
     """`slow` needs two seconds and has none, and `deaf` would take an hour if it got its time."""
     slow = "trap 'sleep 2; echo clean >>/data/stops; exit 0' TERM; touch /data/stops; sleep 9999 & wait"

@@ -463,6 +463,9 @@ def test_moving_begins_with_the_commands_that_the_tests_of_migrations_type() -> 
     ]
 
 
+@pytest.mark.variant(
+    of="test_a_migration_and_its_undo_keep_all_orders_and_the_images_whose_tags_have_moved"
+)
 def test_a_compose_project_moves_in_with_its_data(desk: Desk) -> None:
     cluster, directory = desk.cluster, desk.directory
     env = {

@@ -9,6 +9,8 @@ import tarfile
 from pathlib import Path
 from subprocess import CompletedProcess
 
+import pytest
+
 from tests.support.small_image import SMALL, busybox_archive, import_small
 from tools.lab.cluster import HOSTS, Cluster
 from tools.lab.programs import tool
@@ -168,6 +170,7 @@ secrets: {token: {environment: TOKEN}}
 """
 
 
+@pytest.mark.variant(of="test_a_project_with_builds_runs_on_all_nodes")
 def test_dry_runs_build_with_the_whole_project_and_push_nothing(
     cluster: Cluster, tmp_path: Path
 ) -> None:

@@ -54,6 +54,9 @@ def test_the_first_crash_is_found_once_after_deployments_a_stop_and_a_power_cut(
         assert stat.S_IMODE(kept_directory(cluster, host).stat().st_mode) == 0o700
 
 
+@pytest.mark.variant(
+    of="test_the_first_crash_is_found_once_after_deployments_a_stop_and_a_power_cut"
+)
 def test_a_flood_neither_fills_the_disk_nor_removes_other_logs(tight: Cluster) -> None:
     tight.lab.fill_disk(TIGHT, leave_bytes=200 * MIB)
     flood(tight, TIGHT, runs=14, run_bytes=10_000_000)

@@ -145,6 +145,9 @@ def test_a_container_that_has_the_engines_own_volume_is_not_green_until_it_is_re
     wait_for("the volume to go", lambda: project.type("stack volume rm -y earlier_data"))
 
 
+@pytest.mark.variant(
+    of="test_files_and_dumps_are_verified_and_restored_also_after_the_loss_of_their_node"
+)
 def test_an_off_site_restore_of_the_named_volume_brings_the_rows_back(
     cluster: Cluster, machine: Machine, tmp_path: Path
 ) -> None:

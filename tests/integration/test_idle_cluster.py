@@ -15,7 +15,14 @@ pytestmark = pytest.mark.timeout(300)
 
 @pytest.mark.parametrize(
     ("what", "options"),
-    [("create", ("--sizes", "2", "--rounds", "1")), ("nodes", ("--nodes", "3"))],
+    [
+        ("create", ("--sizes", "2", "--rounds", "1")),
+        pytest.param(
+            "nodes",
+            ("--nodes", "3"),
+            marks=pytest.mark.variant(of="test_the_benchmark_measures_a_cluster_without_engines"),
+        ),
+    ],
 )
 def test_the_benchmark_measures_a_cluster_without_engines(
     tmp_path: Path, what: str, options: tuple[str, ...]

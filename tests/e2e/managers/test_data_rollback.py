@@ -46,7 +46,7 @@ class Pipeline:
         }
         database = {**given["services"]["db"], "image": f"{IMAGE}:1", "deploy": deploy}
         database["environment"]["POSTGRES_PASSWORD"] = PASSWORD
-        database["healthcheck"]["interval"] = "1s"
+        database["healthcheck"]["interval"] = "5s"
         services = {
             name: {**database, "volumes": [f"{name}:/var/lib/postgresql/data"]}
             for name in DATABASES

@@ -176,6 +176,7 @@ def test_the_only_manager_counts_no_node_as_down_that_its_clock_shuts_out(
     wait_for("the workers' sessions", lambda: workers_ready(group))
 
 
+@pytest.mark.variant(of="test_the_only_manager_counts_no_node_as_down_that_its_clock_shuts_out")
 def test_a_leader_whose_clock_is_months_ahead_costs_the_others_nothing(group: ManagerGroup) -> None:
     for host in MANAGERS:
         group.lab.give_clock(host)

@@ -150,13 +150,16 @@ def exchange_megabytes(pair: Cluster, client: Container, networks: Collection[st
     assert set(said) == {f"{n} {kind}" for n in names for kind in ("AF_INET", "AF_INET6")}
 
 
+LIKE_A_VPN = pytest.mark.variant(of="test_a_cluster_works_inside_a_vpn_with_an_mtu_of_1280")
+
+
 @pytest.mark.parametrize(
     ("family", "size", "path"),
     [
-        ("ipv4", 1450, 1450),
+        pytest.param("ipv4", 1450, 1450, marks=LIKE_A_VPN),
         ("ipv4", 1280, 1280),  # IPv6 needs all of that inside, so the tunnels send fragments
         ("ipv4", 9000, 1500),  # whose tunnels are those of links of 1500 bytes
-        ("ipv6", 1400, 1400),
+        pytest.param("ipv6", 1400, 1400, marks=LIKE_A_VPN),
     ],
 )
 def test_containers_send_a_megabyte_in_both_families_plain_and_encrypted(

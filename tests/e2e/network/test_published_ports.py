@@ -153,6 +153,7 @@ def test_a_port_is_published_only_on_its_addresses(cluster: Cluster, client: Cli
         assert hidden.split()[1] != client.address, f"h{host}: {node['ID']} {hidden}"
 
 
+@pytest.mark.variant(of="test_a_port_belongs_to_its_service_until_it_is_changed_or_removed")
 def test_a_renamed_service_gets_its_port_only_once_it_runs(
     cluster: Cluster, client: ClientHost
 ) -> None:
