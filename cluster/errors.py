@@ -50,7 +50,7 @@ class ClusterError(Exception):
 
     Programs read the class and the attributes of an error, never its words. If only other stacks
     cause an error, a deploy token gets a general message in its place, unless the error has an
-    `obstacle` or `names_no_others` (`cluster.commands.token_scope.anonymous`).
+    `obstacle` or `names_no_others` (`cluster.commands.access.token_scope.anonymous`).
     """
 
     place = ""

@@ -6,8 +6,8 @@ import pytest
 from hypothesis import HealthCheck, is_hypothesis_test, settings
 from hypothesis.internal.conjecture import providers
 
-from cluster.daemon.old_python import fix_timeouts
-from cluster.daemon.process_settings import raise_file_limit
+from cluster.daemon.interpreter.old_python import fix_timeouts
+from cluster.daemon.interpreter.process_settings import raise_file_limit
 from tests.support.random_cases import cases, first_seed
 
 fix_timeouts()

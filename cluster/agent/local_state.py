@@ -15,12 +15,12 @@ from pathlib import Path
 import msgspec
 
 from cluster.ca.file_key import FileKey
-from cluster.durable_files import replace_file
 from cluster.errors import FatalStorageError
-from cluster.log import log
 from cluster.model.spec_struct import ObjectStruct
 from cluster.model.task import Task
 from cluster.rpc.messages import ManagerAddress, TaskStatusUpdate
+from cluster.runtime.log import log
+from cluster.system.durable_files import replace_file
 
 FORMAT = 1
 FILE_NAME = "agent.sealed"

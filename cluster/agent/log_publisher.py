@@ -6,14 +6,14 @@ from contextlib import aclosing
 from dataclasses import dataclass, field
 
 from cluster.errors import ClusterError
-from cluster.log import log
 from cluster.model.ids import TaskId
 from cluster.model.logs import LogLine, LogOptions
 from cluster.model.task import Task
 from cluster.rpc import methods
 from cluster.rpc.channel import NodeChannel
 from cluster.rpc.messages import LogOrder, PublishLogsRequest
-from cluster.task_group import TaskGroup
+from cluster.runtime.log import log
+from cluster.runtime.task_group import TaskGroup
 
 PUBLISH_TIMEOUT_S = 30.0
 

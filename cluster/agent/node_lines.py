@@ -14,7 +14,6 @@ from typing import Final
 
 from cluster.engine.exchange import Answer
 from cluster.errors import ClusterError, Unavailable
-from cluster.log import log
 from cluster.model.container_request import ContainerRequest
 from cluster.model.node_step import NodeStep, decode_step
 from cluster.rpc import methods
@@ -22,7 +21,8 @@ from cluster.rpc.bounded_stream import BoundedStream
 from cluster.rpc.channel import DuplexCall, NodeChannel
 from cluster.rpc.error_status import kind_of
 from cluster.rpc.messages import Empty, LineOrder, RequestOrder, RequestPart, ResponsePart
-from cluster.task_group import TaskGroup, run_beside
+from cluster.runtime.log import log
+from cluster.runtime.task_group import TaskGroup, run_beside
 
 CHUNK_BYTES: Final = 256 * 1024
 """The most that one message of a container carries, as keystrokes have to wait for it."""

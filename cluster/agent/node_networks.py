@@ -12,14 +12,14 @@ from collections.abc import Awaitable, Callable, Mapping
 
 from cluster.engine.network_process import NetworkProcessClient, NetworkProcessFailure
 from cluster.errors import ClusterError, FailedPrecondition, Unavailable
-from cluster.log import log
 from cluster.model.ids import NetworkId, TaskId
 from cluster.model.network_view import NetworkView, NodeView
 from cluster.model.network_view_change import ViewChange, merge, only_adds_backends
 from cluster.model.port_guard import ContainerGuards
 from cluster.model.task import Task
 from cluster.rpc.messages import AssignmentsMessage
-from cluster.task_group import TaskGroup, wait_at_most
+from cluster.runtime.log import log
+from cluster.runtime.task_group import TaskGroup, wait_at_most
 
 RETRY_PAUSE_S = 2.0
 

@@ -10,7 +10,7 @@ from pathlib import Path
 from typing import Final
 
 from cluster.model.node_paths import PathsOrder, PathsReport, PathState
-from cluster.task_group import wait_at_most
+from cluster.runtime.task_group import wait_at_most
 from stack.engine_api.path_identity import path_identity
 
 LOOKUP_TIMEOUT_S: Final = 2.0

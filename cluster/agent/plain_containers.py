@@ -20,7 +20,6 @@ from cluster.agent.node_networks import NodeNetworks
 from cluster.agent.session import Session
 from cluster.engine.engine import Engine
 from cluster.errors import ClusterError, FailedPrecondition, NotFound
-from cluster.log import log
 from cluster.model.attachment import PlainAttachment, PlainEndpoint
 from cluster.model.ids import NetworkId, TaskId
 from cluster.model.network_view import (
@@ -34,7 +33,8 @@ from cluster.model.network_view import (
 )
 from cluster.rpc import methods
 from cluster.rpc.messages import AttachRequest, AttachResponse, PlainContainersRequest
-from cluster.task_group import unavailable_after
+from cluster.runtime.log import log
+from cluster.runtime.task_group import unavailable_after
 from stack.engine_api.well_known import TASK_ID_LABEL
 
 REQUEST_TIMEOUT_S: Final = 10.0

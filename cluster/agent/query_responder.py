@@ -9,7 +9,6 @@ from typing import Any, Final, TypeVar
 
 from cluster.agent.session import Session
 from cluster.errors import ClusterError
-from cluster.log import log
 from cluster.model.diagnosis import DiagnosisOrder
 from cluster.model.network_counters import CountersOrder
 from cluster.model.node_images import ImagesOrder
@@ -17,7 +16,8 @@ from cluster.model.node_paths import PathsOrder
 from cluster.model.usage import UsageOrder
 from cluster.rpc.messages import DiagnosisRequest, Empty, ReportRequest, SessionMessage
 from cluster.rpc.methods import Method
-from cluster.task_group import TaskGroup
+from cluster.runtime.log import log
+from cluster.runtime.task_group import TaskGroup
 
 REPORT_TIMEOUT_S: Final = 8.0
 REPORT_TRIES: Final = 10

@@ -26,9 +26,7 @@ from cluster.agent.assignments import expect_sequence
 from cluster.agent.heartbeat import HeartbeatTurns, send_heartbeat
 from cluster.agent.log_publisher import LogPublisher
 from cluster.agent.worker import Worker
-from cluster.clock import Clock, pause_ns
 from cluster.errors import ClusterError, NotLeader, OutOfSequence, Unavailable, Unimplemented
-from cluster.log import log
 from cluster.model.generation import generation_of
 from cluster.model.ids import NetworkId
 from cluster.model.node import NodeDescription
@@ -50,7 +48,9 @@ from cluster.rpc.messages import (
     UpdateTaskStatusRequest,
 )
 from cluster.rpc.methods import Method
-from cluster.task_group import TaskGroup, errors_in, wait_at_most
+from cluster.runtime.clock import Clock, pause_ns
+from cluster.runtime.log import log
+from cluster.runtime.task_group import TaskGroup, errors_in, wait_at_most
 
 Request = TypeVar("Request")
 Response = TypeVar("Response")

@@ -11,7 +11,6 @@ from collections.abc import Awaitable, Callable
 from cluster.agent.executor import TaskController
 from cluster.errors import ClusterError, Unavailable
 from cluster.locality.policies import policies_of
-from cluster.log import log
 from cluster.model.hooks import (
     PRE_STOP_TIMEOUT_NS,
     HookResult,
@@ -21,6 +20,7 @@ from cluster.model.hooks import (
 )
 from cluster.model.task import Task
 from cluster.model.units import SECOND_NS
+from cluster.runtime.log import log
 from stack.engine_api.phrases import EXITED_WITH, STEP_IS_RUNNING
 
 _RESTORE = "the restore of the dump"

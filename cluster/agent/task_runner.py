@@ -25,14 +25,14 @@ from cluster.agent.task_machine import (
     report_of_success,
     reports_before,
 )
-from cluster.clock import Clock
 from cluster.errors import ClusterError, Unavailable
-from cluster.log import log
 from cluster.model.ids import TaskId
 from cluster.model.observed_container import completion_message
 from cluster.model.task import ContainerStatus, Task, TaskStatus
 from cluster.model.task_state import TaskState
-from cluster.task_group import TaskGroup, run_beside, wait_at_most
+from cluster.runtime.clock import Clock
+from cluster.runtime.log import log
+from cluster.runtime.task_group import TaskGroup, run_beside, wait_at_most
 from stack.engine_api.phrases import NOT_HEALTHY_YET
 from stack.engine_api.rollout_rules import LOST_WITH_ENGINE
 

@@ -13,17 +13,17 @@ from typing import Final, Protocol
 import msgspec
 from msgspec.structs import replace
 
-from cluster.agent.former_volume_orders import refuse_orders
+from cluster.agent.legacy_volume_orders import refuse_orders
 from cluster.agent.session import Session
 from cluster.errors import ClusterError, Unavailable, Unimplemented
-from cluster.extension_point import ExtensionPoint
-from cluster.log import log
 from cluster.model.volume import NodeVolume, VolumeBackup
 from cluster.model.volume_recovery import ASIDE_LABEL
 from cluster.rpc import methods
 from cluster.rpc.messages import VolumesReport
 from cluster.rpc.methods import MAX_DESCRIPTION_BYTES
-from cluster.task_group import TaskGroup, wait_at_most
+from cluster.runtime.extension_point import ExtensionPoint
+from cluster.runtime.log import log
+from cluster.runtime.task_group import TaskGroup, wait_at_most
 from stack.engine_api.anonymous_volumes import (
     SERVICE_LABEL,
     SLOT_LABEL,

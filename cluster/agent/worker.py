@@ -36,18 +36,18 @@ from cluster.agent.node_networks import Acknowledge, NodeNetworks
 from cluster.agent.reporter import Reporter
 from cluster.agent.task_dependencies import TaskDependencies
 from cluster.agent.task_runner import RETRY_PAUSE_S, TaskRunner
-from cluster.clock import Clock
 from cluster.errors import ClusterError, Unavailable
 from cluster.locality.former_writers import common_storage
 from cluster.locality.runs import contested
 from cluster.locality.storage import Storage
-from cluster.log import log
 from cluster.model.ids import TaskId
 from cluster.model.logs import LogLine, LogOptions
 from cluster.model.task import Task, TaskStatus
 from cluster.model.task_state import TaskState
 from cluster.rpc.messages import AssignmentsMessage, ManagerAddress, TaskStatusUpdate
-from cluster.task_group import TaskGroup
+from cluster.runtime.clock import Clock
+from cluster.runtime.log import log
+from cluster.runtime.task_group import TaskGroup
 
 
 @dataclass(eq=False, repr=False)

@@ -27,18 +27,18 @@ from typing import Any, Final
 import msgspec
 from aiohttp import web
 
-from cluster.api.authentication import is_administrator, is_local_administrator
-from cluster.api.dashboard_session import COOKIE
-from cluster.api.engine_relay import EngineRelay
-from cluster.api.foreign_pages import check_page
-from cluster.api.http_framing import Head, MalformedMessage, MessageScanner, error_message
-from cluster.api.remote_relay import RemoteRelay
+from cluster.api.callers.authentication import is_administrator, is_local_administrator
+from cluster.api.callers.dashboard_session import COOKIE
+from cluster.api.callers.foreign_pages import check_page
+from cluster.api.transport.engine_relay import EngineRelay
+from cluster.api.transport.http_framing import Head, MalformedMessage, MessageScanner, error_message
+from cluster.api.transport.remote_relay import RemoteRelay
 from cluster.engine.client import EngineClient
 from cluster.errors import InvalidArgument, PermissionDenied
-from cluster.log import log
 from cluster.model.units import MIB_BYTES
-from cluster.open_files import is_reserved
-from cluster.task_group import TaskGroup
+from cluster.runtime.log import log
+from cluster.runtime.task_group import TaskGroup
+from cluster.system.open_files import is_reserved
 from stack.engine_api.cookies import cookie_value
 
 _HTTP2: Final = b"PRI * HTTP/2.0"

@@ -13,7 +13,7 @@ What a handler can rely on:
   came. So a handler takes the store before it does anything that must not happen twice.
 - `engine` and `node` know nothing of the caller. A route that is open to deploy tokens checks
   `is_limited` before it shows anything from them.
-- Work that grows with the request or with the state goes through `cluster.computation`, as
+- Work that grows with the request or with the state goes through `cluster.runtime.computation`, as
   `ApiRequest.decoded`, `routing.computed` and the stores do. The caller's token pays for it.
 - Work that must not stop halfway when the client disconnects goes through `run_to_completion`.
 """
@@ -27,7 +27,7 @@ from typing import Any, TypeVar
 
 import msgspec
 
-from cluster.api.authentication import Caller
+from cluster.api.callers.authentication import Caller
 from cluster.api.event_stream import ClusterEvents
 from cluster.api.guarded_store import GuardedStore, TokenLimits
 from cluster.api.json_cache import JsonCache
@@ -35,24 +35,24 @@ from cluster.api.local_node import LocalNode
 from cluster.api.request import ApiRequest
 from cluster.api.scrape_cache import ScrapeCache
 from cluster.api.throttling import PollThrottle
-from cluster.api.token_images import TokenImages
-from cluster.api.token_views import TokenViews
+from cluster.api.tokens.token_images import TokenImages
+from cluster.api.tokens.token_views import TokenViews
 from cluster.api.viewers import Viewers
-from cluster.clock import Clock
-from cluster.commands.token_quota import Sizes
-from cluster.commands.token_scope import check_own
+from cluster.commands.access.token_quota import Sizes
+from cluster.commands.access.token_scope import check_own
 from cluster.engine.client import EngineClient
 from cluster.errors import ClusterError, NotManager, Unavailable
-from cluster.log import log
 from cluster.model.audit import AuditedChange, Author
 from cluster.model.ids import NewId, TokenId
 from cluster.model.spec_struct import Labels
 from cluster.model.volume import VolumeJob
 from cluster.rpc.write_limit import WriteLimit
+from cluster.runtime.clock import Clock
+from cluster.runtime.log import log
+from cluster.runtime.task_group import TaskGroup
 from cluster.store.audit_log import may_record_read, may_record_refusal, record_read, record_refusal
 from cluster.store.change import StoredObject
 from cluster.store.state import ClusterState
-from cluster.task_group import TaskGroup
 from stack.engine_api.redaction import without_values
 
 T = TypeVar("T")

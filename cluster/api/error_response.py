@@ -11,7 +11,7 @@ import msgspec
 from aiohttp import web
 
 from cluster import errors
-from cluster.api.request_gate import closed_gate_of
+from cluster.api.transport.request_gate import closed_gate_of
 from stack.engine_api.redaction import without_values
 
 JSON = "application/json"

@@ -22,14 +22,14 @@ from cluster.api.filters import Filters
 from cluster.api.local_node import LocalNode
 from cluster.api.query import read_timestamp
 from cluster.api.request import ApiRequest
-from cluster.clock import Clock
 from cluster.engine.api_version import ApiVersion
 from cluster.engine.client import EngineClient, lines_of
 from cluster.errors import NotManager, Unavailable
 from cluster.model.token import DeployToken
+from cluster.runtime.clock import Clock
+from cluster.runtime.task_group import TaskGroup, wait_at_most
 from cluster.store.change import StoredObject
 from cluster.store.transaction import ClusterStore
-from cluster.task_group import TaskGroup, wait_at_most
 
 _FORMS_SINCE: Final = ApiVersion(1, 52)
 _SEQUENCE: Final = "application/json-seq"  # RFC 7464

@@ -22,7 +22,14 @@ import msgspec
 from aiohttp import web
 from yarl import URL
 
-from cluster.api.authentication import CALLER, FORWARDED, NEWEST_VERSION, ORIGIN, Caller, token_of
+from cluster.api.callers.authentication import (
+    CALLER,
+    FORWARDED,
+    NEWEST_VERSION,
+    ORIGIN,
+    Caller,
+    token_of,
+)
 from cluster.api.local_node import LocalNode
 from cluster.api.payloads.decoding import parse_body
 from cluster.api.payloads.swap import SWAP_SINCE, with_swap_in_label

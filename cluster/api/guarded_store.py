@@ -16,8 +16,8 @@ operation of `commands`:
 5. Features add their own changes, such as the timetable of a new cron job.
 6. The audit entry is added to the same transaction.
 
-All steps run outside the event loop, as one computation (`cluster.computation`). So the work must
-not use anything that the event loop changes.
+All steps run outside the event loop, as one computation (`cluster.runtime.computation`). So the
+work must not use anything that the event loop changes.
 
 An exception at any step undoes everything. The token is checked before the lease, because the error
 about a lease names who deploys, which not every token may know.
@@ -28,19 +28,25 @@ from contextlib import suppress
 from dataclasses import dataclass
 from typing import NamedTuple, TypeVar
 
-from cluster.api.token_images import TokenImages
-from cluster.commands.leases import check_leased_changes
-from cluster.commands.preview_tokens import narrowed
-from cluster.commands.private_images import UnconfirmedImages
-from cluster.commands.stack_trial import Outcome
-from cluster.commands.token_quota import Sizes, check_quota, limit_mounts, written_bytes
-from cluster.commands.token_scope import anonymous, check_changes, denied, visible, without_others
-from cluster.computation import compute
+from cluster.api.tokens.token_images import TokenImages
+from cluster.commands.access.preview_tokens import narrowed
+from cluster.commands.access.token_quota import Sizes, check_quota, limit_mounts, written_bytes
+from cluster.commands.access.token_scope import (
+    anonymous,
+    check_changes,
+    denied,
+    visible,
+    without_others,
+)
+from cluster.commands.deployments.leases import check_leased_changes
+from cluster.commands.deployments.stack_trial import Outcome
+from cluster.commands.images.private_images import UnconfirmedImages
 from cluster.errors import ClusterError, Unauthenticated, Unavailable
 from cluster.model.audit import Author
 from cluster.model.token import DeployToken
 from cluster.model.units import SECOND_NS, Timestamp
 from cluster.rpc.write_limit import WriteLimit
+from cluster.runtime.computation import compute
 from cluster.store.audit_log import record
 from cluster.store.change import Deleted
 from cluster.store.state import ClusterState

@@ -15,7 +15,7 @@ from cluster.api.convert.objects import rfc3339_fixed
 from cluster.api.error_response import PART_BYTES
 from cluster.api.query import lenient_flag, read_timestamp
 from cluster.api.request import ApiRequest
-from cluster.api.token_memory import OF_ONE_LOG
+from cluster.api.tokens.token_memory import OF_ONE_LOG
 from cluster.engine.api_version import ApiVersion
 from cluster.errors import InvalidArgument
 from cluster.model.logs import ALL_LINES, LogLine, LogOptions, LogSelection

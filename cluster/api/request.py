@@ -7,11 +7,11 @@ from urllib.parse import quote, unquote, urlencode
 
 from aiohttp import web
 
-from cluster.api.token_memory import JSON_COPIES, RequestMemory, slow_after_s
+from cluster.api.tokens.token_memory import JSON_COPIES, RequestMemory, slow_after_s
 from cluster.api.versions import LEAST_OFFERED, NEWEST
-from cluster.computation import compute
 from cluster.engine.api_version import ApiVersion, split_path
-from cluster.task_group import unavailable_after
+from cluster.runtime.computation import compute
+from cluster.runtime.task_group import unavailable_after
 from stack.engine_api.well_known import LEASE_HEADER
 
 T = TypeVar("T")

@@ -22,7 +22,7 @@ from aiohttp import web
 
 from cluster.api.context import RequestContext
 from cluster.api.request import ApiRequest
-from cluster.computation import compute
+from cluster.runtime.computation import compute
 
 Handler = Callable[[RequestContext, ApiRequest], Awaitable[web.StreamResponse]]
 

@@ -11,9 +11,9 @@ from typing import Any, Final
 
 from cluster.api.convert.metrics import cluster_metrics
 from cluster.api.local_node import StateMetrics
-from cluster.clock import Clock
 from cluster.engine.client import EngineClient, RunningEngine
 from cluster.errors import ClusterError
+from cluster.runtime.clock import Clock
 from cluster.store.state import ClusterState
 
 ENGINE_INTERVAL_S: Final = 5.0

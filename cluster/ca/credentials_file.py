@@ -10,8 +10,8 @@ from typing import Final
 from cluster.ca.chain import is_self_signed
 from cluster.ca.credentials import NodeCredentials, belong_together, decrypted_key, encrypted_key
 from cluster.ca.node_lock import NodeLock
-from cluster.durable_files import make_directory, write_atomically
 from cluster.errors import FatalStorageError
+from cluster.system.durable_files import make_directory, write_atomically
 
 FILE_NAME: Final = "node.pem"
 

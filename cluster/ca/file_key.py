@@ -5,8 +5,8 @@ from pathlib import Path
 from typing import Final
 
 from cluster.ca.node_lock import NodeLock, SaltedCipher
-from cluster.durable_files import write_atomically
 from cluster.errors import FatalStorageError
+from cluster.system.durable_files import write_atomically
 
 _KEY_BYTES: Final = 32
 _CIPHER: Final = SaltedCipher(salt_bytes=16, info=b"stackyard file")

@@ -10,7 +10,7 @@ each change takes effect when this one file is replaced:
     disable   write the node key in plain text; unwrap the other files; remove the node key
 
 After a crash at any point, all files can be read with the unlock key that encrypts ``node-key``.
-The change is completed at the next start. `cluster.daemon.autolock` makes these steps.
+The change is completed at the next start. `cluster.daemon.membership.autolock` makes these steps.
 """
 
 import base64
@@ -27,9 +27,9 @@ from cryptography.hazmat.primitives.ciphers.aead import AESGCM
 from cryptography.hazmat.primitives.hashes import SHA256
 from cryptography.hazmat.primitives.kdf.hkdf import HKDF
 
-from cluster.durable_files import fatal_errors, sync_directory, write_atomically
 from cluster.errors import FatalStorageError, InvalidArgument, Unauthenticated
 from cluster.model.spec_struct import ObjectStruct
+from cluster.system.durable_files import fatal_errors, sync_directory, write_atomically
 
 FILE_NAME: Final = "node-key"
 FORMAT: Final = 1

@@ -1,4 +1,4 @@
-"""Checks a user's certificate revocation lists (CRLs), before `cluster.api.tls_files` uses them."""
+"""Checks a user's certificate revocation lists (CRLs), before the API's `tls_files` uses them."""
 
 from typing import Final
 

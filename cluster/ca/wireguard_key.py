@@ -1,4 +1,4 @@
-"""Makes a node's key for WireGuard; `cluster.daemon.encryption_key` gives it to `stack-netd`."""
+"""Makes a node's key for WireGuard; the daemon's `encryption_key` gives it to `stack-netd`."""
 
 from cryptography.hazmat.primitives.asymmetric.x25519 import X25519PrivateKey
 

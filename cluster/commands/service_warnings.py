@@ -10,7 +10,7 @@ from typing import Final
 from msgspec.structs import replace
 
 from cluster.commands.ipv6 import unused_addresses
-from cluster.commands.storage_warnings import spec_warnings, unshared_volumes
+from cluster.commands.storage.storage_warnings import spec_warnings, unshared_volumes
 from cluster.locality.mount_conflicts import other_writers
 from cluster.model.constraint import node_fits
 from cluster.model.container import Mount

@@ -18,7 +18,7 @@ from cluster.commands.service_names import name_from_id
 from cluster.commands.service_validation import check_references, validate_service_spec
 from cluster.commands.service_warnings import failure_warnings, service_warnings, unapplied_warnings
 from cluster.commands.stack_revisions import archive_if_empty
-from cluster.commands.storage_warnings import anonymous_warnings, change_warnings
+from cluster.commands.storage.storage_warnings import anonymous_warnings, change_warnings
 from cluster.errors import ClusterError, FailedPrecondition, Unimplemented
 from cluster.locality.claims import remember_paths
 from cluster.locality.mount_conflicts import asked_by, other_options

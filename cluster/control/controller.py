@@ -6,14 +6,14 @@ that are due and commits all their plans as one log entry. Changes that a plan m
 keys, which are reconciled in the same turn. So a new service becomes assigned tasks with a single
 log entry and a single sync of the disk, although its reconcilers do not know each other.
 
-Reconcilers run outside the event loop, one call at a time (`cluster.computation`), as a single plan
-may take long. Other updates wait during a turn, so that it sees one state. For their sake it ends
-early after `MAX_TURN_S` or `MAX_CHANGES_A_TURN`. A reconciler may also split a plan into parts, by
-returning changes with a `wake_at` that is already due. Its next part waits for the next turn, so
-that the other reconcilers first complete the objects of this part. That keeps the log small, as an
-object is written once for every turn that changes it. The decisions for one service are then in
-several log entries, in the same order. A turn longer than `LONG_TURN_S` is followed by a pause of
-the same length, in which others can work.
+Reconcilers run outside the event loop, one call at a time (`cluster.runtime.computation`), as a
+single plan may take long. Other updates wait during a turn, so that it sees one state. For their
+sake it ends early after `MAX_TURN_S` or `MAX_CHANGES_A_TURN`. A reconciler may also split a plan
+into parts, by returning changes with a `wake_at` that is already due. Its next part waits for the
+next turn, so that the other reconcilers first complete the objects of this part. That keeps the log
+small, as an object is written once for every turn that changes it. The decisions for one service
+are then in several log entries, in the same order. A turn longer than `LONG_TURN_S` is followed by
+a pause of the same length, in which others can work.
 
 The caller must
 
@@ -38,13 +38,10 @@ from typing import Protocol
 
 from msgspec.structs import replace
 
-from cluster.clock import Clock, pause_ns
-from cluster.commands.preview_tokens import narrowed
-from cluster.commands.token_quota import WRITES_OF_A_TASK, encoded_bytes
-from cluster.computation import compute
+from cluster.commands.access.preview_tokens import narrowed
+from cluster.commands.access.token_quota import WRITES_OF_A_TASK, encoded_bytes
 from cluster.control.work_queue import WorkQueue
 from cluster.errors import ClusterError, NotLeader, Unavailable
-from cluster.log import log
 from cluster.model.ids import NewId
 from cluster.model.stack import stack_of
 from cluster.model.task import Task
@@ -53,10 +50,13 @@ from cluster.model.token import DeployToken
 from cluster.model.units import SECOND_NS, Timestamp, after
 from cluster.orchestrator.restart_policy import ended_by_itself
 from cluster.rpc.write_limit import WriteLimit
+from cluster.runtime.clock import Clock, pause_ns
+from cluster.runtime.computation import compute
+from cluster.runtime.log import log
+from cluster.runtime.task_group import TaskGroup, wait_at_most
 from cluster.store.change import Change, Created, Deleted, Plan, Updated
 from cluster.store.state import ClusterState
 from cluster.store.transaction import ClusterStore, Committed, Subscription, Transaction
-from cluster.task_group import TaskGroup, wait_at_most
 
 MAX_CHANGES_A_TURN = 1000
 """Keeps a log entry near a megabyte."""

@@ -6,8 +6,9 @@ from pathlib import Path
 
 import click
 
-from cluster.daemon import command_line, process_settings
-from cluster.daemon.config import DEFAULT_ENGINE, DEFAULT_NETWORK_SOCKET
+from cluster.daemon.interpreter import process_settings
+from cluster.daemon.settings import command_line
+from cluster.daemon.settings.config import DEFAULT_ENGINE, DEFAULT_NETWORK_SOCKET
 
 DEFAULT_STATE_DIR = Path("/var/lib/stackyard/netd")
 DEFAULT_PLUGIN_SOCKET = Path("/run/docker/plugins/stackyard.sock")

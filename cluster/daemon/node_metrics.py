@@ -12,25 +12,25 @@ from pathlib import Path
 from typing import TYPE_CHECKING, Final
 
 from cluster.api.convert.metrics import service_labels
-from cluster.api.tls_files import TlsFiles
+from cluster.api.transport.tls_files import TlsFiles
 from cluster.ca.identity import expiry_of
-from cluster.clock import Clock
 from cluster.control.change_counts import ENDS_OF_ROLLOUTS, ENDS_OF_UPDATES
-from cluster.daemon.config import DaemonConfig
-from cluster.daemon.member import Member
+from cluster.daemon.roles.member import Member
+from cluster.daemon.settings.config import DaemonConfig
 from cluster.engine.network_process import NetworkProcessClient
 from cluster.errors import ClusterError
-from cluster.loop_watch import LoopWatch
 from cluster.metrics import of_leader, of_managers, of_nodes
 from cluster.metrics.page import MetricsPage
 from cluster.model.loop_times import LoopTimes
 from cluster.model.network_counters import NodeCounters
 from cluster.model.units import SECOND_NS
-from cluster.open_files import file_limit
+from cluster.runtime.clock import Clock
+from cluster.runtime.loop_watch import LoopWatch
+from cluster.system.open_files import file_limit
 from stack.version import package_version
 
 if TYPE_CHECKING:
-    from cluster.daemon.manager_role import ManagerRole
+    from cluster.daemon.roles.manager_role import ManagerRole
 
 NETWORKS_INTERVAL_S: Final = 10.0
 """stack-netd reads the counters from the kernel, network by network, and answers DNS meanwhile."""

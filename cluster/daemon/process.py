@@ -18,11 +18,10 @@ import msgspec
 
 from cluster.api import local_node
 from cluster.api.routing import Route
-from cluster.api.server import ApiServer
+from cluster.api.serving.server import ApiServer
 from cluster.ca.credentials import NodeCredentials
 from cluster.ca.node_lock import NodeLock
-from cluster.clock import SystemClock, pause_ns
-from cluster.daemon.addresses import (
+from cluster.daemon.membership.addresses import (
     is_own,
     resolve_addresses,
     resolve_listen_addr,
@@ -30,16 +29,16 @@ from cluster.daemon.addresses import (
     with_current_address,
     with_port,
 )
-from cluster.daemon.cluster_init import init_cluster, join_cluster, restore_cluster
-from cluster.daemon.config import DEFAULT_LISTEN_ADDR, DaemonConfig
-from cluster.daemon.encryption_key import require_wireguard
-from cluster.daemon.leaderless_diagnosis import diagnose_locked, diagnose_managers
-from cluster.daemon.member import Member, end_of, until_ready
-from cluster.daemon.membership_files import settled, write_alone, write_member
+from cluster.daemon.membership.cluster_init import init_cluster, join_cluster, restore_cluster
+from cluster.daemon.membership.encryption_key import require_wireguard
+from cluster.daemon.membership.membership_files import settled, write_alone, write_member
+from cluster.daemon.membership.state_archive import LOOK_EVERY_S, StateArchive, holds_work
+from cluster.daemon.membership.state_dir import Membership, StateDir
 from cluster.daemon.node_metrics import NodeMetrics
-from cluster.daemon.state_archive import LOOK_EVERY_S, StateArchive, holds_work
-from cluster.daemon.state_dir import Membership, StateDir
-from cluster.daemon.worker_role import RoleContext, WorkerRole
+from cluster.daemon.roles.leaderless_diagnosis import diagnose_locked, diagnose_managers
+from cluster.daemon.roles.member import Member, end_of, until_ready
+from cluster.daemon.roles.worker_role import RoleContext, WorkerRole
+from cluster.daemon.settings.config import DEFAULT_LISTEN_ADDR, DaemonConfig
 from cluster.engine.engine import Engine
 from cluster.engine.network_process import NetworkProcessClient
 from cluster.errors import (
@@ -50,23 +49,24 @@ from cluster.errors import (
     Unavailable,
 )
 from cluster.executor.executor import remove_cluster
-from cluster.executor.task_files import TaskFiles
+from cluster.executor.mounts.task_files import TaskFiles
 from cluster.features.interface import Feature, LoadFeatures, NodeSetup
-from cluster.lazy_property import lazy_property
-from cluster.log import log
 from cluster.metrics.page import MetricsPage
 from cluster.model.diagnosis import Finding
 from cluster.model.encryption import encrypts_all
 from cluster.model.ids import ID_LENGTH, NodeId, id_from_int
 from cluster.model.network_view import NodeView
 from cluster.model.units import SECOND_NS, Timestamp
+from cluster.runtime.clock import SystemClock, pause_ns
+from cluster.runtime.lazy_property import lazy_property
+from cluster.runtime.log import log
+from cluster.runtime.task_group import TaskGroup, unavailable_after, wait_at_most
 from cluster.store.state import ClusterState
 from cluster.store.transaction import ClusterStore
-from cluster.task_group import TaskGroup, unavailable_after, wait_at_most
 from stack.version import package_version
 
 if TYPE_CHECKING:
-    from cluster.daemon.manager_role import ManagerRole
+    from cluster.daemon.roles.manager_role import ManagerRole
 
 T = TypeVar("T")
 

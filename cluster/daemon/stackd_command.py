@@ -9,10 +9,14 @@ from typing import TYPE_CHECKING, Any
 import click
 from click.core import ParameterSource
 
-from cluster.daemon.command_line import errors_printed, version_option
 from cluster.daemon.install.commands import install, uninstall
-from cluster.daemon.options import daemon_config, daemon_options
-from cluster.daemon.process_settings import prepare_process, return_large_blocks, run_process
+from cluster.daemon.interpreter.process_settings import (
+    prepare_process,
+    return_large_blocks,
+    run_process,
+)
+from cluster.daemon.settings.command_line import errors_printed, version_option
+from cluster.daemon.settings.options import daemon_config, daemon_options
 
 if TYPE_CHECKING:
     from cluster.features.interface import Feature

@@ -39,7 +39,6 @@ from random import Random
 from typing import Any, Final
 
 from cluster.ca.identity import NodeIdentity
-from cluster.clock import Clock
 from cluster.dispatcher import restarts
 from cluster.dispatcher.assignments import Assignments
 from cluster.dispatcher.leader_term import LeaderTerm
@@ -75,8 +74,9 @@ from cluster.rpc.messages import (
     UpdateTaskStatusRequest,
 )
 from cluster.rpc.server import RpcServer
+from cluster.runtime.clock import Clock
+from cluster.runtime.task_group import TaskGroup
 from cluster.store.transaction import ClusterStore
-from cluster.task_group import TaskGroup
 
 LINE_TIMEOUT_S: Final = 10.0
 """For how long a node gets the order to open a line."""

@@ -11,7 +11,7 @@ from typing import Final
 from cluster.model.ids import NodeId
 from cluster.model.node import Node
 from cluster.rpc.join_client import split_addr
-from cluster.task_group import TaskGroup
+from cluster.runtime.task_group import TaskGroup
 
 PORT: Final = 2377
 """Any port would do: a host that refuses the connection responds as well."""

@@ -15,7 +15,6 @@ from typing import Final
 import msgspec
 
 from cluster.ca.revocation import not_a_member
-from cluster.clock import Clock
 from cluster.dispatcher import restarts
 from cluster.dispatcher.connection_draining import ConnectionDraining
 from cluster.dispatcher.heartbeats import GRACE_FACTOR, RETURN_FACTOR, Heartbeats, beat_period_s
@@ -35,7 +34,6 @@ from cluster.dispatcher.session import Session, spread_s
 from cluster.dispatcher.size_limits import check_description
 from cluster.dispatcher.status_writer import StatusWriter
 from cluster.errors import ClusterError, NotFound, NotLeader
-from cluster.log import log
 from cluster.model.cluster import DEFAULT_HEARTBEAT_PERIOD_NS, Cluster
 from cluster.model.ids import NetworkId, NewId, NodeId
 from cluster.model.node import ANNOUNCES_RESTART, Node
@@ -47,6 +45,8 @@ from cluster.orchestrator.node_return import keep_tasks
 from cluster.rpc.messages import (
     SessionRequest,
 )
+from cluster.runtime.clock import Clock
+from cluster.runtime.log import log
 from cluster.store.change import Change, Deleted
 from cluster.store.encryption import with_own_key
 from cluster.store.state import ClusterState

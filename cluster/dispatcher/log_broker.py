@@ -16,7 +16,6 @@ from typing import Final
 import msgspec
 
 from cluster.ca.identity import NodeIdentity
-from cluster.clock import Clock
 from cluster.commands.stack_revisions import has_services, services_of_stack
 from cluster.model.ids import NewId, NodeId, TaskId
 from cluster.model.logs import ALL_LINES, LogLine, LogOptions, LogSelection
@@ -28,10 +27,11 @@ from cluster.model.units import Timestamp
 from cluster.rpc import methods
 from cluster.rpc.messages import Empty, LogOrder, PublishLogsRequest, PublishLogsResponse
 from cluster.rpc.server import RpcServer
+from cluster.runtime.clock import Clock
+from cluster.runtime.task_group import wait_at_most
 from cluster.store.change import Deleted
 from cluster.store.state import ClusterState
 from cluster.store.transaction import ClusterStore
-from cluster.task_group import wait_at_most
 from stack.engine_api.log_frames import STDERR
 
 FULL_LINES: Final = 4_000

@@ -11,12 +11,12 @@ from typing import Any, Generic, TypeVar
 
 import msgspec
 
-from cluster.clock import Clock
 from cluster.dispatcher.session import Order, Session
 from cluster.model.ids import NodeId
 from cluster.model.node import Node
 from cluster.model.units import Timestamp
-from cluster.task_group import wait_at_most
+from cluster.runtime.clock import Clock
+from cluster.runtime.task_group import wait_at_most
 
 T = TypeVar("T")
 

@@ -29,9 +29,9 @@ from cluster.rpc import methods
 from cluster.rpc.messages import Empty, RequestOrder, RequestPart, ResponsePart
 from cluster.rpc.running_request import RunningRequest
 from cluster.rpc.server import RpcServer
+from cluster.runtime.task_group import TaskGroup, run_beside, wait_at_most
 from cluster.store.change import Deleted
 from cluster.store.transaction import ClusterStore
-from cluster.task_group import TaskGroup, run_beside, wait_at_most
 
 CONNECT_TIMEOUT_S: Final = 10.0
 """How long a node may take to fetch a request, a first connection included."""

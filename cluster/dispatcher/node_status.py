@@ -8,9 +8,9 @@ from typing import Final
 import msgspec
 
 from cluster.errors import InvalidArgument, NotLeader, Unavailable
-from cluster.log import log
 from cluster.model.ids import NodeId
 from cluster.model.node import Node, NodeState, NodeStatus
+from cluster.runtime.log import log
 from cluster.store.transaction import ClusterStore, Transaction
 
 DOWN_MESSAGE: Final = "heartbeat failure"

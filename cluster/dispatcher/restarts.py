@@ -13,7 +13,7 @@ from typing import Final, NoReturn
 
 from cluster.model.ids import NodeId
 from cluster.model.node import Node
-from cluster.task_group import TaskGroup
+from cluster.runtime.task_group import TaskGroup
 
 GRACE_S: Final = 30.0
 

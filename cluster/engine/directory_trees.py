@@ -9,8 +9,8 @@ import subprocess
 from pathlib import Path
 from typing import Final
 
-from cluster.durable_files import closing_descriptor
 from cluster.errors import Unavailable
+from cluster.system.durable_files import closing_descriptor
 
 ENVIRONMENT: Final = {"PATH": os.defpath, "LC_ALL": "C"}
 """Of the programs that work on volumes."""

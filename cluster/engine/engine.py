@@ -32,13 +32,13 @@ from cluster.engine.exchange import upgraded_exchange
 from cluster.engine.log_reader import LogReader
 from cluster.engine.sdk_calls import CALL_TIMEOUT_S, SdkCalls
 from cluster.errors import ClusterError, InvalidArgument, NotFound, Unavailable
-from cluster.log import log
 from cluster.model.ids import TaskId
 from cluster.model.image_origin import ImageOrigin, OriginSource, image_origin, origin_source
 from cluster.model.logs import ALL_LINES, LogLine, LogOptions
 from cluster.model.registry_login import decode_registry_auth
 from cluster.model.spec_struct import Json
 from cluster.model.units import SECOND_NS
+from cluster.runtime.log import log
 from stack.engine_api.log_frames import STDOUT, split_frames
 
 _OK: Final = 200

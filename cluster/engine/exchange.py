@@ -15,7 +15,7 @@ from typing import Final
 from cluster.engine.client import EngineClient
 from cluster.engine.errors import unreachable
 from cluster.errors import Unavailable
-from cluster.task_group import TaskGroup
+from cluster.runtime.task_group import TaskGroup
 
 Headers = Sequence[tuple[str, str]]
 

@@ -19,8 +19,8 @@ from collections.abc import Iterator, Mapping
 from pathlib import Path
 from typing import Any, Final
 
-from cluster.durable_files import closing_descriptor
 from cluster.errors import FailedPrecondition
+from cluster.system.durable_files import closing_descriptor
 
 _ORIGINAL: Final = ".stackyard-original"
 """Beside the data: a directory with one link, which has the copy's name and leads to the file."""

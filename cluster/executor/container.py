@@ -19,7 +19,7 @@ The contract:
 `prepare` does most of the work, in this order: the task's networks exist on the engine
 (`engine_networks`), the request is built (`create_payload`, `network_payload`) and checked against
 what this node forbids (`node_policy`) and the volumes that it has (`node_volumes`), secrets and
-configs are written to memory (`task_files`), and the image is pulled if necessary (`images`).
+configs are written to memory (`task_files`), and the image is pulled if necessary (`task_images`).
 Then it waits for containers whose volumes the task takes over (`former_writers`).
 `start` first makes the volumes ready that stand for paths of the project (`volume_fills`), and
 those that keep the slot's anonymous data (`slot_volumes`).
@@ -38,20 +38,10 @@ import msgspec
 
 from cluster.engine.api_version import ApiVersion
 from cluster.engine.engine import Engine
-from cluster.engine_files import read_engine_resolver
 from cluster.errors import ClusterError, FailedPrecondition, InvalidArgument, NotFound, Unavailable
 from cluster.executor.container_monitor import ContainerMonitor
-from cluster.executor.create_payload import (
-    CLUSTER_LABEL,
-    HAS_SUBPATHS,
-    create_payload,
-    driver_options,
-    stop_grace_s,
-)
 from cluster.executor.early_checks import passes_early
 from cluster.executor.engine_networks import EngineNetworks, NetworkSource
-from cluster.executor.extension_payload import port_guards
-from cluster.executor.former_writers import check_former_writers
 from cluster.executor.hooks import (
     check_hooks,
     exec_payload,
@@ -59,23 +49,30 @@ from cluster.executor.hooks import (
     last_lines,
     shown_lines,
 )
-from cluster.executor.images import Images, has_same_registry, image_user
+from cluster.executor.images.task_images import Images, has_same_registry, image_user
 from cluster.executor.initialisation import has_empty_storage, runs_init_scripts
 from cluster.executor.log_files import EngineLogging, limit_log
-from cluster.executor.mounted_files import TaskSource, mounted_files
-from cluster.executor.network_payload import JoinedNetwork, further_endpoints, join_first
-from cluster.executor.node_policy import check_policy
-from cluster.executor.node_volumes import check_volumes
+from cluster.executor.mounts.mounted_files import TaskSource, mounted_files
+from cluster.executor.mounts.read_only_paths import give_private_files, write_files
+from cluster.executor.mounts.task_files import TaskFiles
+from cluster.executor.mounts.volume_fills import VolumeFills
 from cluster.executor.observed_container import failed_check, without_secrets
-from cluster.executor.read_only_paths import give_private_files, write_files
-from cluster.executor.slot_volumes import SlotVolumes
+from cluster.executor.payloads.create_payload import (
+    CLUSTER_LABEL,
+    HAS_SUBPATHS,
+    create_payload,
+    driver_options,
+    stop_grace_s,
+)
+from cluster.executor.payloads.extension_payload import port_guards
+from cluster.executor.payloads.network_payload import JoinedNetwork, further_endpoints, join_first
+from cluster.executor.payloads.node_policy import check_policy
+from cluster.executor.payloads.template_context import TemplateContext
+from cluster.executor.slots.slot_volumes import SlotVolumes
 from cluster.executor.task_computations import TaskComputations
-from cluster.executor.task_files import TaskFiles
-from cluster.executor.template_context import TemplateContext
-from cluster.executor.volume_fills import VolumeFills
-from cluster.executor.volume_hooks import VolumeHooks
-from cluster.extension_point import ExtensionPoint
-from cluster.log import log
+from cluster.executor.volumes.former_writers import check_former_writers
+from cluster.executor.volumes.node_volumes import check_volumes
+from cluster.executor.volumes.volume_hooks import VolumeHooks
 from cluster.model.hooks import HookResult, extensions_of, step_task
 from cluster.model.ids import ClusterId, SecretId
 from cluster.model.ipv6 import named_by
@@ -87,7 +84,10 @@ from cluster.model.registry_login import RegistryAuth
 from cluster.model.stack import stack_of
 from cluster.model.task import StopTimeout, Task
 from cluster.model.units import SECOND_NS
-from cluster.task_group import wait_at_most
+from cluster.runtime.extension_point import ExtensionPoint
+from cluster.runtime.log import log
+from cluster.runtime.task_group import wait_at_most
+from cluster.system.engine_files import read_engine_resolver
 from stack.engine_api.anonymous_volumes import keeps_anonymous
 from stack.engine_api.docker_phrases import NO_BIND_SOURCE, NO_SUCH_IMAGE
 from stack.engine_api.extensions import Hook

@@ -19,8 +19,8 @@ from cluster.engine.client import EngineClient
 from cluster.engine.errors import response_error
 from cluster.engine.exchange import Answer, exchange, raw_exchange, upgraded_exchange
 from cluster.errors import InvalidArgument, NotFound, PermissionDenied
-from cluster.executor.create_payload import CLUSTER_LABEL
 from cluster.executor.forwarded_ports import EnterNetwork, connect_inside
+from cluster.executor.payloads.create_payload import CLUSTER_LABEL
 from cluster.model.container_request import ACTIONS, EXEC_ACTIONS, ContainerRequest, is_privileged
 from cluster.model.ids import ClusterId
 from cluster.model.network_view import SHORT_ID

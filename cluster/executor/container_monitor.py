@@ -16,18 +16,18 @@ from msgspec.structs import replace
 
 from cluster.engine.engine import Engine
 from cluster.errors import ClusterError, NotFound
-from cluster.executor.create_payload import CLUSTER_LABEL
 from cluster.executor.observed_container import (
     OUT_OF_MEMORY,
     inspected_container,
     is_up_to_date,
     listed_container,
 )
-from cluster.log import log
+from cluster.executor.payloads.create_payload import CLUSTER_LABEL
 from cluster.model.ids import ClusterId, TaskId
 from cluster.model.observed_container import ObservedContainer
 from cluster.model.spec_struct import Json
-from cluster.task_group import TaskGroup
+from cluster.runtime.log import log
+from cluster.runtime.task_group import TaskGroup
 from stack.engine_api.well_known import TASK_ID_LABEL
 
 MIN_PAUSE_S = 0.1

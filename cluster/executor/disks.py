@@ -1,7 +1,7 @@
 """Measures the free space on this node's disks, and lists its mounts of network file systems.
 
 The reserve is the space that must stay free (`cluster.model.room`). A node reports a disk with less
-free space as nearly full, and `images` pulls only while the reserve is left.
+free space as nearly full, and `task_images` pulls only while the reserve is left.
 """
 
 import asyncio

@@ -14,16 +14,16 @@ from datetime import datetime
 from pathlib import Path
 from typing import Final
 
-from cluster.clock import SystemClock
 from cluster.engine.api_version import ApiVersion
 from cluster.engine.engine import Engine
 from cluster.errors import ClusterError
-from cluster.executor.create_payload import HAS_START_INTERVAL
 from cluster.executor.hooks import exec_payload
 from cluster.executor.initialisation import has_empty_storage, may_be_initialising
+from cluster.executor.payloads.create_payload import HAS_START_INTERVAL
 from cluster.model.spec_struct import Json
 from cluster.model.units import SECOND_NS
-from cluster.task_group import run_beside, wait_at_most
+from cluster.runtime.clock import SystemClock
+from cluster.runtime.task_group import run_beside, wait_at_most
 from stack.engine_api.extensions import Hook
 
 _FIRST_PAUSE_S: Final = 0.2

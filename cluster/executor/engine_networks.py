@@ -16,14 +16,14 @@ from cluster.errors import (
     PermissionDenied,
     Unavailable,
 )
-from cluster.executor.create_payload import CLUSTER_LABEL
-from cluster.executor.network_payload import network_request
+from cluster.executor.payloads.create_payload import CLUSTER_LABEL
+from cluster.executor.payloads.network_payload import network_request
 from cluster.executor.shared_calls import SharedCalls
-from cluster.log import log
 from cluster.model.ids import ClusterId, NetworkId
 from cluster.model.network_view import DRIVER_NAME, NETWORK_OPTION, SHORT_ID, NetworkView
 from cluster.model.port_guard import ContainerGuards
 from cluster.model.task import Task
+from cluster.runtime.log import log
 from stack.engine_api.phrases import NETWORK_NAME_TAKEN
 from stack.engine_api.well_known import TASK_ID_LABEL
 

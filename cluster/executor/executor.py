@@ -20,22 +20,20 @@ from cluster.engine.network_process import NetworkProcessClient
 from cluster.errors import ClusterError
 from cluster.executor.container import ContainerController, NodeParts, remove_container
 from cluster.executor.container_monitor import ContainerMonitor
-from cluster.executor.create_payload import CLUSTER_LABEL
 from cluster.executor.disks import engine_directories
 from cluster.executor.engine_networks import EngineNetworks, NetworkSource
 from cluster.executor.hooks import read_log
-from cluster.executor.image_cleanup import clean_up
-from cluster.executor.images import Images, PulledImages
+from cluster.executor.images.image_cleanup import clean_up
+from cluster.executor.images.task_images import Images, PulledImages
 from cluster.executor.log_files import EngineLogging, read_engine_logging, remove_kept_logs
-from cluster.executor.mounted_files import TaskSource
+from cluster.executor.mounts.mounted_files import TaskSource
+from cluster.executor.mounts.task_files import TaskFiles, file_rules
+from cluster.executor.mounts.volume_fills import VolumeFills
 from cluster.executor.node_description import node_description
-from cluster.executor.node_volumes import compared_since_s
-from cluster.executor.slot_volumes import SlotVolumes
-from cluster.executor.task_files import TaskFiles, file_rules
-from cluster.executor.volume_fills import VolumeFills
-from cluster.executor.volume_hooks import VolumeHooks
-from cluster.extension_point import ExtensionPoint
-from cluster.log import log
+from cluster.executor.payloads.create_payload import CLUSTER_LABEL
+from cluster.executor.slots.slot_volumes import SlotVolumes
+from cluster.executor.volumes.node_volumes import compared_since_s
+from cluster.executor.volumes.volume_hooks import VolumeHooks
 from cluster.model.container_request import FEATURE as CONTAINERS
 from cluster.model.encryption import FEATURE as ENCRYPTION
 from cluster.model.hooks import FEATURE as HOOKS
@@ -49,7 +47,9 @@ from cluster.model.node_images import ImagesOrder, ImagesReport
 from cluster.model.observed_container import RunningContainer
 from cluster.model.port_guard import FEATURE as PORTS
 from cluster.model.task import STOP_TIMEOUTS, Task
-from cluster.task_group import run_beside
+from cluster.runtime.extension_point import ExtensionPoint
+from cluster.runtime.log import log
+from cluster.runtime.task_group import run_beside
 from stack.engine_api.project_files import FEATURE as FILES
 from stack.engine_api.project_files import FEATURE_2 as FILES_2
 

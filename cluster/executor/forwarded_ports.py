@@ -7,7 +7,7 @@ from contextlib import AbstractContextManager, ExitStack, suppress
 from typing import Any, Final
 
 from cluster.errors import Unavailable
-from cluster.open_files import is_reserved
+from cluster.system.open_files import is_reserved
 
 EnterNetwork = Callable[[str], AbstractContextManager[None]]
 """Moves the calling thread into the network namespace at a path, until the context ends."""

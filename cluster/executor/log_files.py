@@ -14,11 +14,11 @@ from pathlib import Path
 from typing import Final, NamedTuple
 
 from cluster.engine.engine import Engine
-from cluster.engine_files import DAEMON_JSON
 from cluster.errors import ClusterError
-from cluster.log import log
 from cluster.model.ids import ClusterId
 from cluster.model.spec_struct import Json
+from cluster.runtime.log import log
+from cluster.system.engine_files import DAEMON_JSON
 
 JSON_FILE: Final = "json-file"
 

@@ -9,9 +9,9 @@ from collections.abc import Callable
 from typing import Final, TypeVar
 from weakref import WeakValueDictionary
 
-from cluster.computation import compute
 from cluster.model.stack import stack_of
 from cluster.model.task import Task
+from cluster.runtime.computation import compute
 
 T = TypeVar("T")
 
@@ -26,7 +26,7 @@ class TaskComputations:
         self._places = asyncio.Semaphore(_MOST_STACKS)
 
     async def run(self, task: Task, work: Callable[[], T]) -> T:
-        """Do as `cluster.computation.compute`, when it is the turn of the task's stack."""
+        """Do as `cluster.runtime.computation.compute`, when it is the turn of the task's stack."""
         turn = self._of_stack.setdefault(stack_of(task.service_labels), asyncio.Lock())
         async with turn, self._places:
             return await compute(work)

@@ -14,7 +14,7 @@ from dataclasses import dataclass, field
 from pathlib import Path
 from typing import TYPE_CHECKING, Any, TypeVar
 
-from cluster.extension_point import ExtensionPoint
+from cluster.runtime.extension_point import ExtensionPoint
 from cluster.store.state import Admission
 
 if TYPE_CHECKING:  # workers do not load the parts of managers
@@ -27,7 +27,6 @@ if TYPE_CHECKING:  # workers do not load the parts of managers
     from cluster.api.local_node import NodeDirectories, ServiceMembers, StateMetrics
     from cluster.api.routing import Route
     from cluster.ca.credentials import NodeCredentials
-    from cluster.clock import Clock
     from cluster.control.controller import Reconciler
     from cluster.dispatcher.dispatcher import Dispatcher
     from cluster.dispatcher.node_requests import NodeRequests
@@ -45,6 +44,7 @@ if TYPE_CHECKING:  # workers do not load the parts of managers
     from cluster.rpc.channel import NodeChannel
     from cluster.rpc.messages import SessionMessage
     from cluster.rpc.server import RpcServer
+    from cluster.runtime.clock import Clock
     from cluster.scheduler.schedule import FindOffer
     from cluster.store.state import ClusterState
     from cluster.store.transaction import ClusterStore, Transaction

@@ -10,7 +10,6 @@ from collections.abc import Iterator
 
 from msgspec.structs import replace
 
-from cluster.lazy_property import lazy_property
 from cluster.locality.runs import tasks_at_work, written_alone
 from cluster.locality.storage import PathIndex, Storage, mounted_by, storage_map, uses_of
 from cluster.model.service import Service
@@ -18,6 +17,7 @@ from cluster.model.stack import stack_of
 from cluster.model.task import Task
 from cluster.model.task_state import TaskState
 from cluster.model.volume_mounts import is_shared, is_single
+from cluster.runtime.lazy_property import lazy_property
 from cluster.store.state import ClusterState, place_key
 
 

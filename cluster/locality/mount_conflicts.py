@@ -2,7 +2,7 @@
 
 Commands use this to refuse or warn, and the doctor reports it. The result is incomplete: nodes
 report their volumes without passwords, and only they expand templates in names and options. So each
-node compares once more (`cluster.executor.node_volumes`).
+node compares once more (`cluster.executor.volumes.node_volumes`).
 """
 
 from collections.abc import Iterator

@@ -19,7 +19,6 @@ from functools import lru_cache
 from typing import NamedTuple
 
 from cluster.errors import InvalidArgument
-from cluster.lazy_property import lazy_property
 from cluster.locality.place import Place, common_place, condition_of
 from cluster.locality.restored import doubt_about
 from cluster.locality.storage import elsewhere_in, uses_of
@@ -34,6 +33,7 @@ from cluster.model.task_state import TaskState
 from cluster.model.units import Timestamp
 from cluster.model.volume import FEATURE, VolumeHold, VolumeHome
 from cluster.model.volume_mounts import mounts_of, volumes_of
+from cluster.runtime.lazy_property import lazy_property
 from cluster.store.state import ClusterState, carried_key
 from cluster.store.table import Table
 

@@ -28,7 +28,6 @@ from typing import Generic, Literal, NamedTuple, TypeVar
 
 import msgspec
 
-from cluster.lazy_property import lazy_property
 from cluster.model.anonymous_volumes import anonymous_mounts, anonymous_mounts_of
 from cluster.model.container import Mount
 from cluster.model.ids import ServiceId
@@ -49,6 +48,7 @@ from cluster.model.volume_mounts import (
     slot_order,
     slots_of,
 )
+from cluster.runtime.lazy_property import lazy_property
 from cluster.store.state import ClusterState
 from cluster.store.table import Table
 from stack.engine_api.host_paths import (

@@ -15,7 +15,6 @@ from shlex import quote
 
 from msgspec.structs import replace
 
-from cluster.lazy_property import lazy_property
 from cluster.locality.paths import (
     binds,
     homes_of_path,
@@ -34,6 +33,7 @@ from cluster.model.node import Node
 from cluster.model.task import Task
 from cluster.model.units import Timestamp
 from cluster.model.volume_mounts import all_mounts
+from cluster.runtime.lazy_property import lazy_property
 from cluster.store.state import ClusterState
 from stack.engine_api.host_paths import held_paths_in, overlap
 

@@ -189,7 +189,7 @@ class Cluster(ObjectStruct, frozen=True, kw_only=True, gc=False, tag="cluster", 
     left_volumes: tuple[LeftVolume, ...] = ()  # written by recoveries and by `cluster.locality`
     backup_pins: tuple[BackupPin, ...] = ()  # oldest first; written by `cluster.features.backups`
     receivers: Mapping[str, AlertReceiver] = {}  # by name
-    token_debts: Mapping[TokenId, Timestamp] = {}  # written by `cluster.api.token_time`
+    token_debts: Mapping[TokenId, Timestamp] = {}  # written by `cluster.api.tokens.token_time`
     log_retention: LogRetention = LogRetention()  # written by `cluster.features.logs`
     stored_format: int = 1  # written by `store.formats`, and never lowered
     format_reason: str = ""  # the feature that first needed it

@@ -1,6 +1,6 @@
 """The allow list of a published port that is not open to all.
 
-`cluster.network.port_guards` enforces it: for ports in mode ingress from the node's view, for
+`cluster.network.ports.port_guards` enforces it: for ports in mode ingress from the node's view, for
 those in mode host on the order of the executor, before the container starts.
 """
 

@@ -68,8 +68,8 @@ class PushedImage(ObjectStruct, frozen=True, kw_only=True, gc=False):
     them, because the token may be removed. Managers of older releases drop that member. Until a
     newer manager has added it again, `author` still names the token.
 
-    `builds` and `deployments` are the *stamps* from which `cluster.commands.image_choice` decides.
-    Managers of older releases drop them too. A push without a stamp counts as explicit.
+    `builds` and `deployments` are the *stamps* from which `cluster.commands.images.image_choice`
+    decides. Managers of older releases drop them too. A push without a stamp counts as explicit.
 
     Records of several managers are merged by taking the later of both timestamps, and the stacks
     and latest stamps of both, so that their order does not matter.

@@ -1,7 +1,7 @@
 """Deploy tokens: credentials that can only deploy certain stacks, or that can only read.
 
-`cluster.commands.tokens` creates and authenticates them. A remote token also includes the managers'
-addresses and key fingerprint, so that a pipeline needs nothing else to connect.
+`cluster.commands.access.tokens` creates and authenticates them. A remote token also includes the
+managers' addresses and key fingerprint, so that a pipeline needs nothing else to connect.
 
 A personal token stands for a person. It is read-only, or else makes its holder an administrator.
 It names no stacks, so code that takes it for a deploy token allows nothing.
@@ -64,7 +64,7 @@ class RemoteKey(ObjectStruct, frozen=True, kw_only=True, gc=False):
 
 
 class PreviewLimits(ObjectStruct, frozen=True, kw_only=True, gc=False):
-    """What a token for previews may have (`cluster.commands.preview_tokens`)."""
+    """What a token for previews may have (`cluster.commands.access.preview_tokens`)."""
 
     most_previews: int
     most_memory_bytes: int  # the sum of the memory limits of their tasks

@@ -17,7 +17,7 @@ from typing import Final
 import msgspec
 
 from cluster.errors import ClusterError, FailedPrecondition
-from cluster.log import log
+from cluster.runtime.log import log
 
 MAX_HEAD_BYTES: Final = 1 << 16
 MAX_BODY_BYTES: Final = 1 << 28

@@ -10,11 +10,11 @@ from typing import Final
 
 from cluster.errors import FailedPrecondition
 from cluster.model.network_view import DEFAULT_DATA_PORT
-from cluster.network import namespaces
-from cluster.network.balancer_rules import Balancing, Chain, render_table
+from cluster.network.balancing.balancer_rules import Balancing, Chain, render_table
 from cluster.network.device_names import ROUTER_MAC, tunnel_mac
-from cluster.network.netlink import Netlink
-from cluster.network.nftables import Nftables, RulesError
+from cluster.network.kernel import namespaces
+from cluster.network.kernel.netlink import Netlink
+from cluster.network.kernel.nftables import Nftables, RulesError
 from cluster.network.overlay_plan import Tunnel
 
 NAMESPACE: Final = "stackyard-check"

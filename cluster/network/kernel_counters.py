@@ -16,9 +16,10 @@ from typing import Final
 
 from cluster.model.network_counters import NetworkCounters, Traffic, device_traffic, total_traffic
 from cluster.model.network_view import NetworkView
-from cluster.network import namespaces, source_guard
-from cluster.network.balancer import Balancer
+from cluster.network import source_guard
+from cluster.network.balancing.balancer import Balancer
 from cluster.network.device_names import TUNNEL, is_router_link
+from cluster.network.kernel import namespaces
 from cluster.network.overlay import Overlay
 
 _NET: Final = Path("/proc/thread-self/net")

@@ -26,13 +26,13 @@ import msgspec
 from msgspec.structs import replace
 
 from cluster.errors import ClusterError, FatalStorageError, InvalidArgument, Unavailable
-from cluster.log import log
-from cluster.loop_watch import LoopWatch
 from cluster.model.diagnosis import DiagnosisOrder, NetworkDiagnosis
 from cluster.model.encryption import NodeKey
 from cluster.model.network_counters import NameCounts
 from cluster.model.network_view import SHORT_ID, NodeView
 from cluster.model.port_guard import ContainerGuards
+from cluster.network.balancing.half_open_connections import POLL_INTERVAL_S
+from cluster.network.encryption.wireguard import CONTROL_SOCKET
 from cluster.network.engine_listing import (
     Listing,
     engine_listing,
@@ -40,18 +40,18 @@ from cluster.network.engine_listing import (
     has_ended,
     read_engine_state,
 )
-from cluster.network.firewall_bypass import bypassed_firewalls
-from cluster.network.half_open_connections import POLL_INTERVAL_S
+from cluster.network.firewall.firewall_bypass import bypassed_firewalls
 from cluster.network.http_socket import Request, Response, serving
+from cluster.network.kernel.netlink_socket import NETLINK_NETFILTER
+from cluster.network.kernel.nftables import CHANGES_GROUP, RulesError
 from cluster.network.names.dns_server import DnsServer
 from cluster.network.names.engine_outage import answer_without_engine
-from cluster.network.netlink_socket import NETLINK_NETFILTER
-from cluster.network.nftables import CHANGES_GROUP, RulesError
 from cluster.network.node_network import NodeNetwork
 from cluster.network.plugin import Plugin
 from cluster.network.probe import try_peers
-from cluster.network.wireguard import CONTROL_SOCKET
-from cluster.task_group import TaskGroup, wait_at_most
+from cluster.runtime.log import log
+from cluster.runtime.loop_watch import LoopWatch
+from cluster.runtime.task_group import TaskGroup, wait_at_most
 
 T = TypeVar("T")
 

@@ -40,30 +40,32 @@ import msgspec
 from msgspec.structs import replace
 
 from cluster.errors import FailedPrecondition, InvalidArgument, NotFound
-from cluster.log import log
 from cluster.model.diagnosis import DiagnosisOrder
 from cluster.model.encryption import ENCRYPTION_OVERHEAD_BYTES, NodeKey, is_encrypted, vxlan_id
 from cluster.model.ipv6 import Ipv6Subnet
 from cluster.model.network_counters import NodeCounters
 from cluster.model.network_view import SHORT_ID, IngressView, NetworkView, NodeView, by_family
-from cluster.network import namespaces, stored_state, underlay_plan
-from cluster.network.balancer import Balancer
-from cluster.network.balancer_rules import without_table
+from cluster.network import stored_state
+from cluster.network.balancing.balancer import Balancer
+from cluster.network.balancing.balancer_rules import without_table
 from cluster.network.device_names import TABLE, TUNNEL, router_link
-from cluster.network.firewall_check import findings, read_host_rules
-from cluster.network.host_firewall import HostFirewall
-from cluster.network.ingress import Ingress, host_mode_ports
-from cluster.network.ingress_rules import REFUSED, render_tunnel_filter
+from cluster.network.encryption import underlay_plan
+from cluster.network.encryption.underlay import Underlay
+from cluster.network.firewall.firewall_check import findings, read_host_rules
+from cluster.network.firewall.host_firewall import HostFirewall
+from cluster.network.kernel import namespaces
+from cluster.network.kernel.netlink import Netlink
+from cluster.network.kernel.nftables import Nftables
 from cluster.network.kernel_counters import network_counters
-from cluster.network.netlink import Netlink
-from cluster.network.nftables import Nftables
 from cluster.network.orphans import describe_orphans, find_orphans
 from cluster.network.overlay import Overlay, tunnel_end
 from cluster.network.overlay_plan import plan_ingress, plan_overlay, plan_tunnel
-from cluster.network.port_guards import PortGuards
+from cluster.network.ports.ingress import Ingress, host_mode_ports
+from cluster.network.ports.ingress_rules import REFUSED, render_tunnel_filter
+from cluster.network.ports.port_guards import PortGuards
 from cluster.network.probe import ProbeNetwork
 from cluster.network.stored_state import EngineEndpoint, StoredState
-from cluster.network.underlay import Underlay
+from cluster.runtime.log import log
 
 HOST: Final = "host"
 """The key of problems that concern the whole node."""

@@ -8,10 +8,11 @@ all of them to `stack cluster doctor`.
 from collections.abc import Mapping
 from contextlib import closing
 
-from cluster.network import device_names, namespaces
-from cluster.network.conntrack import Conntrack
-from cluster.network.ingress import is_to_uplink
+from cluster.network import device_names
+from cluster.network.kernel import namespaces
+from cluster.network.kernel.conntrack import Conntrack
 from cluster.network.overlay import Overlay
+from cluster.network.ports.ingress import is_to_uplink
 from cluster.network.probe import PROBE_NETWORKS
 from cluster.network.stored_state import EngineEndpoint
 

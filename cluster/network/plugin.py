@@ -15,7 +15,6 @@ from typing import Any, Final
 import msgspec
 
 from cluster.errors import InvalidArgument
-from cluster.log import log
 from cluster.model.ipv6 import Ipv6Subnet
 from cluster.model.network_view import (
     ADDRESS6_OPTION,
@@ -29,6 +28,7 @@ from cluster.network.device_names import INTERFACE_OPTION, task_mac
 from cluster.network.http_socket import Request, Response
 from cluster.network.node_network import NodeNetwork
 from cluster.network.stored_state import EngineEndpoint, EnginePort
+from cluster.runtime.log import log
 
 CONTENT_TYPE: Final = "application/vnd.docker.plugins.v1.2+json"
 GENERIC: Final = "com.docker.network.generic"

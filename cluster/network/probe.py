@@ -11,9 +11,9 @@ import socket
 from typing import Final, cast
 
 from cluster.model.diagnosis import DiagnosisOrder, PeerReach
-from cluster.network import namespaces
 from cluster.network.device_names import TUNNEL, tunnel_address, tunnel_mac
-from cluster.network.netlink import Netlink
+from cluster.network.kernel import namespaces
+from cluster.network.kernel.netlink import Netlink
 from cluster.network.overlay import Overlay, tunnel_end
 from cluster.network.overlay_plan import Address, OverlayPlan, Route, Tunnel, tunnel_ends
 

@@ -7,9 +7,9 @@ source up in the routes. Networks without IPv6 do not have the table.
 from contextlib import closing
 from typing import Final
 
-from cluster.network.balancer_rules import new_table
+from cluster.network.balancing.balancer_rules import new_table
 from cluster.network.device_names import TABLE, TUNNEL, UPLINK_INSIDE
-from cluster.network.nftables import Nftables
+from cluster.network.kernel.nftables import Nftables
 
 _TABLE: Final = f"{TABLE}-sources"
 _FORGED: Final = "forged"

@@ -11,10 +11,10 @@ from typing import Final
 
 import msgspec
 
-from cluster.durable_files import make_directory, write_atomically
 from cluster.errors import FatalStorageError
-from cluster.log import log
 from cluster.model.network_view import NodeView
+from cluster.runtime.log import log
+from cluster.system.durable_files import make_directory, write_atomically
 
 FILE: Final = "network.json"
 

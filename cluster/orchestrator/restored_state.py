@@ -3,7 +3,7 @@
 A volume's home is the node that is recorded as having its data. No observation in the backup is
 trusted, because tasks may have ended and data may have moved. `node_return` takes back the tasks
 that still run, and `cluster.locality.restored` says when a home can be trusted again.
-`cluster.daemon.cluster_init` adds the new manager and its keys.
+`cluster.daemon.membership.cluster_init` adds the new manager and its keys.
 """
 
 from collections import defaultdict

@@ -1,7 +1,7 @@
 """Decides for the leader whether a deployment with ``--atomic`` has succeeded.
 
-The rules are in `stack.engine_api.rollout_rules`; `cluster.commands.rollouts` carries out what
-follows. Only stored objects are read, so that a new leader decides the same.
+The rules are in `stack.engine_api.rollout_rules`; `cluster.commands.deployments.rollouts` carries
+out what follows. Only stored objects are read, so that a new leader decides the same.
 """
 
 from collections.abc import Iterable

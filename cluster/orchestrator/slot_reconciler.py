@@ -25,7 +25,6 @@ if the node returns first. `rolling_update` decides when an outdated task that r
 
 from collections.abc import Iterable
 
-from cluster.lazy_property import lazy_property
 from cluster.locality.anonymous import has_written
 from cluster.locality.task_places import TaskPlaces
 from cluster.model.hooks import PRE_STOP_TIMEOUT_NS, extensions_of
@@ -40,6 +39,7 @@ from cluster.orchestrator.outdated_tasks import OutdatedCheck
 from cluster.orchestrator.pre_start import is_first_task, steps_of_next_task
 from cluster.orchestrator.slots import Slot, SlotKey
 from cluster.orchestrator.update_failures import is_paused, policy_in_force
+from cluster.runtime.lazy_property import lazy_property
 from cluster.store.state import ClusterState
 
 STOP_TIMEOUT_NS = 60 * SECOND_NS

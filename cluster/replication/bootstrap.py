@@ -10,7 +10,6 @@ from pathlib import Path
 from typing import Final
 
 from cluster.ca.node_lock import NodeLock
-from cluster.clock import Clock
 from cluster.errors import FatalStorageError
 from cluster.model.generation import FIRST_RAFT_ID
 from cluster.raft.core import RaftCore
@@ -20,6 +19,7 @@ from cluster.raft.raft_config import RaftConfig
 from cluster.replication.driver import Driver, DriverOptions, Peers
 from cluster.replication.replicated_store import ReplicatedStore
 from cluster.replication.storage import RaftStorage
+from cluster.runtime.clock import Clock
 from cluster.store.codec import decode_entry, decode_snapshot, encode_entry, encode_snapshot
 from cluster.store.state import ClusterState
 from cluster.store.transaction import Transaction

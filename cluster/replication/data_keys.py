@@ -15,9 +15,9 @@ from pathlib import Path
 from typing import Final
 
 from cluster.ca.node_lock import NodeLock
-from cluster.durable_files import fatal_errors, write_atomically
 from cluster.errors import DamagedState, FatalStorageError
 from cluster.replication.encryption import DataKey
+from cluster.system.durable_files import fatal_errors, write_atomically
 
 _CLEAR: Final = "stackyard-data-key 1"
 _WRAPPED: Final = "stackyard-data-key 1 wrapped"

@@ -51,7 +51,6 @@ from cluster.errors import (
     Unavailable,
     lacks_files,
 )
-from cluster.log import log
 from cluster.metrics.histogram import Histogram
 from cluster.raft.core import ProposalDropped, RaftCore
 from cluster.raft.entry import ConfState, Entry, HardState, Snapshot
@@ -62,7 +61,8 @@ from cluster.raft.ready import ReadState, Ready, Role, SoftState
 from cluster.replication.member_tracker import MemberTracker
 from cluster.replication.snapshot_policy import SnapshotPolicy
 from cluster.replication.storage import RaftStorage
-from cluster.task_group import TaskGroup, errors_in, wait_at_most
+from cluster.runtime.log import log
+from cluster.runtime.task_group import TaskGroup, errors_in, wait_at_most
 
 T = TypeVar("T")
 

@@ -19,7 +19,6 @@ from typing import Final
 import msgspec
 
 from cluster.errors import ClusterError, Contested, Superseded, Unavailable, Unimplemented
-from cluster.log import log
 from cluster.raft.messages import (
     AppendEntries,
     AppendReply,
@@ -32,7 +31,8 @@ from cluster.rpc import methods
 from cluster.rpc.channel import NodeChannel
 from cluster.rpc.error_status import DeadlineExceeded, NotConnected
 from cluster.rpc.messages import BatchChunk, RaftBatch
-from cluster.task_group import TaskGroup, wait_at_most
+from cluster.runtime.log import log
+from cluster.runtime.task_group import TaskGroup, wait_at_most
 
 CALL_TIMEOUT_S: Final = 1.5
 SLOW_CALL_TIMEOUT_S: Final = 4.0

@@ -23,7 +23,6 @@ from cluster.errors import (
     PermissionDenied,
     Superseded,
 )
-from cluster.log import log
 from cluster.model.generation import generation_of
 from cluster.model.ids import NodeId
 from cluster.raft.messages import (
@@ -52,7 +51,8 @@ from cluster.rpc.messages import (
 )
 from cluster.rpc.server import RpcServer
 from cluster.rpc.settings import MAX_MESSAGE_BYTES
-from cluster.task_group import TaskGroup
+from cluster.runtime.log import log
+from cluster.runtime.task_group import TaskGroup
 
 INSTALL_TIMEOUT_S: Final = 30.0
 """Includes the time to write the snapshot to disk after its last chunk."""

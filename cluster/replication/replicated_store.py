@@ -43,13 +43,13 @@ from typing import Any, Final, TypeVar
 
 from msgspec.structs import replace
 
-from cluster import computation
-from cluster.clock import Clock
 from cluster.errors import FatalStorageError, InvalidArgument, NotLeader, Unavailable
 from cluster.metrics.histogram import Histogram
 from cluster.raft.ready import Role, SoftState
 from cluster.replication.driver import POLL_INTERVAL_S, Driver, fail_all
 from cluster.rpc.settings import MAX_MESSAGE_BYTES
+from cluster.runtime import computation
+from cluster.runtime.clock import Clock
 from cluster.store.change import Change, Created, Deleted, Updated
 from cluster.store.codec import decode_entry, decode_snapshot, encode_entry, encode_snapshot
 from cluster.store.state import Admission, ClusterState

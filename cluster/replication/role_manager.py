@@ -9,13 +9,13 @@ import msgspec
 from cluster.ca.issuer import next_raft_id
 from cluster.ca.revocation import revoke_manager_certificates
 from cluster.errors import FailedPrecondition, NotLeader, Unavailable
-from cluster.log import log
 from cluster.model.ids import NodeId
 from cluster.model.node import ManagerStatus, Node
 from cluster.replication import role_changes
 from cluster.replication.driver import Driver
+from cluster.runtime.log import log
+from cluster.runtime.task_group import TaskGroup, wait_at_most
 from cluster.store.transaction import ClusterStore, Subscription, Transaction
-from cluster.task_group import TaskGroup, wait_at_most
 
 POLL_INTERVAL_S: Final = 0.1
 """The polling interval while a step has to wait for something that is not in the state."""

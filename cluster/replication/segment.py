@@ -16,12 +16,12 @@ from typing import Final
 
 import msgspec
 
-from cluster.durable_files import fatal_errors, read_written
 from cluster.errors import DamagedState, FatalStorageError
 from cluster.raft.entry import Entry, HardState, Snapshot
 from cluster.replication.data_keys import DataKeys
 from cluster.replication.encryption import CorruptData, FileCipher
 from cluster.replication.log_content import LogContent
+from cluster.system.durable_files import fatal_errors, read_written
 
 MAGIC: Final = b"SYWAL001"
 HEADER: Final = struct.Struct("<8sQ16s8sI20x")  # magic, sequence, salt, key ID, CRC-32

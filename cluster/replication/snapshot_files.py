@@ -13,17 +13,17 @@ from typing import Final
 
 import msgspec
 
-from cluster.durable_files import (
+from cluster.errors import DamagedState, FatalStorageError
+from cluster.raft.entry import Snapshot
+from cluster.replication.data_keys import DataKeys
+from cluster.replication.encryption import CorruptData, FileCipher, new_salt
+from cluster.system.durable_files import (
     fatal_errors,
     make_directory,
     remove_leftovers,
     sync_directory,
     write_atomically,
 )
-from cluster.errors import DamagedState, FatalStorageError
-from cluster.raft.entry import Snapshot
-from cluster.replication.data_keys import DataKeys
-from cluster.replication.encryption import CorruptData, FileCipher, new_salt
 
 MAX_SNAPSHOTS: Final = 2
 _MAGIC: Final = b"SYSNAP01"

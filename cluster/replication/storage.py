@@ -15,20 +15,20 @@ from pathlib import Path
 from typing import Final
 
 from cluster.ca.node_lock import NodeLock
-from cluster.durable_files import (
+from cluster.errors import DamagedState, FailedPrecondition, FatalStorageError
+from cluster.raft.entry import Entry, HardState, Snapshot
+from cluster.replication.data_keys import DataKeys
+from cluster.replication.log_content import LogContent
+from cluster.replication.snapshot_files import SnapshotFiles
+from cluster.replication.wal import DEFAULT_SEGMENT_BYTES, WriteAheadLog
+from cluster.runtime.log import log
+from cluster.system.durable_files import (
     DirectoryLock,
     make_directory,
     remove_leftovers,
     sync_directory,
     write_atomically,
 )
-from cluster.errors import DamagedState, FailedPrecondition, FatalStorageError
-from cluster.log import log
-from cluster.raft.entry import Entry, HardState, Snapshot
-from cluster.replication.data_keys import DataKeys
-from cluster.replication.log_content import LogContent
-from cluster.replication.snapshot_files import SnapshotFiles
-from cluster.replication.wal import DEFAULT_SEGMENT_BYTES, WriteAheadLog
 
 _KEY_FILE: Final = "data-key"
 _RETIRED: Final = "lost-entries"

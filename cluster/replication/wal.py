@@ -47,13 +47,6 @@ from typing import Final
 
 import msgspec
 
-from cluster.durable_files import (
-    TEMPORARY_SUFFIX,
-    fatal_errors,
-    make_directory,
-    remove_leftovers,
-    sync_directory,
-)
 from cluster.errors import DamagedState, FatalStorageError
 from cluster.metrics.histogram import Histogram
 from cluster.raft.entry import Entry, HardState, Snapshot
@@ -68,6 +61,13 @@ from cluster.replication.segment import (
     SegmentReader,
     record_label,
     segment_header,
+)
+from cluster.system.durable_files import (
+    TEMPORARY_SUFFIX,
+    fatal_errors,
+    make_directory,
+    remove_leftovers,
+    sync_directory,
 )
 
 DEFAULT_SEGMENT_BYTES: Final = 64 << 20

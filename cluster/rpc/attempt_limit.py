@@ -1,6 +1,6 @@
 """Limits failed attempts to authenticate for each address, so that they cost the server little.
 
-`cluster.rpc.join_server` uses it for join tokens, and `cluster.api.authentication` for
+`cluster.rpc.join_server` uses it for join tokens, and `cluster.api.callers.authentication` for
 deploy tokens.
 """
 

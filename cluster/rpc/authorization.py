@@ -1,6 +1,6 @@
 """Decides whether a caller may call a method: first by its certificate, then by the state.
 
-`cluster.rpc.server` calls `check_caller` for each call. `cluster.daemon.manager_role` adds
+`cluster.rpc.server` calls `check_caller` for each call. `cluster.daemon.roles.manager_role` adds
 `check_membership`, which needs the cluster's state.
 """
 

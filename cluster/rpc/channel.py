@@ -14,13 +14,13 @@ import grpc
 import msgspec
 
 from cluster.ca.credentials import NodeCredentials
-from cluster.clock import Clock, SystemClock
 from cluster.errors import Unavailable
 from cluster.rpc.error_status import DeadlineExceeded, NotConnected, error_of_call
 from cluster.rpc.heartbeat_connection import HeartbeatConnection
 from cluster.rpc.join_client import split_addr
 from cluster.rpc.methods import Method
 from cluster.rpc.settings import CHANNEL_OPTIONS, CLOCK_KEY, Options
+from cluster.runtime.clock import Clock, SystemClock
 
 Request = TypeVar("Request")
 Response = TypeVar("Response")

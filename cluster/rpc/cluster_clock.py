@@ -19,9 +19,9 @@ from collections.abc import Iterable
 from typing import Final, NamedTuple
 
 from cluster.ca.identity import NodeIdentity
-from cluster.clock import Clock
 from cluster.model.ids import NodeId
 from cluster.model.units import SECOND_NS, Timestamp
+from cluster.runtime.clock import Clock
 
 TOLERANCE_NS: Final = 60 * SECOND_NS
 """Two clocks agree if they differ by less than this."""

@@ -18,9 +18,9 @@ from collections import Counter
 from collections.abc import Callable
 from typing import Final
 
-from cluster.log import log
 from cluster.model.units import KIB_BYTES, MIB_BYTES
-from cluster.open_files import file_limit
+from cluster.runtime.log import log
+from cluster.system.open_files import file_limit
 
 _FILES_PER_CLIENT: Final = 8  # so unauthenticated clients get an eighth of the limit of open files
 

@@ -25,7 +25,7 @@ from cluster.model.units import SECOND_NS
 from cluster.rpc.connection_limit import STALLED_HANDSHAKE_BYTES, UnauthenticatedClient
 from cluster.rpc.settings import HEARTBEAT_SERVER_NAME
 from cluster.rpc.tls_context import client_context, server_context
-from cluster.task_group import wait_at_most
+from cluster.runtime.task_group import wait_at_most
 
 KEY_BYTES: Final = 32
 PERIOD_BYTES: Final = 8

@@ -1,7 +1,7 @@
 """Joins a cluster as a new node: verifies the manager, then requests a certificate from it.
 
-`cluster.daemon.cluster_init` calls `fetch_root_ca` and then `request_certificate`. The other side
-is `cluster.rpc.join_server`.
+`cluster.daemon.membership.cluster_init` calls `fetch_root_ca` and then `request_certificate`. The
+other side is `cluster.rpc.join_server`.
 """
 
 import asyncio
@@ -18,8 +18,8 @@ from cluster.rpc import join_messages
 from cluster.rpc.error_status import LeaderRedirect, error_of_kind
 from cluster.rpc.settings import JOIN_SERVER_NAME
 from cluster.rpc.tls_context import client_context, unverified_client_context
+from cluster.runtime.task_group import unavailable_after
 from cluster.store.formats import NEWEST_FORMAT
-from cluster.task_group import unavailable_after
 
 Response = TypeVar("Response", bound=join_messages.JoinResponse)
 

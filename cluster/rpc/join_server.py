@@ -13,15 +13,15 @@ from typing import Final
 
 from cluster.ca.credentials import NodeCredentials
 from cluster.ca.issuer import CertificateIssuer
-from cluster.clock import Clock
 from cluster.errors import ClusterError, InvalidArgument, NotLeader, Unavailable
-from cluster.log import log
 from cluster.rpc import join_messages
 from cluster.rpc.attempt_limit import AttemptLimit
 from cluster.rpc.connection_limit import FREE_BYTES, UnauthenticatedClient
 from cluster.rpc.error_status import LeaderRedirect, kind_of
 from cluster.rpc.heartbeat_connection import accept_handshake, wait_readable
 from cluster.rpc.tls_context import server_context
+from cluster.runtime.clock import Clock
+from cluster.runtime.log import log
 
 _TIMEOUT_S: Final = 20.0
 _SEND_RETRY_S: Final = 0.05  # a response of a few KiB hardly ever fills the socket's buffer

@@ -16,12 +16,12 @@ from contextlib import asynccontextmanager
 from typing import Final
 
 from cluster.errors import FailedPrecondition
-from cluster.log import log
-from cluster.open_files import is_reserved
 from cluster.rpc.client_hello import RECORD_HEADER_BYTES, NotTls, record_bytes, server_name
 from cluster.rpc.connection_limit import ConnectionLimit, UnauthenticatedClient
 from cluster.rpc.heartbeat_connection import wait_readable
-from cluster.task_group import TaskGroup
+from cluster.runtime.log import log
+from cluster.runtime.task_group import TaskGroup
+from cluster.system.open_files import is_reserved
 
 ConnectionHandler = Callable[[socket.socket, UnauthenticatedClient], Awaitable[None]]
 """Serves one accepted, non-blocking connection until it ends; the multiplexer closes it.

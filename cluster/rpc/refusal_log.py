@@ -6,8 +6,8 @@ find them.
 
 from typing import Final
 
-from cluster.clock import Clock
-from cluster.log import log
+from cluster.runtime.clock import Clock
+from cluster.runtime.log import log
 
 INTERVAL_S: Final = 60.0
 MAX_LOGGED: Final = 30

@@ -1,6 +1,6 @@
 """Serves RPC methods to other nodes: gRPC over mutual TLS, MessagePack, no generated code.
 
-`cluster.daemon.manager_role` has one `RpcServer` for as long as the node is a manager.
+`cluster.daemon.roles.manager_role` has one `RpcServer` for as long as the node is a manager.
 
 The order of calls:
 
@@ -47,7 +47,6 @@ import msgspec
 from cluster.ca.credentials import NodeCredentials
 from cluster.ca.identity import NodeIdentity, identity_of
 from cluster.ca.revocation import not_a_manager, not_a_member
-from cluster.clock import Clock
 from cluster.errors import (
     ClusterError,
     FatalStorageError,
@@ -57,7 +56,6 @@ from cluster.errors import (
     Superseded,
     Unauthenticated,
 )
-from cluster.log import log
 from cluster.model.ids import NodeId
 from cluster.model.units import MIB_BYTES, Timestamp
 from cluster.rpc.authorization import check_caller
@@ -71,7 +69,9 @@ from cluster.rpc.refusal_log import RefusalLog
 from cluster.rpc.settings import CLOCK_KEY, CROWDED_SERVER_OPTIONS, SERVER_OPTIONS
 from cluster.rpc.unix_relay import relay_to_unix
 from cluster.rpc.write_limit import WriteLimit
-from cluster.task_group import TaskGroup
+from cluster.runtime.clock import Clock
+from cluster.runtime.log import log
+from cluster.runtime.task_group import TaskGroup
 
 Request = TypeVar("Request")
 Response = TypeVar("Response")

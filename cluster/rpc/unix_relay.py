@@ -14,9 +14,9 @@ import os
 import socket
 from collections.abc import Callable
 
-from cluster.open_files import is_reserved
 from cluster.rpc.connection_limit import UnauthenticatedClient
-from cluster.task_group import TaskGroup
+from cluster.runtime.task_group import TaskGroup
+from cluster.system.open_files import is_reserved
 
 _BUFFER = memoryview(bytearray(120 << 10))
 """For all reads in the event loop. asyncio would have the kernel map 256 KiB anew for each."""

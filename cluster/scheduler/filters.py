@@ -13,7 +13,6 @@ from typing import NamedTuple
 
 from msgspec.structs import replace
 
-from cluster.lazy_property import lazy_property
 from cluster.model.generic_resources import NO_GENERIC, GenericPool, amounts_of
 from cluster.model.hooks import FEATURE
 from cluster.model.ids import NodeId
@@ -22,6 +21,7 @@ from cluster.model.node import NETWORK_PLUGIN
 from cluster.model.placement import Platform
 from cluster.model.resources import GenericResource
 from cluster.model.task import ONE_OFF, Task
+from cluster.runtime.lazy_property import lazy_property
 from cluster.scheduler.node_load import NodeLoad
 from cluster.scheduler.requirements import Requirements, SlotId, reservations_of, slot_id_of
 from stack.engine_api.docker_phrases import NO_SUITABLE_NODE

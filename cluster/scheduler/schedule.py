@@ -41,7 +41,6 @@ from typing import NamedTuple
 from msgspec.structs import replace
 
 from cluster.errors import InvalidArgument
-from cluster.lazy_property import lazy_property
 from cluster.locality.anonymous import has_anonymous, node_of_unwritten
 from cluster.locality.claims import with_claims
 from cluster.locality.former_writers import FormerWriters
@@ -60,6 +59,7 @@ from cluster.model.task import Task, TaskStatus
 from cluster.model.task_state import TaskState, Writer, may_move
 from cluster.model.units import Timestamp
 from cluster.model.volume_mounts import all_mounts
+from cluster.runtime.lazy_property import lazy_property
 from cluster.scheduler.filters import (
     NO_ALLOWANCE,
     Allowance,

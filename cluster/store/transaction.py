@@ -256,7 +256,7 @@ class ClusterStore(Protocol):
         """
 
     async def compute_update(self, work: Callable[[Transaction], T]) -> T:
-        """Do as `update`, but run `work` outside the event loop, as `cluster.computation` does.
+        """Do as `update`, but run `work` outside the event loop, as a computation.
 
         It is for work whose time grows with a user's input. Other updates wait meanwhile.
         """

@@ -1,7 +1,7 @@
 """Decides which of the images that `stack.cli.build` has built are pushed, and under which names.
 
-A pushed build is what the stack's next deployment takes (`cluster.commands.image_choice`). So an
-image for ``stack run`` gets a name of its own, on the engine as well as in the cluster.
+A pushed build is what the stack's next deployment takes (`cluster.commands.images.image_choice`).
+So an image for ``stack run`` gets a name of its own, on the engine as well as in the cluster.
 """
 
 from collections.abc import Callable, Collection, Sequence

@@ -15,7 +15,7 @@ from stack.console.terminal import say
 from stack.engine.client import EngineClient
 from stack.engine.raw_stream import RawStream
 from stack.engine_api.docker_phrases import PAGE_NOT_FOUND
-from stack.engine_api.released_phrases import NO_PORT_FORWARDING
+from stack.engine_api.legacy_phrases import NO_PORT_FORWARDING
 from stack.errors import StackError, UsageError
 
 _MAX_PORT: Final = 65535

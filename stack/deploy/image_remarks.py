@@ -1,6 +1,6 @@
 """Tells the user where the image that the managers have chosen may not be the expected one.
 
-`cluster.commands.image_choice` has the rule, and `image_digests` applies its result.
+`cluster.commands.images.image_choice` has the rule, and `image_digests` applies its result.
 """
 
 from typing import NamedTuple

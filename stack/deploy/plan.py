@@ -207,8 +207,8 @@ def replaced_writers(steps: Iterable[Step], observed: ObservedStack) -> Iterator
     """Yield a removal and a sentence for each service whose storage another service takes over.
 
     The old service is no longer in the file, and a service in the file begins to write to the same
-    volume or path. `stackd` finds such pairs itself (`cluster.commands.second_writers`), so this is
-    for other and older servers.
+    volume or path. `stackd` finds such pairs itself (`cluster.commands.storage.second_writers`), so
+    this is for other and older servers.
     """
     named = {step.name: step for step in steps if step.kind == "service"}
     for name, old in observed.services.items():

@@ -9,7 +9,7 @@ import msgspec
 from stack.check.refusals import refusal_of
 from stack.deploy import file_versions
 from stack.deploy.fixed_settings import other_modes, other_networks, other_volumes, volume_mounts
-from stack.deploy.former_stack import other_mounts, refuse_other_storage, refuse_second_stack
+from stack.deploy.legacy_stack import other_mounts, refuse_other_storage, refuse_second_stack
 from stack.deploy.plan import ObservedStack, Step
 from stack.deploy.progress import is_given_up
 from stack.deploy.running_compose import project_of

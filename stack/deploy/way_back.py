@@ -1,7 +1,7 @@
 """Finds the command that brings services back after a failed update.
 
 The previous revision may have failed too. The managers record such a failure in the message of the
-following revision (`cluster.commands.stacks`), so failed revisions can be skipped.
+following revision (`cluster.commands.deployments.stacks`), so failed revisions can be skipped.
 """
 
 import re

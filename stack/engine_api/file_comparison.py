@@ -1,7 +1,7 @@
 """Defines the answer to a client that asks how a deployment would change the files in a volume.
 
 The volume's node computes it with the rule by which it delivers the project's files
-(`cluster.executor.fill_rules`).
+(`cluster.executor.fills.fill_rules`).
 """
 
 from typing import Final

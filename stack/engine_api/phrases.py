@@ -8,7 +8,7 @@ class or an attribute for what programs need to know.
 
 from typing import Final
 
-from stack.engine_api import released_phrases as released
+from stack.engine_api import legacy_phrases as released
 
 
 class Phrase:

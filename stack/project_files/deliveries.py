@@ -1,8 +1,9 @@
 """Plans what a deployment brings to the volume of a path, and says what will arrive there.
 
 A delivery is an archive of the project's files, which a service carries as a secret. The volume's
-node unpacks it by rules that protect what containers have written (`cluster.executor.fill_rules`),
-so this module asks the node what it would do. A change that the node would not apply is withheld.
+node unpacks it by rules that protect what containers have written
+(`cluster.executor.fills.fill_rules`), so this module asks the node what it would do. A change that
+the node would not apply is withheld.
 
 Each service gets an archive of the parts of the volume that it mounts. It keeps its running archive
 (a `Fill`) if the new one would make no difference, so only a visible change restarts it. "Source"

@@ -12,8 +12,8 @@ from msgspec.structs import replace
 
 from stack.engine_api.host_paths import is_within
 from stack.engine_api.path_records import PathRecord
-from stack.project_files.former_binds import bind_record, former_binds
 from stack.project_files.layout import InVolume, Layout, OnHost
+from stack.project_files.legacy_binds import bind_record, former_binds
 
 
 def read_records(layout: Layout) -> dict[str, PathRecord]:

@@ -21,7 +21,7 @@ import pytest
 
 from cluster.api.payloads.services import SINCE
 from cluster.daemon.feature_list import FEATURES
-from cluster.daemon.leader_duties import all_reconcilers
+from cluster.daemon.roles.leader_duties import all_reconcilers
 from cluster.metrics import of_containers, of_leader, of_managers, of_nodes
 from cluster.model.task_state import DESIRED_ORDER, TRANSITIONS, TaskState, Writer
 from cluster.scheduler.filters import FILTERS

@@ -15,7 +15,7 @@ from typing import NamedTuple
 
 import pytest
 
-from stack.engine_api import docker_phrases, phrases, released_phrases, rollout_rules
+from stack.engine_api import docker_phrases, legacy_phrases, phrases, rollout_rules
 
 ROOT = Path(__file__).parents[2]
 DECLARATION = "This module matches text of"
@@ -156,7 +156,7 @@ def test_scripts_look_for_the_words_that_are_written(file: str, copied: str) -> 
 
 
 def test_a_reworded_phrase_is_still_recognized_as_it_was_released() -> None:
-    phrase = phrases.Phrase("is at work", released_phrases.STEP_IS_RUNNING)
+    phrase = phrases.Phrase("is at work", legacy_phrases.STEP_IS_RUNNING)
     assert phrase.ends(f"pre_start[0] {phrase}")
     assert phrase.ends("pre_start[0] is running")
     assert not phrase.is_in("pre_start[0] has failed")

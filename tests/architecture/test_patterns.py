@@ -20,8 +20,8 @@ from typing import Any
 
 import pytest
 
-from cluster.api.request_handler import TOKEN_ROUTES
 from cluster.api.routing import _compiled
+from cluster.api.serving.request_handler import TOKEN_ROUTES
 from tests.support.all_routes import ROUTES
 from tests.support.growth import grows_too_fast, seconds_of
 

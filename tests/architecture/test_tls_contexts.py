@@ -9,4 +9,4 @@ def test_only_two_modules_make_default_contexts():
     """A context with Python's defaults rejects private roots that other programs accept."""
     sources = [*ROOT.glob("cluster/**/*.py"), *ROOT.glob("stack/**/*.py")]
     makers = {path for path in sources if "create_default_context" in path.read_text()}
-    assert makers == {ROOT / "cluster/outside_tls.py", ROOT / "stack/engine/tls_context.py"}
+    assert makers == {ROOT / "cluster/system/outside_tls.py", ROOT / "stack/engine/tls_context.py"}

@@ -115,3 +115,11 @@ def test_a_feature_assigns_to_no_member_of_the_core() -> None:
 def test_no_module_has_a_meaningless_name() -> None:
     bad = [_relative(path) for path in _modules() if path.stem in FORBIDDEN_NAMES]
     assert not bad, f"name these after what they hold: {bad}"
+
+
+def test_a_module_for_earlier_releases_says_when_it_can_be_removed() -> None:
+    legacy = [path for path in _modules() if path.name.startswith("legacy_")]
+    assert legacy
+    for path in legacy:
+        head = ast.get_docstring(ast.parse(path.read_text()))
+        assert "can be removed once" in " ".join(head.split()), _relative(path)

@@ -55,7 +55,7 @@ ALLOWED = (
         "stack/cli/commands.py|cluster/features/",
         "the former names of commands, which are also the actions in the audit log",
     ),
-    Allowed(r"`stack volume recover", "stack/engine_api/released_phrases.py", "of older leaders"),
+    Allowed(r"`stack volume recover", "stack/engine_api/legacy_phrases.py", "of older leaders"),
     Allowed(r"the entry", "docs/design/raft.md|cluster/raft/", "an entry of the Raft log"),
     Allowed(r"the entry", "compose_examples/guestbook/", "an entry of the guestbook"),
     Allowed(

@@ -14,8 +14,8 @@ from pathlib import Path
 
 import pytest
 
-from cluster.api.server import ApiServer
-from cluster.clock import SystemClock
+from cluster.api.serving.server import ApiServer
+from cluster.runtime.clock import SystemClock
 from tests.compat.memory_node import MemoryNode, counting_ids
 from tests.support.small_image import busybox_archive
 from tools.lab.boot import PRIVATE_DIRECTORIES

@@ -36,7 +36,6 @@ from cluster.api.local_node import (
     already_in_swarm,
     not_manager,
 )
-from cluster.clock import Clock, SystemClock
 from cluster.commands.networks import create_network
 from cluster.daemon.feature_list import FEATURES
 from cluster.daemon.process import extensions_of, feature_routes_of
@@ -95,6 +94,7 @@ from cluster.model.usage import UsageSeries, UsageTimes
 from cluster.replication.backup_file import encrypt_backup
 from cluster.rpc.channel import NodeChannel
 from cluster.rpc.messages import AttachRequest, ForwardPart, ForwardRequest, ManagerAddress
+from cluster.runtime.clock import Clock, SystemClock
 from cluster.store.formats import FORMAT_FEATURES
 from cluster.store.transaction import ClusterStore
 from tests.support.identities import cluster_object

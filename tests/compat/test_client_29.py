@@ -21,7 +21,7 @@ from cluster.api.convert.network_members import containers_json, verbose_network
 from cluster.api.convert.networks import network_json
 from cluster.api.convert.services import service_json
 from cluster.api.convert.tasks import task_json
-from cluster.api.server import ApiServer
+from cluster.api.serving.server import ApiServer
 from cluster.api.versions import NEWEST
 from cluster.model.attachment import Attachment, PlainEndpoint
 from cluster.model.endpoint import NetworkAttachment, ServiceEndpoint, VirtualIp

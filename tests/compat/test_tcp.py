@@ -13,10 +13,10 @@ from pathlib import Path
 import docker as sdk
 import pytest
 
-from cluster.api.server import ApiServer
-from cluster.api.tcp_endpoint import TcpEndpoint
-from cluster.api.tls_protocol import server_context
-from cluster.clock import SystemClock
+from cluster.api.serving.server import ApiServer
+from cluster.api.transport.tcp_endpoint import TcpEndpoint
+from cluster.api.transport.tls_protocol import server_context
+from cluster.runtime.clock import SystemClock
 from tests.compat.conftest import IMAGE, DockerCli
 from tests.compat.memory_node import MemoryNode, counting_ids
 from tests.support.certificates import TestAuthority

@@ -12,7 +12,7 @@ import msgspec
 from cluster.api.payloads.services import decode_service_spec
 from cluster.commands.service_validation import validate_service_spec
 from cluster.engine.api_version import ApiVersion
-from cluster.executor.create_payload import create_payload
+from cluster.executor.payloads.create_payload import create_payload
 from cluster.model.ids import ClusterId, NetworkId, NodeId, ServiceId, TaskId
 from cluster.model.meta import Meta
 from cluster.model.network import Network as ClusterNetwork

@@ -12,8 +12,8 @@ from typing import Any
 import msgspec
 import pytest
 
-from cluster.clock import SystemClock
 from cluster.features.backups.rules.retention import DAY_NS
+from cluster.runtime.clock import SystemClock
 from tools.lab.cluster import MANAGER, WORKERS, Cluster, lean, wait_for
 from tools.soak.backups import VOLUMES, BackupSoak
 

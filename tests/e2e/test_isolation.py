@@ -20,11 +20,11 @@ from typing import Any, NamedTuple
 import msgspec
 import pytest
 
-from cluster.daemon.process_settings import raise_file_limit
+from cluster.daemon.interpreter.process_settings import raise_file_limit
 from cluster.model.network_view import IngressView
-from cluster.network import namespaces
 from cluster.network.device_names import UPLINK_HOST_ADDRESS, UPLINK_INSIDE_ADDRESS
-from cluster.network.ingress_rules import PortRule, plan_ports
+from cluster.network.kernel import namespaces
+from cluster.network.ports.ingress_rules import PortRule, plan_ports
 from tests.support.probe_service import PORT, both
 from tools.lab.client_host import ClientHost
 from tools.lab.cluster import Cluster, idle, wait_for

@@ -9,7 +9,7 @@ from concurrent.futures import ThreadPoolExecutor
 from contextlib import contextmanager
 from pathlib import Path
 
-from cluster.network.namespaces import inside
+from cluster.network.kernel.namespaces import inside
 from tests.support.ssh_server import ssh_server
 from tests.support.tcp_manager import PORT, accepting_tokens
 from tools.lab.cluster import MANAGER, Cluster, idle, lean, wait_for

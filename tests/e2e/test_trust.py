@@ -27,7 +27,7 @@ from cluster.ca.credentials import NodeCredentials
 from cluster.ca.credentials_file import CredentialsFile
 from cluster.errors import FatalStorageError, Unauthenticated
 from cluster.model.token import GRANTABLE
-from cluster.network.namespaces import inside
+from cluster.network.kernel.namespaces import inside
 from cluster.replication.backup_file import decrypt_backup
 from cluster.rpc.methods import ALL_METHODS, MANAGERS
 from stack.engine_api.well_known import TOKEN_PORT

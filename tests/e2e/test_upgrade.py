@@ -11,7 +11,7 @@ from pathlib import Path
 
 import pytest
 
-from cluster.daemon.install.older_leader import time_to_restart
+from cluster.daemon.install.legacy_leader import time_to_restart
 from tests.support.probe_service import both, probe, server
 from tools.lab.cluster import HOSTS, WORKERS, Cluster, idle, lean, wait_for
 from tools.lab.host import ROOT

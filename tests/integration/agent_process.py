@@ -11,7 +11,6 @@ import msgspec
 from cluster.agent.node_networks import NodeNetworks
 from cluster.agent.task_dependencies import TaskDependencies
 from cluster.agent.worker import Worker
-from cluster.clock import SystemClock
 from cluster.engine.engine import Engine
 from cluster.engine.network_process import NetworkProcessClient
 from cluster.executor.engine_networks import EngineNetworks
@@ -19,6 +18,7 @@ from cluster.executor.executor import DockerExecutor
 from cluster.model.ids import ClusterId
 from cluster.model.task import Task
 from cluster.rpc.messages import AssignmentsMessage
+from cluster.runtime.clock import SystemClock
 from tests.support.local_states import local_state
 
 

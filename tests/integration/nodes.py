@@ -11,7 +11,6 @@ import pytest
 
 from cluster.agent.task_dependencies import TaskDependencies
 from cluster.agent.worker import Worker
-from cluster.clock import SystemClock
 from cluster.engine.engine import Engine
 from cluster.executor.engine_networks import EngineNetworks
 from cluster.executor.executor import DockerExecutor
@@ -26,6 +25,7 @@ from cluster.model.service import TaskSpec
 from cluster.model.task import Task, TaskStatus
 from cluster.model.task_state import TaskState
 from cluster.rpc.messages import AssignmentsMessage
+from cluster.runtime.clock import SystemClock
 from tests.integration.conftest import RealEngine
 from tests.support.fake_networks import no_networks
 from tests.support.local_states import local_state

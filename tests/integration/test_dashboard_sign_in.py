@@ -13,13 +13,13 @@ from typing import TYPE_CHECKING, NamedTuple, TypeVar
 import aiohttp
 import pytest
 
-from cluster.api.tcp_endpoint import TcpEndpoint
+from cluster.api.transport.tcp_endpoint import TcpEndpoint
 from stack.engine.connection import Connection
 from stack.engine.dashboard_relay import DashboardRelay
 from stack.engine.endpoint import Endpoint
 from tests.support.browser import chromium
 from tests.support.remote_engine import remote_engine
-from tests.unit.cluster.api.test_dashboard_session import Browser
+from tests.unit.cluster.api.callers.test_dashboard_session import Browser
 from tests.unit.cluster.api.test_unauthenticated import accepting_tokens
 
 if TYPE_CHECKING:

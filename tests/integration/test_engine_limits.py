@@ -12,7 +12,7 @@ from msgspec.structs import replace
 
 from cluster.engine.api_version import parse_version
 from cluster.errors import ClusterError
-from cluster.executor.create_payload import create_payload
+from cluster.executor.payloads.create_payload import create_payload
 from cluster.model.ids import ClusterId, NodeId, ServiceId, TaskId
 from cluster.model.meta import Meta
 from cluster.model.node import NodeDescription

@@ -10,8 +10,8 @@ from typing import Any
 import pytest
 
 from cluster.engine.engine import Engine
-from cluster.executor.node_volumes import WRITER_CHANGES, NodeVolumes
-from cluster.executor.slot_volumes import SlotVolumes
+from cluster.executor.slots.slot_volumes import SlotVolumes
+from cluster.executor.volumes.node_volumes import WRITER_CHANGES, NodeVolumes
 from cluster.features.volumes.node.steps import VolumeSteps
 from cluster.features.volumes.steps import Remove
 from stack.engine_api.host_paths import DIRECTORY_LABEL

@@ -10,12 +10,12 @@ from unittest.mock import Mock
 
 import pytest
 
-from cluster.clock import SystemClock
 from cluster.features.backups.leader.offsite import OffsiteBackups
 from cluster.features.backups.node.restic import Restic
 from cluster.features.backups.rules.offsite import the_offsite, write_offsite
 from cluster.features.volumes.leader.control import VolumeControl
 from cluster.model.offsite import Destination, Offsite, Saved
+from cluster.runtime.clock import SystemClock
 from stack.cli.main import run
 from tests.compat.memory_node import MemoryNode, counting_ids
 from tests.integration import test_restic

@@ -31,7 +31,7 @@ from cluster.model.offsite import Destination, OffsiteSnapshot
 from cluster.rpc.bounded_stream import BoundedStream
 from cluster.rpc.messages import ResponsePart
 from cluster.rpc.running_request import RunningRequest
-from cluster.task_group import run_beside
+from cluster.runtime.task_group import run_beside
 from tests.integration import test_restic
 from tests.integration.test_restic import PASSWORD, snapshot
 from tests.support.free_port import free_port

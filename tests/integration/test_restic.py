@@ -14,12 +14,12 @@ import pytest
 from msgspec.structs import replace
 
 from cluster.errors import FailedPrecondition, NotFound, Unauthenticated
-from cluster.executor.record_places import ATTRIBUTE
+from cluster.executor.fills.record_places import ATTRIBUTE
 from cluster.features.backups.node.restic import Restic, check_restic
 from cluster.features.volumes.node.files import digest
 from cluster.model.offsite import Destination, OffsiteSnapshot
 from cluster.model.units import SECOND_NS, Timestamp
-from cluster.task_group import TaskGroup
+from cluster.runtime.task_group import TaskGroup
 from tests.support.certificates import TestAuthority
 from tests.support.free_port import free_port
 from tests.support.restic_keys import cheapen_key, create_repository

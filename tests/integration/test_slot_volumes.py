@@ -12,7 +12,7 @@ import pytest
 from msgspec.structs import replace
 
 from cluster.engine.engine import Engine
-from cluster.executor.node_volumes import NodeVolumes
+from cluster.executor.volumes.node_volumes import NodeVolumes
 from cluster.model.container import Mount
 from cluster.model.ids import TaskId
 from cluster.model.service import TaskExtensions

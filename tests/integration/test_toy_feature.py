@@ -10,11 +10,11 @@ from typing import NamedTuple
 
 from cluster.api.error_response import json_response
 from cluster.api.routing import Routes
-from cluster.daemon.config import DaemonConfig
 from cluster.daemon.feature_list import FEATURES
+from cluster.daemon.membership.state_dir import StateDir
 from cluster.daemon.node_setup_list import NODE_SETUPS
 from cluster.daemon.process import NodeProcess
-from cluster.daemon.state_dir import StateDir
+from cluster.daemon.settings.config import DaemonConfig
 from cluster.dispatcher.node_requests import NodeRequests
 from cluster.features.interface import Feature, NodeContext, NodeSetup
 from cluster.features.volumes.node.handlers import plain

@@ -10,7 +10,7 @@ from typing import Any
 import pytest
 from msgspec.structs import replace
 
-from cluster.executor.volume_files import content_of
+from cluster.executor.fills.volume_files import content_of
 from cluster.model.container import FileTarget, Mount, SecretReference, VolumeOptions
 from cluster.model.ids import SecretId, TaskId
 from cluster.model.meta import Meta

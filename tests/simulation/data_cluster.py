@@ -29,20 +29,20 @@ from cluster.api.context import RequestContext
 from cluster.api.error_response import JSON, error_response
 from cluster.api.local_node import RestoreRequest
 from cluster.api.request import ApiRequest
-from cluster.api.request_handler import CORE_ROUTES
 from cluster.api.routing import RouteTable
+from cluster.api.serving.request_handler import CORE_ROUTES
 from cluster.api.versions import NEWEST
 from cluster.control.controller import Controller
-from cluster.daemon import cluster_init
-from cluster.daemon.addresses import NodeAddresses
 from cluster.daemon.feature_list import FEATURES
-from cluster.daemon.leader_duties import all_reconcilers
+from cluster.daemon.membership import cluster_init
+from cluster.daemon.membership.addresses import NodeAddresses
+from cluster.daemon.roles.leader_duties import all_reconcilers
 from cluster.dispatcher import restarts
 from cluster.dispatcher.leader_term import LeaderTerm
 from cluster.dispatcher.node_status import DOWN_MESSAGE
 from cluster.dispatcher.volume_reports import ReportedVolumes
 from cluster.errors import ClusterError, NotFound, NotLeader
-from cluster.executor import volume_files
+from cluster.executor.fills import volume_files
 from cluster.features.backups.leader import recovery, runs
 from cluster.features.backups.leader.control import BackupControl
 from cluster.features.backups.leader.other_volume import OtherVolumeRestores
@@ -54,7 +54,6 @@ from cluster.features.volumes import steps
 from cluster.features.volumes.leader import transfers
 from cluster.features.volumes.leader.control import VolumeControl
 from cluster.features.volumes.node import directories
-from cluster.log import LEVELS, log
 from cluster.model import container_request, hooks, node_paths, offsite, volume, volume_recovery
 from cluster.model.ids import NodeId, TaskId
 from cluster.model.node import ANNOUNCES_RESTART, ManagerStatus, Node
@@ -62,6 +61,7 @@ from cluster.model.task import ONE_OFF, Task
 from cluster.model.task_state import TaskState
 from cluster.model.units import Timestamp
 from cluster.rpc.messages import SessionRequest, TaskStatusUpdate
+from cluster.runtime.log import LEVELS, log
 from cluster.store.formats import FORMAT_FEATURES
 from cluster.store.state import ClusterState
 from stack.cli import project_paths

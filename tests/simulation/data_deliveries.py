@@ -7,9 +7,9 @@ from __future__ import annotations
 
 from typing import TYPE_CHECKING
 
-from cluster.executor import path_volume
-from cluster.executor.fill_record import Stamp
-from cluster.executor.fill_rules import Delivery
+from cluster.executor.fills import path_volume
+from cluster.executor.fills.fill_record import Stamp
+from cluster.executor.fills.fill_rules import Delivery
 from cluster.model.hooks import extensions_of
 from cluster.model.ids import SecretId
 from cluster.model.task import Task

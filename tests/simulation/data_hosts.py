@@ -17,7 +17,7 @@ from msgspec.structs import replace
 from cluster.ca.identity import NodeIdentity
 from cluster.dispatcher import assignments
 from cluster.errors import ClusterError
-from cluster.executor.slot_mounts import slot_labels
+from cluster.executor.slots.slot_mounts import slot_labels
 from cluster.features.backups.rules.lease_limits import limits_of
 from cluster.locality import former_writers, runs
 from cluster.model.container import Mount, VolumeOptions

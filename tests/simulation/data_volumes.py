@@ -20,7 +20,7 @@ from msgspec.structs import replace
 
 from cluster.engine.volume_directory import source_of
 from cluster.errors import FailedPrecondition, NotFound
-from cluster.executor import volume_files
+from cluster.executor.fills import volume_files
 from cluster.features.backups import steps as backup_steps
 from cluster.features.previews.steps import FindRemains, Remains
 from cluster.features.volumes import steps

@@ -21,7 +21,7 @@ from collections.abc import Iterator
 from concurrent.futures import ProcessPoolExecutor
 from pathlib import Path
 
-from cluster.log import log
+from cluster.runtime.log import log
 from tests.simulation.data_previews import PreviewSimulation, preview_scenario_of
 from tests.simulation.data_scenarios import scenario_of
 from tests.simulation.data_simulation import DataSimulation, story_of

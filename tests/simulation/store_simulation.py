@@ -21,7 +21,7 @@ from typing import Any
 
 import msgspec
 
-from cluster.daemon.leader_duties import run_duties
+from cluster.daemon.roles.leader_duties import run_duties
 from cluster.errors import (
     FailedPrecondition,
     FatalStorageError,
@@ -41,10 +41,10 @@ from cluster.raft.ready import Role
 from cluster.replication.driver import Driver, DriverOptions
 from cluster.replication.replicated_store import ReplicatedStore
 from cluster.replication.storage import RaftStorage
+from cluster.runtime.task_group import TaskGroup
 from cluster.store.codec import decode_snapshot, encode_snapshot
 from cluster.store.state import ClusterState
 from cluster.store.transaction import Transaction
-from cluster.task_group import TaskGroup
 from tests.support.linearizability import Operation, Value, check
 from tests.support.simulated_disk import Died, SimulatedDisk, simulated_disks
 from tests.support.virtual_time import VirtualClock, VirtualLoop, jump

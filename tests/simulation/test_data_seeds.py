@@ -10,9 +10,9 @@ from typing import NamedTuple
 import pytest
 from msgspec.structs import replace
 
-from cluster.commands import stacks
+from cluster.commands.deployments import stacks
 from cluster.dispatcher import assignments
-from cluster.executor.container_writes import ContainerWrites
+from cluster.executor.fills.container_writes import ContainerWrites
 from cluster.features.backups.rules import failover, lost_volumes, retention
 from cluster.locality import anonymous, renewal, runs, storage
 from cluster.locality.storage import Storage

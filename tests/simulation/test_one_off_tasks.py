@@ -4,7 +4,7 @@ import msgspec
 import pytest
 from msgspec.structs import replace
 
-from cluster.commands.stacks import Deployment, WantedService
+from cluster.commands.deployments.stacks import Deployment, WantedService
 from cluster.dispatcher.assignments import Assignments
 from cluster.errors import FailedPrecondition
 from cluster.features.run.feature import RUN

@@ -7,7 +7,7 @@ from collections.abc import Callable
 
 import pytest
 
-from cluster.commands import previews
+from cluster.commands.deployments import previews
 from cluster.features.backups.leader import preview_data
 from cluster.features.previews import rules
 from cluster.store.previews import preview_of

@@ -13,7 +13,7 @@ from hypothesis import strategies as st
 from msgspec.structs import replace
 
 from cluster.daemon.feature_list import FEATURES
-from cluster.daemon.leader_duties import all_reconcilers
+from cluster.daemon.roles.leader_duties import all_reconcilers
 from cluster.model.service import (
     FailedSlot,
     GlobalJobMode,

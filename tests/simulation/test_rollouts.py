@@ -9,7 +9,13 @@ from typing import Any
 import pytest
 from msgspec.structs import replace
 
-from cluster.commands.stacks import Deployment, WantedService, Watch, deploy_stack, find_revision
+from cluster.commands.deployments.stacks import (
+    Deployment,
+    WantedService,
+    Watch,
+    deploy_stack,
+    find_revision,
+)
 from cluster.errors import InvalidArgument
 from cluster.model.endpoint import PortConfig
 from cluster.model.ids import ServiceId

@@ -7,7 +7,7 @@ from collections.abc import Callable
 
 import pytest
 
-from cluster.daemon import leader_duties
+from cluster.daemon.roles import leader_duties
 from cluster.raft.ready import SoftState
 from cluster.replication.driver import Driver
 from cluster.replication.replicated_store import ReplicatedStore

@@ -9,7 +9,7 @@ import pytest
 from msgspec.structs import replace
 
 from cluster.daemon.feature_list import FEATURES
-from cluster.daemon.leader_duties import all_reconcilers
+from cluster.daemon.roles.leader_duties import all_reconcilers
 from cluster.scheduler.schedule import Scheduler
 from cluster.store.change import Plan, StoredObject
 from tests.support.builders import make_service, make_state, make_task

@@ -6,7 +6,7 @@ import contextlib
 from collections.abc import Iterator, Mapping
 from typing import Any
 
-from cluster.log import log
+from cluster.runtime.log import log
 
 
 @contextlib.contextmanager

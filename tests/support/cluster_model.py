@@ -20,7 +20,7 @@ from cluster.commands.services import roll_back_service
 from cluster.control.controller import Reconciler
 from cluster.control.work_queue import WorkQueue
 from cluster.daemon.feature_list import FEATURES
-from cluster.daemon.leader_duties import all_reconcilers
+from cluster.daemon.roles.leader_duties import all_reconcilers
 from cluster.locality.claims import observe
 from cluster.model.ids import NodeId, ServiceId, TaskId
 from cluster.model.node import Node

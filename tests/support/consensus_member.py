@@ -17,7 +17,6 @@ import msgspec
 from aiohttp import web
 
 from cluster.ca.credentials import NodeCredentials
-from cluster.clock import SystemClock
 from cluster.errors import ClusterError
 from cluster.model.ids import NodeId
 from cluster.model.meta import Meta
@@ -27,6 +26,7 @@ from cluster.replication.peers import RaftPeers
 from cluster.rpc.channel import NodeChannel
 from cluster.rpc.multiplexer import open_multiplexer
 from cluster.rpc.server import RpcServer
+from cluster.runtime.clock import SystemClock
 from cluster.store.transaction import Transaction
 
 

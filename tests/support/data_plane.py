@@ -300,7 +300,7 @@ class DataPlane:
         host, _, space = place.partition("/")
         inside = ("nsenter", f"--net=/run/netns/{space}", "--") if space else ()
         listing = (
-            "from cluster.network.conntrack import Conntrack\n"
+            "from cluster.network.kernel.conntrack import Conntrack\n"
             "for one in Conntrack().connections():\n"
             "    print(one.destination_port, one.destination, one.reply_source, one.state)\n"
         )

@@ -7,12 +7,12 @@ import functools
 from cluster.ca.authority import Authority, new_key_and_request, new_root_ca
 from cluster.ca.credentials import NodeCredentials
 from cluster.ca.join_token import new_join_token
-from cluster.clock import SystemClock
 from cluster.model.cluster import Cluster, ClusterSpec, RootCa
 from cluster.model.ids import ClusterId, NodeId
 from cluster.model.meta import Meta
 from cluster.model.node import Role
 from cluster.model.units import SECOND_NS, Timestamp
+from cluster.runtime.clock import SystemClock
 
 CLUSTER_ID = ClusterId("c" * 25)
 

@@ -36,23 +36,21 @@ from cluster.api.local_node import (
     LogSource,
     NetworkAttachments,
 )
-from cluster.api.server import ApiServer
+from cluster.api.serving.server import ApiServer
 from cluster.ca.credentials import NodeCredentials
 from cluster.ca.node_lock import NodeLock
-from cluster.clock import SystemClock
-from cluster.daemon.addresses import NodeAddresses
-from cluster.daemon.cluster_init import join_cluster
-from cluster.daemon.config import DaemonConfig
 from cluster.daemon.feature_list import FEATURES
-from cluster.daemon.manager_role import ManagerRole
-from cluster.daemon.old_python import fix_timeouts
+from cluster.daemon.interpreter.old_python import fix_timeouts
+from cluster.daemon.interpreter.process_settings import raise_file_limit
+from cluster.daemon.membership.addresses import NodeAddresses
+from cluster.daemon.membership.cluster_init import join_cluster
+from cluster.daemon.membership.state_dir import Membership, StateDir
 from cluster.daemon.process import extensions_of, feature_routes_of, new_id
-from cluster.daemon.process_settings import raise_file_limit
+from cluster.daemon.roles.manager_role import ManagerRole
+from cluster.daemon.roles.worker_role import RoleContext
+from cluster.daemon.settings.config import DaemonConfig
 from cluster.daemon.stackd_command import SWITCH_INTERVAL_S
-from cluster.daemon.state_dir import Membership, StateDir
-from cluster.daemon.worker_role import RoleContext
 from cluster.errors import FailedPrecondition, NotFound, Unavailable
-from cluster.log import configure_logging
 from cluster.model.cluster import ClusterSpec
 from cluster.model.diagnosis import (
     DiagnosisOrder,
@@ -70,6 +68,8 @@ from cluster.rpc.bounded_stream import BoundedStream
 from cluster.rpc.channel import NodeChannel
 from cluster.rpc.messages import ManagerAddress, SessionMessage
 from cluster.rpc.settings import SESSION_OPTIONS
+from cluster.runtime.clock import SystemClock
+from cluster.runtime.log import configure_logging
 from cluster.store.transaction import ClusterStore
 from tests.support import idle_usage
 from tests.support.fake_networks import FakeNetworkProcess, nothing_to_remove

@@ -8,7 +8,7 @@ START = Timestamp(1_700_000_000 * SECOND_NS)
 
 
 class ManualClock:
-    """A `cluster.clock.Clock` for tests that need no event loop with virtual time."""
+    """A `cluster.runtime.clock.Clock` for tests that need no event loop with virtual time."""
 
     def __init__(self, start: Timestamp = START) -> None:
         self._start = start

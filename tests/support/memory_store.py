@@ -13,9 +13,9 @@ from typing import TypeVar
 
 from msgspec.structs import replace
 
-from cluster import computation
-from cluster.clock import Clock
 from cluster.errors import NotLeader
+from cluster.runtime import computation
+from cluster.runtime.clock import Clock
 from cluster.store.change import Change, StoredObject
 from cluster.store.codec import decode_entry, encode_entry
 from cluster.store.state import ClusterState

@@ -4,11 +4,11 @@ from __future__ import annotations
 
 from cluster.api.local_node import InitRequest
 from cluster.ca.credentials import NodeCredentials
-from cluster.clock import Clock, SystemClock
-from cluster.daemon.addresses import NodeAddresses
-from cluster.daemon.cluster_init import init_cluster
+from cluster.daemon.membership.addresses import NodeAddresses
+from cluster.daemon.membership.cluster_init import init_cluster
+from cluster.daemon.membership.state_dir import Membership
 from cluster.daemon.process import new_id
-from cluster.daemon.state_dir import Membership
+from cluster.runtime.clock import Clock, SystemClock
 from cluster.store.state import ClusterState
 
 

@@ -20,11 +20,10 @@ from pathlib import Path
 from typing import Any
 from urllib.parse import urlsplit
 
-from cluster.api.server import ApiServer
-from cluster.api.tcp_endpoint import TcpEndpoint
-from cluster.api.tls_protocol import server_context
+from cluster.api.serving.server import ApiServer
+from cluster.api.transport.tcp_endpoint import TcpEndpoint
+from cluster.api.transport.tls_protocol import server_context
 from cluster.ca.issuer import CertificateIssuer
-from cluster.clock import SystemClock
 from cluster.features.backups.node.relay import relayed
 from cluster.features.registry import node as registry_node
 from cluster.features.registry.blob_source import BlobSource
@@ -35,7 +34,8 @@ from cluster.rpc.join_server import JoinServer
 from cluster.rpc.multiplexer import open_multiplexer
 from cluster.rpc.server import RpcServer
 from cluster.rpc.settings import HEARTBEAT_SERVER_NAME, JOIN_SERVER_NAME
-from cluster.task_group import TaskGroup
+from cluster.runtime.clock import SystemClock
+from cluster.runtime.task_group import TaskGroup
 from tests.compat.memory_node import MemoryNode, counting_ids
 from tests.support.certificates import TestAuthority
 from tests.support.identities import cluster_object, credentials

@@ -25,19 +25,19 @@ from hypothesis import strategies as st
 
 from cluster.api.convert.services import service_json
 from cluster.api.filters import Filters
-from cluster.api.http_framing import Head, MalformedMessage, MessageScanner
 from cluster.api.payloads import secrets_configs, stacks, swarm
 from cluster.api.payloads.decoding import decode_body, parse_body
 from cluster.api.payloads.networks import decode_network_request, decode_network_spec
 from cluster.api.payloads.services import decode_service_spec
 from cluster.api.query import object_version, read_timestamp
 from cluster.api.routes.tokens import TokenBody, timestamp_of
+from cluster.api.transport.http_framing import Head, MalformedMessage, MessageScanner
 from cluster.ca.chain import certificates_in
 from cluster.ca.join_token import parse_join_token
+from cluster.commands.deployments.stacks import deploy_stack
 from cluster.commands.networks import create_network
 from cluster.commands.secrets_configs import create_file
 from cluster.commands.services import create_service, update_service
-from cluster.commands.stacks import deploy_stack
 from cluster.engine.api_version import parse_version, split_path
 from cluster.errors import ClusterError
 from cluster.features.registry.manifest import read_manifest, read_platform

@@ -17,14 +17,13 @@ from msgspec.structs import replace
 
 from cluster.agent.node_lines import NodeLines
 from cluster.api.local_node import InitRequest, RemoteContainers
-from cluster.api.server import ApiServer
-from cluster.api.tcp_endpoint import TcpEndpoint
-from cluster.clock import SystemClock
+from cluster.api.serving.server import ApiServer
+from cluster.api.transport.tcp_endpoint import TcpEndpoint
 from cluster.dispatcher.node_requests import NodeRequests
 from cluster.engine.client import EngineClient
 from cluster.engine.engine import Engine
 from cluster.executor.container_access import ContainerAccess
-from cluster.executor.create_payload import CLUSTER_LABEL
+from cluster.executor.payloads.create_payload import CLUSTER_LABEL
 from cluster.features.volumes.node.steps import VolumeSteps
 from cluster.model.audit import AuditedChange, Author
 from cluster.model.container import SecretReference
@@ -33,11 +32,12 @@ from cluster.model.ids import NodeId, SecretId, TaskId
 from cluster.model.node import NodeStatus
 from cluster.model.task import ContainerStatus, TaskStatus
 from cluster.model.task_state import TaskState
-from cluster.network.namespaces import inside
+from cluster.network.kernel.namespaces import inside
 from cluster.rpc.channel import NodeChannel
 from cluster.rpc.messages import LineOrder
 from cluster.rpc.multiplexer import open_multiplexer
 from cluster.rpc.server import RpcServer
+from cluster.runtime.clock import SystemClock
 from cluster.store.audit_log import record_container, record_refusal
 from stack.engine_api.well_known import NAMESPACE_LABEL, TASK_ID_LABEL
 from tests.compat.memory_node import MANAGER_ID, WORKER_ID, MemoryNode, counting_ids

@@ -19,8 +19,8 @@ from collections.abc import Callable, Iterator
 from types import SimpleNamespace
 from typing import Any, Final
 
-from cluster import durable_files
 from cluster.replication import data_keys, encryption, wal
+from cluster.system import durable_files
 
 STYLES: Final = ("nothing", "everything", "beginning", "some", "some")
 

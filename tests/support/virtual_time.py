@@ -43,7 +43,7 @@ class VirtualLoop(asyncio.SelectorEventLoop):
 
 
 class VirtualClock:
-    """A `cluster.clock.Clock` with the virtual time of the running loop."""
+    """A `cluster.runtime.clock.Clock` with the virtual time of the running loop."""
 
     def now(self) -> Timestamp:
         return self.now_at(self.monotonic_s())

@@ -20,8 +20,8 @@ from pathlib import Path
 
 import msgspec
 
-from cluster.clock import SystemClock
 from cluster.model.volume import VolumeBackup
+from cluster.runtime.clock import SystemClock
 from tools.lab.client_host import ClientHost
 from tools.lab.cluster import HOSTS, MANAGER, WORKERS, Cluster, wait_for
 from tools.lab.disk import FILE_SYSTEMS

@@ -12,7 +12,7 @@ import ssl
 import statistics
 import sys
 
-from cluster.daemon.process_settings import raise_file_limit
+from cluster.daemon.interpreter.process_settings import raise_file_limit
 from stack.engine_api.well_known import TOKEN_PORT
 from tools.soak.costly_requests import any_certificate
 

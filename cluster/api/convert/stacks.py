@@ -5,10 +5,10 @@ from typing import Any
 
 from cluster.api.convert.objects import rfc3339
 from cluster.api.convert.services import service_spec_json
-from cluster.commands.leases import held_lease
-from cluster.commands.previews import nodes_to_clean
+from cluster.commands.deployments.leases import held_lease
+from cluster.commands.deployments.previews import nodes_to_clean
+from cluster.commands.deployments.unreported_rollbacks import has_unreported_rollback
 from cluster.commands.stack_revisions import has_drifted, services_of_stack
-from cluster.commands.unreported_rollbacks import has_unreported_rollback
 from cluster.model.service import ServiceSpec
 from cluster.model.stack import Rollout, StackRevision
 from cluster.model.units import Timestamp, after

@@ -8,8 +8,8 @@ from cluster.api.payloads.decoding import convert_tree, parse_body
 from cluster.api.payloads.networks import decode_network_request, decode_network_spec
 from cluster.api.payloads.secrets_configs import file_spec_of
 from cluster.api.payloads.services import decode_login, service_spec_of
-from cluster.commands.previews import WantedPreview
-from cluster.commands.stacks import Deployment, WantedService, Watch
+from cluster.commands.deployments.previews import WantedPreview
+from cluster.commands.deployments.stacks import Deployment, WantedService, Watch
 from cluster.engine.api_version import ApiVersion
 from cluster.errors import InvalidArgument
 from cluster.model.secrets_configs import ConfigSpec, SecretSpec

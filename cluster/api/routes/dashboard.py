@@ -9,16 +9,16 @@ from typing import Final
 
 from aiohttp import web
 
-from cluster.api.authentication import Caller
+from cluster.api.callers.authentication import Caller
+from cluster.api.callers.dashboard_session import csrf_token, has_tls, token_of_cookie
 from cluster.api.context import RequestContext
-from cluster.api.dashboard_session import csrf_token, has_tls, token_of_cookie
 from cluster.api.error_response import json_response
 from cluster.api.payloads.decoding import decode_body
 from cluster.api.request import ApiRequest
 from cluster.api.routing import Routes
 from cluster.errors import InvalidArgument, NotManager, Unauthenticated, Unavailable
-from cluster.log import log
 from cluster.model.spec_struct import SpecStruct
+from cluster.runtime.log import log
 
 ROUTES = Routes()
 

@@ -19,11 +19,10 @@ from cluster.api.query import strict_flag
 from cluster.api.request import ApiRequest
 from cluster.api.routing import NOT_AUDITED, Routes
 from cluster.api.versions import OLDEST
-from cluster.commands.image_choice import ImageChoice, Purpose
-from cluster.commands.image_scope import check_lookup, choice_for, is_open_to
-from cluster.commands.private_images import KnownImages, is_image_id
-from cluster.commands.token_scope import denied
-from cluster.computation import compute
+from cluster.commands.access.token_scope import denied
+from cluster.commands.images.image_choice import ImageChoice, Purpose
+from cluster.commands.images.image_scope import check_lookup, choice_for, is_open_to
+from cluster.commands.images.private_images import KnownImages, is_image_id
 from cluster.errors import NotFound, NotManager
 from cluster.model.image_origin import (
     image_origin,
@@ -36,6 +35,7 @@ from cluster.model.placement import Platform
 from cluster.model.pushed_image import PushedImage
 from cluster.model.spec_struct import Json, kept
 from cluster.model.token import DeployToken
+from cluster.runtime.computation import compute
 from cluster.store.state import ClusterState
 from stack.engine_api.built_images import run_name
 from stack.engine_api.well_known import REGISTRY_AUTH_HEADER
@@ -51,8 +51,8 @@ async def digest(api: RequestContext, request: ApiRequest) -> web.StreamResponse
 
     With ``stack``, a pushed image must be usable by that stack. Otherwise it must be usable by all
     stacks that the caller may deploy. ``built`` says that the stack's files can build the image,
-    and ``run`` that it is for a one-off task; see `cluster.commands.image_choice`. With ``pushed``
-    no registry is asked.
+    and ``run`` that it is for a one-off task; see `cluster.commands.images.image_choice`. With
+    ``pushed`` no registry is asked.
 
     Raises:
         NotFound: with ``pushed``, if no such image was pushed.

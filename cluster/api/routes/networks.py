@@ -32,11 +32,11 @@ from cluster.api.worker_networks import (
 )
 from cluster.commands.lookup import find_network
 from cluster.commands.networks import create_network, remove_network
-from cluster.computation import compute
 from cluster.errors import AlreadyExists, InvalidArgument, NotFound, PermissionDenied
 from cluster.model.ids import NetworkId
 from cluster.model.network import Network
 from cluster.model.network_view import NETWORK_OPTION
+from cluster.runtime.computation import compute
 from cluster.store.encryption import encryption_warnings
 from cluster.store.state import ClusterState
 from stack.engine_api.well_known import PREDEFINED_NETWORKS

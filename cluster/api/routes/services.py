@@ -19,9 +19,9 @@ from cluster.api.query import object_version, strict_flag, wants_rollback
 from cluster.api.request import ApiRequest
 from cluster.api.routing import Routes, computed
 from cluster.commands import services
-from cluster.commands.image_scope import pinned
+from cluster.commands.deployments.previews import check_not_from_stack_file, expiry_warnings
+from cluster.commands.images.image_scope import pinned
 from cluster.commands.lookup import find_service
-from cluster.commands.previews import check_not_from_stack_file, expiry_warnings
 from cluster.commands.service_validation import validate_service_spec
 from cluster.engine.api_version import ApiVersion
 from cluster.errors import InvalidArgument

@@ -19,15 +19,11 @@ from cluster.api.query import read_number, strict_flag
 from cluster.api.request import ApiRequest
 from cluster.api.routes.networks import is_local_name
 from cluster.api.routing import NOT_AUDITED, Routes, computed
-from cluster.commands.image_scope import pinned
-from cluster.commands.leases import break_lease, release_lease, take_lease
-from cluster.commands.lookup import find_each, find_network, find_service
-from cluster.commands.node_needs import Lack, NodeNeeds, paths_to_find, record_paths
-from cluster.commands.previews import older_managers
-from cluster.commands.stack_removal import Removal, remove_from_stack
-from cluster.commands.stack_revisions import has_services, services_of_stack
-from cluster.commands.stack_trial import Outcome, Refusal, try_deployment
-from cluster.commands.stacks import (
+from cluster.commands.deployments.leases import break_lease, release_lease, take_lease
+from cluster.commands.deployments.previews import older_managers
+from cluster.commands.deployments.stack_removal import Removal, remove_from_stack
+from cluster.commands.deployments.stack_trial import Outcome, Refusal, try_deployment
+from cluster.commands.deployments.stacks import (
     Deployed,
     Deployment,
     Watch,
@@ -37,6 +33,10 @@ from cluster.commands.stacks import (
     renew_logins,
     roll_back_stack,
 )
+from cluster.commands.images.image_scope import pinned
+from cluster.commands.lookup import find_each, find_network, find_service
+from cluster.commands.node_needs import Lack, NodeNeeds, paths_to_find, record_paths
+from cluster.commands.stack_revisions import has_services, services_of_stack
 from cluster.errors import AlreadyExists, NotFound, PermissionDenied
 from cluster.model.ids import ServiceId
 from cluster.model.logs import LogSelection

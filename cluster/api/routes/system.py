@@ -23,7 +23,7 @@ from cluster.engine.api_version import ApiVersion
 from cluster.errors import Unavailable
 from cluster.metrics.page import CONTENT_TYPE, MetricsPage
 from cluster.model.spec_struct import kept
-from cluster.task_group import TaskGroup
+from cluster.runtime.task_group import TaskGroup
 from stack.engine_api.redaction import without_values
 from stack.version import package_version
 

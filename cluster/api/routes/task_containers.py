@@ -21,17 +21,16 @@ from msgspec.structs import replace
 
 from cluster.api.client_connection import engine_error, upgrade_of
 from cluster.api.context import RequestContext
-from cluster.api.engine_relay import EngineRelay
 from cluster.api.error_response import JSON, raw_json_response
 from cluster.api.passthrough import pass_through
 from cluster.api.payloads.decoding import members_in
-from cluster.api.remote_relay import RemoteRelay, StreamNotices
 from cluster.api.request import ApiRequest
 from cluster.api.routing import NOT_AUDITED, Handler, Routes
+from cluster.api.transport.engine_relay import EngineRelay
+from cluster.api.transport.remote_relay import RemoteRelay, StreamNotices
+from cluster.commands.access.token_scope import check_service, denied
 from cluster.commands.task_containers import FoundContainer, find_by_id, find_container
-from cluster.commands.token_scope import check_service, denied
 from cluster.errors import ClusterError, InvalidArgument, NotFound, PermissionDenied, Unavailable
-from cluster.log import log
 from cluster.model import container_request
 from cluster.model.audit import AuditedChange
 from cluster.model.ids import NodeId
@@ -41,6 +40,7 @@ from cluster.model.stack import stack_of
 from cluster.model.task import Task
 from cluster.model.units import QUOTED_CHARACTERS
 from cluster.rpc.running_request import RunningRequest
+from cluster.runtime.log import log
 from cluster.store.audit_log import may_record_container
 from cluster.store.state import ClusterState
 from stack.engine_api.docker_phrases import NO_SUCH_CONTAINER

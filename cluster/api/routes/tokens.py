@@ -14,8 +14,8 @@ from cluster.api.request import ApiRequest
 from cluster.api.routing import Routes
 from cluster.ca.authority import new_root_ca
 from cluster.ca.chain import digest_of
-from cluster.commands.token_policy import permissions_for
-from cluster.commands.tokens import (
+from cluster.commands.access.token_policy import permissions_for
+from cluster.commands.access.tokens import (
     Credential,
     confirm_token,
     create_token,

@@ -11,7 +11,7 @@ from typing import TYPE_CHECKING
 
 import click
 
-from cluster.daemon.command_line import errors_printed
+from cluster.daemon.settings.command_line import errors_printed
 
 if TYPE_CHECKING:
     from cluster.daemon.install.installation import Installation

@@ -9,7 +9,7 @@ from collections.abc import Callable, Iterator, Mapping
 from pathlib import Path
 from typing import Final, NamedTuple
 
-from cluster.daemon.config import DEFAULT_PORT, DaemonConfig
+from cluster.daemon.settings.config import DEFAULT_PORT, DaemonConfig
 from cluster.engine.api_version import ApiVersion
 from cluster.engine.client import EngineClient
 from cluster.engine.errors import EngineUnreachable
@@ -17,7 +17,7 @@ from cluster.errors import ClusterError
 from cluster.executor.restic_version import old_restic_warning
 from cluster.model.encryption import GET_WIREGUARD, NO_WIREGUARD
 from cluster.model.engine_version import CRASH, CRASH_REMEDY, crashes_with_plugins
-from cluster.network import wireguard
+from cluster.network.encryption import wireguard
 from cluster.network.kernel_check import kernel_problems
 
 _TIMEX_BYTES: Final = 256  # enough for the kernel's `struct timex`

@@ -10,19 +10,19 @@ from typing import Final
 
 import click
 
-from cluster.daemon.config import DEFAULT_NETWORK_SOCKET, DEFAULT_SOCKET, DEFAULT_STATE_DIR
 from cluster.daemon.install import services
 from cluster.daemon.install.host_check import Problem, host_problems
 from cluster.daemon.install.host_files import HostFiles
-from cluster.daemon.install.older_leader import time_to_restart
+from cluster.daemon.install.legacy_leader import time_to_restart
 from cluster.daemon.install.package_files import (
     network_settings,
     program_directory,
     unit_files,
     user_files,
 )
-from cluster.daemon.options import Settings, command_arguments, config_of, parse_settings
-from cluster.daemon.state_dir import StateDir
+from cluster.daemon.membership.state_dir import StateDir
+from cluster.daemon.settings.config import DEFAULT_NETWORK_SOCKET, DEFAULT_SOCKET, DEFAULT_STATE_DIR
+from cluster.daemon.settings.options import Settings, command_arguments, config_of, parse_settings
 from cluster.errors import FailedPrecondition
 from stack.engine_api.phrases import PACKAGE_STAYS, PURGE_DELETES
 from stack.version import package_version

@@ -9,7 +9,7 @@ from pathlib import Path
 from typing import Final
 
 from cluster.daemon.install.host_files import HostFile
-from cluster.daemon.options import Settings, command_arguments
+from cluster.daemon.settings.options import Settings, command_arguments
 from cluster.errors import FailedPrecondition
 
 PROGRAMS: Final = ("stack", "stackd", "stack-netd")

@@ -14,17 +14,17 @@ from typing import Any, Final
 
 import aiohttp
 
-from cluster.clock import Clock
 from cluster.errors import ClusterError
 from cluster.features.alerts import rules
 from cluster.features.alerts.problem_stacks import stacks_by_name, without_previews
 from cluster.features.interface import Monitor
-from cluster.log import log
 from cluster.model.cluster import AlertReceiver
 from cluster.model.diagnosis import Finding
-from cluster.outside_tls import client_context
+from cluster.runtime.clock import Clock
+from cluster.runtime.log import log
+from cluster.runtime.task_group import TaskGroup
 from cluster.store.transaction import ClusterStore
-from cluster.task_group import TaskGroup
+from cluster.system.outside_tls import client_context
 
 POLL_S: Final = 10.0  # several checks see a problem before it fires
 TIMEOUT_S: Final = 10.0  # the next check waits for all requests

@@ -9,11 +9,11 @@ leaves less to do for the next.
 from functools import partial
 from typing import Final, NamedTuple
 
-from cluster.clock import Clock
-from cluster.computation import compute
 from cluster.features.backups.rules.node_loss import Dependence, LossForecast, uncertainty
 from cluster.model.ids import NodeId
 from cluster.model.units import Timestamp
+from cluster.runtime.clock import Clock
+from cluster.runtime.computation import compute
 from cluster.store.state import ClusterState
 
 KEPT_S_A_TASK: Final = 0.03

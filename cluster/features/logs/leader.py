@@ -27,7 +27,7 @@ from cluster.model.logs import LogLine, LogOptions, LogSelection
 from cluster.model.node import Node
 from cluster.model.stack import stack_of
 from cluster.model.task import Task
-from cluster.task_group import results_of
+from cluster.runtime.task_group import results_of
 from stack.engine_api.log_search import FEATURE, Line, Part, TextFilter
 
 NODES_AT_ONCE: Final = 8

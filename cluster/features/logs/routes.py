@@ -14,11 +14,10 @@ from cluster.api.payloads.decoding import decode_body
 from cluster.api.query import read_number, read_timestamp, strict_flag
 from cluster.api.request import ApiRequest
 from cluster.api.routing import Routes
-from cluster.api.token_memory import OF_ONE_LOG
+from cluster.api.tokens.token_memory import OF_ONE_LOG
+from cluster.commands.access.token_scope import denied
 from cluster.commands.cluster import the_cluster
 from cluster.commands.stack_revisions import check_stack_name
-from cluster.commands.token_scope import denied
-from cluster.computation import compute
 from cluster.errors import InvalidArgument
 from cluster.features.logs import rules
 from cluster.features.logs.convert import LATEST
@@ -28,7 +27,8 @@ from cluster.model.log_retention import LogRetention
 from cluster.model.logs import ALL_LINES
 from cluster.model.spec_struct import Json, SpecStruct
 from cluster.model.units import Timestamp
-from cluster.task_group import errors_in
+from cluster.runtime.computation import compute
+from cluster.runtime.task_group import errors_in
 from stack.engine_api.log_search import MOST_TEXT_BYTES, Part
 
 ROUTES = Routes()

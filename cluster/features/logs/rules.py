@@ -11,9 +11,9 @@ from typing import Final, NamedTuple
 
 from msgspec.structs import replace
 
+from cluster.commands.access.token_scope import stack_of_task
 from cluster.commands.cluster import the_cluster
 from cluster.commands.stack_revisions import services_of_stack
-from cluster.commands.token_scope import stack_of_task
 from cluster.features.logs.record import FORMAT, LogRecord
 from cluster.features.logs.steps import Scope, Wanted
 from cluster.model.log_retention import LogRetention

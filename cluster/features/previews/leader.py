@@ -11,8 +11,7 @@ from typing import Final
 from msgspec.structs import replace
 
 from cluster.commands.cluster import the_cluster
-from cluster.commands.previews import nodes_to_clean
-from cluster.computation import compute
+from cluster.commands.deployments.previews import nodes_to_clean
 from cluster.errors import ClusterError, FailedPrecondition, NotLeader, Unavailable
 from cluster.features.interface import ManagerContext
 from cluster.features.logs.leader import NodeLogs
@@ -22,14 +21,15 @@ from cluster.features.proxy.previews import remove_certificates
 from cluster.features.registry.leader import NodeImages
 from cluster.features.registry.storage.replication import ImageReplication
 from cluster.features.volumes.leader.control import VolumeControl
-from cluster.log import log
 from cluster.model.ids import NodeId
 from cluster.model.node import Node
 from cluster.model.stack import Preview, Stack
+from cluster.runtime.computation import compute
+from cluster.runtime.log import log
+from cluster.runtime.task_group import results_of
 from cluster.store.audit_log import printable
 from cluster.store.previews import preview_of, previews_in
 from cluster.store.transaction import Transaction
-from cluster.task_group import results_of
 from stack.engine_api.previews import FEATURE
 
 _PERIOD_S: Final = 1.0

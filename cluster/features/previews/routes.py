@@ -12,13 +12,13 @@ from cluster.api.error_response import empty_response, json_response
 from cluster.api.payloads.decoding import decode_body
 from cluster.api.request import ApiRequest
 from cluster.api.routing import Routes
-from cluster.commands.leases import check_lease
-from cluster.commands.previews import WantedPreview, keep_preview
+from cluster.commands.deployments.leases import check_lease
+from cluster.commands.deployments.previews import WantedPreview, keep_preview
 from cluster.errors import NotFound
 from cluster.features.previews.rules import end_preview
+from cluster.runtime.task_group import wait_at_most
 from cluster.store.state import ClusterState
 from cluster.store.transaction import Transaction
-from cluster.task_group import wait_at_most
 
 ROUTES = Routes()
 

@@ -10,13 +10,13 @@ from typing import Any, Final
 
 from msgspec.structs import replace
 
+from cluster.commands.access.token_scope import stack_of_task
 from cluster.commands.cluster import the_cluster
-from cluster.commands.leases import held_lease
+from cluster.commands.deployments.leases import held_lease
+from cluster.commands.deployments.previews import nodes_to_clean
 from cluster.commands.networks import remove_network
-from cluster.commands.previews import nodes_to_clean
 from cluster.commands.services import drop_services
 from cluster.commands.stack_revisions import archive_if_empty, services_of_stack
-from cluster.commands.token_scope import stack_of_task
 from cluster.errors import NotFound
 from cluster.model.audit import CLUSTER_ITSELF
 from cluster.model.hooks import images_of

@@ -25,14 +25,14 @@ from cluster.features.proxy.acme import AcmeClient
 from cluster.features.proxy.attempts import Attempt
 from cluster.features.proxy.certificates import own_certificate
 from cluster.features.proxy.renewal_info import RenewalInfo
-from cluster.log import log
 from cluster.model.cluster import RootCa
 from cluster.model.units import SECOND_NS
-from cluster.outside_tls import client_context
+from cluster.runtime.log import log
+from cluster.runtime.task_group import unavailable_after
 from cluster.store.proxy import lacking_ports
 from cluster.store.state import ClusterState
 from cluster.store.transaction import Transaction
-from cluster.task_group import unavailable_after
+from cluster.system.outside_tls import client_context
 from stack.engine_api.proxy import PROBE_PATH, WILDCARD
 
 _ORDER_TIMEOUT_S: Final = 120  # all other domains wait meanwhile

@@ -13,14 +13,14 @@ import msgspec
 
 from cluster.errors import ClusterError, NotLeader, Unavailable
 from cluster.features.interface import ManagerContext
-from cluster.features.proxy import older_proxy, rules
+from cluster.features.proxy import legacy_proxy, rules
 from cluster.features.proxy.deliveries import Deliveries
 from cluster.features.proxy.issuer import Issuer
 from cluster.features.proxy.node import WriteFiles
-from cluster.log import log
 from cluster.model.task import Task
+from cluster.runtime.log import log
+from cluster.runtime.task_group import TaskGroup, wait_at_most
 from cluster.store.proxy import is_older
-from cluster.task_group import TaskGroup, wait_at_most
 
 _FIRST_ORDER_AFTER_S: Final = 1  # the nodes open the ports of a new proxy meanwhile
 _CHECK_CERTIFICATE_EVERY_S: Final = 15  # shorter than the shortest pause between two orders
@@ -137,7 +137,7 @@ class ProxyKeeper:
             await requests.exchange(node, step, msgspec.msgpack.encode(update))
         elif task.status.container is not None:
             container_id = task.status.container.container_id
-            await older_proxy.send(requests, node, container_id, update, self._manager.new_id())
+            await legacy_proxy.send(requests, node, container_id, update, self._manager.new_id())
 
     async def _wait_until_delivered(self) -> None:
         if await self.replicas_behind(_DELIVERY_TIMEOUT_S):

@@ -24,7 +24,7 @@ class WriteFiles(NodeStep, frozen=True, kw_only=True, tag="write-proxy-files"):
 
 
 async def write_files(root: Path, step: WriteFiles, sent: AsyncIterator[bytes], _: object) -> None:
-    """Carry out the step; `root` has the tmpfs of each task (`cluster.executor.task_files`)."""
+    """Carry out the step; `root` has the tmpfs of each task (see `TaskFiles`)."""
     data = b"".join([chunk async for chunk in sent])
     with Unavailable.wraps("cannot write the files of the proxy", OSError, ValueError):
         top = _directory_of(root, step.task_id)

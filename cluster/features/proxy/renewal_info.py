@@ -16,8 +16,8 @@ from cluster.ca.account_key import base64url
 from cluster.ca.identity import issuer_key_and_serial
 from cluster.features.proxy.attempts import ADVICE_EVERY_S
 from cluster.features.proxy.storage import Ca
-from cluster.log import log
-from cluster.outside_tls import client_context
+from cluster.runtime.log import log
+from cluster.system.outside_tls import client_context
 
 _TIMEOUT_S: Final = 5  # a user's request for the same domain waits meanwhile
 _QUESTIONS_AT_ONCE: Final = 4  # a new leader has one for each domain

@@ -22,13 +22,13 @@ from typing import Final
 import msgspec
 from aiohttp import web
 
-from cluster.api.request_gate import closing_unauthenticated, gated, release_client
+from cluster.api.transport.request_gate import closing_unauthenticated, gated, release_client
 from cluster.errors import ClusterError, NotFound
 from cluster.features.registry.blob_source import BlobSource
 from cluster.features.registry.manifest import read_manifest
-from cluster.log import log
 from cluster.model.image_origin import tagged_name
-from cluster.task_group import listen
+from cluster.runtime.log import log
+from cluster.runtime.task_group import listen
 
 HOST: Final = "127.0.0.1"
 PORT: Final = 2374

@@ -24,7 +24,8 @@ from cluster.api.query import read_number, strict_flag
 from cluster.api.request import ApiRequest
 from cluster.api.routes.images import ask_registry
 from cluster.api.routing import NOT_AUDITED, Routes
-from cluster.commands.image_scope import (
+from cluster.commands.access.token_scope import denied
+from cluster.commands.images.image_scope import (
     check_push,
     is_open_to,
     owner_of_image,
@@ -32,20 +33,19 @@ from cluster.commands.image_scope import (
     stacks_of_image,
 )
 from cluster.commands.stack_revisions import check_stack_name
-from cluster.commands.token_scope import denied
-from cluster.computation import compute
 from cluster.errors import ClusterError, InvalidArgument
 from cluster.features.registry.leader import NodeImages
 from cluster.features.registry.removal import plan_removal
 from cluster.features.registry.storage.replication import ImageReplication, used_images
-from cluster.log import log
 from cluster.model.audit import AuditedChange
 from cluster.model.node_images import ImagesOnNode
 from cluster.model.pushed_image import PushedImage, check_digest, check_image_name, stored_name
 from cluster.model.spec_struct import SpecStruct
 from cluster.model.units import SECOND_NS
+from cluster.runtime.computation import compute
+from cluster.runtime.log import log
+from cluster.runtime.task_group import TaskGroup
 from cluster.store.audit_log import record_removed_images
-from cluster.task_group import TaskGroup
 
 ROUTES = Routes()
 

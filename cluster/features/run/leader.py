@@ -8,9 +8,9 @@ from contextlib import suppress
 from functools import partial
 from typing import Final
 
-from cluster.clock import Clock
 from cluster.errors import ClusterError
 from cluster.features.run.rules import end_runs, is_due
+from cluster.runtime.clock import Clock
 from cluster.store.transaction import ClusterStore
 
 _PERIOD_S: Final = 1.0

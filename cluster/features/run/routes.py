@@ -16,13 +16,13 @@ from cluster.api.query import strict_flag
 from cluster.api.request import ApiRequest
 from cluster.api.routes.stacks import check_network
 from cluster.api.routing import NOT_AUDITED, Routes
-from cluster.commands.token_scope import check_container_name, denied
+from cluster.commands.access.token_scope import check_container_name, denied
 from cluster.errors import InvalidArgument, NotFound
 from cluster.features.run.leader import RunLeases
 from cluster.features.run.rules import RunOptions, create_run, end_runs, start_run
 from cluster.model.task import Task
 from cluster.model.task_state import TaskState
-from cluster.task_group import wait_at_most
+from cluster.runtime.task_group import wait_at_most
 
 ROUTES = Routes()
 

@@ -11,12 +11,12 @@ from typing import Final, NamedTuple
 
 from msgspec.structs import replace
 
+from cluster.commands.access.token_scope import registry_of
+from cluster.commands.deployments.stacks import Deployment, create_objects, with_file_ids
 from cluster.commands.networks import remove_network
 from cluster.commands.secrets_configs import remove_file
 from cluster.commands.service_validation import validate_service_spec
 from cluster.commands.stack_revisions import has_services
-from cluster.commands.stacks import Deployment, create_objects, with_file_ids
-from cluster.commands.token_scope import registry_of
 from cluster.errors import AlreadyExists, ClusterError, FailedPrecondition, InvalidArgument
 from cluster.features.run import ports
 from cluster.locality.runs import tasks_at_work, why_not_beside

@@ -10,7 +10,6 @@ from collections.abc import Mapping, Sequence, Set
 from math import ceil
 from typing import Final
 
-from cluster.clock import Clock
 from cluster.dispatcher.dispatcher import Dispatcher
 from cluster.dispatcher.node_queries import why_missing
 from cluster.model.ids import NewId, NodeId
@@ -28,8 +27,9 @@ from cluster.model.usage import (
     UsageSeries,
     UsageTimes,
 )
+from cluster.runtime.clock import Clock
+from cluster.runtime.task_group import TaskGroup
 from cluster.store.transaction import ClusterStore
-from cluster.task_group import TaskGroup
 
 TIMEOUT_S: Final = 3.0
 """Nodes respond within milliseconds."""

@@ -15,8 +15,8 @@ from cluster.api.error_response import json_response
 from cluster.api.query import read_number, read_timestamp
 from cluster.api.request import ApiRequest
 from cluster.api.routing import Routes
+from cluster.commands.access.token_scope import denied, stack_of_task
 from cluster.commands.lookup import find_node, find_service, find_task
-from cluster.commands.token_scope import denied, stack_of_task
 from cluster.errors import InvalidArgument, NotFound
 from cluster.features.usage.leader import Reports, UsageQueries
 from cluster.model.ids import NodeId

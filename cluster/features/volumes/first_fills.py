@@ -12,9 +12,9 @@ from typing import NamedTuple
 
 from msgspec.structs import replace
 
-from cluster.commands.leases import held_lease
-from cluster.commands.stacks import Deployment, deploy_stack
-from cluster.commands.token_scope import denied
+from cluster.commands.access.token_scope import denied
+from cluster.commands.deployments.leases import held_lease
+from cluster.commands.deployments.stacks import Deployment, deploy_stack
 from cluster.errors import RUN_AGAIN, FailedPrecondition, InvalidArgument, Unavailable
 from cluster.features.volumes.rules import why_not_on
 from cluster.locality.homes import check_homes, forget_home, hold_volume, homes_of, release_volume

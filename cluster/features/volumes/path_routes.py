@@ -12,7 +12,7 @@ from cluster.api.payloads.decoding import decode_body
 from cluster.api.query import lenient_flag
 from cluster.api.request import ApiRequest
 from cluster.api.routing import NOT_AUDITED, Routes
-from cluster.commands.leases import check_lease
+from cluster.commands.deployments.leases import check_lease
 from cluster.features.volumes import path_table
 from cluster.features.volumes.leader.control import VolumeControl
 from cluster.features.volumes.routes import record

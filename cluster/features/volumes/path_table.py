@@ -11,9 +11,9 @@ from typing import Final
 import msgspec
 from msgspec.structs import replace
 
-from cluster.commands.name_owners import OtherStacks
+from cluster.commands.access.name_owners import OtherStacks
+from cluster.commands.access.token_scope import denied
 from cluster.commands.stack_revisions import check_stack_name, has_services
-from cluster.commands.token_scope import denied
 from cluster.errors import InvalidArgument
 from cluster.locality.homes import homes_of
 from cluster.locality.paths import path_homes

@@ -18,13 +18,12 @@ from cluster.api.payloads.stacks import decode_deployment
 from cluster.api.query import lenient_flag, read_number
 from cluster.api.request import ApiRequest
 from cluster.api.routing import NOT_AUDITED, Routes
-from cluster.commands.leases import check_lease
+from cluster.commands.access.name_owners import OtherStacks
+from cluster.commands.access.token_scope import denied
+from cluster.commands.deployments.leases import check_lease
+from cluster.commands.deployments.stack_trial import Outcome, try_deployment
+from cluster.commands.deployments.stacks import Deployment
 from cluster.commands.lookup import find_node
-from cluster.commands.name_owners import OtherStacks
-from cluster.commands.stack_trial import Outcome, try_deployment
-from cluster.commands.stacks import Deployment
-from cluster.commands.token_scope import denied
-from cluster.computation import compute
 from cluster.errors import (
     ClusterError,
     FailedPrecondition,
@@ -47,6 +46,7 @@ from cluster.model.stack import stack_of
 from cluster.model.token import DeployToken
 from cluster.model.units import Timestamp
 from cluster.model.volume import SaveOptions
+from cluster.runtime.computation import compute
 from cluster.store.audit_log import record_volume
 from cluster.store.state import ClusterState
 from cluster.store.transaction import Transaction

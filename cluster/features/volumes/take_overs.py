@@ -13,8 +13,8 @@ from typing import Final, NamedTuple
 import msgspec
 from msgspec.structs import replace
 
+from cluster.commands.access.token_scope import denied
 from cluster.commands.stack_revisions import check_stack_name
-from cluster.commands.token_scope import denied
 from cluster.errors import AlreadyExists, FailedPrecondition, InvalidArgument, NotFound, Unavailable
 from cluster.features.volumes import path_table, steps
 from cluster.locality.homes import check_free, check_homes, homes_of, set_home

@@ -19,18 +19,18 @@ from collections.abc import Callable, Iterator
 from typing import Final
 from weakref import WeakValueDictionary
 
-from cluster.log import log
 from cluster.model.network_counters import NameCounts
 from cluster.model.network_view import NodeView
-from cluster.network import namespaces
 from cluster.network.device_names import namespace_name
+from cluster.network.kernel import namespaces
 from cluster.network.names import dns_message
 from cluster.network.names.dns_forwarder import MAX_DATAGRAM_BYTES, Forwarder
 from cluster.network.names.dns_message import IDENTIFIER_BYTES
 from cluster.network.names.dns_records import Directory, build_directory, look_up
 from cluster.network.shares import Shares
-from cluster.open_files import is_reserved
-from cluster.task_group import TaskGroup, listen
+from cluster.runtime.log import log
+from cluster.runtime.task_group import TaskGroup, listen
+from cluster.system.open_files import is_reserved
 
 PORT: Final = 53
 RECEIVE_BUFFER_BYTES: Final = 1 << 20

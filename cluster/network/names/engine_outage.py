@@ -12,13 +12,13 @@ from collections.abc import Awaitable, Callable
 from pathlib import Path
 from typing import Any, Final
 
-from cluster.log import log
-from cluster.network import namespaces
 from cluster.network.device_names import TABLE
+from cluster.network.kernel import namespaces
+from cluster.network.kernel.nftables import Nftables, RulesError
 from cluster.network.names.dns_server import DnsServer
-from cluster.network.nftables import Nftables, RulesError
 from cluster.network.node_network import NodeNetwork
 from cluster.network.stored_state import EngineEndpoint
+from cluster.runtime.log import log
 
 RETRY_INTERVAL_S: Final = 0.5
 RARE_EVENTS: Final = b'GET /events?filters={"type":["daemon"]} HTTP/1.1\r\nHost: engine\r\n\r\n'

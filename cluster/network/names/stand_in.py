@@ -17,7 +17,7 @@ from cluster.errors import FatalStorageError
 from cluster.model.network_view import NodeView
 from cluster.network import stored_state
 from cluster.network.names.dns_server import DnsServer
-from cluster.task_group import TaskGroup
+from cluster.runtime.task_group import TaskGroup
 
 RETRY_INTERVAL_S: Final = 0.005
 """Older releases do not share their addresses, so binding is retried until they are free."""

@@ -7,7 +7,7 @@ import random
 import time
 from typing import Any
 
-from cluster.clock import SystemClock
+from cluster.runtime.clock import SystemClock
 from stack.engine_api.timestamps import unix_time
 from tests.e2e.test_cron_jobs import job
 from tools.lab.cluster import wait_for

@@ -70,7 +70,7 @@ def port_is_gone(cluster: Cluster, host: int) -> bool:
     """
     own = ("127.0.0.1", cluster.address(host))
     remembered = (
-        "from cluster.network.conntrack import Conntrack\n"
+        "from cluster.network.kernel.conntrack import Conntrack\n"
         "found = Conntrack().connections()\n"
         f"print(*(c for c in found if c.destination_port == 8080 and c.destination in {own}))\n"
     )

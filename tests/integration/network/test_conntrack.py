@@ -8,10 +8,10 @@ from contextlib import closing
 import msgspec
 import pytest
 
-from cluster.network import namespaces
-from cluster.network.conntrack import SYN_SENT, Conntrack
-from cluster.network.netlink import Netlink
-from cluster.network.nftables import Nftables, RulesError
+from cluster.network.kernel import namespaces
+from cluster.network.kernel.conntrack import SYN_SENT, Conntrack
+from cluster.network.kernel.netlink import Netlink
+from cluster.network.kernel.nftables import Nftables, RulesError
 
 RULES = """\
 table ip test {

@@ -5,7 +5,7 @@ from contextlib import ExitStack
 
 from cluster.model.ids import ServiceId
 from cluster.model.network_view import PublishedPort
-from cluster.network import namespaces
+from cluster.network.kernel import namespaces
 from tests.support.data_plane import PYTHON, DataPlane, eventually
 from tests.support.held_connection import holding
 from tools.lab.host import running

@@ -16,11 +16,11 @@ from pathlib import Path
 import pytest
 from msgspec.structs import replace
 
-from cluster.daemon.process_settings import raise_file_limit
+from cluster.daemon.interpreter.process_settings import raise_file_limit
 from cluster.model.ids import ServiceId
 from cluster.model.network_view import PublishedPort, ServiceEndpoint
-from cluster.network import namespaces
-from cluster.network.port_relay import MAX_CONNECTIONS, MAX_CONNECTIONS_OF_CLIENT, MAX_FLOWS
+from cluster.network.kernel import namespaces
+from cluster.network.ports.port_relay import MAX_CONNECTIONS, MAX_CONNECTIONS_OF_CLIENT, MAX_FLOWS
 from tests.support.data_plane import INGRESS, PORT, DataPlane, Net, eventually
 from tools.lab.host import running
 

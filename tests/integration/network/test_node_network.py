@@ -24,7 +24,6 @@ from cluster.model.network_view import (
     PublishedPort,
     TaskEndpoint,
 )
-from cluster.network import namespaces
 from cluster.network.device_names import (
     NAMESPACE_PREFIX,
     TABLE,
@@ -33,7 +32,8 @@ from cluster.network.device_names import (
     UPLINK_INSIDE,
     namespace_name,
 )
-from cluster.network.netlink import KernelChanges, Netlink
+from cluster.network.kernel import namespaces
+from cluster.network.kernel.netlink import KernelChanges, Netlink
 from cluster.network.node_network import NodeNetwork
 from cluster.network.overlay_plan import plan_ingress, plan_overlay, plan_tunnel
 from cluster.network.stored_state import EngineEndpoint, StoredState

@@ -13,12 +13,13 @@ from collections.abc import Iterator
 
 import pytest
 
-from cluster.network import namespaces, port_relay
 from cluster.network.device_names import UPLINK_INSIDE_ADDRESS
-from cluster.network.ingress_rules import PortRule
-from cluster.network.port_guard_rules import GUARD_TABLE
-from cluster.network.port_relay import PortRelay, Target
-from cluster.network.port_reservations import PortReservations
+from cluster.network.kernel import namespaces
+from cluster.network.ports import port_relay
+from cluster.network.ports.ingress_rules import PortRule
+from cluster.network.ports.port_guard_rules import GUARD_TABLE
+from cluster.network.ports.port_relay import PortRelay, Target
+from cluster.network.ports.port_reservations import PortReservations
 from tests.support.data_plane import eventually
 
 PORT = 8080

@@ -4,7 +4,6 @@ from collections.abc import Callable, Sequence
 from functools import partial
 from typing import Any
 
-from cluster.clock import Clock
 from cluster.dispatcher.node_requests import NodeRequests
 from cluster.features.backups.convert import backups_json
 from cluster.features.backups.leader.pinned_runs import PinnedRuns
@@ -29,6 +28,7 @@ from cluster.model.node import Node
 from cluster.model.stack import StackRevision
 from cluster.model.token import DeployToken
 from cluster.model.units import Timestamp
+from cluster.runtime.clock import Clock
 from cluster.store.state import ClusterState
 from cluster.store.transaction import ClusterStore
 from stack.engine_api.backup_policy import CAN_KEEP, DEFAULT_KEEP_DAYS

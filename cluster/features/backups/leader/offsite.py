@@ -21,7 +21,6 @@ from typing import Any, Final
 from msgspec.structs import replace
 
 from cluster.api.local_node import NodeDirectories
-from cluster.clock import Clock
 from cluster.dispatcher.node_requests import NodeRequests, time_limit
 from cluster.errors import ClusterError, FailedPrecondition, NotFound, Unauthenticated, Unavailable
 from cluster.features.backups import steps
@@ -48,16 +47,17 @@ from cluster.features.volumes.rules import companions, why_not_on
 from cluster.features.volumes.steps import TransferStep
 from cluster.locality.homes import homes_of
 from cluster.locality.restored import await_reports, name_for_commands
-from cluster.log import log
 from cluster.model.node import Node
 from cluster.model.offsite import CLUSTER, Destination, Offsite, OffsiteSnapshot, Saved
 from cluster.model.units import Timestamp
 from cluster.model.volume import VolumeBackup
 from cluster.replication.backup_file import decrypt_backup, encrypt_backup
+from cluster.runtime.clock import Clock
+from cluster.runtime.log import log
+from cluster.runtime.task_group import TaskGroup, results_of
 from cluster.store.formats import use_format
 from cluster.store.state import ClusterState
 from cluster.store.transaction import ClusterStore, Transaction
-from cluster.task_group import TaskGroup, results_of
 from stack.engine_api.anonymous_volumes import is_anonymous
 from stack.engine_api.backup_policy import rate_of
 

@@ -10,7 +10,6 @@ from collections.abc import Sequence
 from functools import partial
 from typing import Final
 
-from cluster.clock import Clock
 from cluster.errors import ClusterError
 from cluster.features.backups.leader.runs import BackupRuns
 from cluster.features.backups.rules import data_rollbacks, deployments, pins
@@ -20,6 +19,7 @@ from cluster.model.cron import time_text
 from cluster.model.ids import NewId
 from cluster.model.stack import StackRevision
 from cluster.model.units import SECOND_NS, Timestamp, after
+from cluster.runtime.clock import Clock
 from cluster.store.formats import format_of
 from cluster.store.transaction import ClusterStore
 from stack.engine_api.backup_policy import DEFAULT_KEEP_S

@@ -20,7 +20,6 @@ from typing import Final
 from msgspec.structs import replace
 
 from cluster.ca.identity import NodeIdentity
-from cluster.clock import Clock
 from cluster.dispatcher.node_requests import NodeRequests
 from cluster.errors import ClusterError, FailedPrecondition, Unavailable
 from cluster.features.backups import steps
@@ -33,7 +32,6 @@ from cluster.features.volumes.rules import why_not_on
 from cluster.features.volumes.steps import TransferStep
 from cluster.locality.homes import home_node, homes_of, left_volumes, set_home
 from cluster.locality.left_volumes import with_left
-from cluster.log import log
 from cluster.model.audit import CLUSTER_ITSELF
 from cluster.model.node import Node
 from cluster.model.task_state import TaskState
@@ -41,11 +39,13 @@ from cluster.model.units import SECOND_NS, Timestamp
 from cluster.model.volume import VolumeHome
 from cluster.model.volume_recovery import Lease, LeftVolume
 from cluster.orchestrator.slots import with_desired_state
+from cluster.runtime.clock import Clock
+from cluster.runtime.log import log
+from cluster.runtime.task_group import run_beside
 from cluster.store.audit_log import record_volume
 from cluster.store.formats import use_format
 from cluster.store.state import ClusterState
 from cluster.store.transaction import ClusterStore, Transaction
-from cluster.task_group import run_beside
 
 LOOK_S: Final = 1.0
 RETRY_S: Final = 15.0

@@ -10,13 +10,13 @@ from typing import IO, Final, Protocol, TypeVar
 
 import aiohttp
 
-from cluster.durable_files import TEMPORARY_SUFFIX, replace_file
 from cluster.features.backups.leader.s3 import Bucket
 from cluster.features.backups.node.restic import Restic, messages_in
 from cluster.features.volumes.node.child_process import ChildProcess
 from cluster.features.volumes.node.confinement import DIRECTORY, closed_directory, path_of
 from cluster.features.volumes.node.files import in_thread
 from cluster.model.offsite import Destination
+from cluster.system.durable_files import TEMPORARY_SUFFIX, replace_file
 
 T = TypeVar("T")
 _SFTP: Final = re.compile(r"sftp:(?://(?P<authority>[^/]+)/|(?P<login>.+):)(?P<path>.+)")

@@ -16,8 +16,6 @@ from typing import Final, NamedTuple
 import msgspec
 from msgspec.structs import replace
 
-from cluster.clock import Clock
-from cluster.computation import compute
 from cluster.dispatcher.node_requests import NodeRequests
 from cluster.errors import ClusterError, FailedPrecondition, Unavailable
 from cluster.features.backups import steps
@@ -36,7 +34,6 @@ from cluster.features.volumes.leader.transfers import Report
 from cluster.features.volumes.paths import next_task
 from cluster.locality.places import suits
 from cluster.locality.storage import storage_map
-from cluster.log import log
 from cluster.model.anonymous_volumes import anonymous_mounts
 from cluster.model.hooks import has_project_files
 from cluster.model.ids import ConfigId, NewId, SecretId
@@ -45,9 +42,12 @@ from cluster.model.restore_test import RestoreTestOrder, RestoreTestResult
 from cluster.model.service import Service, TaskSpec
 from cluster.model.volume import RestoreTest
 from cluster.model.volume_mounts import volumes_of_slot
+from cluster.runtime.clock import Clock
+from cluster.runtime.computation import compute
+from cluster.runtime.log import log
+from cluster.runtime.task_group import TaskGroup, run_beside
 from cluster.store.state import ClusterState
 from cluster.store.transaction import ClusterStore
-from cluster.task_group import TaskGroup, run_beside
 from stack.engine_api.host_paths import normal_path
 from stack.engine_api.project_files import FEATURE as FILES
 

@@ -21,8 +21,6 @@ from typing import Final, NamedTuple
 
 from msgspec.structs import replace
 
-from cluster.clock import Clock
-from cluster.computation import compute
 from cluster.dispatcher.node_requests import NodeRequests
 from cluster.errors import RUN_AGAIN, ClusterError, FailedPrecondition, NotFound, Unavailable
 from cluster.features.backups import steps
@@ -42,7 +40,6 @@ from cluster.features.volumes.leader.transfers import Report
 from cluster.features.volumes.rules import common_source
 from cluster.features.volumes.steps import Freeze, KeepMirror, Measure, Push, TransferStep
 from cluster.locality.homes import check_free, homes_of
-from cluster.log import log
 from cluster.model.audit import CLUSTER_ITSELF
 from cluster.model.ids import NewId, NodeId
 from cluster.model.node import Node
@@ -54,10 +51,13 @@ from cluster.model.volume import (
     Measures,
     VolumeBackup,
 )
+from cluster.runtime.clock import Clock
+from cluster.runtime.computation import compute
+from cluster.runtime.log import log
+from cluster.runtime.task_group import TaskGroup, run_beside
 from cluster.store.audit_log import record_volume
 from cluster.store.state import ClusterState
 from cluster.store.transaction import ClusterStore, Transaction
-from cluster.task_group import TaskGroup, run_beside
 from stack.engine_api.backup_policy import rate_of
 
 LOOK_EVERY_S: Final = 1.0

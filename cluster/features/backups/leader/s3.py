@@ -18,7 +18,7 @@ import aiohttp
 from yarl import URL
 
 from cluster.model.offsite import Destination
-from cluster.outside_tls import client_context
+from cluster.system.outside_tls import client_context
 
 _RETRY_AFTER_S: Final = (0, 1, 3, 9)  # the pause before each attempt of a request
 

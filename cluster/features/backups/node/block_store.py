@@ -27,7 +27,6 @@ from itertools import chain, count, islice
 from pathlib import Path
 from typing import Final, NamedTuple
 
-from cluster.durable_files import closing_descriptor
 from cluster.engine.directory_trees import remove_tree
 from cluster.features.backups.node import segments
 from cluster.features.backups.node.segments import (
@@ -38,6 +37,7 @@ from cluster.features.backups.node.segments import (
     Blocks,
 )
 from cluster.features.volumes.node.files import next_data
+from cluster.system.durable_files import closing_descriptor
 
 _SEGMENTS: Final = "segments"
 _BLOCKS: Final = ".blocks"

@@ -26,7 +26,7 @@ from cluster.features.backups.node.stored_backup import LARGE_FILES, StoredBacku
 from cluster.features.volumes.node.files import in_thread
 from cluster.features.volumes.node.handlers import Received
 from cluster.features.volumes.node.programs import Send
-from cluster.task_group import run_beside
+from cluster.runtime.task_group import run_beside
 
 _LENGTH_BYTES: Final = 4
 _PART_BYTES: Final = 1024 * 1024  # of a message, as it is sent

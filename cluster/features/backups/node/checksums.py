@@ -16,11 +16,11 @@ from typing import Final, NamedTuple
 
 import msgspec
 
-from cluster.durable_files import closing_descriptor
 from cluster.features.backups.node import segments
 from cluster.features.volumes.node.confinement import closed_directory, path_of
 from cluster.features.volumes.node.files import next_data, walk
 from cluster.model.volume import BLOCKWISE
+from cluster.system.durable_files import closing_descriptor
 
 Known = Mapping[bytes, bytes]
 """The checksums of files' contents, by a key of inode, size and times that changes with a file."""

@@ -14,7 +14,7 @@ from typing import Final
 
 from cluster.engine.engine import Engine
 from cluster.errors import ClusterError
-from cluster.task_group import wait_at_most
+from cluster.runtime.task_group import wait_at_most
 
 _TIMEOUT_S: Final = 5.0
 """Neither a hanging engine nor a command that starts ever new children holds up the caller."""

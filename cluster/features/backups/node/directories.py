@@ -18,16 +18,16 @@ from weakref import WeakValueDictionary
 import msgspec
 from msgspec.structs import replace
 
-from cluster.durable_files import replace_file
 from cluster.engine.directory_trees import write_out
 from cluster.engine.engine import Engine
 from cluster.errors import RUN_AGAIN, InvalidArgument, NotFound
 from cluster.features.backups.node.block_store import remove_backup
 from cluster.features.backups.node.stored_backup import StoredBackup
 from cluster.features.volumes.node.files import in_thread
-from cluster.log import log
 from cluster.model.ids import VOLUME_NAME
 from cluster.model.volume import VolumeBackup
+from cluster.runtime.log import log
+from cluster.system.durable_files import replace_file
 
 _RECORD: Final = "copy.json"
 

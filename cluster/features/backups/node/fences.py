@@ -21,12 +21,12 @@ from typing import Final, NamedTuple
 
 from cluster.errors import ClusterError, Unavailable
 from cluster.features.backups.rules.lease_limits import limits_of
-from cluster.log import log
 from cluster.model.ids import TaskId
 from cluster.model.observed_container import ObservedContainer
 from cluster.model.task import Task
 from cluster.model.volume_recovery import LEASE_VOLUMES, Lease
-from cluster.task_group import run_beside
+from cluster.runtime.log import log
+from cluster.runtime.task_group import run_beside
 
 LOOK_S: Final = 1.0
 RENEW_S: Final = 2.0

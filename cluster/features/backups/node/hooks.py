@@ -3,7 +3,7 @@
 from pathlib import Path
 
 from cluster.engine.engine import Engine
-from cluster.executor.volume_hooks import VolumeHooks
+from cluster.executor.volumes.volume_hooks import VolumeHooks
 from cluster.features.backups.node import dumps
 from cluster.features.backups.node.fences import AskLease, VolumeFences
 from cluster.model.hooks import HookResult

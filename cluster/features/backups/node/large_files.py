@@ -15,7 +15,6 @@ from typing import Annotated, Final, Literal
 
 import msgspec
 
-from cluster.durable_files import closing_descriptor
 from cluster.features.backups.node.segments import (
     LARGE_BYTES,
     SEGMENT_BYTES,
@@ -23,6 +22,7 @@ from cluster.features.backups.node.segments import (
     SegmentNumber,
 )
 from cluster.features.volumes.node.confinement import closed_directory
+from cluster.system.durable_files import closing_descriptor
 
 _CHECKSUM_BYTES: Final = 32  # before a stored list
 _Id = Annotated[int, msgspec.Meta(ge=0, lt=2**32)]

@@ -16,14 +16,14 @@ from pathlib import Path
 from threading import Lock
 from typing import Final, NamedTuple
 
-from cluster.durable_files import closing_descriptor
 from cluster.engine.directory_trees import remove_tree
 from cluster.features.backups.node import segments
 from cluster.features.backups.node.checksums import Known, Listing, list_files
 from cluster.features.backups.node.large_files import LargeFile, describe
 from cluster.features.backups.node.segments import BLOCK_BYTES, SEGMENT_BLOCKS, SEGMENT_BYTES
 from cluster.features.volumes.node.mirror import Mirror
-from cluster.log import log
+from cluster.runtime.log import log
+from cluster.system.durable_files import closing_descriptor
 
 AUDIT_LISTINGS: Final = 100
 """Each listing reads one in so many of the renewed segments whole: a day's runs at 15 minutes."""

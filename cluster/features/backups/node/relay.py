@@ -16,12 +16,12 @@ from typing import Final
 import msgspec
 from aiohttp import web
 
-from cluster.api.request_gate import closing_unauthenticated, gated, release_client
+from cluster.api.transport.request_gate import closing_unauthenticated, gated, release_client
 from cluster.errors import Unavailable
 from cluster.features.volumes.node.child_process import CHUNK_BYTES
 from cluster.features.volumes.node.handlers import Received
 from cluster.features.volumes.node.programs import Send
-from cluster.task_group import listen
+from cluster.runtime.task_group import listen
 
 _KEPT_FILES: Final = 3  # restic reads a file in parts, and the leader sends it whole
 _REST_V2: Final = "application/vnd.x.restic.rest.v2"

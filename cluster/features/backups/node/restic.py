@@ -38,7 +38,7 @@ from cluster.features.volumes.node.confinement import (
 from cluster.features.volumes.node.files import in_thread, remove_devices
 from cluster.model.offsite import Destination, OffsiteSnapshot
 from cluster.model.units import SECOND_NS, Timestamp
-from cluster.task_group import run_beside
+from cluster.runtime.task_group import run_beside
 
 OPEN_TIMEOUT_S: Final = 30.0
 """The wait for a destination that is silent; one that refuses is reported sooner."""

@@ -20,9 +20,9 @@ from cluster.errors import ClusterError, FailedPrecondition, NotFound, Unavailab
 from cluster.executor.container import ContainerController, NodeParts
 from cluster.executor.early_checks import check_command
 from cluster.executor.hooks import last_lines
+from cluster.executor.mounts.volume_fills import CLONE_LABEL, whole_target
 from cluster.executor.observed_container import without_secrets
-from cluster.executor.template_context import TemplateContext
-from cluster.executor.volume_fills import CLONE_LABEL, whole_target
+from cluster.executor.payloads.template_context import TemplateContext
 from cluster.features.backups.node.directories import BackupDirectories, Held
 from cluster.features.backups.node.dumps import read_dump
 from cluster.features.backups.node.stored_backup import StoredBackup

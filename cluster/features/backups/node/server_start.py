@@ -6,7 +6,7 @@ from typing import Final
 from cluster.engine.engine import Engine
 from cluster.executor.initialisation import is_not_listening
 from cluster.features.volumes.node.files import in_thread
-from cluster.task_group import wait_at_most
+from cluster.runtime.task_group import wait_at_most
 
 LONGEST_S: Final = 600.0
 """After that the restore begins anyway: a container need not use the ports of its image."""

@@ -19,7 +19,7 @@ from cluster.engine.directory_trees import remove_tree
 from cluster.engine.engine import Engine
 from cluster.engine.volume_directory import mark_of
 from cluster.errors import DiskFull, FailedPrecondition, NotFound, PermissionDenied, Unavailable
-from cluster.executor.volume_contents import content_now
+from cluster.executor.volumes.volume_contents import content_now
 from cluster.features.backups import steps
 from cluster.features.backups.node import block_transfer
 from cluster.features.backups.node.block_store import own_bytes, remove_backup
@@ -55,7 +55,7 @@ from cluster.features.volumes.node.pending_dumps import check_restored
 from cluster.features.volumes.node.programs import Send, check_rsync, push, take
 from cluster.features.volumes.node.steps import VolumeSteps
 from cluster.model.volume import DUMP_FILE, FrozenVolume
-from cluster.task_group import run_beside, unavailable_after
+from cluster.runtime.task_group import run_beside, unavailable_after
 from stack.engine_api.well_known import TASK_ID_LABEL
 from stack.engine_api.wording import format_size
 

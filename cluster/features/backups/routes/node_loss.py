@@ -14,10 +14,10 @@ from cluster.api.error_response import json_response
 from cluster.api.request import ApiRequest
 from cluster.api.routing import Routes
 from cluster.commands.lookup import find_node
-from cluster.computation import compute
 from cluster.features.backups.dependences import RecentDependences
 from cluster.features.backups.rules.loss_trial import managers_without
 from cluster.features.backups.rules.node_loss import Dependence, Effect, LossForecast, uncertainty
+from cluster.runtime.computation import compute
 
 ROUTES = Routes()
 

@@ -17,12 +17,11 @@ from cluster.api.payloads.decoding import decode_body
 from cluster.api.query import read_number
 from cluster.api.request import ApiRequest
 from cluster.api.routing import Routes
-from cluster.commands.leases import check_lease
-from cluster.commands.name_owners import OtherStacks
+from cluster.commands.access.name_owners import OtherStacks
+from cluster.commands.access.token_scope import denied
+from cluster.commands.deployments.leases import check_lease
+from cluster.commands.deployments.stacks import find_revision, roll_back_stack
 from cluster.commands.stack_revisions import has_services, record_revision
-from cluster.commands.stacks import find_revision, roll_back_stack
-from cluster.commands.token_scope import denied
-from cluster.computation import compute
 from cluster.errors import RUN_AGAIN, ClusterError, FailedPrecondition, Unavailable
 from cluster.features.backups.leader.control import BackupControl
 from cluster.features.backups.rules import data_rollbacks, deployments, plans
@@ -32,6 +31,7 @@ from cluster.features.volumes.routes import job_begun
 from cluster.features.volumes.rules import common_source
 from cluster.model.backup_pin import Occasion
 from cluster.model.spec_struct import SpecStruct
+from cluster.runtime.computation import compute
 from cluster.store.backup_pins import data_rollback_of
 from cluster.store.state import ClusterState
 from cluster.store.transaction import Transaction

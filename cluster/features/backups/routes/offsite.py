@@ -24,11 +24,11 @@ from cluster.features.backups.rules import offsite as rules
 from cluster.features.backups.rules.health import offsite_statuses
 from cluster.features.volumes.routes import job_begun, named_node
 from cluster.locality.homes import homes_of, load_target
-from cluster.log import log
 from cluster.model.offsite import CLUSTER, Destination, Saved
 from cluster.model.spec_struct import Json, SpecStruct
 from cluster.model.units import SECOND_NS, Timestamp
 from cluster.model.volume import VolumeJob
+from cluster.runtime.log import log
 
 ROUTES = Routes()
 _JOB_ID_CHARACTERS: Final = 25  # as in all other IDs

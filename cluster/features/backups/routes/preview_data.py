@@ -10,10 +10,9 @@ from cluster.api.error_response import json_response
 from cluster.api.payloads.stacks import decode_deployment
 from cluster.api.request import ApiRequest
 from cluster.api.routing import NOT_AUDITED, Routes
-from cluster.commands.leases import check_lease, held_lease
-from cluster.commands.previews import follow_deployment
-from cluster.commands.token_scope import denied
-from cluster.computation import compute
+from cluster.commands.access.token_scope import denied
+from cluster.commands.deployments.leases import check_lease, held_lease
+from cluster.commands.deployments.previews import follow_deployment
 from cluster.features.backups.leader.preview_data import PreviewData
 from cluster.features.backups.rules.preview_data import (
     WantedData,
@@ -22,6 +21,7 @@ from cluster.features.backups.rules.preview_data import (
     present_preview,
 )
 from cluster.features.volumes.routes import check_deployment, record
+from cluster.runtime.computation import compute
 from cluster.store.transaction import Transaction
 from stack.engine_api.previews import DATA_FROM
 

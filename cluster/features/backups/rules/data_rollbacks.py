@@ -20,9 +20,9 @@ from typing import Final, Literal, NamedTuple
 
 from msgspec.structs import replace
 
-from cluster.commands.leases import check_lease, held_lease
+from cluster.commands.deployments.leases import check_lease, held_lease
+from cluster.commands.deployments.stacks import find_revision, was_removed
 from cluster.commands.stack_revisions import record_revision, services_of_stack, stack_object
-from cluster.commands.stacks import find_revision, was_removed
 from cluster.errors import RUN_AGAIN, FailedPrecondition, NotFound, Unavailable
 from cluster.features.backups.rules.deployments import groups_to_back_up, revision_pins
 from cluster.features.backups.rules.groups import BackupSet, below_dumps, removable_backups

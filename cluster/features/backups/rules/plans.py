@@ -54,7 +54,7 @@ from cluster.orchestrator.outdated_tasks import OutdatedCheck
 from cluster.store.formats import can_use_format
 from cluster.store.state import ClusterState
 from cluster.store.transaction import Transaction
-from stack.engine_api import released_phrases
+from stack.engine_api import legacy_phrases
 from stack.engine_api.anonymous_volumes import is_anonymous
 from stack.engine_api.project_files import FEATURE as FILES
 
@@ -309,7 +309,7 @@ def is_lack_of_room(error: ClusterError) -> bool:
 
     Older nodes say so only in words, and so do tar and rsync.
     """
-    is_in_words = released_phrases.DISK_FULL in error.text or _NO_SPACE in error.text
+    is_in_words = legacy_phrases.DISK_FULL in error.text or _NO_SPACE in error.text
     return isinstance(error, DiskFull) or is_in_words
 
 

@@ -11,9 +11,9 @@ from typing import Final, NamedTuple
 
 from msgspec.structs import replace
 
-from cluster.commands.leases import held_lease
+from cluster.commands.deployments.leases import held_lease
+from cluster.commands.deployments.stacks import Deployment, deploy_stack
 from cluster.commands.stack_revisions import has_services, services_of_stack
-from cluster.commands.stacks import Deployment, deploy_stack
 from cluster.errors import FailedPrecondition, NotFound
 from cluster.features.backups.rules import groups
 from cluster.features.backups.rules.other_volume import Part, choose_backups

@@ -1,7 +1,7 @@
 """Finds what outsiders can reach: ports that bypass a firewall, and unencrypted networks; pure.
 
 The module `cluster` puts the published ports into the orders for nodes. Each node compares them
-with its firewall (`cluster.network.firewall_bypass`).
+with its firewall (`cluster.network.firewall.firewall_bypass`).
 """
 
 from collections.abc import Iterator, Mapping

@@ -1,7 +1,7 @@
 """Finds the automatic rollbacks that no command has reported; pure.
 
 The previous release runs again after such a rollback, so no other finding would show it.
-`cluster.commands.unreported_rollbacks` says how long one counts.
+`cluster.commands.deployments.unreported_rollbacks` says how long one counts.
 """
 
 from collections.abc import Iterator

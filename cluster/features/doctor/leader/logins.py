@@ -20,8 +20,8 @@ from cluster.model.hooks import images_of
 from cluster.model.image_origin import registry_host
 from cluster.model.registry_login import decode_registry_auth
 from cluster.model.units import Timestamp
+from cluster.runtime.task_group import TaskGroup
 from cluster.store.state import ClusterState
-from cluster.task_group import TaskGroup
 
 TIMEOUT_S: Final = 10.0
 _MOST_AT_ONCE: Final = 16  # logins, so that a large cluster does not flood the engine

@@ -4,8 +4,6 @@ import asyncio
 from collections.abc import Mapping, Sequence
 from typing import Any, Final
 
-from cluster.clock import Clock
-from cluster.computation import compute
 from cluster.dispatcher.dispatcher import Dispatcher
 from cluster.dispatcher.host_check import responding_hosts
 from cluster.errors import NotFound, Unavailable
@@ -15,8 +13,10 @@ from cluster.features.interface import Findings, Loop, Monitor
 from cluster.model.diagnosis import Finding, NodeDiagnosis
 from cluster.model.ids import NetworkId, NewId, NodeId
 from cluster.model.network_counters import CountersOrder, CountersReport
+from cluster.runtime.clock import Clock
+from cluster.runtime.computation import compute
+from cluster.runtime.task_group import TaskGroup
 from cluster.store.transaction import ClusterStore
-from cluster.task_group import TaskGroup
 
 ASK_EVERY_S: Final = 900.0  # for alerts; the checks load all nodes for some seconds
 CONFIRM_AFTER_S: Final = 50.0  # a change in what nodes report is checked before it causes an alert

@@ -12,7 +12,6 @@ from typing import Any, Final, TypeVar
 
 from msgspec.structs import replace
 
-from cluster.clock import Clock
 from cluster.dispatcher.host_check import connection_error
 from cluster.engine.engine import Engine
 from cluster.engine.network_process import NetworkProcessClient
@@ -21,7 +20,8 @@ from cluster.executor.disks import engine_directories, measure, nearly_full
 from cluster.features.interface import NodeContext
 from cluster.model.diagnosis import DiagnosisOrder, NetworkDiagnosis, NodeDiagnosis, TaskLimits
 from cluster.model.network_counters import CountersOrder, CountersReport
-from cluster.task_group import TaskGroup
+from cluster.runtime.clock import Clock
+from cluster.runtime.task_group import TaskGroup
 from stack.engine_api.well_known import SERVICE_ID_LABEL
 
 T = TypeVar("T")

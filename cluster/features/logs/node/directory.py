@@ -24,7 +24,6 @@ from typing import Final
 
 import msgspec
 
-from cluster.durable_files import TEMPORARY_SUFFIX, closing_descriptor, replace_file
 from cluster.executor.disks import measure
 from cluster.features.logs.node.entries import selected
 from cluster.features.logs.node.files import LogFile, comment_of, compressed, last_bytes
@@ -32,6 +31,7 @@ from cluster.features.logs.record import FORMAT, LogRecord
 from cluster.features.logs.rules import StoredLog
 from cluster.features.logs.steps import LineQuery
 from cluster.model.units import SECOND_NS, Timestamp
+from cluster.system.durable_files import TEMPORARY_SUFFIX, closing_descriptor, replace_file
 
 RECORD: Final = "record.json"
 COMPRESSED: Final = "log.gz"

@@ -12,21 +12,21 @@ from typing import Final
 from msgspec.structs import replace
 
 from cluster.errors import ClusterError, NotFound, Unavailable
-from cluster.executor.create_payload import CLUSTER_LABEL
 from cluster.executor.log_files import kept_logs_directory
+from cluster.executor.payloads.create_payload import CLUSTER_LABEL
 from cluster.features.interface import NodeContext
 from cluster.features.logs import rules
 from cluster.features.logs.node.containers import full_record, has_json_log, log_paths
 from cluster.features.logs.node.directory import LogDirectory
 from cluster.features.logs.record import LogRecord
-from cluster.log import log
 from cluster.model.hooks import owner_of
 from cluster.model.ids import TaskId
 from cluster.model.log_retention import LogRetention
 from cluster.model.spec_struct import Json, Labels
 from cluster.model.task import Task
 from cluster.model.units import SECOND_NS, Timestamp
-from cluster.task_group import wait_at_most
+from cluster.runtime.log import log
+from cluster.runtime.task_group import wait_at_most
 from stack.engine_api.well_known import TASK_ID_LABEL
 
 KEEP_TIMEOUT_S: Final = 5.0

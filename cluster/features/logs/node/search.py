@@ -18,7 +18,7 @@ from msgspec.structs import replace
 
 from cluster.engine.engine import Engine
 from cluster.errors import NotFound, Unavailable
-from cluster.executor.create_payload import CLUSTER_LABEL
+from cluster.executor.payloads.create_payload import CLUSTER_LABEL
 from cluster.features.logs.convert import end_of, source_of
 from cluster.features.logs.node.containers import (
     full_record,

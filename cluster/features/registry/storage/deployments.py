@@ -1,17 +1,17 @@
 """Records with each pushed image which services have got it, and which have given it up.
 
-`cluster.commands.image_choice` learns from that which builds were rolled back. Every manager
+`cluster.commands.images.image_choice` learns from that which builds were rolled back. Every manager
 follows its own copy of the state, and `replication` merges their records.
 """
 
 from collections.abc import Iterable
 
-from cluster.commands.image_choice import with_deployments
+from cluster.commands.images.image_choice import with_deployments
 from cluster.errors import FailedPrecondition
 from cluster.features.registry.storage.image_store import ImageStore
-from cluster.log import log
 from cluster.model.service import Service
 from cluster.model.stack import stack_of
+from cluster.runtime.log import log
 from cluster.store.previews import is_preview
 from cluster.store.state import ClusterState
 from cluster.store.transaction import ClusterStore

@@ -10,9 +10,9 @@ from typing import Final, NamedTuple
 from cluster.errors import InvalidArgument
 from cluster.features.registry.manifest import MAX_MANIFEST_BYTES, read_manifest, read_platform
 from cluster.features.registry.storage.blob_files import BlobFiles
-from cluster.log import log
 from cluster.model.placement import Platform
 from cluster.model.pushed_image import PushedImage
+from cluster.runtime.log import log
 
 MOST_BLOBS: Final = 5000
 """The most blobs that one image may have, in all its platforms."""

@@ -17,13 +17,10 @@ from typing import Final, NamedTuple, TypeVar
 
 import msgspec
 
-from cluster.clock import Clock
-from cluster.durable_files import replace_file
 from cluster.errors import FailedPrecondition, InvalidArgument
 from cluster.features.registry.storage import image_blobs
 from cluster.features.registry.storage.blob_files import BlobFiles, NoSpace
 from cluster.features.registry.storage.push_quota import MOST_RECORD_BYTES, PushQuota, check_images
-from cluster.log import log
 from cluster.model.image_origin import tagged_name
 from cluster.model.placement import Platform
 from cluster.model.pushed_image import (
@@ -33,6 +30,9 @@ from cluster.model.pushed_image import (
     latest_stamps,
 )
 from cluster.model.units import SECOND_NS, Timestamp
+from cluster.runtime.clock import Clock
+from cluster.runtime.log import log
+from cluster.system.durable_files import replace_file
 
 RECORDS_FILE: Final = "images.json"
 UNUSED_FOR_NS: Final = 7 * 24 * 3600 * SECOND_NS

@@ -13,7 +13,7 @@ from typing import Final
 from msgspec.structs import replace
 
 from cluster.ca.identity import NodeIdentity
-from cluster.commands.image_choice import awaited_builds
+from cluster.commands.images.image_choice import awaited_builds
 from cluster.errors import ClusterError, NotFound
 from cluster.features.registry.blob_source import BlobSource
 from cluster.features.registry.manifest import MAX_MANIFEST_BYTES
@@ -25,7 +25,6 @@ from cluster.features.registry.storage.image_store import (
     ImageStore,
     Only,
 )
-from cluster.log import log
 from cluster.model.hooks import images_of
 from cluster.model.image_origin import registry_host
 from cluster.model.node_images import UsedImages
@@ -38,11 +37,12 @@ from cluster.rpc import methods
 from cluster.rpc.channel import NodeChannel
 from cluster.rpc.messages import BlobChunk, BlobRequest, ImagesRequest, ImagesResponse
 from cluster.rpc.server import RpcServer
+from cluster.runtime.log import log
+from cluster.runtime.task_group import TaskGroup, wait_at_most
 from cluster.store.formats import newest_format_of
 from cluster.store.state import ClusterState
 from cluster.store.table import Table
 from cluster.store.transaction import ClusterStore
-from cluster.task_group import TaskGroup, wait_at_most
 from stack.engine_api.packs import PACKS_LABEL
 
 _ARCHITECTURES: Final = {"x86_64": "amd64", "aarch64": "arm64"}

@@ -12,9 +12,9 @@ from typing import Final
 
 import msgspec
 
-from cluster.durable_files import TEMPORARY_SUFFIX, replace_file
 from cluster.features.usage.node.history import StoredHistory, UsageHistory
-from cluster.log import log
+from cluster.runtime.log import log
+from cluster.system.durable_files import TEMPORARY_SUFFIX, replace_file
 
 FILE_NAME: Final = "usage-history"
 

@@ -9,11 +9,9 @@ import asyncio
 from collections.abc import Callable, Iterable, Mapping
 from typing import Final, NamedTuple
 
-from cluster.clock import Clock
 from cluster.features.usage.node.history import UsageHistory
 from cluster.features.usage.node.history_file import HistoryFile
 from cluster.features.usage.node.reader import UsageReader
-from cluster.log import log
 from cluster.model.ids import NodeId, TaskId
 from cluster.model.observed_container import RunningContainer
 from cluster.model.task import Task
@@ -29,6 +27,8 @@ from cluster.model.usage import (
     UsageReport,
     UsageSample,
 )
+from cluster.runtime.clock import Clock
+from cluster.runtime.log import log
 
 SHARED_S: Final = 1.0
 """Counters of this age are returned again: rates over shorter times are inexact."""

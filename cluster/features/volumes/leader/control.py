@@ -19,8 +19,6 @@ from typing import Any, Final, NamedTuple
 import msgspec
 from msgspec.structs import replace
 
-from cluster.clock import Clock
-from cluster.computation import compute
 from cluster.dispatcher.node_requests import NodeRequests, time_limit
 from cluster.errors import ClusterError, FailedPrecondition, NotFound, NotLeader, Unavailable
 from cluster.features.volumes.first_fills import FillPlan, FirstFill, plan_first_fill, unfinished_on
@@ -31,7 +29,6 @@ from cluster.features.volumes.leader.transfers import Report, VolumeTransfers
 from cluster.features.volumes.rules import companions, lack_of_room, node_to_compare
 from cluster.features.volumes.steps import Compare, GetSizes, Remove
 from cluster.locality.homes import check_free, forget_home, release_all
-from cluster.log import log
 from cluster.model.ids import NewId, NodeId, TokenId
 from cluster.model.node import Node
 from cluster.model.spec_struct import Labels
@@ -39,9 +36,12 @@ from cluster.model.token import DeployToken
 from cluster.model.units import Timestamp
 from cluster.model.volume import SaveOptions, VolumeJob
 from cluster.rpc.bounded_stream import BoundedStream
+from cluster.runtime.clock import Clock
+from cluster.runtime.computation import compute
+from cluster.runtime.log import log
+from cluster.runtime.task_group import TaskGroup, results_of
 from cluster.store.state import ClusterState
 from cluster.store.transaction import ClusterStore
-from cluster.task_group import TaskGroup, results_of
 from stack.engine_api.file_comparison import Comparison
 
 SIZES_TIMEOUT_S: Final = 60.0

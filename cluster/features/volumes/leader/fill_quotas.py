@@ -8,10 +8,10 @@ leader starts from zero.
 from dataclasses import dataclass
 from typing import Final
 
-from cluster.clock import Clock
 from cluster.errors import InvalidArgument, PermissionDenied, Unavailable
 from cluster.model.ids import TokenId
 from cluster.model.token import DeployToken
+from cluster.runtime.clock import Clock
 from stack.engine_api.wording import format_size
 
 MOST_BYTES: Final = 10 * 10**9

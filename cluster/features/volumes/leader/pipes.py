@@ -15,11 +15,11 @@ from msgspec.structs import replace
 from cluster.dispatcher.node_requests import NodeRequests, time_limit
 from cluster.errors import FailedPrecondition
 from cluster.features.volumes.steps import PipedStep, Push
-from cluster.log import log
 from cluster.model.node import Node
 from cluster.model.volume import BACKUPS_FEATURE, LINK_PORT, LINKED, LISTEN
 from cluster.rpc.running_request import RunningRequest
-from cluster.task_group import run_beside, unavailable_after
+from cluster.runtime.log import log
+from cluster.runtime.task_group import run_beside, unavailable_after
 
 TRANSFER_TIMEOUT_S: Final = 24 * 3600.0
 """A limit for one pass over a volume; a node that goes away is noticed at once."""

@@ -10,7 +10,6 @@ it is kept in a volume with another name.
 
 from typing import Final
 
-from cluster.clock import Clock
 from cluster.dispatcher.node_requests import NodeRequests
 from cluster.features.volumes import steps, take_overs
 from cluster.features.volumes.leader.transfers import VolumeTransfers, make_home
@@ -19,6 +18,7 @@ from cluster.locality.homes import check_free, homes_of
 from cluster.locality.left_volumes import aside_name
 from cluster.model.ids import NodeId
 from cluster.model.node import Node
+from cluster.runtime.clock import Clock
 from cluster.store.transaction import ClusterStore, Transaction
 
 STEP_TIMEOUT_S: Final = 600.0

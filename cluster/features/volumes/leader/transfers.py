@@ -19,7 +19,6 @@ from contextlib import AsyncExitStack, asynccontextmanager
 from functools import partial
 from typing import Final
 
-from cluster.clock import Clock
 from cluster.dispatcher.node_requests import NodeRequests, time_limit
 from cluster.errors import RUN_AGAIN, ClusterError, FailedPrecondition, NotLeader, Unavailable
 from cluster.features.volumes import rules, steps
@@ -35,7 +34,6 @@ from cluster.locality.homes import (
     release_volume,
 )
 from cluster.locality.places import VolumePlaces
-from cluster.log import log
 from cluster.model.ids import NewId
 from cluster.model.node import Node
 from cluster.model.node_step import NodeStep, check_release
@@ -43,6 +41,8 @@ from cluster.model.spec_struct import Labels
 from cluster.model.task_state import TaskState
 from cluster.model.volume import Measures, SaveOptions, VolumeHold
 from cluster.orchestrator.slots import with_desired_state
+from cluster.runtime.clock import Clock
+from cluster.runtime.log import log
 from cluster.store.transaction import ClusterStore, Transaction
 
 CLIENT_TIMEOUT_S: Final = 300.0

@@ -11,7 +11,7 @@ from typing import Final
 import msgspec
 
 from cluster.errors import InvalidArgument
-from cluster.executor import volume_files
+from cluster.executor.fills import volume_files
 from cluster.features.volumes.node.files import in_thread
 from cluster.features.volumes.node.handlers import Action, Received, streaming
 from cluster.features.volumes.node.programs import Send

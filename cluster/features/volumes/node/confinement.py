@@ -17,8 +17,8 @@ from functools import partial
 from pathlib import Path
 from typing import Final, NamedTuple
 
-from cluster.durable_files import closing_descriptor
 from cluster.errors import FailedPrecondition
+from cluster.system.durable_files import closing_descriptor
 
 DIRECTORY: Final = "/volume"
 """Where programs find the directory in a `closed_host`."""

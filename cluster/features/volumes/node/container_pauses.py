@@ -18,8 +18,8 @@ from cluster.engine.volume_directory import data_directory, source_of
 from cluster.errors import RUN_AGAIN, ClusterError, FailedPrecondition, NotFound, Unavailable
 from cluster.features.volumes.node.child_process import ChildProcess
 from cluster.features.volumes.node.files import in_thread
-from cluster.log import log
 from cluster.model.volume import MAX_PAUSE_HINT
+from cluster.runtime.log import log
 from stack.engine_api.host_paths import is_within, normal_path
 
 UNUSED_TRIES: Final = 50

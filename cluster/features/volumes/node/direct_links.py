@@ -25,7 +25,7 @@ from cluster.model.volume import LINK_PORT, LINKED, LISTEN
 from cluster.rpc.bounded_stream import BoundedStream
 from cluster.rpc.multiplexer import listen
 from cluster.rpc.tls_context import server_context, unverified_client_context
-from cluster.task_group import run_beside
+from cluster.runtime.task_group import run_beside
 
 CONNECT_TIMEOUT_S: Final = 5.0
 LISTEN_TIMEOUT_S: Final = 15.0

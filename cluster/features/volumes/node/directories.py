@@ -20,7 +20,7 @@ from cluster.engine.directory_trees import exchange, remove_tree, write_out
 from cluster.engine.engine import Engine
 from cluster.engine.volume_directory import data_directory, source_of
 from cluster.errors import RUN_AGAIN, FailedPrecondition, NotFound
-from cluster.executor import volume_files
+from cluster.executor.fills import volume_files
 from cluster.features.volumes import steps
 from cluster.features.volumes.node.files import in_thread
 from cluster.features.volumes.node.handlers import Action, plain

@@ -9,8 +9,8 @@ from cluster.errors import ClusterError, DiskFull
 from cluster.executor.disks import measure, wait_full
 from cluster.features.volumes.node.files import in_thread
 from cluster.features.volumes.node.programs import Send
-from cluster.log import log
 from cluster.model.node_step import NodeStep
+from cluster.runtime.log import log
 
 S = TypeVar("S", bound=NodeStep)
 Received = AsyncIterator[bytes]

@@ -24,7 +24,6 @@ from typing import Final
 
 import msgspec
 
-from cluster.durable_files import closing_descriptor
 from cluster.engine.directory_trees import remove_tree
 from cluster.engine.volume_directory import mark_of
 from cluster.errors import RUN_AGAIN, DiskFull, FailedPrecondition, Unavailable
@@ -33,6 +32,7 @@ from cluster.features.volumes.node.blocks import Blocks, joined
 from cluster.features.volumes.node.confinement import check_mounts, closed_directory, path_of
 from cluster.features.volumes.node.file_contents import FileUpdate, Maps, clone, write_all
 from cluster.model.units import SECOND_NS
+from cluster.system.durable_files import closing_descriptor
 
 _CHUNK_BYTES: Final = 1024 * 1024
 _STAT_BLOCK_BYTES: Final = 512

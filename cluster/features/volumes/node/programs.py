@@ -22,7 +22,7 @@ from cluster.errors import FailedPrecondition, Unavailable
 from cluster.features.volumes.node.child_process import ChildProcess
 from cluster.features.volumes.node.confinement import DIRECTORY, check_mounts, closed_host, path_of
 from cluster.features.volumes.node.files import in_thread, remove_devices
-from cluster.task_group import run_beside
+from cluster.runtime.task_group import run_beside
 from stack.engine_api.volume_archive import ArchiveReader, ArchiveWriter, DamagedArchive
 
 Send = Callable[[bytes], Awaitable[None]]

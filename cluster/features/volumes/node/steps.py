@@ -20,7 +20,6 @@ from typing import Any, Final
 
 import msgspec
 
-from cluster.durable_files import closing_descriptor
 from cluster.engine import volume_directory
 from cluster.engine.directory_trees import exchange, remove_tree, write_out
 from cluster.engine.engine import Engine
@@ -47,10 +46,11 @@ from cluster.features.volumes.node.handlers import (
 from cluster.features.volumes.node.mirror import MIRROR_PREFIX, Mirror, apply_patches, can_clone
 from cluster.features.volumes.node.pending_dumps import check_restored, place_dump, staged_dump
 from cluster.features.volumes.node.programs import Send, check_rsync, pack, push, take, unpack
-from cluster.log import log
 from cluster.model.node_step import NodeStep
 from cluster.model.volume import Measures, is_own
-from cluster.task_group import run_beside
+from cluster.runtime.log import log
+from cluster.runtime.task_group import run_beside
+from cluster.system.durable_files import closing_descriptor
 from stack.engine_api.host_paths import DIRECTORY_LABEL
 from stack.engine_api.well_known import TASK_ID_LABEL
 

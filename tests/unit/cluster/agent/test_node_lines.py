@@ -17,7 +17,7 @@ from cluster.model.ids import NodeId
 from cluster.model.node_step import NodeStep
 from cluster.model.volume import FEATURE
 from cluster.rpc.messages import Empty, LineOrder, ResponsePart
-from cluster.task_group import TaskGroup
+from cluster.runtime.task_group import TaskGroup
 from tests.support.builders import counting_ids, make_node
 from tests.support.identities import credentials
 from tests.support.memory_store import MemoryStore

@@ -5,7 +5,7 @@ from __future__ import annotations
 import msgspec
 
 from cluster.agent.volume_reports import within_limit
-from cluster.executor.node_volumes import MAX_VOLUMES, fair_share
+from cluster.executor.volumes.node_volumes import MAX_VOLUMES, fair_share
 from cluster.model.volume import NodeVolume, VolumeBackup
 from cluster.rpc.messages import VolumesReport
 from cluster.rpc.methods import REPORT_VOLUMES

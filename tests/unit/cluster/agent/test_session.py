@@ -14,7 +14,6 @@ from cluster.agent.heartbeat import CALL_EVERY, HeartbeatTurns
 from cluster.agent.session import USUAL_TIMES, Session, SessionTimes
 from cluster.agent.task_dependencies import TaskDependencies
 from cluster.agent.worker import Worker
-from cluster.clock import SystemClock
 from cluster.errors import FailedPrecondition, NotFound, Unavailable
 from cluster.model.ids import NodeId, TaskId
 from cluster.model.logs import LogLine
@@ -36,6 +35,7 @@ from cluster.rpc.messages import (
     UpdateTaskStatusRequest,
 )
 from cluster.rpc.methods import Method
+from cluster.runtime.clock import SystemClock
 from tests.support.captured_logs import captured_logs
 from tests.support.fake_executor import FakeExecutor
 from tests.support.fake_networks import no_networks

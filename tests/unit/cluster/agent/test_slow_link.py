@@ -13,7 +13,6 @@ import pytest
 from cluster.agent.session import Session
 from cluster.agent.task_dependencies import TaskDependencies
 from cluster.agent.worker import Worker
-from cluster.clock import SystemClock
 from cluster.daemon.process import new_id
 from cluster.dispatcher.log_broker import LogBroker
 from cluster.model.container import ConfigReference, ContainerSpec
@@ -28,6 +27,7 @@ from cluster.rpc.messages import SessionMessage
 from cluster.rpc.multiplexer import open_multiplexer
 from cluster.rpc.server import RpcServer
 from cluster.rpc.settings import SESSION_OPTIONS
+from cluster.runtime.clock import SystemClock
 from tests.support.fake_networks import no_networks
 from tests.support.identities import credentials
 from tests.support.idle_executor import IdleExecutor

@@ -10,7 +10,6 @@ from msgspec.structs import replace
 
 from cluster.agent.task_dependencies import TaskDependencies
 from cluster.agent.worker import Worker
-from cluster.clock import SystemClock
 from cluster.errors import ClusterError, NotFound, Unavailable
 from cluster.model.container import ContainerSpec, Mount
 from cluster.model.ids import NodeId, TaskId
@@ -18,6 +17,7 @@ from cluster.model.service import TaskSpec
 from cluster.model.task import OneOff, Task
 from cluster.model.task_state import TaskState
 from cluster.rpc.messages import AssignmentsMessage, ManagerAddress
+from cluster.runtime.clock import SystemClock
 from tests.support.captured_logs import captured_logs
 from tests.support.fake_executor import FakeContainer, FakeExecutor
 from tests.support.fake_networks import no_networks

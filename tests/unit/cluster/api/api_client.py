@@ -11,7 +11,7 @@ from typing import Any, TypeVar
 
 import aiohttp
 
-from cluster.api.server import ApiServer
+from cluster.api.serving.server import ApiServer
 from tests.compat.memory_node import MemoryNode, counting_ids
 from tests.support.manual_clock import ManualClock
 from tests.unit.cluster.api.golden_files import golden

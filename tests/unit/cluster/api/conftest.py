@@ -9,7 +9,7 @@ from pathlib import Path
 import pytest
 from aiohttp import web
 
-from cluster.api.server import ApiServer
+from cluster.api.serving.server import ApiServer
 from cluster.model.network_view import DRIVER_NAME, NETWORK_OPTION
 from tests.compat.memory_node import MANAGER_ID, MemoryNode, counting_ids
 from tests.support.manual_clock import ManualClock

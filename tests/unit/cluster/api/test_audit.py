@@ -11,11 +11,11 @@ from typing import Any
 
 import pytest
 
-from cluster.api.authentication import CALLER, FORWARDED, ORIGIN
+from cluster.api.callers.authentication import CALLER, FORWARDED, ORIGIN
 from tests.compat.memory_node import MemoryNode
 from tests.support.manual_clock import ManualClock
-from tests.unit.cluster.api import test_token_access
-from tests.unit.cluster.api.test_token_access import SHOP, Client, service
+from tests.unit.cluster.api.serving import test_token_access
+from tests.unit.cluster.api.serving.test_token_access import SHOP, Client, service
 
 engine_paths, api, node, clock = (
     test_token_access.engine_paths,

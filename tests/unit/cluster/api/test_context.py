@@ -6,7 +6,7 @@ from pathlib import Path
 
 import pytest
 
-from cluster.api.authentication import Caller
+from cluster.api.callers.authentication import Caller
 from cluster.api.context import RequestContext
 from cluster.api.event_stream import ClusterEvents
 from cluster.engine.client import EngineClient

@@ -11,9 +11,9 @@ from pathlib import Path
 import aiohttp
 import pytest
 
-from cluster.api.server import ApiServer
-from cluster.api.tcp_endpoint import TcpEndpoint
-from cluster.api.tls_protocol import server_context
+from cluster.api.serving.server import ApiServer
+from cluster.api.transport.tcp_endpoint import TcpEndpoint
+from cluster.api.transport.tls_protocol import server_context
 from tests.compat.memory_node import MemoryNode, counting_ids
 from tests.support.manual_clock import ManualClock
 from tools.lab.host import ROOT

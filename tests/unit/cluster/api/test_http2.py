@@ -12,8 +12,8 @@ from typing import NamedTuple
 import grpc
 import pytest
 
-from cluster.api.server import ApiServer
-from cluster.api.tcp_endpoint import TcpEndpoint
+from cluster.api.serving.server import ApiServer
+from cluster.api.transport.tcp_endpoint import TcpEndpoint
 from tests.compat.memory_node import MemoryNode, counting_ids
 from tests.support.manual_clock import ManualClock
 

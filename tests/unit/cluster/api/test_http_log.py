@@ -7,7 +7,7 @@ from pathlib import Path
 
 import pytest
 
-from cluster.api.server import http_logger
+from cluster.api.serving.server import http_logger
 from tests.unit.cluster.api.api_client import Client
 
 HEAD = b"POST /secrets/create HTTP/1.1\r\nHost: d\r\n"

@@ -12,7 +12,7 @@ import aiohttp
 import msgspec
 import pytest
 
-from cluster.api.server import ApiServer
+from cluster.api.serving.server import ApiServer
 from cluster.model.ids import NodeId, ServiceId, TaskId
 from cluster.model.logs import LogLine, LogOptions, LogSelection
 from cluster.model.task import Task

@@ -16,8 +16,8 @@ from msgspec.structs import replace
 
 from cluster.api.convert.services import service_json
 from cluster.api.payloads.decoding import decode_body
+from cluster.commands.deployments.stacks import Deployment, deploy_stack
 from cluster.commands.services import create_service, update_service
-from cluster.commands.stacks import Deployment, deploy_stack
 from cluster.dispatcher.network_views import NetworkViews
 from cluster.model.ids import NodeId
 from cluster.model.network import NetworkSpec

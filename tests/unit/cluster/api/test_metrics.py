@@ -12,10 +12,10 @@ from typing import Any
 import aiohttp
 from yarl import URL
 
-from cluster.api.server import ApiServer
-from cluster.api.tcp_endpoint import TcpEndpoint
-from cluster.api.tls_protocol import server_context
-from cluster.commands.tokens import create_token, remove_token
+from cluster.api.serving.server import ApiServer
+from cluster.api.transport.tcp_endpoint import TcpEndpoint
+from cluster.api.transport.tls_protocol import server_context
+from cluster.commands.access.tokens import create_token, remove_token
 from cluster.metrics.page import CONTENT_TYPE
 from cluster.model.units import Timestamp
 from tests.compat.memory_node import MemoryNode, counting_ids

@@ -10,8 +10,8 @@ from pathlib import Path
 import aiohttp
 import pytest
 
-from cluster.api import request_handler
-from cluster.commands.tokens import find_token
+from cluster.api.serving import request_handler
+from cluster.commands.access.tokens import find_token
 from cluster.errors import NotLeader
 from cluster.store.added_members import additions_in
 from stack.cli.main import run
@@ -20,7 +20,15 @@ from stack.engine_api.well_known import TOKEN_PORT
 from tests.compat.memory_node import MemoryNode
 from tests.support.all_routes import ROUTES
 from tests.unit.cluster.api.api_client import Client
-from tests.unit.cluster.api.test_token_port import DEPLOY, HOST, OTHER, Shell, api, port_is, shell
+from tests.unit.cluster.api.serving.test_token_port import (
+    DEPLOY,
+    HOST,
+    OTHER,
+    Shell,
+    api,
+    port_is,
+    shell,
+)
 
 __all__ = ["api", "shell"]
 

@@ -9,10 +9,10 @@ from typing import Any
 import pytest
 from msgspec.structs import replace
 
-from cluster.commands.image_choice import Purpose
-from cluster.commands.image_scope import check_push, choice_for, is_open_to, preview_for_push
-from cluster.commands.preview_tokens import narrowed
-from cluster.commands.tokens import find_token
+from cluster.commands.access.preview_tokens import narrowed
+from cluster.commands.access.tokens import find_token
+from cluster.commands.images.image_choice import Purpose
+from cluster.commands.images.image_scope import check_push, choice_for, is_open_to, preview_for_push
 from cluster.errors import PermissionDenied
 from cluster.features.run.leader import RunLeases
 from cluster.model.pushed_image import PushedImage

@@ -11,7 +11,7 @@ from unittest.mock import ANY
 import msgspec
 import pytest
 
-from cluster.api.authentication import NEWEST_VERSION
+from cluster.api.callers.authentication import NEWEST_VERSION
 from cluster.model.ids import NodeId
 from cluster.model.node import NodeStatus
 from tests.compat.memory_node import MemoryNode, node

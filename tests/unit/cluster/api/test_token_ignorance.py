@@ -18,7 +18,7 @@ import pytest
 from aiohttp import web
 from msgspec.structs import replace
 
-from cluster.api.request_handler import TOKEN_ROUTES
+from cluster.api.serving.request_handler import TOKEN_ROUTES
 from cluster.dispatcher.node_requests import NodeRequests
 from cluster.model.volume import NodeVolume, VolumeBackup
 from cluster.store.transaction import Transaction

@@ -16,8 +16,8 @@ from typing import Any
 import pytest
 from msgspec.structs import replace
 
-from cluster.api import token_time
-from cluster.commands import token_quota as quota
+from cluster.api.tokens import token_time
+from cluster.commands.access import token_quota as quota
 from cluster.errors import InvalidArgument
 from cluster.features.proxy.admission import MAX_DOMAINS
 from cluster.model.port_guard import FEATURE as GUARDS

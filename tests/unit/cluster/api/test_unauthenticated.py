@@ -15,11 +15,11 @@ from typing import Any
 import aiohttp
 import pytest
 
-from cluster.api.server import ApiServer
-from cluster.api.tcp_endpoint import TcpEndpoint
-from cluster.api.tls_protocol import server_context
+from cluster.api.serving.server import ApiServer
+from cluster.api.transport.tcp_endpoint import TcpEndpoint
+from cluster.api.transport.tls_protocol import server_context
 from cluster.api.versions import LEAST_OFFERED
-from cluster.commands.tokens import Credential, create_token
+from cluster.commands.access.tokens import Credential, create_token
 from cluster.model.units import Timestamp
 from cluster.store.transaction import Transaction
 from stack.engine_api.well_known import NAMESPACE_LABEL

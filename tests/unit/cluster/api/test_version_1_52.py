@@ -9,7 +9,7 @@ from typing import Any
 
 import pytest
 
-from cluster.api.authentication import NEWEST_VERSION
+from cluster.api.callers.authentication import NEWEST_VERSION
 from cluster.rpc.messages import ForwardPart, ForwardRequest
 from stack.engine_api.well_known import EXTENSION_LABEL
 from tests.support.manual_clock import ManualClock

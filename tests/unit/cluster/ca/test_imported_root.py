@@ -13,9 +13,9 @@ from cryptography.x509.oid import NameOID
 
 from cluster.ca.authority import Authority, imported_root_ca, new_key_and_request
 from cluster.ca.chain import is_signed_by, leads_to
-from cluster.clock import SystemClock
 from cluster.errors import InvalidArgument
 from cluster.model.units import SECOND_NS
+from cluster.runtime.clock import SystemClock
 from tests.support.identities import CLUSTER_ID, root_ca
 
 NOW = SystemClock().now()

@@ -15,13 +15,13 @@ from cluster.ca.issuer import CertificateIssuer
 from cluster.ca.join_token import is_root_of, parse_join_token
 from cluster.ca.revocation import check_member
 from cluster.ca.root_rotation import KEY, RootRotations, accepted_roots, begin, chain_of
-from cluster.clock import SystemClock
 from cluster.errors import PermissionDenied, Unauthenticated
 from cluster.model.cluster import RemovedNode
 from cluster.model.ids import NodeId
 from cluster.model.meta import Meta
 from cluster.model.node import ManagerStatus, Node, NodeDescription, NodeStatus
 from cluster.model.units import SECOND_NS, Timestamp
+from cluster.runtime.clock import SystemClock
 from cluster.store.change import Created, Updated
 from cluster.store.state import ClusterState
 from tests.support.identities import CLUSTER_ID, cluster_object

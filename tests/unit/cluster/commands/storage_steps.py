@@ -6,7 +6,7 @@ from typing import Any
 
 from msgspec.structs import replace
 
-from cluster.commands.stacks import WantedService
+from cluster.commands.deployments.stacks import WantedService
 from cluster.model.container import Mount, VolumeOptions
 from cluster.model.meta import Meta
 from cluster.model.service import ReplicatedMode, ServiceMode, ServiceSpec

@@ -16,10 +16,15 @@ import msgspec
 import pytest
 from msgspec.structs import replace
 
-from cluster.commands.stack_removal import Removal, remove_from_stack
-from cluster.commands.stack_trial import try_deployment
-from cluster.commands.stacks import Deployment, WantedService, deploy_stack, roll_back_stack
-from cluster.commands.token_quota import Sizes
+from cluster.commands.access.token_quota import Sizes
+from cluster.commands.deployments.stack_removal import Removal, remove_from_stack
+from cluster.commands.deployments.stack_trial import try_deployment
+from cluster.commands.deployments.stacks import (
+    Deployment,
+    WantedService,
+    deploy_stack,
+    roll_back_stack,
+)
 from cluster.daemon.feature_list import FEATURES
 from cluster.features.proxy.rules import proxy_files
 from cluster.model.container import ContainerSpec
@@ -36,7 +41,7 @@ from tests.support.growth import no_garbage_collection
 from tests.support.memory_store import MemoryStore
 from tests.support.random_cases import slow_after
 from tests.unit.cluster.api.test_long_services import INGRESS, NODE
-from tests.unit.cluster.commands.test_token_scope import TOKEN
+from tests.unit.cluster.commands.access.test_token_scope import TOKEN
 
 pytestmark = pytest.mark.with_features
 

@@ -5,9 +5,9 @@ from __future__ import annotations
 import pytest
 from msgspec.structs import replace
 
+from cluster.commands.access.token_quota import Sizes, check_quota
+from cluster.commands.deployments.stacks import Deployment, WantedService, Watch, deploy_stack
 from cluster.commands.services import remove_service
-from cluster.commands.stacks import Deployment, WantedService, Watch, deploy_stack
-from cluster.commands.token_quota import Sizes, check_quota
 from cluster.errors import FailedPrecondition, InvalidArgument
 from cluster.model.container import Driver, FileTarget, Mount, SecretReference
 from cluster.store.transaction import Transaction
@@ -22,8 +22,8 @@ from stack.engine_api.extensions import (
 from stack.engine_api.project_files import ARCHIVE_LABEL, MOST_BYTES, TARGETS, Entry, pack
 from stack.engine_api.well_known import EXTENSION_LABEL
 from tests.support.builders import make_cluster, make_node
+from tests.unit.cluster.commands.access.test_token_scope import TOKEN
 from tests.unit.cluster.commands.stack_steps import LABELS, Cluster, secret, service
-from tests.unit.cluster.commands.test_token_scope import TOKEN
 
 SITE = ProjectFile(archive=f"{TARGETS}site", path="site", target="/www")
 FULL = MOST_BYTES - 100

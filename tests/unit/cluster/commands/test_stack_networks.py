@@ -6,8 +6,8 @@ import pytest
 from msgspec.structs import replace
 
 from cluster.allocator.subnets import restored
+from cluster.commands.deployments.stacks import WantedService
 from cluster.commands.networks import create_network, remove_network
-from cluster.commands.stacks import WantedService
 from cluster.errors import AlreadyExists, FailedPrecondition, InvalidArgument, NotFound
 from cluster.model.ids import NetworkId
 from cluster.model.network import Ipam, IpamConfig, Network, NetworkAllocation, NetworkSpec

@@ -6,8 +6,8 @@ import pytest
 from msgspec.structs import replace
 
 from cluster.allocator.allocate import Allocator
+from cluster.commands.deployments.stacks import WantedService
 from cluster.commands.services import remove_service
-from cluster.commands.stacks import WantedService
 from cluster.errors import InvalidArgument
 from cluster.model.ids import ServiceId
 from cluster.model.service import GlobalMode, Service, ServiceMode, ServiceSpec

@@ -5,8 +5,8 @@ from __future__ import annotations
 import pytest
 from msgspec.structs import replace
 
-from cluster.commands.rollouts import Rollouts
-from cluster.commands.stacks import Watch
+from cluster.commands.deployments.rollouts import Rollouts
+from cluster.commands.deployments.stacks import Watch
 from cluster.errors import ClusterError, InvalidArgument, NotFound
 from cluster.model.endpoint import NetworkAttachment
 from cluster.model.network import NetworkSpec

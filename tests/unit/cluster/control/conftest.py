@@ -1,6 +1,6 @@
 import pytest
 
-from cluster import computation
+from cluster.runtime import computation
 
 
 @pytest.fixture(autouse=True)

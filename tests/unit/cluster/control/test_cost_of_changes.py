@@ -13,7 +13,7 @@ from cluster.allocator.allocate import NODES, Allocator
 from cluster.api.filters import Filters
 from cluster.api.routes.tasks import _TaskFilter
 from cluster.daemon.feature_list import FEATURES
-from cluster.daemon.leader_duties import all_reconcilers
+from cluster.daemon.roles.leader_duties import all_reconcilers
 from cluster.dispatcher.network_views import NetworkViews
 from cluster.locality.claims import observe
 from cluster.model.service import GlobalJobMode, ReplicatedJobMode, UpdateStatus

@@ -7,7 +7,7 @@ from collections import Counter
 import pytest
 from msgspec.structs import replace
 
-from cluster.commands.token_quota import WRITES_OF_A_TASK
+from cluster.commands.access.token_quota import WRITES_OF_A_TASK
 from cluster.control.controller import Controller
 from cluster.model.service import RestartPolicy
 from cluster.model.task import TaskStatus
@@ -18,7 +18,7 @@ from cluster.rpc.write_limit import BURST_S, BYTES_PER_SECOND
 from stack.engine_api.well_known import NAMESPACE_LABEL
 from tests.support.builders import make_node, make_service
 from tests.support.memory_store import MemoryStore
-from tests.unit.cluster.commands.test_token_scope import TOKEN
+from tests.unit.cluster.commands.access.test_token_scope import TOKEN
 from tests.unit.cluster.control.test_controller import ids, running, settle
 
 SIZE = 1_000_000

@@ -13,16 +13,15 @@ from cluster.ca.chain import digest_of
 from cluster.ca.credentials import belong_together
 from cluster.ca.identity import identity_of
 from cluster.ca.revocation import check_member
-from cluster.clock import SystemClock
-from cluster.commands.tokens import (
+from cluster.commands.access.tokens import (
     authenticate,
     confirm_token,
     create_token,
     make_remote,
     remote_key,
 )
-from cluster.daemon.addresses import NodeAddresses
-from cluster.daemon.cluster_init import restore_cluster
+from cluster.daemon.membership.addresses import NodeAddresses
+from cluster.daemon.membership.cluster_init import restore_cluster
 from cluster.daemon.process import new_id
 from cluster.errors import InvalidArgument, PermissionDenied, Unauthenticated
 from cluster.model.audit import Author
@@ -41,6 +40,7 @@ from cluster.model.task import Task, TaskStatus
 from cluster.model.task_state import TaskState
 from cluster.model.token import RemoteKey
 from cluster.model.units import SECOND_NS, Timestamp
+from cluster.runtime.clock import SystemClock
 from cluster.store.audit_log import record
 from cluster.store.change import Created
 from cluster.store.state import ClusterState

@@ -15,15 +15,14 @@ from cluster.api.local_node import InitRequest
 from cluster.ca.authority import new_key_and_request
 from cluster.ca.credentials import NodeCredentials
 from cluster.ca.node_lock import NodeLock
-from cluster.clock import SystemClock
-from cluster.daemon.addresses import NodeAddresses
-from cluster.daemon.cluster_init import join_cluster
-from cluster.daemon.config import DaemonConfig
-from cluster.daemon.manager_role import ManagerRole
-from cluster.daemon.membership_files import settled, write_alone, write_member
+from cluster.daemon.membership.addresses import NodeAddresses
+from cluster.daemon.membership.cluster_init import join_cluster
+from cluster.daemon.membership.membership_files import settled, write_alone, write_member
+from cluster.daemon.membership.state_dir import Membership, StateDir
 from cluster.daemon.process import new_id
-from cluster.daemon.state_dir import Membership, StateDir
-from cluster.daemon.worker_role import RoleContext
+from cluster.daemon.roles.manager_role import ManagerRole
+from cluster.daemon.roles.worker_role import RoleContext
+from cluster.daemon.settings.config import DaemonConfig
 from cluster.errors import (
     Contested,
     FailedPrecondition,
@@ -43,6 +42,7 @@ from cluster.rpc import methods
 from cluster.rpc.authorization import is_manager
 from cluster.rpc.channel import NodeChannel
 from cluster.rpc.messages import HeartbeatRequest, RaftBatch, SessionRequest
+from cluster.runtime.clock import SystemClock
 from cluster.store.change import Updated
 from cluster.store.state import ClusterState
 from cluster.store.transaction import Transaction

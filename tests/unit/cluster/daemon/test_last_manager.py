@@ -10,13 +10,13 @@ from pathlib import Path
 
 from cluster.api.local_node import RetainedState
 from cluster.ca.node_lock import NodeLock
-from cluster.daemon.addresses import NodeAddresses
-from cluster.daemon.cluster_init import join_cluster
-from cluster.daemon.config import DaemonConfig
-from cluster.daemon.membership_files import write_member
+from cluster.daemon.membership.addresses import NodeAddresses
+from cluster.daemon.membership.cluster_init import join_cluster
+from cluster.daemon.membership.membership_files import write_member
+from cluster.daemon.membership.state_archive import KEPT_DAYS
+from cluster.daemon.membership.state_dir import StateDir
 from cluster.daemon.process import NodeProcess
-from cluster.daemon.state_archive import KEPT_DAYS
-from cluster.daemon.state_dir import StateDir
+from cluster.daemon.settings.config import DaemonConfig
 from cluster.errors import ClusterError
 from cluster.model.ids import SecretId
 from cluster.model.meta import Meta

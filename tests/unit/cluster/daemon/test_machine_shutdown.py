@@ -4,8 +4,8 @@ from pathlib import Path
 
 import pytest
 
-from cluster.daemon import member
-from cluster.daemon.member import machine_is_stopping
+from cluster.daemon.roles import member
+from cluster.daemon.roles.member import machine_is_stopping
 
 
 def install_systemctl(does: str, directory: Path, monkeypatch: pytest.MonkeyPatch) -> None:

@@ -8,21 +8,21 @@ from pathlib import Path
 from msgspec.structs import replace
 
 from cluster.ca.node_lock import NodeLock
-from cluster.clock import SystemClock
-from cluster.daemon.config import DaemonConfig
-from cluster.daemon.member import Member
+from cluster.daemon.membership.state_dir import StateDir
 from cluster.daemon.node_metrics import NodeMetrics, add_networks
-from cluster.daemon.state_dir import StateDir
+from cluster.daemon.roles.member import Member
+from cluster.daemon.settings.config import DaemonConfig
 from cluster.metrics.page import MetricsPage
 from cluster.model.loop_times import Durations, LoopTimes
 from cluster.model.network_counters import NameCounts, NetworkCounters, NodeCounters, Traffic
 from cluster.model.task import TaskStatus
 from cluster.model.task_state import TaskState
+from cluster.runtime.clock import SystemClock
 from cluster.store.transaction import Transaction
 from tests.support.builders import make_service, make_task
 from tests.support.free_port import free_port
 from tests.support.new_cluster import new_cluster
-from tests.unit.cluster.daemon.test_member import member
+from tests.unit.cluster.daemon.roles.test_member import member
 
 
 def values(page: MetricsPage) -> dict[str, float]:

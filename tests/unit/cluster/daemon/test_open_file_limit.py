@@ -15,8 +15,8 @@ import aiohttp
 import pytest
 
 from cluster.ca.node_lock import NodeLock
-from cluster.daemon.membership_files import write_member
-from cluster.daemon.state_dir import StateDir
+from cluster.daemon.membership.membership_files import write_member
+from cluster.daemon.membership.state_dir import StateDir
 from cluster.rpc.settings import MANAGER_SERVER_NAME
 from cluster.rpc.tls_context import unverified_client_context
 from tests.support.certificates import TestAuthority

@@ -10,10 +10,10 @@ import pytest
 
 from cluster.api.local_node import InitRequest, JoinRequest, RestoreRequest
 from cluster.ca.node_lock import NodeLock, new_unlock_key
-from cluster.daemon.config import DaemonConfig
-from cluster.daemon.member import Member, end_of
+from cluster.daemon.membership.state_dir import Membership, StateDir
 from cluster.daemon.process import NodeProcess
-from cluster.daemon.state_dir import Membership, StateDir
+from cluster.daemon.roles.member import Member, end_of
+from cluster.daemon.settings.config import DaemonConfig
 from cluster.errors import (
     FailedPrecondition,
     FatalStorageError,

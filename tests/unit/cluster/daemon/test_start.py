@@ -30,7 +30,7 @@ NEVER = {
 LATER = {
     "stackd_command": {
         "cluster.daemon.feature_list",
-        "cluster.daemon.manager_role",
+        "cluster.daemon.roles.manager_role",
         "cluster.features.volumes.rules",
         "cluster.replication.storage",
         "cluster.raft.core",

@@ -8,7 +8,6 @@ from contextlib import aclosing, asynccontextmanager
 import msgspec
 import pytest
 
-from cluster.clock import SystemClock
 from cluster.dispatcher.heartbeats import BEATS_A_SECOND
 from cluster.dispatcher.node_status import (
     DOWN_MESSAGE,
@@ -39,6 +38,7 @@ from cluster.rpc.messages import (
 )
 from cluster.rpc.multiplexer import open_multiplexer
 from cluster.rpc.server import RpcServer
+from cluster.runtime.clock import SystemClock
 from tests.support.builders import make_service
 from tests.support.identities import credentials
 from tests.support.memory_store import MemoryStore

@@ -11,9 +11,9 @@ from typing import Any
 
 import pytest
 
-from cluster.executor.fill_record import Stamp
-from cluster.executor.fill_rules import Delivery, Plan
-from cluster.executor.path_volume import PathVolume, Supply, Use
+from cluster.executor.fills.fill_record import Stamp
+from cluster.executor.fills.fill_rules import Delivery, Plan
+from cluster.executor.fills.path_volume import PathVolume, Supply, Use
 from stack.engine_api.project_files import (
     Archive,
     Entry,

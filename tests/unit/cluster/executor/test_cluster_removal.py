@@ -8,9 +8,9 @@ from typing import Any
 
 from cluster.engine.network_process import NetworkProcessClient
 from cluster.errors import Unavailable
-from cluster.executor.create_payload import CLUSTER_LABEL
 from cluster.executor.executor import remove_cluster
-from cluster.executor.task_files import TaskFiles
+from cluster.executor.mounts.task_files import TaskFiles
+from cluster.executor.payloads.create_payload import CLUSTER_LABEL
 from cluster.model.ids import ClusterId, TaskId
 
 

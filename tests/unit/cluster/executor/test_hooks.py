@@ -7,8 +7,8 @@ from msgspec.structs import replace
 
 from cluster.errors import PermissionDenied
 from cluster.executor.hooks import check_hooks, exec_payload, shown_lines
-from cluster.executor.images import image_user
-from cluster.executor.template_context import TemplateContext
+from cluster.executor.images.task_images import image_user
+from cluster.executor.payloads.template_context import TemplateContext
 from cluster.model.hooks import step_task
 from cluster.model.node import NodeDescription
 from cluster.model.service import TaskExtensions

@@ -6,7 +6,6 @@ from types import SimpleNamespace
 
 import pytest
 
-from cluster.clock import SystemClock
 from cluster.features.backups.leader import control, restore_tests
 from cluster.features.backups.leader.runs import BackupRuns
 from cluster.features.backups.rules import plans
@@ -14,6 +13,7 @@ from cluster.features.doctor.findings import cluster as diagnosis
 from cluster.features.doctor.leader.queries import Doctor
 from cluster.features.volumes import routes
 from cluster.model.diagnosis import finding
+from cluster.runtime.clock import SystemClock
 from tests.support.builders import make_cluster
 from tests.support.memory_store import MemoryStore
 

@@ -7,8 +7,8 @@ from typing import Any
 import pytest
 from msgspec.structs import replace
 
-from cluster.commands.hidden_copies import hidden_copies
 from cluster.commands.node_needs import paths_to_find, record_paths
+from cluster.commands.storage.hidden_copies import hidden_copies
 from cluster.locality.homes import set_home
 from cluster.model.container import VolumeOptions
 from cluster.model.ids import NodeId

@@ -5,7 +5,7 @@ from __future__ import annotations
 import pytest
 from msgspec.structs import replace
 
-from cluster.commands.stacks import Deployment, WantedService
+from cluster.commands.deployments.stacks import Deployment, WantedService
 from cluster.dispatcher.assignments import Assignments
 from cluster.errors import FailedPrecondition
 from cluster.features.run.rules import RunOptions, create_run, end_runs, start_run

@@ -6,7 +6,7 @@ from pathlib import Path
 import pytest
 
 from cluster.errors import ClusterError, InvalidArgument, NotFound
-from cluster.executor.template_context import TemplateContext
+from cluster.executor.payloads.template_context import TemplateContext
 from cluster.model.node import NodeDescription
 from cluster.model.placement import Platform
 from cluster.model.task_templates import NAMES, check, check_file, fill_file

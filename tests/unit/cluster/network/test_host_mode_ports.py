@@ -6,7 +6,7 @@ import pytest
 
 from cluster.errors import InvalidArgument
 from cluster.model.ids import NetworkId
-from cluster.network.ingress import host_mode_ports
+from cluster.network.ports.ingress import host_mode_ports
 from cluster.network.stored_state import EngineEndpoint, EnginePort
 
 

@@ -3,11 +3,11 @@
 from __future__ import annotations
 
 from cluster.model.network_counters import Traffic, device_traffic
+from cluster.network.kernel.nftables import parse_counters
 from cluster.network.kernel_counters import (
     parse_netstat,
     traffic_of,
 )
-from cluster.network.nftables import parse_counters
 
 LISTING = """\
 table ip stackyard {

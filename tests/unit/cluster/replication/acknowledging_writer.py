@@ -10,11 +10,11 @@ import itertools
 import sys
 from pathlib import Path
 
-from cluster.clock import SystemClock
 from cluster.replication.bootstrap import create_cluster
 from cluster.replication.driver import DriverOptions
 from cluster.replication.replicated_store import ReplicatedStore
 from cluster.replication.storage import holds_member
+from cluster.runtime.clock import SystemClock
 from cluster.store.state import ClusterState
 from tests.support.single_member import open_store
 from tests.unit.cluster.replication.cluster_in_one_process import create, names

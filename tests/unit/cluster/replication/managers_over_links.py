@@ -9,7 +9,6 @@ from contextlib import AsyncExitStack, asynccontextmanager
 from functools import partial
 from pathlib import Path
 
-from cluster.clock import SystemClock
 from cluster.model.ids import NodeId
 from cluster.raft.core import RaftCore
 from cluster.raft.entry import ConfState, Snapshot
@@ -24,6 +23,7 @@ from cluster.rpc.methods import RAFT_BATCH_CHUNK
 from cluster.rpc.multiplexer import open_multiplexer
 from cluster.rpc.server import RpcServer
 from cluster.rpc.settings import RAFT_OPTIONS
+from cluster.runtime.clock import SystemClock
 from cluster.store.codec import decode_snapshot, encode_snapshot
 from cluster.store.state import ClusterState
 from tests.support.identities import credentials

@@ -11,13 +11,13 @@ from pathlib import Path
 
 import pytest
 
-from cluster.clock import SystemClock
 from cluster.errors import FatalStorageError, Unavailable
 from cluster.raft.entry import ConfState, Entry, Snapshot
 from cluster.raft.messages import AppendEntries, Heartbeat, InstallSnapshot, Message, VoteRequest
 from cluster.replication.bootstrap import open_store
 from cluster.replication.replicated_store import ReplicatedStore
 from cluster.replication.storage import RaftStorage
+from cluster.runtime.clock import SystemClock
 from cluster.store.codec import encode_snapshot
 from cluster.store.state import ClusterState
 

@@ -11,7 +11,6 @@ from contextlib import asynccontextmanager
 import pytest
 
 from cluster.ca.identity import NodeIdentity
-from cluster.clock import SystemClock
 from cluster.errors import FailedPrecondition, PermissionDenied, Superseded, Unavailable
 from cluster.model.generation import first_id
 from cluster.model.ids import ClusterId, NodeId
@@ -29,6 +28,7 @@ from cluster.rpc.channel import NodeChannel
 from cluster.rpc.messages import RaftBatch
 from cluster.rpc.multiplexer import open_multiplexer
 from cluster.rpc.server import RpcServer
+from cluster.runtime.clock import SystemClock
 from tests.support.identities import credentials
 from tests.support.virtual_time import in_virtual_time
 

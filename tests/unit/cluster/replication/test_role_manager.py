@@ -7,13 +7,13 @@ import asyncio
 import pytest
 from msgspec.structs import replace
 
-from cluster.clock import SystemClock
 from cluster.errors import Unavailable
 from cluster.model.node import IssuedCertificate, ManagerStatus, Node
 from cluster.model.units import Timestamp
 from cluster.raft.entry import ConfState
 from cluster.replication import role_manager
 from cluster.replication.role_manager import RoleManager
+from cluster.runtime.clock import SystemClock
 from tests.support.builders import make_cluster, make_node
 from tests.support.memory_store import MemoryStore
 

@@ -13,7 +13,6 @@ from cluster.ca.authority import Authority, new_key_and_request
 from cluster.ca.credentials import NodeCredentials
 from cluster.ca.revocation import revoke_manager_certificates, with_certificate
 from cluster.ca.root_rotation import accepted_roots, begin, chain_of
-from cluster.clock import SystemClock
 from cluster.errors import (
     InvalidArgument,
     NotLeader,
@@ -34,6 +33,7 @@ from cluster.rpc.methods import ALL_METHODS, MANAGERS
 from cluster.rpc.multiplexer import open_multiplexer
 from cluster.rpc.server import RpcServer
 from cluster.rpc.tls_context import client_context, server_context, unverified_client_context
+from cluster.runtime.clock import SystemClock
 from cluster.store.change import Created, Updated
 from cluster.store.state import ClusterState
 from tests.support.identities import (

@@ -11,7 +11,6 @@ from functools import partial
 
 import pytest
 
-from cluster.clock import SystemClock
 from cluster.rpc import server as server_module
 from cluster.rpc.channel import NodeChannel
 from cluster.rpc.connection_gate import AT_ONCE, ConnectionGate
@@ -20,6 +19,7 @@ from cluster.rpc.methods import Method
 from cluster.rpc.multiplexer import open_multiplexer
 from cluster.rpc.server import RpcServer
 from cluster.rpc.settings import RAFT_OPTIONS, SESSION_OPTIONS, URGENT_SERVER_NAME, Options
+from cluster.runtime.clock import SystemClock
 from tests.support.identities import credentials
 
 COUNT = Method("Test/Count", Empty, Empty)

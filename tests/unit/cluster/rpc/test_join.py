@@ -12,7 +12,6 @@ from cluster.ca.authority import new_key_and_request
 from cluster.ca.credentials import NodeCredentials, belong_together
 from cluster.ca.issuer import CertificateIssuer
 from cluster.ca.join_token import new_join_token
-from cluster.clock import SystemClock
 from cluster.errors import (
     InvalidArgument,
     PermissionDenied,
@@ -32,6 +31,7 @@ from cluster.rpc.messages import RenewCertificateRequest
 from cluster.rpc.multiplexer import open_multiplexer
 from cluster.rpc.server import RpcServer
 from cluster.rpc.settings import JOIN_SERVER_NAME
+from cluster.runtime.clock import SystemClock
 from tests.support.identities import cluster_object, credentials, root_ca
 from tests.support.memory_store import MemoryStore
 

@@ -15,7 +15,6 @@ import msgspec
 import pytest
 
 from cluster.ca.credentials import NodeCredentials
-from cluster.clock import SystemClock
 from cluster.errors import Unavailable
 from cluster.rpc import methods
 from cluster.rpc import server as server_module
@@ -25,6 +24,7 @@ from cluster.rpc.multiplexer import open_multiplexer
 from cluster.rpc.server import HANDSHAKE_FAILED, RpcServer
 from cluster.rpc.settings import MANAGER_SERVER_NAME
 from cluster.rpc.tls_context import client_context, unverified_client_context
+from cluster.runtime.clock import SystemClock
 from tests.support.identities import credentials, expired_credentials, root_ca
 
 HTTP2_PREFACE = b"PRI * HTTP/2.0\r\n\r\nSM\r\n\r\n" + b"\0\0\0\4\0\0\0\0\0"

@@ -9,7 +9,6 @@ import grpc
 import msgspec
 import pytest
 
-from cluster.clock import SystemClock
 from cluster.errors import (
     FatalStorageError,
     InvalidArgument,
@@ -44,6 +43,7 @@ from cluster.rpc.methods import MANAGERS, Method
 from cluster.rpc.multiplexer import open_multiplexer
 from cluster.rpc.server import RpcServer
 from cluster.rpc.settings import CHANNEL_OPTIONS, SESSION_OPTIONS
+from cluster.runtime.clock import SystemClock
 from tests.support.identities import credentials
 from tests.support.manual_clock import ManualClock
 

@@ -23,10 +23,10 @@ import pytest
 from aiohttp import web as http
 from msgspec.structs import replace
 
-from cluster import computation
-from cluster.commands.token_quota import MOST_TASKS
+from cluster.commands.access.token_quota import MOST_TASKS
 from cluster.model.service import ServiceSpec
 from cluster.model.volume import NodeVolume
+from cluster.runtime import computation
 from cluster.store.state import ClusterState
 from cluster.store.transaction import Transaction
 from stack.check.refusals import refusal_of, refusals
@@ -586,7 +586,7 @@ SOURCES = (
     "cluster/commands/secrets_configs.py",
     "cluster/commands/service_validation.py",
     "cluster/commands/services.py",
-    "cluster/commands/stacks.py",
+    "cluster/commands/deployments/stacks.py",
     "cluster/allocator/ports.py",
     "cluster/allocator/subnets.py",
     "stack/engine_api/extensions.py",

@@ -9,7 +9,7 @@ import msgspec
 import pytest
 from msgspec.structs import replace
 
-from cluster.commands.image_scope import pinned
+from cluster.commands.images.image_scope import pinned
 from cluster.commands.networks import create_network
 from cluster.commands.service_validation import validate_service_spec
 from cluster.commands.services import create_service, update_service

@@ -9,7 +9,6 @@ from cluster.api.payloads.swarm import with_defaults
 from cluster.ca.authority import new_key_and_request
 from cluster.ca.issuer import CertificateIssuer
 from cluster.ca.wireguard_key import new_node_key
-from cluster.clock import SystemClock
 from cluster.commands.cluster import check_encryption_port, the_cluster, update_cluster
 from cluster.commands.networks import create_network
 from cluster.commands.nodes import update_node
@@ -20,6 +19,7 @@ from cluster.model.endpoint import EndpointSpec, PortConfig
 from cluster.model.ids import NetworkId
 from cluster.model.network import Network, NetworkSpec
 from cluster.model.node import NETWORK_PLUGIN, EngineDescription, Node, NodeDescription
+from cluster.runtime.clock import SystemClock
 from cluster.store.encryption import encryption_warnings, refuse_tunnel_ports, with_own_key
 from stack.engine_api.well_known import ENCRYPT_LABEL, ENCRYPTION_PORT_LABEL
 from tests.support.builders import counting_ids, make_network, make_node, make_service, make_state

@@ -9,13 +9,13 @@ from msgspec.structs import replace
 
 from cluster.ca.authority import new_key_and_request
 from cluster.ca.issuer import CertificateIssuer
-from cluster.clock import SystemClock
 from cluster.commands.cluster import the_cluster
 from cluster.commands.nodes import update_node
 from cluster.errors import FailedPrecondition, Unavailable
 from cluster.model.encryption import ENCRYPTED_VNI
 from cluster.model.node import Node
 from cluster.model.volume import AnonymousVolume, NodeVolume
+from cluster.runtime.clock import SystemClock
 from cluster.store import added_members
 from cluster.store.codec import decode_snapshot, encode_entry, encode_snapshot
 from cluster.store.formats import can_use_format, format_of, needs_of, use_format

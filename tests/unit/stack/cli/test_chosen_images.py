@@ -17,7 +17,7 @@ from cluster.features.registry.storage.deployments import follow_deployments
 from cluster.features.registry.storage.image_store import UNUSED_FOR_NS, ImageStore
 from cluster.model.stack import KEPT_REVISIONS
 from cluster.model.units import SECOND_NS
-from cluster.task_group import TaskGroup
+from cluster.runtime.task_group import TaskGroup
 from stack.cli.main import run
 from stack.engine_api.built_images import run_name
 from tests.compat.memory_node import MemoryNode

@@ -9,8 +9,8 @@ from pathlib import Path
 
 import pytest
 
-from cluster.api.tcp_endpoint import TcpEndpoint
-from cluster.api.tls_protocol import server_context
+from cluster.api.transport.tcp_endpoint import TcpEndpoint
+from cluster.api.transport.tls_protocol import server_context
 from tests.support.certificates import TestAuthority
 from tests.support.remote_engine import remote_engine
 

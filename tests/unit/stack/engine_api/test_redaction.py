@@ -7,7 +7,7 @@ from typing import Any
 
 import pytest
 
-from cluster.executor.node_volumes import described
+from cluster.executor.volumes.node_volumes import described
 from stack.engine_api.redaction import redacted, without_values
 from stack.engine_api.well_known import EXTENSION_LABEL
 

@@ -11,7 +11,7 @@ from pathlib import Path
 import aiohttp
 import pytest
 
-from cluster.api.remote_relay import StreamNotices
+from cluster.api.transport.remote_relay import StreamNotices
 from cluster.model.container_request import exec_id_on
 from tests.compat.memory_node import WORKER_ID
 from tests.support.remote_engine import (

@@ -15,7 +15,6 @@ from unittest.mock import Mock
 from msgspec.structs import replace
 
 from cluster.agent.node_lines import NodeLines
-from cluster.clock import SystemClock
 from cluster.dispatcher.node_requests import NodeRequests
 from cluster.features.backups.findings import backup_findings
 from cluster.features.backups.leader.runs import BackupRuns
@@ -41,6 +40,7 @@ from cluster.model.volume import (
 )
 from cluster.rpc.channel import NodeChannel
 from cluster.rpc.messages import LineOrder
+from cluster.runtime.clock import SystemClock
 from stack.engine_api.backup_policy import BackupPolicy
 from tests.support.builders import counting_ids, make_cluster, make_node, make_service
 from tests.support.identities import credentials

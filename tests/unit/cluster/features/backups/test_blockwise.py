@@ -20,7 +20,6 @@ import msgspec
 import pytest
 from msgspec.structs import replace
 
-from cluster.clock import SystemClock
 from cluster.errors import DiskFull, FailedPrecondition
 from cluster.features.backups.leader.restores import BackupRestores
 from cluster.features.backups.node import block_store, block_transfer, segments
@@ -37,6 +36,7 @@ from cluster.model.ids import NodeId
 from cluster.model.node_step import NodeStep
 from cluster.model.volume import BLOCKS_FEATURE, LINK_PORT, VolumeBackup
 from cluster.model.volume_recovery import FEATURE as RECOVERY
+from cluster.runtime.clock import SystemClock
 from cluster.store.formats import FORMAT_FEATURES
 from tests.support.builders import make_node
 from tests.support.volume_trees import MIB, access_list, digest, fill

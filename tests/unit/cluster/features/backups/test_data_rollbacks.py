@@ -10,10 +10,15 @@ from typing import Any
 import pytest
 from msgspec.structs import replace
 
-from cluster.commands.leases import take_lease
+from cluster.commands.deployments.leases import take_lease
+from cluster.commands.deployments.stacks import (
+    Deployment,
+    WantedService,
+    deploy_stack,
+    roll_back_stack,
+)
 from cluster.commands.services import drop_services
 from cluster.commands.stack_revisions import archive_if_empty, record_revision
-from cluster.commands.stacks import Deployment, WantedService, deploy_stack, roll_back_stack
 from cluster.errors import FailedPrecondition, NotFound
 from cluster.features.backups.rules import data_rollbacks, deployments, pins
 from cluster.features.backups.rules.retention import DAY_NS

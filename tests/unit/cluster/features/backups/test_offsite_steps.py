@@ -9,12 +9,12 @@ import msgspec
 import pytest
 from msgspec.structs import replace
 
-from cluster.clock import SystemClock
 from cluster.features.backups.leader import offsite
 from cluster.features.backups.rules.offsite import write_offsite
 from cluster.features.backups.steps import SaveOffsite
 from cluster.features.volumes.node.handlers import plain
 from cluster.model.offsite import FEATURE, RELAY_FEATURE, Destination, Offsite
+from cluster.runtime.clock import SystemClock
 from tests.support.builders import seconds
 from tests.unit.cluster.features.backups.backup_lab import Lab
 

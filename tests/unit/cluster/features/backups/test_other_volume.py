@@ -10,7 +10,6 @@ from unittest.mock import Mock
 import pytest
 from msgspec.structs import replace
 
-from cluster.clock import SystemClock
 from cluster.errors import ClusterError
 from cluster.features.backups.leader.other_volume import OtherVolumeRestores
 from cluster.features.backups.leader.restores import BackupRestores
@@ -25,6 +24,7 @@ from cluster.model.service import Service, UpdateStatus
 from cluster.model.task_state import TaskState
 from cluster.model.units import Timestamp
 from cluster.model.volume import VolumeHome
+from cluster.runtime.clock import SystemClock
 from stack.engine_api.well_known import NAMESPACE_LABEL, SCRATCH, VOLUME_LABEL
 from tests.support.builders import make_service, make_task
 from tests.support.volume_trees import digest

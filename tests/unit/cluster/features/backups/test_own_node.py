@@ -7,7 +7,6 @@ import os
 import pytest
 from msgspec.structs import replace
 
-from cluster.clock import SystemClock
 from cluster.errors import FailedPrecondition
 from cluster.features.backups.convert import backups_json
 from cluster.features.backups.findings import backup_findings
@@ -16,6 +15,7 @@ from cluster.features.backups.rules import plans
 from cluster.features.backups.rules.health import healths
 from cluster.features.backups.rules.lost_volumes import choose_backups, offer_for
 from cluster.model.offsite import Destination, Offsite, Saved
+from cluster.runtime.clock import SystemClock
 from stack.features.backups.output import backups_text
 from tests.unit.cluster.features.backups.backup_lab import Lab
 

@@ -15,7 +15,6 @@ import msgspec
 import pytest
 from msgspec.structs import replace
 
-from cluster.clock import SystemClock
 from cluster.errors import ClusterError, DiskFull, FailedPrecondition
 from cluster.features.backups.convert import backups_json
 from cluster.features.backups.findings import backup_findings
@@ -39,6 +38,7 @@ from cluster.model.task_state import TaskState
 from cluster.model.units import Timestamp
 from cluster.model.volume import Measures, RestoreTest, VolumeBackup
 from cluster.model.volume_recovery import FEATURE as RECOVERY
+from cluster.runtime.clock import SystemClock
 from cluster.store.formats import FORMAT_FEATURES
 from stack.engine_api.backup_policy import BACKUPS_LABEL, KEEP_LABEL, BackupPolicy, policy_in
 from stack.engine_api.extensions import ContainerExtensions, VolumeFill

@@ -15,7 +15,6 @@ from unittest.mock import AsyncMock, Mock
 import pytest
 from msgspec.structs import replace
 
-from cluster.clock import SystemClock
 from cluster.errors import (
     RUN_AGAIN,
     FailedPrecondition,
@@ -55,6 +54,7 @@ from cluster.model.volume import (
     VolumeHome,
 )
 from cluster.rpc.bounded_stream import BoundedStream
+from cluster.runtime.clock import SystemClock
 from stack.engine_api.backup_policy import RATE_LABEL
 from tests.support.builders import counting_ids, make_node, make_task
 from tests.support.volume_trees import MIB, digest, fill

@@ -9,7 +9,6 @@ from typing import Any
 import pytest
 from msgspec.structs import replace
 
-from cluster.clock import SystemClock
 from cluster.errors import (
     ClusterError,
     FailedPrecondition,
@@ -28,6 +27,7 @@ from cluster.model.node_step import NodeStep
 from cluster.model.volume import (
     VolumeHold,
 )
+from cluster.runtime.clock import SystemClock
 from tests.support.builders import counting_ids
 from tests.unit.cluster.features.backups.backup_lab import Lab
 

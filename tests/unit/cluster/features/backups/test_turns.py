@@ -13,7 +13,6 @@ from unittest.mock import AsyncMock, Mock
 import pytest
 from msgspec.structs import replace
 
-from cluster.clock import SystemClock
 from cluster.errors import FailedPrecondition
 from cluster.features.backups import steps
 from cluster.features.backups.findings import backup_findings, restore_test_findings
@@ -33,6 +32,7 @@ from cluster.model.offsite import Destination, Offsite
 from cluster.model.restore_test import RestoreTestResult
 from cluster.model.token import READ_ONLY, DeployToken
 from cluster.model.units import SECOND_NS, Timestamp
+from cluster.runtime.clock import SystemClock
 from stack.engine_api.backup_policy import BackupPolicy
 from stack.engine_api.well_known import NAMESPACE_LABEL
 from tests.support.builders import make_cluster, make_service

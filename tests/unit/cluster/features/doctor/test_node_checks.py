@@ -13,7 +13,6 @@ import msgspec
 import pytest
 
 from cluster.agent.query_responder import QueryResponder
-from cluster.clock import SystemClock
 from cluster.engine.engine import Engine
 from cluster.engine.network_process import NetworkProcessClient
 from cluster.errors import Unavailable
@@ -40,6 +39,7 @@ from cluster.rpc.messages import (
     ReportRequest,
     SessionMessage,
 )
+from cluster.runtime.clock import SystemClock
 from tests.support.builders import make_node
 
 ORDER = CountersOrder(id="o1", network_id=NetworkId("front"))

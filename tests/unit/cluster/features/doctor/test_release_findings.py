@@ -8,14 +8,14 @@ from typing import Any
 import pytest
 from msgspec.structs import replace
 
-from cluster.commands.stacks import (
+from cluster.commands.access.token_scope import check_changes
+from cluster.commands.deployments.stacks import (
     Deployment,
     WantedService,
     Watch,
     deploy_stack,
     roll_back_stack,
 )
-from cluster.commands.token_scope import check_changes
 from cluster.features.doctor.findings.rollbacks import rollback_findings
 from cluster.features.doctor.findings.services import MINUTES, service_findings
 from cluster.model.diagnosis import headline
@@ -26,8 +26,8 @@ from stack.engine_api.rollout_rules import AS_ROLLED_BACK, PRUNED
 from stack.engine_api.well_known import EXTENSION_LABEL
 from tests.support.builders import make_node
 from tests.support.cluster_model import Behaviour, ClusterModel
+from tests.unit.cluster.commands.access.test_token_scope import TOKEN
 from tests.unit.cluster.commands.stack_steps import service
-from tests.unit.cluster.commands.test_token_scope import TOKEN
 from tests.unit.cluster.dispatcher.peers import CLUSTER
 
 ATOMIC = Watch(timeout=300 * SECOND_NS, stable=5 * SECOND_NS)

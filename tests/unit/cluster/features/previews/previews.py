@@ -7,8 +7,8 @@ from typing import Any
 
 from msgspec.structs import replace
 
-from cluster.commands.previews import WantedPreview, keep_preview
-from cluster.commands.stacks import Deployment, WantedService, deploy_stack
+from cluster.commands.deployments.previews import WantedPreview, keep_preview
+from cluster.commands.deployments.stacks import Deployment, WantedService, deploy_stack
 from cluster.features.previews import rules
 from cluster.features.previews.admission import ADMISSION
 from cluster.locality.homes import report_volumes

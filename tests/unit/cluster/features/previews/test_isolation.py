@@ -7,8 +7,8 @@ from typing import Any
 import pytest
 from msgspec.structs import replace
 
+from cluster.commands.deployments.previews import WantedPreview, keep_preview
 from cluster.commands.networks import create_network
-from cluster.commands.previews import WantedPreview, keep_preview
 from cluster.commands.services import create_service, remove_service, update_service
 from cluster.errors import FailedPrecondition, InvalidArgument
 from cluster.model.container import Driver, Mount

@@ -5,7 +5,7 @@ from __future__ import annotations
 import pytest
 from msgspec.structs import replace
 
-from cluster.commands.leases import release_lease, take_lease
+from cluster.commands.deployments.leases import release_lease, take_lease
 from cluster.commands.services import remove_service
 from cluster.errors import FailedPrecondition
 from cluster.features.previews import rules

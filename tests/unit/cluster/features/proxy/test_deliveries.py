@@ -10,8 +10,8 @@ import pytest
 from msgspec.structs import replace
 
 from cluster.features.proxy.deliveries import OVERDUE_NS
-from cluster.log import log
 from cluster.model.task_state import TaskState
+from cluster.runtime.log import log
 from cluster.store.transaction import Transaction
 from stack.engine_api.proxy import MAX_PATH_PARTS
 from stack.engine_api.well_known import EXTENSION_LABEL

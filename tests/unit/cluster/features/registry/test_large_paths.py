@@ -13,11 +13,10 @@ from pathlib import Path
 import pytest
 from msgspec.structs import replace
 
-from cluster.clock import SystemClock
 from cluster.dispatcher.node_requests import NodeRequests
 from cluster.errors import FailedPrecondition, InvalidArgument, Unavailable
-from cluster.executor import large_paths
-from cluster.executor.large_paths import OpenedFiles, opened_files
+from cluster.executor.mounts import large_paths
+from cluster.executor.mounts.large_paths import OpenedFiles, opened_files
 from cluster.features.registry.blob_source import BlobSource
 from cluster.features.registry.storage.blob_files import BlobFiles
 from cluster.features.registry.storage.image_store import UNUSED_FOR_NS, ImageStore
@@ -25,7 +24,8 @@ from cluster.features.registry.storage.replication import ImageReplication
 from cluster.rpc.channel import NodeChannel
 from cluster.rpc.multiplexer import open_multiplexer
 from cluster.rpc.server import RpcServer
-from cluster.task_group import TaskGroup
+from cluster.runtime.clock import SystemClock
+from cluster.runtime.task_group import TaskGroup
 from stack.engine.client import EngineClient
 from stack.engine.endpoint import find_endpoint
 from stack.engine_api.packs import PACK_BYTES

@@ -12,7 +12,6 @@ from pathlib import Path
 import aiohttp
 import pytest
 
-from cluster.clock import SystemClock
 from cluster.errors import FailedPrecondition, NotFound, NotLeader, Unavailable
 from cluster.features.registry.blob_source import BlobSource
 from cluster.features.registry.node import PullRegistry
@@ -27,6 +26,7 @@ from cluster.rpc.channel import NodeChannel
 from cluster.rpc.messages import BlobChunk
 from cluster.rpc.multiplexer import open_multiplexer
 from cluster.rpc.server import RpcServer
+from cluster.runtime.clock import SystemClock
 from tests.support.identities import credentials
 from tests.support.manual_clock import ManualClock
 from tests.support.memory_store import MemoryStore

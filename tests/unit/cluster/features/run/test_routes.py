@@ -6,7 +6,7 @@ from typing import Any
 import pytest
 from msgspec.structs import replace
 
-from cluster.commands.token_quota import MOST_TASKS
+from cluster.commands.access.token_quota import MOST_TASKS
 from cluster.features.run.leader import RunLeases
 from cluster.features.run.rules import LEASE_S
 from cluster.model.endpoint import PortConfig, ServiceEndpoint
@@ -16,7 +16,7 @@ from stack.engine_api.well_known import NAMESPACE_LABEL
 from tests.compat.memory_node import MemoryNode
 from tests.support.builders import make_node
 from tests.support.manual_clock import ManualClock
-from tests.unit.cluster.api.test_token_access import (
+from tests.unit.cluster.api.serving.test_token_access import (
     SHOP,
     Client,
     api,

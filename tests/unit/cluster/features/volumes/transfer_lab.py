@@ -12,7 +12,6 @@ from typing import Any
 import pytest
 from msgspec.structs import replace
 
-from cluster.clock import SystemClock
 from cluster.dispatcher.node_requests import NodeRequests
 from cluster.features.volumes.leader import transfers
 from cluster.features.volumes.leader.control import VolumeControl
@@ -29,6 +28,7 @@ from cluster.model.volume import (
     VolumeJob,
 )
 from cluster.rpc.messages import LineOrder
+from cluster.runtime.clock import SystemClock
 from tests.support.builders import counting_ids, make_cluster, make_node, make_service
 from tests.support.memory_store import MemoryStore
 from tests.unit.cluster.features.volumes.volume_nodes import FakeNode, connected

@@ -15,7 +15,6 @@ from unittest.mock import Mock
 from msgspec.structs import replace
 
 from cluster.agent.node_lines import NodeLines
-from cluster.clock import SystemClock
 from cluster.dispatcher.node_requests import NodeRequests
 from cluster.errors import NotFound
 from cluster.features.backups.node.steps import BackupSteps
@@ -25,6 +24,7 @@ from cluster.model.node_step import NodeStep
 from cluster.rpc.channel import NodeChannel
 from cluster.rpc.multiplexer import open_multiplexer
 from cluster.rpc.server import RpcServer
+from cluster.runtime.clock import SystemClock
 from tests.support.identities import credentials
 from tests.support.memory_store import MemoryStore
 

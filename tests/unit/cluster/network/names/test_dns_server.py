@@ -22,7 +22,7 @@ from cluster.network.names import dns_forwarder, dns_message, dns_server
 from cluster.network.names.dns_forwarder import MAX_PENDING, Forwarder
 from cluster.network.names.dns_message import Query, parse_query
 from cluster.network.names.dns_server import MAX_TCP, MAX_TCP_PER_CLIENT, TCP_IDLE_S, DnsServer
-from cluster.task_group import TaskGroup
+from cluster.runtime.task_group import TaskGroup
 from tests.support.open_file_limit import open_file_limit
 from tests.support.virtual_time import in_virtual_time
 from tests.unit.cluster.network.views import back, front, task, view

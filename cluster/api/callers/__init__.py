@@ -1,0 +1,1 @@
+"""Finds out who has sent a request, and refuses forged ones."""

@@ -1,0 +1,51 @@
+"""Keeps the port for remote tokens open on a manager, as long as such a token exists.
+
+A remote token is a deploy token that was created with ``--remote``. Clients recognize the port by
+the fingerprint of its certificate, which is no part of the cluster's CA. It asks for no client
+certificate, so nobody is an administrator there (`authentication`).
+"""
+
+import asyncio
+from collections.abc import Callable
+from contextlib import closing, nullcontext
+from typing import Final
+
+from cluster.api.context import RequestContext
+from cluster.api.transport.tcp_endpoint import TcpEndpoint, serve_when_free
+from cluster.commands.access.tokens import remote_key
+from cluster.errors import NotManager, Unavailable
+from cluster.model.token import RemoteKey
+from cluster.rpc.tls_context import server_context
+from cluster.runtime.task_group import listen
+from stack.engine_api.well_known import TOKEN_PORT
+
+_ALL_ADDRESSES: Final = TcpEndpoint("", TOKEN_PORT)
+_ProtocolOf = Callable[[TcpEndpoint], Callable[[], asyncio.BaseProtocol]]
+
+
+async def serve_remote_tokens(api: RequestContext, protocol_of: _ProtocolOf) -> None:
+    """Open and close the port as tokens come and go, until cancelled."""
+    while True:
+        key = _current_key(api)
+        with api.background(_listen(key, protocol_of)) if key else nullcontext():
+            while _current_key(api) == key:
+                await api.events.tokens_changed.wait()
+                api.events.tokens_changed.clear()
+
+
+def _current_key(api: RequestContext) -> RemoteKey | None:
+    try:
+        return remote_key(api.state)
+    except (NotManager, Unavailable):
+        return None
+
+
+async def _listen(key: RemoteKey, protocol_of: _ProtocolOf) -> None:
+    endpoint = _ALL_ADDRESSES._replace(context=server_context(key))
+    loop = asyncio.get_running_loop()
+    protocol = protocol_of(endpoint)
+    try:
+        with closing(await listen(loop.create_server, protocol, endpoint.host, endpoint.port)):
+            await asyncio.Event().wait()
+    except OSError as error:
+        await serve_when_free(endpoint, protocol, error)

@@ -1,0 +1,1 @@
+"""Carries the API's bytes: TCP addresses, TLS, HTTP framing and relays."""

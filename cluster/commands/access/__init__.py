@@ -1,0 +1,1 @@
+"""Manages deploy tokens, and decides what they may do."""

@@ -1,0 +1,1 @@
+"""Deploys, locks, rolls back and removes whole stacks."""

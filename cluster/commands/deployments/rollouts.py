@@ -1,0 +1,283 @@
+"""Completes or rolls back atomic deployments.
+
+``stack deploy --atomic`` stores with the stack what is being rolled out and the revision to return
+to. This reconciler on the leader does the rest, also when the client or the leader has failed:
+
+    under way ──all run, and have for long enough──> held: surplus services are removed
+        │
+        └──one fails, or the timeout ends──> going back ──all run again──> back
+                                                 │
+                                                 └──they do not──> stuck
+
+"Held" means that the deployment has succeeded. It still goes back if a task fails that had passed
+only its early health check. Surplus objects are those that the deployment prunes.
+
+If there was no
+revision before, all objects of the deployment are removed, a few seconds after the failure: the
+client still reads the last log lines of the failed task. Surplus networks are removed after the
+last task of a removed service has left them.
+
+`cluster.orchestrator.rollout_outcome` judges the tasks; `stacks` returns to the revision.
+"""
+
+import contextlib
+from collections.abc import Callable, Iterable, Sequence
+from functools import partial
+
+from msgspec.structs import replace
+
+from cluster.allocator.service_networks import networks_to_join
+from cluster.commands.deployments.stacks import find_revision, restore_revision
+from cluster.commands.networks import remove_network
+from cluster.commands.secrets_configs import remove_file
+from cluster.commands.services import drop_services, hand_over_ports, remove_service
+from cluster.commands.stack_revisions import archive_if_empty, record_revision, services_of_stack
+from cluster.errors import ClusterError
+from cluster.model.audit import CLUSTER_ITSELF
+from cluster.model.ids import NetworkId, NewId, TaskId
+from cluster.model.service import Service
+from cluster.model.stack import Rollout, Stack, stack_of
+from cluster.model.task import Task
+from cluster.model.units import SECOND_NS, Timestamp, after
+from cluster.orchestrator import rollout_outcome
+from cluster.store.audit_log import record
+from cluster.store.change import NOTHING, Change, Created, Deleted, Plan, Updated
+from cluster.store.state import ClusterState
+from cluster.store.transaction import Transaction
+from stack.engine_api.rollout_rules import BACK_AFTER_FAILURE, PRUNED, Failure
+
+REMOVAL_PAUSE_NS = 3 * SECOND_NS
+"""From the failure of a first deployment until its objects are removed."""
+
+
+class Rollouts:
+    """Decides whether an atomic deployment holds or goes back; one key a stack."""
+
+    name = "stack rollouts"
+    writes = frozenset(
+        {
+            "Cluster.path_homes",
+            "Service.endpoint",
+            "Service.follows_storage",
+            "Service.job_began_at",
+            "Service.job_iteration",
+            "Service.previous_registry_auth",
+            "Service.previous_spec",
+            "Service.registry_auth",
+            "Service.spec",
+            "Service.spec_version",
+            "Service.update_status",
+            "Stack.revision",
+            "Stack.rollout",
+            "Task.desired_state",
+        }
+    )
+
+    def keys_of(self, change: Change, state: ClusterState) -> Iterable[str]:
+        """Return the stack that a change concerns."""
+        may_fail = False  # whether the change may show a late failure of a held deployment
+        match change.item:
+            case Stack() as stack:
+                name = stack.name
+            case Service() as service:
+                name = stack_of(service.spec.labels)
+                may_fail = bool(service.update_status)
+            case Task() as task:
+                name = stack_of(task.service_labels)
+                may_fail = task.status.is_unconfirmed and task.status.state.is_terminal
+            case _:
+                return ()
+        return (name,) if name and (may_fail or _unfinished_rollout(state, name)) else ()
+
+    def all_keys(self, state: ClusterState) -> Iterable[str]:
+        """Return all stacks with an atomic deployment."""
+        return sorted(one.name for one in state.stacks if one.rollout is not None)
+
+    def reconcile(self, state: ClusterState, key: str, now: Timestamp, new_id: NewId) -> Plan:
+        """Plan the next step of a stack's deployment."""
+        tx = Transaction(state, now)
+        stack = state.stack_by_name(key)
+        held = stack.rollout if stack else None
+        if held and held.state == "held" and held.former:
+            for service in services_of_stack(state, key):
+                if failed := rollout_outcome.late_failure(state, service, held, now):
+                    wake_at = _roll_back(tx, key, held, failed, new_id)
+                    return _plan(tx.changes, wake_at)
+        if (rollout := _unfinished_rollout(state, key)) is None:
+            return NOTHING
+        if rollout.is_pruning:
+            _prune_networks(tx, key, rollout, new_id)
+            record(tx, state, CLUSTER_ITSELF, "stack prune")
+            return _plan(tx.changes, None)
+        if rollout.state == "going back" and not rollout.former:
+            wake_at = _remove_all(tx, key, rollout)
+        else:
+            wake_at = _advance(tx, key, rollout, new_id)
+        return _plan(tx.changes, wake_at)
+
+
+def _unfinished_rollout(state: ClusterState, name: str) -> Rollout | None:
+    """Return a stack's rollout if it is undecided, is going back or is still pruning."""
+    stack = state.stack_by_name(name)
+    rollout = stack.rollout if stack else None
+    is_open = rollout is not None and (rollout.is_pending or rollout.is_pruning)
+    return rollout if is_open else None
+
+
+def _advance(tx: Transaction, name: str, rollout: Rollout, new_id: NewId) -> Timestamp | None:
+    """Evaluate a rollout's tasks, store its next state, and complete it or roll it back.
+
+    The result is the time at which to evaluate it again, None if no timer is needed.
+    """
+    goes_back = rollout.state == "going back"
+    match rollout_outcome.evaluate_rollout(tx.state, name, rollout, tx.now):
+        case rollout_outcome.Undecided() as undecided:
+            _store_rollout(tx, name, replace(rollout, steady_since=undecided.steady_since))
+            return undecided.wake_at
+        case rollout_outcome.Succeeded() if goes_back:
+            _store_rollout(tx, name, replace(rollout, state="back"))
+        case rollout_outcome.Succeeded():
+            _complete(tx, name, replace(rollout, state="held", steady_since=tx.now), new_id)
+        case Failure() as failed if goes_back:
+            problem = f"{rollout.reason}; and revision {rollout.former} does not run either: "
+            _store_rollout(
+                tx, name, replace(rollout, state="stuck", reason=problem + failed.reason)
+            )
+        case Failure() as failed:
+            return _roll_back(tx, name, rollout, failed, new_id)
+    return None
+
+
+def _complete(tx: Transaction, name: str, rollout: Rollout, new_id: NewId) -> None:
+    """Complete a deployment, and remove its surplus services."""
+    before = tx.state
+    _store_rollout(tx, name, rollout)
+    ids = set(rollout.surplus_services)
+    surplus = [one for one in services_of_stack(before, name) if one.id in ids]
+    drop_services(tx, surplus)
+    hand_over_ports(tx, name)
+    if rollout.is_pruning:
+        _prune_networks(tx, name, rollout, new_id)
+    elif surplus:
+        record_revision(tx, name, new_id, message=PRUNED, author=rollout.author)
+    record(tx, before, CLUSTER_ITSELF, "stack prune")
+    if not rollout.is_pruning:
+        archive_if_empty(tx, name)
+
+
+def _prune_networks(tx: Transaction, name: str, rollout: Rollout, new_id: NewId) -> None:
+    """Remove surplus networks, each after its last task has left."""
+    surplus = rollout.surplus_networks
+    waiting = tuple(one for one in surplus if _has_former_tasks(tx.state, one, name))
+    if waiting == surplus:
+        return  # the end of a task triggers the next run
+    for network_id in surplus:
+        network = tx.state.network(network_id) if network_id not in waiting else None
+        if network is not None and stack_of(network.spec.labels) == name:
+            with contextlib.suppress(ClusterError):  # a service uses it
+                remove_network(tx, network_id)
+    _store_rollout(tx, name, replace(rollout, surplus_services=(), surplus_networks=waiting))
+    if waiting:
+        return
+    record_revision(tx, name, new_id, message=PRUNED, author=rollout.author)
+    archive_if_empty(tx, name)
+
+
+def _has_former_tasks(state: ClusterState, network_id: NetworkId, name: str) -> bool:
+    """Whether tasks of an earlier spec of the stack are still in a network."""
+
+    def is_former(task: Task) -> bool:
+        service = state.service(task.service_id)
+        if service is None:
+            return True
+        spec = service.spec
+        try:
+            wanted = networks_to_join(state, spec.task_template, spec.endpoint_spec)
+        except ClusterError:  # one of them was removed
+            return False
+        return network_id not in {network.id for network in wanted}
+
+    return any(
+        is_former(task) and stack_of(task.service_labels) == name
+        for task in state.tasks.find("network", network_id)
+    )
+
+
+def _roll_back(
+    tx: Transaction, name: str, rollout: Rollout, failed: Failure, new_id: NewId
+) -> Timestamp | None:
+    """Begin to undo a failed deployment, and return when to look at it again.
+
+    The former revision is restored in a transaction of its own, so that a failed attempt changes
+    nothing and only marks the rollout as stuck. A first deployment has no such revision, and
+    `_remove_all` removes it later.
+    """
+    back = replace(
+        rollout,
+        state="going back",
+        failure=failed.kind,
+        reason=failed.reason,
+        task_id=TaskId(failed.task_id),
+        began_at=tx.now,
+        steady_since=Timestamp(0),
+        surplus_services=(),
+        surplus_networks=(),
+        is_unreported=True,
+    )
+    if not rollout.former:
+        _store_rollout(tx, name, back)
+        return after(tx.now, REMOVAL_PAUSE_NS)
+    attempt = Transaction(tx.state, tx.now)
+    message = BACK_AFTER_FAILURE.format(rollout.former, rollout.revision)
+    try:
+        revision = find_revision(tx.state, name, rollout.former)
+        restore_revision(attempt, name, revision, new_id, author=rollout.author, message=message)
+    except ClusterError as error:
+        _store_rollout(
+            tx, name, replace(back, state="stuck", reason=f"{failed.reason}; and {error}")
+        )
+        return None
+    _store_rollout(attempt, name, back)
+    record(attempt, tx.state, CLUSTER_ITSELF, "stack rollback")
+    tx.carry_out(_plan(attempt.changes, None))
+    return _advance(tx, name, back, new_id)  # unchanged services may run already
+
+
+def _remove_all(tx: Transaction, name: str, rollout: Rollout) -> Timestamp | None:
+    """Remove the objects of a failed first deployment, or return when that is due.
+
+    The rollout reaches the state "back" once the stack's last task is gone.
+    """
+    due = after(rollout.began_at, REMOVAL_PAUSE_NS)
+    if tx.now < due:
+        return due
+    before = tx.state
+    for service in services_of_stack(tx.state, name):
+        remove_service(tx, service.id)
+    made: list[Callable[[], object]] = [
+        *(partial(remove_network, tx, one) for one in rollout.made_networks),
+        *(partial(remove_file, tx, "secret", one) for one in rollout.made_secrets),
+        *(partial(remove_file, tx, "config", one) for one in rollout.made_configs),
+    ]
+    for remove in made:
+        with contextlib.suppress(ClusterError):  # removed already, or in use by another stack
+            remove()
+    record(tx, before, CLUSTER_ITSELF, "stack rollback")
+    if not any(stack_of(task.service_labels) == name for task in tx.state.tasks):
+        _store_rollout(tx, name, replace(rollout, state="back"))
+    return None
+
+
+def _store_rollout(tx: Transaction, name: str, rollout: Rollout) -> None:
+    stack = tx.state.stack_by_name(name)
+    assert stack is not None, "a stack is kept until its deployment has ended"
+    tx.update(replace(stack, rollout=rollout))
+
+
+def _plan(changes: Sequence[Change], wake_at: Timestamp | None) -> Plan:
+    return Plan(
+        create=tuple(one.item for one in changes if isinstance(one, Created)),
+        update=tuple(one.item for one in changes if isinstance(one, Updated)),
+        delete=tuple(one.item for one in changes if isinstance(one, Deleted)),
+        wake_at=wake_at,
+    )

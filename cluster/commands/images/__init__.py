@@ -1,0 +1,1 @@
+"""Decides which pushed images a stack runs, and which it may use."""

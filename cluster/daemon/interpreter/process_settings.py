@@ -1,0 +1,93 @@
+"""Sets up and runs a daemon's process, with one heap that shrinks again and enough open files."""
+
+import asyncio
+import contextlib
+import ctypes
+import gc
+import resource
+import sys
+from collections.abc import Awaitable, Callable
+from typing import Final
+
+from cluster.daemon.interpreter.ending import Ending
+from cluster.daemon.interpreter.old_python import fix_timeouts
+from cluster.runtime.log import configure_logging
+from cluster.runtime.task_group import TaskGroup
+
+_USUAL_FULL_EVERY: Final = 10  # collections of the middle generation; Python's own default
+_RARE_FULL_EVERY: Final = 100
+
+_ARENA_MAX: Final = -8
+"""``M_ARENA_MAX`` of ``malloc.h``."""
+
+_MMAP_THRESHOLD: Final = -3
+"""``M_MMAP_THRESHOLD``."""
+
+_LARGE_BYTES: Final = 128 << 10
+
+_LARGE_HEAP_BLOCKS: Final = 1_000_000
+"""The leader of 2,000 nodes has allocated about 1.4 million."""
+
+
+def raise_file_limit() -> None:
+    """Allow this process as many open files as it may allow itself.
+
+    Each network needs open files, and on a manager so does each worker. Shells and systemd start a
+    process with a limit of only 1024.
+    """
+    _, most = resource.getrlimit(resource.RLIMIT_NOFILE)
+    with contextlib.suppress(OSError, ValueError):  # the kernel's own limit was lowered since
+        resource.setrlimit(resource.RLIMIT_NOFILE, (most, most))
+
+
+def prepare_process(log_level: str) -> None:
+    """Make the settings that both daemons have, before any thread has started."""
+    configure_logging(log_level)
+    raise_file_limit()
+    fix_timeouts()
+    # glibc gives each thread its own heap, and what one of them frees is of no use to the others.
+    # Python lets its threads take turns, so that they hardly wait for each other on a single one.
+    with contextlib.suppress(AttributeError, OSError):  # other C libraries have one anyway
+        ctypes.CDLL(None).mallopt(_ARENA_MAX, 1)
+
+
+def return_large_blocks() -> None:
+    """Have large blocks of memory go back to the system as soon as they are freed.
+
+    On the heap they would leave lasting gaps. `stack-netd` does not use this, because there it
+    doubles the CPU time of a change of rules.
+    """
+    with contextlib.suppress(AttributeError, OSError):  # only glibc has the setting
+        ctypes.CDLL(None).mallopt(_MMAP_THRESHOLD, _LARGE_BYTES)
+
+
+async def run_process(run: Callable[[asyncio.Event], Awaitable[None]], trim_s: float) -> None:
+    """Run a daemon whose modules are loaded; `run` gets the event that tells it to stop."""
+    gc.freeze()  # or each full collection would visit all modules
+    async with TaskGroup() as group:
+        trimming = group.create_task(_return_free_memory(trim_s))
+        await run(Ending().stop)
+        trimming.cancel()
+
+
+def pace_collections() -> None:
+    """Make full garbage collections rarer while the heap is large.
+
+    With 2,000 nodes, each blocks the event loop for half a second and finds almost no garbage.
+    """
+    young, middle, _ = gc.get_threshold()
+    is_large = sys.getallocatedblocks() > _LARGE_HEAP_BLOCKS
+    gc.set_threshold(young, middle, _RARE_FULL_EVERY if is_large else _USUAL_FULL_EVERY)
+
+
+async def _return_free_memory(interval_s: float) -> None:
+    """Periodically return free memory inside the heap to the system, until cancelled.
+
+    The C library does that only at the heap's end, so a process would stay as large as it ever was.
+    Each pass also calls `pace_collections`.
+    """
+    trim = getattr(ctypes.CDLL(None), "malloc_trim", None)  # other C libraries have none
+    while trim is not None:
+        await asyncio.sleep(interval_s)
+        trim(0)
+        pace_collections()

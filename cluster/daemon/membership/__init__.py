@@ -1,0 +1,1 @@
+"""Creates and keeps what makes a node a member: its directory, addresses and keys."""

@@ -1,0 +1,1 @@
+"""Runs a node as a worker, a manager or the leader."""

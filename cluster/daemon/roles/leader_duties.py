@@ -1,0 +1,65 @@
+"""Runs what only the leader runs, such as reconcilers, dispatcher, log broker and role manager."""
+
+from collections.abc import Callable, Coroutine, Sequence
+from typing import Any
+
+from cluster.allocator.allocate import Allocator
+from cluster.ca.root_rotation import RootRotations
+from cluster.commands.deployments.rollouts import Rollouts
+from cluster.commands.removed_stacks import RemovedStacks
+from cluster.control.controller import Reconciler
+from cluster.errors import NotLeader
+from cluster.features.interface import Feature
+from cluster.orchestrator.constraint_enforcer import ConstraintEnforcer
+from cluster.orchestrator.global_services import GlobalServices
+from cluster.orchestrator.jobs import Jobs
+from cluster.orchestrator.replicated_services import ReplicatedServices
+from cluster.orchestrator.task_reaper import TaskReaper
+from cluster.replication.replicated_store import ReplicatedStore
+from cluster.runtime.log import log
+from cluster.runtime.task_group import TaskGroup
+from cluster.scheduler.rebalancer import Rebalancer
+from cluster.scheduler.schedule import Scheduler
+
+Duty = Callable[[], Coroutine[Any, Any, None]]
+"""Something that only the leader does; it runs until it is cancelled."""
+
+
+async def run_duties(store: ReplicatedStore, duties: Callable[[], Sequence[Duty]]) -> None:
+    """Run new duties in every term in which this manager leads; never returns.
+
+    `duties` creates those of one term; nothing is carried over from an earlier one.
+
+    Raises:
+        BaseExceptionGroup: a duty failed, and not because of lost leadership.
+    """
+    while True:
+        await store.wait_leader()
+        log.info("became leader")
+        try:
+            async with TaskGroup() as group:
+                running = [group.create_task(duty()) for duty in duties()]
+                await store.wait_not_leader()
+                for task in running:
+                    task.cancel()
+        except* NotLeader:
+            pass  # a duty noticed it first
+        log.info("no longer leader")
+
+
+def all_reconcilers(features: Sequence[Feature] = ()) -> tuple[Reconciler, ...]:
+    """Return new reconcilers in the order of the work: create tasks, assign them, clean up."""
+    return (
+        ReplicatedServices(),
+        GlobalServices(),
+        Jobs(),
+        *(make() for feature in features for make in feature.reconcilers),
+        ConstraintEnforcer(),
+        Allocator(),
+        Scheduler([feature.offer for feature in features]),
+        Rebalancer(),
+        Rollouts(),
+        RemovedStacks(),
+        TaskReaper(),
+        RootRotations(),
+    )

@@ -1,0 +1,1 @@
+"""Reads the command lines and settings of the daemons."""

@@ -1,0 +1,1 @@
+"""Prepares the secrets, configs and project paths that a container mounts."""

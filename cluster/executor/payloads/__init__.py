@@ -1,0 +1,1 @@
+"""Turns tasks and networks into requests to the engine."""

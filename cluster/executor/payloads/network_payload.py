@@ -1,0 +1,93 @@
+"""Builds two requests to the engine: to create a cluster's network, and to connect a task to it.
+
+`engine_networks` sends the first. `container` sends the second, for the first network as a part of
+the container-create request. The engine's driver for these networks is ``stack-netd``, the node's
+network process. As it resolves names, aliases are left out, and the engine manages no addresses:
+the address is an option of the endpoint.
+"""
+
+from collections.abc import Mapping, Sequence
+from typing import NamedTuple
+
+from cluster.executor.payloads.create_payload import CLUSTER_LABEL, driver_options
+from cluster.model import network_view
+from cluster.model.dns_search import EngineResolver, with_search_domain
+from cluster.model.endpoint import NetworkAttachment
+from cluster.model.ids import ClusterId
+from cluster.model.ipv6_endpoint import ipv6_options, resolver_address
+from cluster.model.spec_struct import Json, kept
+from cluster.model.task import Task
+from stack.engine_api.well_known import PREDEFINED_NETWORKS
+
+
+class JoinedNetwork(NamedTuple):
+    """A network of a task, its name on the node's engine, and the service's driver options."""
+
+    attachment: NetworkAttachment
+    network: network_view.NetworkView
+    is_ingress: bool
+    engine_name: str
+    options: Mapping[str, str] = {}
+    address6: str = ""  # if the service names it
+    api_version: tuple[int, int] = (0, 0)  # of the engine
+
+
+def network_request(network: network_view.NetworkView, cluster_id: ClusterId) -> Json:
+    """Return the body of ``POST /networks/create`` for a network of the cluster."""
+    return {
+        "Name": network.name,
+        "Driver": network_view.DRIVER_NAME,
+        "Internal": network.is_internal,
+        "IPAM": {"Driver": "null"},
+        "Options": {network_view.NETWORK_OPTION: network.id},
+        "Labels": {CLUSTER_LABEL: cluster_id},
+    }
+
+
+def endpoint_settings(joined: JoinedNetwork) -> Json:
+    """Return the ``EndpointSettings`` of a task in one of its networks."""
+    options = {**joined.options, network_view.ADDRESS_OPTION: joined.attachment.address}
+    if joined.is_ingress:
+        options[network_view.GATEWAY_OPTION] = "1"
+        own = joined.attachment.address.partition("/")[0]
+        subnet = joined.network.ipv6
+        if subnet and any(task.address == own and task.address6 for task in joined.network.tasks):
+            options[network_view.ADDRESS6_OPTION] = subnet.with_length(subnet.address_of(own))
+    else:
+        ipv6 = joined.network.ipv6
+        ipv4 = joined.attachment.address
+        options |= ipv6_options(ipv6, ipv4, joined.address6, joined.api_version)
+    return {"DriverOpts": options}
+
+
+def further_endpoints(task: Task, networks: Sequence[JoinedNetwork]) -> dict[str, Json]:
+    """Return the networks to which a container is connected after its creation, with the settings.
+
+    A service may name the engine's own bridge beside networks of the cluster.
+    """
+    if not networks:
+        return {}
+    predefined = [n.target for n in task.spec.networks if n.target in PREDEFINED_NETWORKS]
+    return {
+        **{joined.engine_name: endpoint_settings(joined) for joined in networks[1:]},
+        **{name: kept(DriverOpts=driver_options(task, name)) for name in predefined},
+    }
+
+
+def join_first(payload: Json, networks: Sequence[JoinedNetwork], engine: EngineResolver) -> None:
+    """Put the first network and the DNS servers into a container-create request.
+
+    Engines before API 1.44 accept one network there; the others are connected after that.
+    """
+    first = networks[0]
+    host = payload["HostConfig"]
+    endpoints = payload.get("NetworkingConfig", {}).get("EndpointsConfig", {})
+    endpoint = endpoint_settings(first)
+    if mac := endpoints.get(host.get("NetworkMode"), {}).get("MacAddress"):
+        endpoint["MacAddress"] = mac
+    host["NetworkMode"] = first.engine_name
+    payload["NetworkingConfig"] = {"EndpointsConfig": {first.engine_name: endpoint}}
+    if (own := next((j for j in networks if not j.is_ingress), None)) is not None:
+        resolver = resolver_address(own.network.gateway, own.network.ipv6, own.api_version)
+        host["Dns"] = [resolver, *host.get("Dns", ())]
+        host.update(with_search_domain(host, engine))

@@ -1,0 +1,1 @@
+"""Keeps the data of anonymous volumes in a volume for each slot."""

@@ -1,0 +1,1 @@
+"""Reports the volumes of a node, and guards them when containers start."""

@@ -1,0 +1,1 @@
+"""Balances the connections to virtual addresses."""

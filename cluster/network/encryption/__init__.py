@@ -1,0 +1,1 @@
+"""Carries encrypted networks through WireGuard."""

@@ -1,0 +1,1 @@
+"""Reads the host's firewall, and opens it for forwarded traffic."""

@@ -1,0 +1,223 @@
+"""Enables forwarding on the host, and manages the iptables chains that published ports pass.
+
+`cluster.network.ports.ingress` has one `HostFirewall`; `firewall_check` only reads.
+
+When Docker Engine enables IP forwarding, it also sets the policy of the iptables chain FORWARD to
+DROP, so that the host does not become an open router. If forwarding is enabled already, it leaves
+the policy as it is. `stack-netd` needs forwarding and starts before the engine, so it has to set
+the policy itself.
+
+An engine that does not use iptables (but nftables, or no firewall) adds no ACCEPT rules to FORWARD,
+and would not have set the policy. There the policy is reset to ACCEPT.
+
+This module matches text of iptables.
+"""
+
+import re
+import shutil
+import socket
+import subprocess
+from pathlib import Path
+from typing import Final
+
+import msgspec
+
+from cluster.errors import Unavailable
+from cluster.network.device_names import UPLINK_HOST
+from cluster.runtime.log import log
+
+COMMAND_TIMEOUT_S: Final = 10
+FORWARDING: Final = Path("/proc/sys/net/ipv4/ip_forward")
+USER_CHAIN: Final = "DOCKER-USER"
+"""The engine's chain for user-defined rules, which is evaluated first."""
+
+ENGINE_CHAINS: Final = frozenset({"DOCKER-FORWARD", "DOCKER-ISOLATION-STAGE-1"})
+"""One of them is in FORWARD if the engine uses iptables; the first from release 28 on."""
+
+OWN_CHAIN: Final = "STACKYARD"
+"""In FORWARD if `stack-netd` has set its policy."""
+
+USUAL_BRIDGES: Final = {"docker0": True, "br-*": True}
+_USUAL_NAME: Final = re.compile(r"docker0|docker_gwbridge|br-[0-9a-f]{12}")
+_BRIDGE_RULE: Final = re.compile(r"(?m)-o (\S+) -j DOCKER$|^-A DOCKER-I.* -o (\S+) -j DROP$")
+
+UPLINK_RULES: Final = tuple(f"{way} {UPLINK_HOST} -j ACCEPT" for way in ("-i", "-o"))
+
+DROP_POLICY: Final = f"""\
+*filter
+:FORWARD DROP [0:0]
+:{OWN_CHAIN} - [0:0]
+-A {OWN_CHAIN} {UPLINK_RULES[0]}
+-A {OWN_CHAIN} {UPLINK_RULES[1]}
+-I FORWARD -j {OWN_CHAIN}
+COMMIT
+"""
+ACCEPT_POLICY: Final = f"""\
+*filter
+:FORWARD ACCEPT [0:0]
+-D FORWARD -j {OWN_CHAIN}
+-F {OWN_CHAIN}
+-X {OWN_CHAIN}
+COMMIT
+"""
+
+
+class ForwardChain(msgspec.Struct, frozen=True, kw_only=True):
+    """The state of the iptables chain FORWARD.
+
+    `drops` is whether its policy is DROP, `has_engine_rules` whether an engine has added its rules,
+    and `has_own_chain` whether `stack-netd` has set the policy and added its own chain.
+    `is_flushed` is whether it drops everything, without any rule.
+    """
+
+    drops: bool = False
+    has_engine_rules: bool = False
+    has_own_chain: bool = False
+    is_flushed: bool = False
+
+
+def parse_forward_chain(listing: str) -> ForwardChain:
+    """Parse the output of `iptables -S FORWARD`."""
+    lines = listing.splitlines()
+    jumps = {line.removeprefix("-A FORWARD -j ") for line in lines}
+    return ForwardChain(
+        drops="-P FORWARD DROP" in lines,
+        has_engine_rules=bool(jumps & ENGINE_CHAINS),
+        has_own_chain=OWN_CHAIN in jumps,
+        is_flushed=lines == ["-P FORWARD DROP"],
+    )
+
+
+class HostFirewall:
+    """Forwarding on the host, and the rules that accept published ports."""
+
+    def __init__(self) -> None:
+        self.problem = ""
+        """Why published ports may not work, "" if they should."""
+        self.awaits_engine = False
+        """Whether `stack-netd` has set the policy of FORWARD, and no engine has rules there yet."""
+        self._has_set_policy = False
+        self._are_ports_accepted = False
+
+    def ensure_forwarding(self) -> None:
+        """Enable forwarding, and set the policy of FORWARD to DROP if it was disabled before.
+
+        Raises:
+            Unavailable: the policy could not be set; then forwarding stays disabled.
+        """
+        if FORWARDING.read_text().strip() != "0":
+            return
+        chain = forward_chain()
+        if chain is not None and not chain.drops:
+            self._set_drop_policy()
+        FORWARDING.write_text("1")
+        log.info("enabled IP forwarding", forward_drop=self._has_set_policy)
+
+    def verify(self) -> None:
+        """Restore rules that were flushed, and accept published ports in the engine's chain."""
+        if (chain := forward_chain()) is not None:
+            if self._has_set_policy and not chain.has_own_chain:
+                self._set_drop_policy()
+            self._has_set_policy = self._has_set_policy or chain.has_own_chain
+            self.awaits_engine = self._has_set_policy and not chain.has_engine_rules
+        self._accept_ports()
+
+    def accept_ports(self) -> None:
+        """Accept published ports in the engine's chain, once that exists.
+
+        The engine creates the chain when it starts, which is after this process and before the
+        first container. Each check runs `iptables`, so it is repeated only if it fails:
+        an engine that has not made the chain by then never makes it.
+        """
+        if not self._are_ports_accepted:
+            self._accept_ports()
+            self._are_ports_accepted = not self.problem
+
+    def reset_policy(self) -> None:
+        """Reset the policy of FORWARD if it was set here and the engine has no rules there."""
+        chain = forward_chain()
+        if chain is None or chain.has_engine_rules or not chain.has_own_chain:
+            return
+        _restore(ACCEPT_POLICY)
+        self._has_set_policy = self.awaits_engine = False
+        log.info("reset the policy of FORWARD to ACCEPT: the engine does not use iptables")
+
+    def remove_rules(self) -> None:
+        """Remove the rules for published ports from the engine's chain."""
+        present = _user_rules() or frozenset()
+        for rule in UPLINK_RULES:
+            if rule in present:
+                _iptables("-D", USER_CHAIN, *rule.split())
+
+    def _set_drop_policy(self) -> None:
+        _restore(DROP_POLICY)
+        self._has_set_policy = self.awaits_engine = True
+
+    def _accept_ports(self) -> None:
+        self.problem = ""
+        if (present := _user_rules()) is None:
+            return
+        for rule in UPLINK_RULES:
+            if rule not in present and _iptables("-I", USER_CHAIN, *rule.split()) is None:
+                command = f"iptables -I {USER_CHAIN} {rule}"
+                self.problem = f"{command} failed: published ports may not work on this node"
+        self._are_ports_accepted = not self.problem
+
+
+def forward_chain() -> ForwardChain | None:
+    """Return the state of FORWARD, None without iptables."""
+    listing = _iptables("-S", "FORWARD")
+    return None if listing is None else parse_forward_chain(listing)
+
+
+def engine_bridges() -> dict[str, bool]:
+    """Return device names and patterns, each with whether it is a bridge of the engine.
+
+    The first entry that matches a device counts. The engine's usual names are patterns, so that
+    they match a bridge that it creates later. Host devices with similar names therefore come first,
+    with False. A bridge that a user has named is found in the engine's iptables rules. A bridge
+    with the default route never counts as the engine's, since outgoing traffic needs it.
+    """
+    routes = map(str.split, Path("/proc/thread-self/net/route").read_text().splitlines())
+    chosen = set(map("".join, _BRIDGE_RULE.findall(saved_rules("IPv4"))))
+    chosen -= {device for device, destination, *_ in routes if destination == "00000000"}
+    names = {name for _, name in socket.if_nameindex() if name in chosen or name.startswith("br-")}
+    return {n: n in chosen for n in sorted(names) if not _USUAL_NAME.fullmatch(n)} | USUAL_BRIDGES
+
+
+def saved_rules(family: str) -> str:
+    """Return all iptables rules for "IPv4" or "IPv6", "" without iptables."""
+    program = "ip6tables-save" if family == "IPv6" else "iptables-save"
+    try:
+        return _run(program).stdout
+    except (OSError, ValueError, subprocess.TimeoutExpired):  # ValueError: a comment is no UTF-8
+        return ""
+
+
+def _user_rules() -> frozenset[str] | None:
+    """Return the rules in DOCKER-USER, None if the chain does not exist."""
+    listing = _iptables("-S", USER_CHAIN)
+    if listing is None:
+        return None
+    return frozenset(line.removeprefix(f"-A {USER_CHAIN} ") for line in listing.splitlines())
+
+
+def _iptables(*arguments: str) -> str | None:
+    """Return the output of iptables, None if it fails or is not installed."""
+    if shutil.which("iptables") is None:
+        return None
+    done = _run("iptables", "-w", "5", *arguments)
+    return None if done.returncode else done.stdout
+
+
+def _restore(rules: str) -> None:
+    """Change several rules and policies at once, and keep all others."""
+    done = _run("iptables-restore", "-w", "5", "--noflush", rules=rules)
+    if done.returncode:
+        raise Unavailable(f"cannot change the iptables chain FORWARD: {done.stderr.strip()}")
+
+
+def _run(*command: str, rules: str = "") -> subprocess.CompletedProcess[str]:
+    return subprocess.run(
+        command, input=rules, capture_output=True, text=True, check=False, timeout=COMMAND_TIMEOUT_S
+    )

@@ -1,0 +1,1 @@
+"""Talks to the kernel: namespaces, netlink, nftables and conntrack."""

@@ -1,0 +1,1 @@
+"""Publishes ports on the host, and limits them to their allowed sources."""

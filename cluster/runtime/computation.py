@@ -1,0 +1,189 @@
+"""Runs computations in a thread, so that the event loop stays responsive however long they take.
+
+A computation is a function whose time grows with a user's input: decoding a request, a transaction,
+a list in a response, the templates of a task. It must only read what is immutable, such as a
+`ClusterState`, and change nothing that others see, because it may be aborted at any line. It cannot
+use the event loop, or objects that live there, such as Raft and the dispatcher.
+
+Python's threads take turns many times a millisecond (`stackd_command`), but not within one call of
+a C function. Those calls stay short because the sizes of requests and objects are limited.
+
+A task may have a `Budget`, which then pays for all its computations.
+`cluster.api.tokens.token_time` gives one to each request with a token.
+"""
+
+import asyncio
+import contextlib
+import ctypes
+import math
+import sys
+import threading
+import time
+from collections.abc import AsyncIterator, Callable
+from concurrent.futures import ThreadPoolExecutor
+from contextvars import ContextVar
+from typing import Final, Generic, Protocol, TypeVar
+
+from cluster.errors import ClusterError
+
+T = TypeVar("T")
+
+_IN_PLACE_S: Final = 0.005
+"""The event loop waits this long for a result, which spares most requests two of its iterations.
+It does not wait while other computations are under way, or the waits of many would add up."""
+
+_CHECK_S: Final = 0.02  # how often the CPU time of a computation is read
+
+_MOST_THREADS: Final = 16
+"""A token has one computation at a time, so several tokens leave threads for administrators."""
+
+_OWN_MODULES: Final = ("cluster.", "stack.")
+
+_threads = ThreadPoolExecutor(_MOST_THREADS, "computation")
+_threads_for_locks = ThreadPoolExecutor(_MOST_THREADS, "transaction")  # a store needs one
+_unfinished: set[threading.Event] = set()  # the `has_ended` of each job
+
+
+class Budget(Protocol):
+    """The CPU time that a task's computations may use."""
+
+    @property
+    def limit_s(self) -> float:
+        """The CPU time after which one computation is aborted."""
+
+    def turn(self) -> contextlib.AbstractAsyncContextManager[None]:
+        """Wait until a computation may begin; it runs within the context."""
+
+    def charge(self, cpu_s: float) -> None:
+        """Count the CPU time of a computation that has ended."""
+
+    def exceeded(self) -> ClusterError:
+        """Return the error for a computation that was aborted at `limit_s`."""
+
+
+budget: ContextVar[Budget | None] = ContextVar("budget", default=None)
+
+
+async def compute(work: Callable[[], T]) -> T:
+    """Return the result of a computation; cancelling aborts it.
+
+    Raises:
+        ClusterError: the task's budget does not allow it.
+    """
+    async with turn():
+        return await _run(work, _threads)
+
+
+@contextlib.asynccontextmanager
+async def turn() -> AsyncIterator[None]:
+    """Wait until the task's budget allows a computation.
+
+    A caller that computes under a lock takes its turn first, so that others do not wait with it.
+    """
+    paying = budget.get()
+    async with paying.turn() if paying is not None else contextlib.nullcontext():
+        yield
+
+
+async def compute_in_turn(work: Callable[[], T]) -> T:
+    """Do as `compute` inside `turn` and under a lock; it does not queue behind others' work."""
+    return await _run(work, _threads_for_locks)
+
+
+async def _run(work: Callable[[], T], threads: ThreadPoolExecutor) -> T:
+    paying = budget.get()
+    job = _Job(work)
+    in_place_s = 0 if _unfinished else _IN_PLACE_S
+    running = asyncio.get_running_loop().run_in_executor(threads, job.run)
+    _unfinished.add(job.has_ended)
+    try:
+        if not job.has_ended.wait(in_place_s):
+            await _watch(job, running, math.inf if paying is None else paying.limit_s)
+    except asyncio.CancelledError:
+        await _watch(job, running, 0)  # or a client could start computations and hang up
+        raise
+    finally:
+        _unfinished.discard(job.has_ended)
+        if paying is not None:
+            paying.charge(job.cpu_s)
+    try:
+        return job.result()
+    except _Aborted:
+        assert paying is not None
+        raise paying.exceeded() from None
+
+
+class _Aborted(BaseException):
+    """Passes all handlers of errors in the aborted computation."""
+
+
+class _Job(Generic[T]):
+    """One computation, which a thread runs and the event loop may abort."""
+
+    def __init__(self, work: Callable[[], T]) -> None:
+        self._work = work
+        self._results: list[T] = []
+        self._errors: list[BaseException] = []
+        self._thread: int | None = None  # while it can be aborted
+        self._aborting = threading.Lock()
+        self._began_cpu_s = 0.0
+        self.cpu_s = 0.0  # once it has ended
+        self.has_ended = threading.Event()
+
+    def run(self) -> None:
+        """Run the computation in this thread, and keep its outcome."""
+        self._began_cpu_s = time.thread_time()
+        try:
+            self._thread = threading.get_ident()
+            try:
+                self._results.append(self._work())
+            finally:
+                # An abort that is on its way arrives when the lock is released, at the latest.
+                with self._aborting:
+                    self._thread = None
+        except BaseException as error:  # noqa: BLE001 - `result` raises it
+            self._errors.append(error)
+        self.cpu_s = time.thread_time() - self._began_cpu_s
+        self.has_ended.set()
+
+    def result(self) -> T:
+        """Return what the computation has returned, or raise what it has raised."""
+        if self._errors:
+            raise self._errors.pop()  # kept here, it would be in a cycle with its traceback
+        return self._results.pop()
+
+    def abort_after(self, limit_s: float) -> None:
+        """Abort the computation if it has used that much CPU time, and is not inside a library.
+
+        A library may hold a lock or change a cache, so the caller tries again later.
+        """
+        if not self._aborting.acquire(blocking=False):
+            return
+        try:
+            thread = self._thread
+            if thread is None:
+                return
+            used_s = time.clock_gettime(time.pthread_getcpuclockid(thread)) - self._began_cpu_s
+            if used_s >= limit_s and _module_in(thread).startswith(_OWN_MODULES):
+                self._thread = None
+                _abort(thread)
+        finally:
+            self._aborting.release()
+
+
+async def _watch(job: _Job[T], running: asyncio.Future[None], limit_s: float) -> None:
+    """Wait for the end of a job, and abort it after some CPU time."""
+    while not job.has_ended.is_set():
+        job.abort_after(limit_s)
+        await asyncio.wait({running}, timeout=None if limit_s == math.inf else _CHECK_S)
+
+
+def _module_in(thread: int) -> str:
+    """Return the name of the module whose code a thread is running."""
+    frame = sys._current_frames()[thread]  # noqa: SLF001 - documented despite its name
+    return str(frame.f_globals.get("__name__", ""))
+
+
+def _abort(thread: int) -> None:
+    """Have a thread raise `_Aborted` at its next call or at the end of its present loop."""
+    ctypes.pythonapi.PyThreadState_SetAsyncExc(ctypes.c_ulong(thread), ctypes.py_object(_Aborted))

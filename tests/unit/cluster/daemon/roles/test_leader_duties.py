@@ -1,0 +1,44 @@
+"""The duties of a leader end with its process."""
+
+from __future__ import annotations
+
+import asyncio
+from typing import Any
+
+import pytest
+
+from cluster.daemon.roles.leader_duties import run_duties
+from cluster.errors import NotLeader
+from cluster.runtime.task_group import TaskGroup
+
+
+class Leadership:
+    def __init__(self) -> None:
+        self.leads, self.has_ended = asyncio.Event(), asyncio.Event()
+        self.leads.set()
+        self.wait_leader, self.wait_not_leader = self.leads.wait, self.has_ended.wait
+
+
+@pytest.mark.parametrize("turns", range(12))
+async def test_duties_end_if_cancelled_while_one_notices_the_end_of_leadership(turns: int) -> None:
+    store: Any = Leadership()
+
+    async def write() -> None:
+        await store.has_ended.wait()
+        raise NotLeader("this manager is shutting down")
+
+    async def duty() -> None:
+        async with TaskGroup() as parts:
+            parts.create_task(write())
+            parts.create_task(asyncio.sleep(99))
+
+    task = asyncio.ensure_future(run_duties(store, lambda: [duty]))
+    await asyncio.sleep(0.001)
+    store.leads.clear()
+    store.has_ended.set()
+    for _ in range(turns):
+        await asyncio.sleep(0)
+    task.cancel()
+    for _ in range(50):
+        await asyncio.sleep(0)
+    assert task.cancelled()

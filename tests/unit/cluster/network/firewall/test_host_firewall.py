@@ -1,0 +1,42 @@
+"""The state of the iptables chain FORWARD."""
+
+from __future__ import annotations
+
+import pytest
+
+from cluster.network.firewall.host_firewall import ForwardChain, parse_forward_chain
+
+ENGINE_20 = """\
+-P FORWARD DROP
+-A FORWARD -j DOCKER-USER
+-A FORWARD -j DOCKER-ISOLATION-STAGE-1
+-A FORWARD -o docker0 -m conntrack --ctstate RELATED,ESTABLISHED -j ACCEPT
+-A FORWARD -o docker0 -j DOCKER
+"""
+ENGINE_28 = """\
+-P FORWARD ACCEPT
+-A FORWARD -j DOCKER-USER
+-A FORWARD -j DOCKER-FORWARD
+-A FORWARD -j STACKYARD
+"""
+LEFT_BY_AN_ENGINE = """\
+-P FORWARD DROP
+-A FORWARD -j DOCKER-USER
+"""
+
+
+@pytest.mark.parametrize(
+    ("listing", "wanted"),
+    [
+        ("-P FORWARD ACCEPT\n", ForwardChain()),
+        (ENGINE_20, ForwardChain(drops=True, has_engine_rules=True)),
+        (ENGINE_28, ForwardChain(has_engine_rules=True, has_own_chain=True)),
+        (LEFT_BY_AN_ENGINE, ForwardChain(drops=True)),
+        (
+            "-P FORWARD DROP\n-A FORWARD -j STACKYARD\n",
+            ForwardChain(drops=True, has_own_chain=True),
+        ),
+    ],
+)
+def test_the_state_of_the_chain_is_parsed(listing: str, wanted: ForwardChain) -> None:
+    assert parse_forward_chain(listing) == wanted

@@ -1,0 +1,114 @@
+from __future__ import annotations
+
+import asyncio
+import contextlib
+import threading
+from collections.abc import Iterator
+
+import pytest
+
+from cluster.errors import ClusterError, InvalidArgument, PermissionDenied
+from cluster.model.secrets_configs import ConfigSpec
+from cluster.rules.secrets_configs import secret_or_config_problems
+from cluster.runtime import computation
+from cluster.runtime.computation import compute
+
+
+class SmallBudget:
+    limit_s = 0.02
+
+    def __init__(self) -> None:
+        self.charged_s: list[float] = []
+
+    def turn(self) -> contextlib.nullcontext[None]:
+        return contextlib.nullcontext()
+
+    def charge(self, cpu_s: float) -> None:
+        self.charged_s.append(cpu_s)
+
+    def exceeded(self) -> ClusterError:
+        return PermissionDenied("too long")
+
+
+class Endless:
+    """Runs code of the daemon for ever, and ignores all errors."""
+
+    def __init__(self) -> None:
+        self.has_begun = threading.Event()
+        self.has_ended = False
+
+    def __call__(self) -> None:
+        self.has_begun.set()
+        try:
+            while True:
+                with contextlib.suppress(Exception):
+                    list(secret_or_config_problems(ConfigSpec(name="a", data=b"a")))
+        finally:
+            self.has_ended = True
+
+
+@contextlib.contextmanager
+def small_budget() -> Iterator[SmallBudget]:
+    budget = SmallBudget()
+    former = computation.budget.set(budget)
+    try:
+        yield budget
+    finally:
+        computation.budget.reset(former)
+
+
+async def test_the_event_loop_goes_on_during_a_computation() -> None:
+    has_gone_on = threading.Event()
+    asyncio.get_running_loop().call_soon(has_gone_on.set)
+    assert await compute(lambda: has_gone_on.wait(60))
+
+
+async def test_an_error_reaches_the_caller() -> None:
+    def fail() -> None:
+        raise InvalidArgument("no")
+
+    with pytest.raises(InvalidArgument):
+        await compute(fail)
+
+
+async def test_a_computation_is_aborted_at_the_limit_of_its_budget() -> None:
+    work = Endless()
+    with small_budget() as budget:
+        with pytest.raises(PermissionDenied):
+            await compute(work)
+        assert work.has_ended
+        assert budget.charged_s[0] >= budget.limit_s
+        assert await compute(lambda: 7) == 7
+
+
+async def test_only_cpu_time_counts_so_a_busy_machine_aborts_nothing() -> None:
+    is_resumed = threading.Event()
+    with small_budget() as budget:
+        asyncio.get_running_loop().call_later(10 * budget.limit_s, is_resumed.set)
+
+        def wait_and_work() -> bool:
+            is_resumed.wait(60)
+            return not list(secret_or_config_problems(ConfigSpec(name="a", data=b"a")))
+
+        assert await compute(wait_and_work)
+
+
+async def test_a_cancelled_computation_ends_and_is_paid_for() -> None:
+    work = Endless()
+    with small_budget() as budget:
+        budget.limit_s = 600
+        task = asyncio.ensure_future(compute(work))
+        await asyncio.to_thread(work.has_begun.wait)
+        task.cancel()
+        await asyncio.wait({task})
+    assert task.cancelled()
+    assert work.has_ended
+    assert budget.charged_s[0] > 0
+
+
+async def test_work_under_a_lock_does_not_queue_behind_other_computations() -> None:
+    has_run = threading.Event()
+    async with asyncio.TaskGroup() as group:
+        waiting = [group.create_task(compute(lambda: has_run.wait(20))) for _ in range(40)]
+        group.create_task(computation.compute_in_turn(has_run.set))
+    assert all(task.result() for task in waiting)
