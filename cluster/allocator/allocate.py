@@ -37,7 +37,7 @@ from cluster.model.task import Task
 from cluster.model.task_state import TaskState, Writer, may_move
 from cluster.model.units import Timestamp
 from cluster.rules.services import fixed_address_problem
-from cluster.store.change import NOTHING, Change, Deleted, Plan
+from cluster.store.change import NOTHING, Change, ChangePlan, Deleted
 from cluster.store.proxy import proxy_service
 from cluster.store.state import ClusterState, awaited_ports
 
@@ -118,7 +118,7 @@ class Allocator:
             NEW_TASKS,
         )
 
-    def reconcile(self, state: ClusterState, key: str, now: Timestamp, new_id: NewId) -> Plan:
+    def reconcile(self, state: ClusterState, key: str, now: Timestamp, new_id: NewId) -> ChangePlan:
         if key == NEW_TASKS:
             return self._reconcile_tasks(state, now)
         if key == NODES:
@@ -128,9 +128,9 @@ class Allocator:
         network = state.network(NetworkId(key.removeprefix(_NETWORK)))
         if network is None or network.allocation is not None:
             return NOTHING
-        return Plan(update=(allocated(state, network),))
+        return ChangePlan(update=(allocated(state, network),))
 
-    def _reconcile_nodes(self, state: ClusterState) -> Plan:
+    def _reconcile_nodes(self, state: ClusterState) -> ChangePlan:
         addresses = AddressAllocator(state, self._cursors)
         ingress = ingress_network(state)
         taken = state.nodes.index("index")
@@ -153,9 +153,9 @@ class Allocator:
                 updated.append(changed)
         if full is not None and not updated:  # only after everything else was allocated
             raise full
-        return Plan(update=tuple(updated))
+        return ChangePlan(update=tuple(updated))
 
-    def _reconcile_service(self, state: ClusterState, service_id: ServiceId) -> Plan:
+    def _reconcile_service(self, state: ClusterState, service_id: ServiceId) -> ChangePlan:
         service = state.service(service_id)
         if service is None:
             return NOTHING
@@ -175,9 +175,9 @@ class Allocator:
         endpoint = replace(service.endpoint, virtual_ips=tuple(kept))
         if endpoint == given.endpoint:
             return NOTHING
-        return Plan(update=(replace(service, endpoint=endpoint),))
+        return ChangePlan(update=(replace(service, endpoint=endpoint),))
 
-    def _reconcile_tasks(self, state: ClusterState, now: Timestamp) -> Plan:
+    def _reconcile_tasks(self, state: ClusterState, now: Timestamp) -> ChangePlan:
         addresses = AddressAllocator(state, self._cursors)
         updated = []
         for task in state.tasks.find("state", TaskState.NEW.name):
@@ -190,7 +190,7 @@ class Allocator:
                 if task.status.error != str(error):
                     status = replace(task.status, error=str(error))
                     updated.append(replace(task, status=status))
-        return Plan(update=tuple(updated))
+        return ChangePlan(update=tuple(updated))
 
 
 def _allocate_attachments(

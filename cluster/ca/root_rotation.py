@@ -26,7 +26,7 @@ from cluster.model.cluster import Cluster, RetiredRoot, RootCa, RootRotation
 from cluster.model.ids import NewId
 from cluster.model.node import Node
 from cluster.model.units import Timestamp
-from cluster.store.change import Change, Plan
+from cluster.store.change import Change, ChangePlan
 from cluster.store.state import ClusterState
 
 KEY: Final = "root"
@@ -105,13 +105,13 @@ class RootRotations:
         """Return the only key."""
         return (KEY,)
 
-    def reconcile(self, state: ClusterState, key: str, now: Timestamp, new_id: NewId) -> Plan:  # noqa: ARG002
+    def reconcile(self, state: ClusterState, key: str, now: Timestamp, new_id: NewId) -> ChangePlan:  # noqa: ARG002
         """Return the next change of the cluster object, if there is one."""
         cluster = state.cluster
         if cluster is None:
-            return Plan()
+            return ChangePlan()
         updated = _next(cluster, tuple(state.nodes), now, new_id)
-        return Plan() if updated == cluster else Plan(update=(updated,))
+        return ChangePlan() if updated == cluster else ChangePlan(update=(updated,))
 
 
 def _next(cluster: Cluster, nodes: tuple[Node, ...], now: Timestamp, new_id: NewId) -> Cluster:

@@ -35,7 +35,7 @@ from cluster.model.stack import (
     stack_of,
 )
 from cluster.model.units import Timestamp, after
-from cluster.store.change import NOTHING, Change, Deleted, Plan
+from cluster.store.change import NOTHING, Change, ChangePlan, Deleted
 from cluster.store.state import ClusterState
 from cluster.store.transaction import Transaction
 
@@ -123,7 +123,7 @@ class RemovedStacks:
         """Return the one key."""
         return (self.name,)
 
-    def reconcile(self, state: ClusterState, key: str, now: Timestamp, new_id: NewId) -> Plan:  # noqa: ARG002
+    def reconcile(self, state: ClusterState, key: str, now: Timestamp, new_id: NewId) -> ChangePlan:  # noqa: ARG002
         """Delete archives after a day, and the oldest ones beyond the limits."""
         reservations = [one for one in state.stacks if is_archived(one.name)]
         reservations.sort(key=lambda one: -one.meta.created_at)
@@ -141,7 +141,7 @@ class RemovedStacks:
                 surplus += revisions
             else:
                 wake_at = due  # the last one is the oldest
-        return Plan(delete=tuple(surplus), wake_at=wake_at) if surplus or wake_at else NOTHING
+        return ChangePlan(delete=tuple(surplus), wake_at=wake_at) if surplus or wake_at else NOTHING
 
 
 def _files_as_logins(

@@ -54,7 +54,7 @@ from cluster.runtime.clock import Clock, pause_ns
 from cluster.runtime.computation import compute
 from cluster.runtime.log import log
 from cluster.runtime.task_group import TaskGroup, wait_at_most
-from cluster.store.change import Change, Created, Deleted, Plan, Updated
+from cluster.store.change import Change, ChangePlan, Created, Deleted, Updated
 from cluster.store.state import ClusterState
 from cluster.store.transaction import ClusterStore, Committed, Subscription, Transaction
 
@@ -105,7 +105,7 @@ class Reconciler(Protocol):
     def all_keys(self, state: ClusterState) -> Iterable[str]:
         """Return every key; a new leader starts with these."""
 
-    def reconcile(self, state: ClusterState, key: str, now: Timestamp, new_id: NewId) -> Plan:
+    def reconcile(self, state: ClusterState, key: str, now: Timestamp, new_id: NewId) -> ChangePlan:
         """Return the changes that bring the objects of `key` closer to their desired state."""
 
 
@@ -245,7 +245,7 @@ class Controller:
             if entry in self._alone:
                 return
 
-    def _schedule_next(self, turn: _Turn, entry: Key, plan: Plan, now: Timestamp) -> None:
+    def _schedule_next(self, turn: _Turn, entry: Key, plan: ChangePlan, now: Timestamp) -> None:
         if plan.wake_at is None:
             return
         if plan.is_empty:  # at once would be a busy loop
@@ -255,7 +255,7 @@ class Controller:
         else:
             self._queue.add_at(entry, plan.wake_at)
 
-    def _reconcile(self, tx: Transaction, entry: Key) -> Plan | None:
+    def _reconcile(self, tx: Transaction, entry: Key) -> ChangePlan | None:
         number, key = entry
         reconciler = self._reconcilers[number]
         try:
@@ -291,8 +291,8 @@ class Controller:
 
 
 def with_limited_restarts(
-    plan: Plan, state: ClusterState, rates: WriteLimit, now: Timestamp, monotonic_s: float
-) -> Plan:
+    plan: ChangePlan, state: ClusterState, rates: WriteLimit, now: Timestamp, monotonic_s: float
+) -> ChangePlan:
     """Charge the restarts of a plan to `rates`, and let those beyond the limit start later.
 
     This concerns only the stacks of deploy tokens. A container that fails again and again writes to
@@ -332,5 +332,5 @@ def _paying_token(state: ClusterState, task: Task) -> DeployToken | None:
     return max(covering, key=lambda token: min(map(len, token.stacks)), default=None)
 
 
-def _changes_of(plan: Plan) -> tuple[Change, ...]:
+def _changes_of(plan: ChangePlan) -> tuple[Change, ...]:
     return *map(Deleted, plan.delete), *map(Updated, plan.update), *map(Created, plan.create)

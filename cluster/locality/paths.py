@@ -20,7 +20,7 @@ from collections.abc import Iterable, Iterator, Sequence
 from shlex import quote
 from typing import Final
 
-from cluster.locality.place import Place, condition_of
+from cluster.locality.place import AllowedNodes, condition_of
 from cluster.locality.places import suits
 from cluster.locality.storage import PathIndex, Storage, StorageMap, mounted_by, storage_map
 from cluster.model.cluster import Cluster
@@ -58,20 +58,20 @@ def binds(state: ClusterState, path: Storage, service: Service) -> bool:
     return service.follows_storage or bool(homes_of_path(state, path))
 
 
-def place_of_path(state: ClusterState, path: Storage, task: Task, now: Timestamp) -> Place:
+def place_of_path(state: ClusterState, path: Storage, task: Task, now: Timestamp) -> AllowedNodes:
     """Return where a task finds the data of a path."""
     nodes = nodes_of_path(state, path, task)
     found = {node_id: state.node(node_id) for node_id in nodes}
     if usable := {node.id: node for node in found.values() if node and node.accepts_tasks}:
         names = ", ".join(sorted(node.shown_name for node in usable.values()))
-        return Place(nodes=frozenset(usable), reason=f"{path} is on {names}")
+        return AllowedNodes(nodes=frozenset(usable), reason=f"{path} is on {names}")
     for node_id, node in found.items():
         condition = condition_of(node, now) if node else "was removed from the cluster"
-        return Place(
+        return AllowedNodes(
             refusal=f"{path} is on {nodes[node_id]}, which {condition}: to use that path on"
             f" another node, run `stack volume use {quote(path.name)} NODE`"
         )
-    return Place()
+    return AllowedNodes()
 
 
 def nodes_of_path(state: ClusterState, path: Storage, task: Task) -> dict[NodeId, str]:

@@ -12,7 +12,7 @@ DAY_NS: Final = 24 * 3600 * SECOND_NS
 ANYWHERE: Final[frozenset[NodeId]] = frozenset()
 
 
-class Place(ObjectStruct, frozen=True, kw_only=True, gc=False):
+class AllowedNodes(ObjectStruct, frozen=True, kw_only=True, gc=False):
     """Where a task may run: on any node if `nodes` is empty, on none with a `refusal`.
 
     Attributes:
@@ -35,12 +35,12 @@ class Place(ObjectStruct, frozen=True, kw_only=True, gc=False):
     remedy: str = ""
 
 
-def refused(problem: str, remedy: str) -> Place:
+def refused(problem: str, remedy: str) -> AllowedNodes:
     """Return the place of a task that runs nowhere until a person has applied the remedy."""
-    return Place(refusal=f"{problem}: {remedy}", problem=problem, remedy=remedy)
+    return AllowedNodes(refusal=f"{problem}: {remedy}", problem=problem, remedy=remedy)
 
 
-def common_place(places: Iterable[Place], way_out: str) -> Place:
+def common_place(places: Iterable[AllowedNodes], way_out: str) -> AllowedNodes:
     """Return what several places have in common; `way_out` is the advice if that is nothing."""
     allowed = ANYWHERE
     reasons = []
@@ -51,9 +51,9 @@ def common_place(places: Iterable[Place], way_out: str) -> Place:
             continue
         reasons.append(place.reason)
         if allowed and not allowed & place.nodes:
-            return Place(refusal=f"{' and '.join(reasons)}: {way_out}")
+            return AllowedNodes(refusal=f"{' and '.join(reasons)}: {way_out}")
         allowed = allowed & place.nodes if allowed else place.nodes
-    return Place(nodes=allowed, reason="; ".join(reasons))
+    return AllowedNodes(nodes=allowed, reason="; ".join(reasons))
 
 
 def condition_of(node: Node, now: Timestamp) -> str:

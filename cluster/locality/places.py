@@ -19,7 +19,7 @@ from functools import lru_cache
 from typing import NamedTuple
 
 from cluster.errors import InvalidArgument
-from cluster.locality.place import Place, common_place, condition_of
+from cluster.locality.place import AllowedNodes, common_place, condition_of
 from cluster.locality.restored import doubt_about
 from cluster.locality.storage import elsewhere_in, uses_of
 from cluster.model.constraint import node_fits
@@ -79,7 +79,7 @@ class VolumePlaces:
         for name in self.bound_volumes(task):
             self._placed[name] = task.node_id
 
-    def place_of(self, task: Task, without: Collection[str] = ()) -> Place:
+    def place_of(self, task: Task, without: Collection[str] = ()) -> AllowedNodes:
         """Return where a bound task may run, unless `hold_on` says that it must wait.
 
         The volumes `without` do not count.
@@ -138,7 +138,7 @@ class VolumePlaces:
 
     # -- one volume --------------------------------------------------------------------------
 
-    def _place_of_volume(self, name: str, task: Task) -> Place:
+    def _place_of_volume(self, name: str, task: Task) -> AllowedNodes:
         if doubt := doubt_about(self._state, name):
             return doubt
         if (home := self._homes.get(name)) is not None:
@@ -146,14 +146,14 @@ class VolumePlaces:
         for left in self._state.cluster.left_volumes if self._state.cluster else ():
             there = (n for n in self._nodes_with(name) if n.shown_name == left.node_name)
             if left.name == name and any(there):
-                return Place(
+                return AllowedNodes(
                     refusal=f"{left.node_name} has volume {name} as it was before a recovery: wait"
                     f" until that is set aside, or choose: `stack volume use {name} NODE`"
                 )
         having = [node for node in self._nodes_with(name) if not _has_only_given(node, name)]
         if len(having) > 1 and self._shares(task, name):
             names = ", ".join(sorted(node.shown_name for node in having))
-            return Place(
+            return AllowedNodes(
                 refusal=f"volume {name} is on several nodes ({names}), each with its own data:"
                 f" choose one with `stack volume use {name} NODE`"
             )
@@ -172,36 +172,40 @@ class VolumePlaces:
         if len(nodes) == 1:
             return self._on_node(name, nodes[0].id, task)
         names = ", ".join(sorted(node.shown_name for node in nodes))
-        return Place(
+        return AllowedNodes(
             nodes=frozenset(node.id for node in nodes),
             reason=f"volume {name} is on {names}" if nodes else "",
         )
 
-    def _on_home(self, name: str, home: VolumeHome, task: Task) -> Place:
+    def _on_home(self, name: str, home: VolumeHome, task: Task) -> AllowedNodes:
         if home.is_awaited:
-            return Place(
+            return AllowedNodes(
                 refusal=f"volume {name} is not restored yet: see `stack backup offsite ls`"
             )
         node = self._state.node(home.node_id)
         if node is None:
-            return Place(refusal=_removed(name, home.node_name), lost=name)
+            return AllowedNodes(refusal=_removed(name, home.node_name), lost=name)
         may_be_missing = home.may_create or home.content == "given"
         if not may_be_missing and node.status.state == "ready" and _lacks(node, name):
-            return Place(
+            return AllowedNodes(
                 refusal=f"volume {name} was on {node.shown_name} and is missing there: restore it, "
                 f"or begin with an empty one: `stack volume use {name} NODE`",
                 lost=name,
             )
         return self._on_node(name, node.id, task)
 
-    def _on_last(self, name: str, last: Task, task: Task) -> Place | None:
+    def _on_last(self, name: str, last: Task, task: Task) -> AllowedNodes | None:
         """Return the place of a volume without a home: the node of `last`, the slot's last task.
 
         Return None if that node does not tell where the data is.
         """
         node = self._state.node(last.node_id)
         if node is None:
-            return None if self._nodes_with(name) else Place(refusal=_removed(name, last.node_id))
+            return (
+                None
+                if self._nodes_with(name)
+                else AllowedNodes(refusal=_removed(name, last.node_id))
+            )
         is_gone = _lacks(node, name) and last.status.state.is_terminal
         # The report may be older than the volume, so the task leaves only for a reason.
         may_stay = node.spec.availability == "active" and suits(task.spec, node)
@@ -209,27 +213,27 @@ class VolumePlaces:
             return None
         return self._on_node(name, node.id, task)
 
-    def _on_node(self, name: str, node_id: NodeId, task: Task) -> Place:
+    def _on_node(self, name: str, node_id: NodeId, task: Task) -> AllowedNodes:
         node = self._state.node(node_id)
         if node is None:
-            return Place(refusal=_removed(name, node_id))
+            return AllowedNodes(refusal=_removed(name, node_id))
         where = f"volume {name} is on {node.shown_name}"
         if not node.accepts_tasks:
             refusal = f"{where}, which {condition_of(node, self._now)}"
             if node.status.state == "ready" and node.spec.availability == "drain":
                 refusal += f": `stack volume move {name} NODE` moves it to another node"
             if node.status.state != "down":
-                return Place(refusal=refusal)
+                return AllowedNodes(refusal=refusal)
             last_resort = (
                 f"bring {node.shown_name} back, or begin without its data:"
                 f" `stack volume use {name} NODE`"
             )
-            return Place(refusal=refusal, lost=name, last_resort=last_resort)
+            return AllowedNodes(refusal=refusal, lost=name, last_resort=last_resort)
         if self._is_still_used(name, node_id, task):
-            return Place(refusal=f"{where}, where another task still uses it", is_brief=True)
+            return AllowedNodes(refusal=f"{where}, where another task still uses it", is_brief=True)
         if self._state.cluster is not None and name in self._state.cluster.anonymous_volumes:
             where += f": `stack volume move {name} NODE` moves it to another node"
-        return Place(nodes=frozenset({node_id}), reason=where)
+        return AllowedNodes(nodes=frozenset({node_id}), reason=where)
 
     # -- evidence ----------------------------------------------------------------------------
 
@@ -324,13 +328,13 @@ def _nodes_by_volume(nodes: Table[Node]) -> Mapping[str, list[Node]]:
     return found
 
 
-def _waiting_for_report(name: str, node: Node) -> Place:
+def _waiting_for_report(name: str, node: Node) -> AllowedNodes:
     is_down = node.status.state == "down"
     problem = f"{node.shown_name} may have volume {name}, but has not reported its volumes"
     if is_down:
         problem += " and is down"
     way_out = f"see `stack cluster doctor`, or choose a node with `stack volume use {name} NODE`"
-    return Place(refusal=f"{problem}: {way_out}", is_brief=not is_down)
+    return AllowedNodes(refusal=f"{problem}: {way_out}", is_brief=not is_down)
 
 
 def _lacks(node: Node, name: str) -> bool:

@@ -20,7 +20,7 @@ from typing import Final, NamedTuple
 from msgspec.structs import replace
 
 from cluster.locality.left_volumes import LEFT_FORMAT, is_left_on, with_left
-from cluster.locality.place import Place, condition_of
+from cluster.locality.place import AllowedNodes, condition_of
 from cluster.locality.places import suits
 from cluster.locality.restored import doubt_about
 from cluster.locality.storage import Storage, StorageGroup, mounted_by, storage_map, uses_of
@@ -52,7 +52,7 @@ class Renewal(NamedTuple):
     """
 
     volumes: tuple[str, ...] = ()
-    place: Place = Place()
+    place: AllowedNodes = AllowedNodes()
     users: tuple[Task, ...] = ()
 
 
@@ -198,7 +198,7 @@ def _may_take(node: Node, group: StorageGroup, anchors: frozenset[NodeId]) -> bo
 
 def _refusal_for_kept_data(
     state: ClusterState, kept: Mapping[Storage, frozenset[NodeId]], now: Timestamp
-) -> Place:
+) -> AllowedNodes:
     """Return the refusal for a task whose group needs data on a node that cannot take it."""
     storage = min(kept)
     node = state.node(min(kept[storage]))
@@ -207,7 +207,7 @@ def _refusal_for_kept_data(
         where = f"{node.shown_name}, which does not meet the constraints of all their services"
     elif node is not None:
         where = f"{node.shown_name}, which {condition_of(node, now)}"
-    return Place(
+    return AllowedNodes(
         refusal=f"it runs with the tasks that need {storage}, and that is on {where}",
         lost=storage.name if storage.kind == "volume" and _is_away(node) else "",
     )
@@ -215,31 +215,33 @@ def _refusal_for_kept_data(
 
 def _without_old_copies(
     state: ClusterState, leaving: Mapping[str, VolumeHome], targets: Sequence[Node]
-) -> Place:
+) -> AllowedNodes:
     """Return the place of those `targets` that have no old copy of a leaving volume."""
     obstacles = {node.id: _old_copy_on(state, leaving, node) for node in targets}
     free = frozenset(node_id for node_id, place in obstacles.items() if not place.refusal)
     if not free:
         return max(obstacles.values(), key=lambda place: place.is_brief)
     if len(free) == sum(node.accepts_tasks for node in state.nodes):
-        return Place()
-    return Place(nodes=free, reason=f"volume {min(leaving)} is made anew")
+        return AllowedNodes()
+    return AllowedNodes(nodes=free, reason=f"volume {min(leaving)} is made anew")
 
 
-def _old_copy_on(state: ClusterState, leaving: Mapping[str, VolumeHome], node: Node) -> Place:
+def _old_copy_on(
+    state: ClusterState, leaving: Mapping[str, VolumeHome], node: Node
+) -> AllowedNodes:
     assert state.cluster is not None
     for name in leaving:
         if is_left_on(state.cluster, name, node):
             refusal = f"{node.shown_name} has a former volume {name}, which is being set aside"
-            return Place(refusal=refusal, is_brief=True)
+            return AllowedNodes(refusal=refusal, is_brief=True)
     for volume in node.volumes or ():
         if volume.name in leaving and volume.content not in UNWRITTEN:
             remove = f"stack volume rm --node {quote(node.shown_name)} {volume.name}"
-            return Place(
+            return AllowedNodes(
                 refusal=f"volume {volume.name} cannot be made anew on {node.shown_name}, which has"
                 f" other data of that name: `{remove}` deletes that"
             )
-    return Place()
+    return AllowedNodes()
 
 
 def _reason_to_wait(state: ClusterState, name: str, home: VolumeHome, now: Timestamp) -> Renewal:
@@ -258,30 +260,32 @@ def _reason_to_wait(state: ClusterState, name: str, home: VolumeHome, now: Times
         return Renewal()
     where = f"volume {name} is made anew once {node.shown_name}"
     if live := [t for t in users if TaskState.ASSIGNED <= t.status.state <= TaskState.RUNNING]:
-        place = Place(refusal=f"{where} has stopped {live[0].name}", is_brief=True)
+        place = AllowedNodes(refusal=f"{where} has stopped {live[0].name}", is_brief=True)
         lasting = (task for task in live if task.one_off is None and not task.is_of_job)
         return Renewal(place=place, users=tuple(task for task in lasting if task.is_wanted))
     until = max((after(task.meta.updated_at, REPORT_NS) for task in users), default=now)
     if until > now:
         refusal = f"{where} has reported the last writes"
-        return Renewal(place=Place(refusal=refusal, is_brief=True, until=until))
+        return Renewal(place=AllowedNodes(refusal=refusal, is_brief=True, until=until))
     return Renewal()
 
 
-def _refusal_until_move(name: str, node: Node, now: Timestamp) -> Place:
+def _refusal_until_move(name: str, node: Node, now: Timestamp) -> AllowedNodes:
     """Return the refusal that keeps a volume on a drained node until a user moves it.
 
     No service used the volume when the node was drained, so nobody was warned of the loss.
     """
     where = f"volume {name} is on {node.shown_name}, which {condition_of(node, now)}"
-    return Place(refusal=f"{where}: `stack volume move {name} NODE` moves it to another node")
+    return AllowedNodes(
+        refusal=f"{where}: `stack volume move {name} NODE` moves it to another node"
+    )
 
 
-def _refusal_during_reboot(name: str, node: Node, now: Timestamp) -> Place:
+def _refusal_during_reboot(name: str, node: Node, now: Timestamp) -> AllowedNodes:
     until = after(node.status.since, REBOOT_NS)
     if node.status.state != "down" or until <= now:
-        return Place()
-    return Place(
+        return AllowedNodes()
+    return AllowedNodes(
         refusal=f"volume {name} is on {node.shown_name}, which {condition_of(node, now)}: unless it"
         f" is back within {REBOOT_NS // SECOND_NS} seconds, the task starts on another node"
         " without it",

@@ -25,7 +25,7 @@ from typing import Final
 from msgspec.structs import replace
 
 from cluster.errors import FailedPrecondition
-from cluster.locality.place import Place, refused
+from cluster.locality.place import AllowedNodes, refused
 from cluster.locality.storage import Storage, storage_map
 from cluster.model.node import Node
 from cluster.model.task import Task
@@ -39,7 +39,7 @@ from stack.engine_api.wording import name_some
 _NAMED: Final = 10
 
 
-def doubt_about(state: ClusterState, name: str) -> Place | None:
+def doubt_about(state: ClusterState, name: str) -> AllowedNodes | None:
     """Return why the cluster cannot know where a volume's newest data is; None if it can."""
     if state.cluster is None or not state.cluster.generation:  # never restored
         return None
@@ -52,7 +52,7 @@ def doubt_about(state: ClusterState, name: str) -> Place | None:
         where = f"volume {name} may have newer data on {_listed(missing)} than the backup recorded"
         gone = [node for node in missing if node.status.state == "down"]
         if not gone:
-            return Place(refusal=f"{where}: its volumes are not reported yet", is_brief=True)
+            return AllowedNodes(refusal=f"{where}: its volumes are not reported yet", is_brief=True)
         return refused(where, way_to_reports(state, gone))
     having = _nodes_with(state, name, home)
     if home is not None and all(node.id == home.node_id for node in having):
@@ -149,7 +149,7 @@ def name_for_commands(state: ClusterState, node: Node) -> str:
 
 def _waiting_for_choice(
     state: ClusterState, name: str, home: VolumeHome | None, having: Sequence[Node]
-) -> Place:
+) -> AllowedNodes:
     """Return the refusal that asks which of some nodes has the newest data of a volume."""
     choices = " or ".join(
         f"`stack volume use {name} {name_for_commands(state, node)}`" for node in having[:_NAMED]

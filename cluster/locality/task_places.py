@@ -22,7 +22,7 @@ from cluster.locality.paths import (
     nodes_of_path,
     place_of_path,
 )
-from cluster.locality.place import Place, common_place, condition_of
+from cluster.locality.place import AllowedNodes, common_place, condition_of
 from cluster.locality.places import VolumePlaces, suits
 from cluster.locality.renewal import Renewal, renewal_of
 from cluster.locality.restored import has_begun_in_doubt
@@ -88,7 +88,7 @@ class TaskPlaces:
                 for key in (storage, self.storages.group_of(storage).storage):
                     self._placed[key].add(task.node_id)
 
-    def place_of(self, task: Task) -> Place:
+    def place_of(self, task: Task) -> AllowedNodes:
         """Return where a task may run, unless `VolumePlaces.hold_on` says that it must wait."""
         paths = [one for one in self.needs_of(task) if one.kind == "path"]
         renewal = self.renewal_for(task)
@@ -148,7 +148,7 @@ class TaskPlaces:
             self._suited[group.storage] = list(nodes)
         return self._suited[group.storage]
 
-    def _in_group(self, group: StorageGroup, task: Task, own: Place) -> Place:
+    def _in_group(self, group: StorageGroup, task: Task, own: AllowedNodes) -> AllowedNodes:
         """Narrow a task's `own` place to the nodes on which its whole group can run.
 
         Nodes where other tasks of the group run, or were just placed, are preferred.
@@ -167,8 +167,8 @@ class TaskPlaces:
         if len(nodes) == 1:
             reason += f" on {nodes[0].shown_name}"
             if not nodes[0].accepts_tasks:
-                return Place(refusal=f"{reason}, which {condition_of(nodes[0], self._now)}")
-        return Place(nodes=frozenset(node.id for node in nodes), reason=reason)
+                return AllowedNodes(refusal=f"{reason}, which {condition_of(nodes[0], self._now)}")
+        return AllowedNodes(nodes=frozenset(node.id for node in nodes), reason=reason)
 
     def _with_data(self, group: StorageGroup) -> list[Node]:
         """Return the nodes that suit a group, and have all its volumes and paths that exist."""

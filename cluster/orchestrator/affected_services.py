@@ -23,7 +23,7 @@ from cluster.orchestrator.scheduled_services import is_scheduled
 from cluster.orchestrator.slot_reconciler import SlotReconciler
 from cluster.orchestrator.slots import Slot, SlotKey
 from cluster.orchestrator.update_failures import fails_completed_update, is_in_progress, is_paused
-from cluster.store.change import NOTHING, Change, Deleted, Plan
+from cluster.store.change import NOTHING, Change, ChangePlan, Deleted
 from cluster.store.state import ClusterState
 from stack.engine_api.extensions import dependencies_of
 
@@ -74,14 +74,14 @@ class SlotKeys(ServiceKeys, ABC):
     @abstractmethod
     def plan_service(
         self, state: ClusterState, stored: Service, now: Timestamp, new_id: NewId
-    ) -> Plan:
+    ) -> ChangePlan:
         """Plan all slots of a service."""
 
     @abstractmethod
-    def plan_slot(self, reconciler: SlotReconciler, place: str) -> Plan:
+    def plan_slot(self, reconciler: SlotReconciler, place: str) -> ChangePlan:
         """Plan one slot, as `plan_service` would."""
 
-    def reconcile(self, state: ClusterState, key: str, now: Timestamp, new_id: NewId) -> Plan:
+    def reconcile(self, state: ClusterState, key: str, now: Timestamp, new_id: NewId) -> ChangePlan:
         service_id, _, place = key.partition(" ")
         if (service := self.find(state, service_id)) is None:
             return NOTHING
@@ -102,7 +102,7 @@ class SlotKeys(ServiceKeys, ABC):
 
     def _plan_through_rollback(
         self, state: ClusterState, stored: Service, now: Timestamp, new_id: NewId
-    ) -> Plan:
+    ) -> ChangePlan:
         """Plan a service, and plan it anew if that rolls it back to a spec with steps left.
 
         Whether one task must first run the `pre_start` steps was decided for the stored spec.
@@ -120,7 +120,7 @@ class SlotKeys(ServiceKeys, ABC):
         return replace(plan, update=(*plan.update, changed))
 
 
-def _service_in(plan: Plan) -> Service | None:
+def _service_in(plan: ChangePlan) -> Service | None:
     """Return the service as a plan stores it, None if the plan leaves it as it is."""
     return next((item for item in plan.update if isinstance(item, Service)), None)
 

@@ -29,7 +29,7 @@ from cluster.model.service import Service
 from cluster.model.task import Task
 from cluster.model.task_state import TaskState, Writer, may_move
 from cluster.model.units import Timestamp
-from cluster.store.change import NOTHING, Change, Deleted, Plan
+from cluster.store.change import NOTHING, Change, ChangePlan, Deleted
 from cluster.store.state import ClusterState, wanted_key
 from stack.engine_api.rollout_rules import REJECTED_BY_ENFORCER
 
@@ -59,7 +59,7 @@ class ConstraintEnforcer:
     def all_keys(self, state: ClusterState) -> Iterable[str]:
         return [node.id for node in state.nodes]
 
-    def reconcile(self, state: ClusterState, key: str, now: Timestamp, new_id: NewId) -> Plan:
+    def reconcile(self, state: ClusterState, key: str, now: Timestamp, new_id: NewId) -> ChangePlan:
         node = state.node(NodeId(key))
         if node is None or not node.accepts_tasks:
             return NOTHING
@@ -73,7 +73,7 @@ class ConstraintEnforcer:
         for task in tasks:
             if task.id not in rejected and places.is_misplaced(task):
                 rejected[task.id] = _rejected(task, now, NOT_WITH_ITS_DATA)
-        return Plan(update=tuple(rejected.values()))
+        return ChangePlan(update=tuple(rejected.values()))
 
 
 def _with_group(state: ClusterState, service: Service) -> set[ServiceId]:

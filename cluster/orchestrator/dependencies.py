@@ -30,12 +30,12 @@ from cluster.model.units import Timestamp
 from cluster.orchestrator.outdated_tasks import present_tasks
 from cluster.orchestrator.pre_start import has_surely_begun, is_first_task
 from cluster.orchestrator.update_failures import is_in_progress, is_paused, is_rollback
-from cluster.store.change import NOTHING, Plan
+from cluster.store.change import NOTHING, ChangePlan
 from cluster.store.state import ClusterState
 from stack.engine_api.extensions import Condition, Dependency, dependencies_of
 from stack.engine_api.well_known import EXTENSION_LABEL
 
-PlanService = Callable[[ClusterState, Service, Timestamp, NewId, Collection[TaskId]], Plan]
+PlanService = Callable[[ClusterState, Service, Timestamp, NewId, Collection[TaskId]], ChangePlan]
 """Plans a service as its reconciler does, but without some of its tasks."""
 
 _PHRASES: dict[Condition, str] = {
@@ -64,7 +64,7 @@ def plan_running_spec(
     now: Timestamp,
     new_id: NewId,
     without: Collection[TaskId] = (),
-) -> Plan:
+) -> ChangePlan:
     """Plan the tasks of a service as if it still had the spec of its newest wanted ones.
 
     Changes of the service itself are dropped. Tasks in `without`, and those that still run the
@@ -132,7 +132,7 @@ def _with_spec_of(task: Task, service: Service, replicas: int) -> Service:
     return replace(service, spec=spec, spec_version=task.spec_version, update_status=None)
 
 
-def _ends_version(planned: Plan, wanted: Collection[Task]) -> bool:
+def _ends_version(planned: ChangePlan, wanted: Collection[Task]) -> bool:
     """Whether a plan shuts down all `wanted` tasks of a spec version, and creates no other."""
     stopped = {task.id for task in planned.update if isinstance(task, Task) and not task.is_wanted}
     return not planned.create and all(task.id in stopped for task in wanted)

@@ -22,7 +22,7 @@ from cluster.orchestrator.rolling_update import RollingUpdate
 from cluster.orchestrator.slot_reconciler import SlotReconciler
 from cluster.orchestrator.slots import Slot, SlotKey, group, plan_of
 from cluster.orchestrator.update_failures import is_paused, with_failure_action
-from cluster.store.change import Plan
+from cluster.store.change import ChangePlan
 from cluster.store.state import ClusterState
 
 
@@ -33,7 +33,7 @@ def plan_first_task(
     nodes: Sequence[SlotKey],
     now: Timestamp,
     new_id: NewId,
-) -> Plan:
+) -> ChangePlan:
     """Return the plan of a service with steps left.
 
     `plan` plans the tasks of the old spec. `nodes` are those that can take a task of a global
@@ -70,7 +70,7 @@ def plan_first_task(
     changed = () if service == stored else (service,)
     own = plan_of((superseded, *slots.values()), reconciler.wake_times, now, *changed)
     wake_at = min((one.wake_at for one in (others, own) if one.wake_at is not None), default=None)
-    return Plan(
+    return ChangePlan(
         create=others.create + own.create, update=others.update + own.update, wake_at=wake_at
     )
 

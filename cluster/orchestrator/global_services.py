@@ -26,7 +26,7 @@ from cluster.orchestrator.rolling_update import SERVICE_WRITES, RollingUpdate
 from cluster.orchestrator.slot_reconciler import SlotReconciler
 from cluster.orchestrator.slots import Slot, group, plan_of
 from cluster.orchestrator.update_failures import with_failure_action
-from cluster.store.change import Plan
+from cluster.store.change import ChangePlan
 from cluster.store.state import ClusterState
 
 
@@ -39,7 +39,7 @@ class GlobalServices(SlotKeys):
 
     def plan_service(
         self, state: ClusterState, stored: Service, now: Timestamp, new_id: NewId
-    ) -> Plan:
+    ) -> ChangePlan:
         if unmet_dependencies(state, stored):
             return plan_running_spec(state, stored, self._plan, now, new_id)
         if has_steps_left(state, stored):
@@ -49,7 +49,7 @@ class GlobalServices(SlotKeys):
                 return plan_first_task(state, stored, self._plan, nodes, now, new_id)
         return self._plan(state, stored, now, new_id)
 
-    def plan_slot(self, reconciler: SlotReconciler, place: str) -> Plan:
+    def plan_slot(self, reconciler: SlotReconciler, place: str) -> ChangePlan:
         slot = Slot(NodeId(place), reconciler.state.tasks_of_service(reconciler.service.id, place))
         _reconcile_on_node(reconciler, slot)
         return plan_of([slot], reconciler.wake_times, reconciler.now)
@@ -61,7 +61,7 @@ class GlobalServices(SlotKeys):
         now: Timestamp,
         new_id: NewId,
         without: Collection[TaskId] = (),
-    ) -> Plan:
+    ) -> ChangePlan:
         every = group(t for t in state.tasks_of_service(stored.id) if t.id not in without)
         service = with_failure_action(state, stored, every.values(), now)
         fitting = fitting_nodes(state, service)

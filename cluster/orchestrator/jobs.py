@@ -27,7 +27,7 @@ from cluster.orchestrator.pre_start import has_steps_left, may_run_steps
 from cluster.orchestrator.replicated_services import MAX_NEW_SLOTS
 from cluster.orchestrator.slot_reconciler import SlotReconciler
 from cluster.orchestrator.slots import TASK_WRITES, Slot, SlotKey, group, plan_of
-from cluster.store.change import NOTHING, Plan
+from cluster.store.change import NOTHING, ChangePlan
 from cluster.store.state import ClusterState
 
 
@@ -40,12 +40,12 @@ class Jobs(SlotKeys):
 
     def plan_service(
         self, state: ClusterState, stored: Service, now: Timestamp, new_id: NewId
-    ) -> Plan:
+    ) -> ChangePlan:
         if unmet_dependencies(state, stored):
             return NOTHING
         return JobRun(state, stored, now, new_id).plan()
 
-    def plan_slot(self, reconciler: SlotReconciler, place: str) -> Plan:
+    def plan_slot(self, reconciler: SlotReconciler, place: str) -> ChangePlan:
         run = JobRun(reconciler.state, reconciler.service, reconciler.now, reconciler.new_id, place)
         return run.plan()
 
@@ -69,7 +69,7 @@ class JobRun:
         # The job has only one task until that has run the `pre_start` steps.
         self._has_steps_left = has_steps_left(state, service)
 
-    def plan(self) -> Plan:
+    def plan(self) -> ChangePlan:
         for slot in self._earlier.values():
             self._end_earlier_iteration(slot)
         if self._service.spec.is_global:

@@ -32,7 +32,7 @@ from cluster.orchestrator.update_failures import (
     is_in_progress,
     with_failure_action,
 )
-from cluster.store.change import Plan
+from cluster.store.change import ChangePlan
 from cluster.store.state import ClusterState
 
 MAX_NEW_SLOTS = 250
@@ -48,14 +48,14 @@ class ReplicatedServices(SlotKeys):
 
     def plan_service(
         self, state: ClusterState, stored: Service, now: Timestamp, new_id: NewId
-    ) -> Plan:
+    ) -> ChangePlan:
         if unmet_dependencies(state, stored):
             return plan_running_spec(state, stored, self._plan, now, new_id)
         if stored.spec.replicas and has_steps_left(state, stored):
             return plan_first_task(state, stored, self._plan, (), now, new_id)
         return self._plan(state, stored, now, new_id)
 
-    def plan_slot(self, reconciler: SlotReconciler, place: str) -> Plan:
+    def plan_slot(self, reconciler: SlotReconciler, place: str) -> ChangePlan:
         slot = Slot(int(place), reconciler.state.tasks_of_service(reconciler.service.id, place))
         if slot.tasks:  # otherwise the service was scaled down
             reconciler.reconcile(slot)
@@ -68,7 +68,7 @@ class ReplicatedServices(SlotKeys):
         now: Timestamp,
         new_id: NewId,
         without: Collection[TaskId] = (),
-    ) -> Plan:
+    ) -> ChangePlan:
         """Plan all slots of a service, as if the tasks in `without` did not exist."""
         tasks = [t for t in state.tasks_of_service(stored.id) if t.id not in without]
         service = stored

@@ -26,7 +26,7 @@ from cluster.model.units import SECOND_NS, Timestamp, after
 from cluster.orchestrator import update_failures
 from cluster.orchestrator.slot_reconciler import SlotReconciler
 from cluster.orchestrator.slots import TASK_WRITES, Slot, plan_of
-from cluster.store.change import Plan
+from cluster.store.change import ChangePlan
 from stack.engine_api.docker_phrases import ROLLBACK_COMPLETED, UPDATE_COMPLETED
 
 TRIAL_NS = 2 * SECOND_NS
@@ -64,7 +64,7 @@ class RollingUpdate:
         *,
         kept: Sequence[Slot] = (),
         may_finish: bool = True,
-    ) -> Plan:
+    ) -> ChangePlan:
         """Reconcile every slot, and replace as many outdated tasks as may be in flight.
 
         Args:

@@ -13,7 +13,7 @@ from cluster.model.ids import NodeId
 from cluster.model.task import Task
 from cluster.model.task_state import TaskState, Writer, may_move
 from cluster.model.units import Timestamp
-from cluster.store.change import Plan, StoredObject
+from cluster.store.change import ChangePlan, StoredObject
 
 SlotKey = int | NodeId
 """A slot number (from 1 for replicated services, from 0 for jobs), or the node of a global one."""
@@ -103,10 +103,10 @@ def group(tasks: Iterable[Task]) -> dict[SlotKey, Slot]:
 
 def plan_of(
     slots: Iterable[Slot], wake_times: Iterable[Timestamp], now: Timestamp, *others: StoredObject
-) -> Plan:
+) -> ChangePlan:
     """Return the changes of slots and other objects as a plan, with the next time after `now`."""
     slots = tuple(slots)
-    return Plan(
+    return ChangePlan(
         create=tuple(task for slot in slots for task in slot.created),
         update=(*(task for slot in slots for task in slot.updated), *others),
         wake_at=min((wake for wake in wake_times if wake > now), default=None),

@@ -33,7 +33,7 @@ from cluster.orchestrator.outdated_tasks import OutdatedCheck
 from cluster.orchestrator.restart_policy import is_attempt, policy_of
 from cluster.orchestrator.slot_reconciler import stop_deadline
 from cluster.orchestrator.slots import TASK_WRITES, Slot, group, with_desired_state
-from cluster.store.change import NOTHING, Change, Created, Deleted, Plan
+from cluster.store.change import NOTHING, Change, ChangePlan, Created, Deleted
 from cluster.store.state import ClusterState, live_key
 
 ORPHANED_AFTER_NS = 24 * 3600 * SECOND_NS
@@ -73,7 +73,7 @@ class TaskReaper:
     def all_keys(self, state: ClusterState) -> Iterable[str]:
         return sorted({*state.tasks.index("service"), *(s.id for s in state.services)})
 
-    def reconcile(self, state: ClusterState, key: str, now: Timestamp, new_id: NewId) -> Plan:
+    def reconcile(self, state: ClusterState, key: str, now: Timestamp, new_id: NewId) -> ChangePlan:
         reaping = _Reaping(state, now)
         service_id, _, place = key.partition(" ")
         if place and service_id not in state.services:
@@ -129,8 +129,8 @@ class _Reaping:
         self._wakes: list[Timestamp] = []
         self.is_present = functools.cache(functools.partial(_is_present, state))
 
-    def plan(self) -> Plan:
-        return Plan(
+    def plan(self) -> ChangePlan:
+        return ChangePlan(
             update=tuple(t for t in self._updated.values() if t.id not in self._deleted),
             delete=tuple(self._deleted.values()),
             wake_at=min(self._wakes, default=None),

@@ -21,7 +21,7 @@ from cluster.store.state import ClusterState
 LAST_MANAGER = "attempting to demote the last manager of the swarm"
 
 
-class Group(ObjectStruct, frozen=True, kw_only=True, gc=False):
+class RaftGroup(ObjectStruct, frozen=True, kw_only=True, gc=False):
     """The Raft group as its leader sees it."""
 
     own_id: int  # the leader's raft ID
@@ -69,7 +69,7 @@ class Wait(ObjectStruct, frozen=True, kw_only=True, gc=False):
 Step = BecomeManager | BecomeWorker | UpdateAddress | ChangeMembers | TransferLeadership | Wait
 
 
-def next_step(state: ClusterState, group: Group) -> Step | None:
+def next_step(state: ClusterState, group: RaftGroup) -> Step | None:
     """Return the next step, None if all roles are as wanted.
 
     Nodes are checked in the order of their IDs. A step that has to wait does not block those of
@@ -85,7 +85,7 @@ def next_step(state: ClusterState, group: Group) -> Step | None:
     return _orphan_removal(state, group) or waiting
 
 
-def quorum_refusal(group: Group, raft_id: int) -> str | None:
+def quorum_refusal(group: RaftGroup, raft_id: int) -> str | None:
     """Return why a member must not be removed, None if it may.
 
     A majority of the remaining voters must be reachable.
@@ -100,7 +100,7 @@ def quorum_refusal(group: Group, raft_id: int) -> str | None:
     return None
 
 
-def _step_for(node: Node, group: Group) -> Step | None:
+def _step_for(node: Node, group: RaftGroup) -> Step | None:
     status = node.manager_status
     if node.spec.role == "worker":
         return _demotion(node, group) if node.role == "manager" or status else None
@@ -123,7 +123,7 @@ def _step_for(node: Node, group: Group) -> Step | None:
     return None
 
 
-def _demotion(node: Node, group: Group) -> Step:
+def _demotion(node: Node, group: RaftGroup) -> Step:
     status = node.manager_status
     if status is None or status.raft_id not in group.conf.members:
         return BecomeWorker(node_id=node.id)
@@ -136,7 +136,7 @@ def _demotion(node: Node, group: Group) -> Step:
     return ChangeMembers(conf=_without(group.conf, status.raft_id))
 
 
-def _orphan_removal(state: ClusterState, group: Group) -> Step | None:
+def _orphan_removal(state: ClusterState, group: RaftGroup) -> Step | None:
     """Return the step that removes a member whose node no longer exists, if there is one."""
     for raft_id in group.conf.members:
         if state.manager(raft_id) is None and raft_id != group.own_id:

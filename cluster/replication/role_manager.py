@@ -24,9 +24,9 @@ IDLE_INTERVAL_S: Final = 5.0
 """The polling interval while there is nothing to do."""
 
 
-def group_of(raft: Driver) -> role_changes.Group:
+def group_of(raft: Driver) -> role_changes.RaftGroup:
     """Return the current state of the group."""
-    return role_changes.Group(
+    return role_changes.RaftGroup(
         own_id=raft.raft_id,
         conf=raft.conf,
         reachable=raft.tracker.reachable(),

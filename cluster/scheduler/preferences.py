@@ -17,7 +17,7 @@ from collections.abc import Iterable, Mapping, Sequence
 from cluster.model.constraint import attribute
 from cluster.model.ids import ServiceId
 from cluster.scheduler.node_load import NodeLoad
-from cluster.scheduler.ranking import Accepts, EmptiestFirst, Group, NodePicker
+from cluster.scheduler.ranking import Accepts, EmptiestFirst, NodePicker, RankingCriteria
 
 Path = tuple[str, ...]
 """Label values from the root down; '' for a node without the label."""
@@ -54,7 +54,7 @@ class Tree:
 class GroupPicker:
     """Picks nodes for one group of tasks; a context manager, as it borrows the tree."""
 
-    def __init__(self, group: Group, tree: Tree, counts: Mapping[Path, int]) -> None:
+    def __init__(self, group: RankingCriteria, tree: Tree, counts: Mapping[Path, int]) -> None:
         """Pick among the nodes of `tree`, where the service has `counts` tasks in each branch."""
         self.counts = counts
         self._group = group

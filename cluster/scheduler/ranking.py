@@ -33,7 +33,7 @@ Failures = Mapping[NodeId, int]
 """Nodes with many recent failures, and how many."""
 
 
-class Group(NamedTuple):
+class RankingCriteria(NamedTuple):
     """What ranks nodes for tasks of one service and spec version."""
 
     service_id: ServiceId
@@ -80,7 +80,7 @@ class NodePicker:
     service, with the same result.
     """
 
-    def __init__(self, group: Group, order: EmptiestFirst) -> None:
+    def __init__(self, group: RankingCriteria, order: EmptiestFirst) -> None:
         """Pick among the nodes of `order`, from which nothing else takes before `close`."""
         self._group = group
         self._order = order
@@ -121,7 +121,7 @@ class Ranking:
     `allowance_nodes`.
     """
 
-    def __init__(self, group: Group, loads: Iterable[NodeLoad]) -> None:
+    def __init__(self, group: RankingCriteria, loads: Iterable[NodeLoad]) -> None:
         self._allowance_nodes = group.allowance_nodes
         self._heap = [
             (

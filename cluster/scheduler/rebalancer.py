@@ -21,7 +21,7 @@ from cluster.model.task_state import TaskState
 from cluster.model.units import Timestamp
 from cluster.scheduler.node_set import LoadCache
 from cluster.scheduler.task_moves import is_settled, task_to_move
-from cluster.store.change import NOTHING, Change, Plan, StoredObject
+from cluster.store.change import NOTHING, Change, ChangePlan, StoredObject
 from cluster.store.state import ClusterState
 from stack.engine_api.well_known import REBALANCE_LABEL
 
@@ -55,7 +55,7 @@ class Rebalancer:
     def all_keys(self, state: ClusterState) -> Iterable[str]:
         return (SPREAD,)
 
-    def reconcile(self, state: ClusterState, key: str, now: Timestamp, new_id: NewId) -> Plan:
+    def reconcile(self, state: ClusterState, key: str, now: Timestamp, new_id: NewId) -> ChangePlan:
         cluster = state.cluster
         if cluster is None:
             return NOTHING
@@ -63,7 +63,7 @@ class Rebalancer:
         moving = [task for task in marked if task.is_active]
         unmarked = tuple(replace(task, is_moving=False) for task in moving)
         if not _is_requested(cluster):
-            return Plan(update=unmarked)
+            return ChangePlan(update=unmarked)
         progress = _progress(cluster)
         for task in moving:
             if why := _failure(state, task):
@@ -73,7 +73,9 @@ class Rebalancer:
             return _progress_plan(cluster, progress, [])
         return self._plan_next_move(state, cluster, progress)
 
-    def _plan_next_move(self, state: ClusterState, cluster: Cluster, progress: Rebalancing) -> Plan:
+    def _plan_next_move(
+        self, state: ClusterState, cluster: Cluster, progress: Rebalancing
+    ) -> ChangePlan:
         """Plan the next move, or a wait for unsettled services, or the end of the rebalancing."""
         services = [service for service in state.services if _may_move(state, service)]
         settled = [s for s in services if is_settled(state, s)]
@@ -113,11 +115,11 @@ def _progress(cluster: Cluster) -> Rebalancing:
     return last if last is not None and last.request == request else Rebalancing(request=request)
 
 
-def _progress_plan(cluster: Cluster, progress: Rebalancing, tasks: Iterable[Task]) -> Plan:
+def _progress_plan(cluster: Cluster, progress: Rebalancing, tasks: Iterable[Task]) -> ChangePlan:
     changed: list[StoredObject] = list(tasks)
     if progress != cluster.rebalancing:
         changed.append(replace(cluster, rebalancing=progress))
-    return Plan(update=tuple(changed))
+    return ChangePlan(update=tuple(changed))
 
 
 def _awaits_replacement(state: ClusterState, moved: Task) -> bool:

@@ -45,7 +45,7 @@ from cluster.locality.anonymous import has_anonymous, node_of_unwritten
 from cluster.locality.claims import with_claims
 from cluster.locality.former_writers import FormerWriters
 from cluster.locality.left_directories import why_outdated
-from cluster.locality.place import Place
+from cluster.locality.place import AllowedNodes
 from cluster.locality.renewal import runs_left_with, with_renewed
 from cluster.locality.runs import tasks_at_work, why_not_beside, written_alone
 from cluster.locality.storage import Storage, StorageGroup, has_storage_of_slots, may_have_storage
@@ -69,9 +69,9 @@ from cluster.scheduler.filters import (
 from cluster.scheduler.node_load import NodeLoad
 from cluster.scheduler.node_set import LoadCache, NodeSet
 from cluster.scheduler.preferences import GroupPicker, Tree
-from cluster.scheduler.ranking import Accepts, Group, RecentFailures
+from cluster.scheduler.ranking import Accepts, RankingCriteria, RecentFailures
 from cluster.scheduler.requirements import NodeRequirements, Requirements, requirements_of
-from cluster.store.change import NOTHING, Change, Deleted, Plan, Updated
+from cluster.store.change import NOTHING, Change, ChangePlan, Deleted, Updated
 from cluster.store.state import ClusterState
 from stack.engine_api.docker_phrases import NO_SUITABLE_NODE
 
@@ -120,7 +120,7 @@ class Scheduler:
     def all_keys(self, state: ClusterState) -> Iterable[str]:
         return (PENDING_TASKS,)
 
-    def reconcile(self, state: ClusterState, key: str, now: Timestamp, new_id: NewId) -> Plan:
+    def reconcile(self, state: ClusterState, key: str, now: Timestamp, new_id: NewId) -> ChangePlan:
         waiting = state.tasks.find("state", TaskState.PENDING.name)
         pending = [task for task in waiting if task.is_wanted]
         return _Pass(state, pending, now, self._cache, self._offers).plan() if pending else NOTHING
@@ -229,7 +229,7 @@ class _Pass:
         )
         self._confirmed = replace(self._assigned, message=CONFIRMED_MESSAGE)
 
-    def plan(self) -> Plan:
+    def plan(self) -> ChangePlan:
         """Decide on all tasks, in the order that the module's docstring gives."""
         pending = [task for task in self._pending if not self._refuse_if_data_unready(task)]
         preassigned = [task for task in pending if task.node_id]
@@ -249,7 +249,7 @@ class _Pass:
         changed: list[Task | Cluster] = [*self._updated, *self._stopped.values()]
         if cluster is not None:
             changed.append(cluster)
-        return Plan(update=tuple(changed), wake_at=min(self._wakes, default=None))
+        return ChangePlan(update=tuple(changed), wake_at=min(self._wakes, default=None))
 
     def _placed(self) -> list[Task]:
         return [task for task in self._updated if task.status.state is TaskState.ASSIGNED]
@@ -320,7 +320,7 @@ class _Pass:
     def _assign(self, group: list[Task], pipeline: Pipeline) -> None:
         """Find nodes for tasks of one service and spec version."""
         requirements = pipeline.requirements
-        ranked = Group(
+        ranked = RankingCriteria(
             requirements.service_id,
             failures=self._failures.of(requirements.service_id, requirements.spec_version),
             allowance_nodes=frozenset(
@@ -393,7 +393,7 @@ class _Pass:
         if free:
             self._assign(free, pipeline)
 
-    def _place_of(self, task: Task) -> Place:
+    def _place_of(self, task: Task) -> AllowedNodes:
         """Return where a task may run, and stop the tasks that it waits for."""
         place = self._after_former_writers(task, self._places.place_of(task))
         renewal = self._places.renewal_for(task)
@@ -405,7 +405,7 @@ class _Pass:
         return self._with_room_for_group(task, place)
 
     def _assign_to_preferred(
-        self, task: Task, place: Place, having: Iterator[NodeId], pipeline: Pipeline
+        self, task: Task, place: AllowedNodes, having: Iterator[NodeId], pipeline: Pipeline
     ) -> bool:
         """Try the nodes that may have data of a task, and then those that have its paths."""
         if len(place.nodes) == 1:
@@ -420,7 +420,7 @@ class _Pass:
             return True
         return self._assign_among(task, self._nodes_with_paths(task, place), pipeline)
 
-    def _nodes_with_paths(self, task: Task, place: Place) -> frozenset[NodeId]:
+    def _nodes_with_paths(self, task: Task, place: AllowedNodes) -> frozenset[NodeId]:
         """Return the nodes that had the absolute paths of a task, and if possible of its group."""
         group = self._places.group_of(task)
         own = self._state.service_by_name(task.service_name)
@@ -435,7 +435,7 @@ class _Pass:
                 found &= having
         return found
 
-    def _assign_within(self, task: Task, place: Place, pipeline: Pipeline) -> None:
+    def _assign_within(self, task: Task, place: AllowedNodes, pipeline: Pipeline) -> None:
         if not self._assign_among(task, place.nodes, pipeline):
             loads = [self._nodes.nodes[node_id] for node_id in place.nodes]
             reason = place.reason or "it shares storage with other services"
@@ -474,7 +474,7 @@ class _Pass:
                 return True
         return False
 
-    def _why_refused(self, place: Place) -> str:
+    def _why_refused(self, place: AllowedNodes) -> str:
         """Return the error of a task that has no place, and note when that text may change."""
         ways_out = []
         for find in self._offers:
@@ -489,7 +489,7 @@ class _Pass:
         # clients count a missing node as a failed deployment, but not a short wait
         return f"waiting: {why}" if place.is_brief else f"{NO_SUITABLE_NODE} ({why})"
 
-    def _after_former_writers(self, task: Task, place: Place) -> Place:
+    def _after_former_writers(self, task: Task, place: AllowedNodes) -> AllowedNodes:
         """Refuse a place while there are former writers, and stop them.
 
         A former writer still writes to storage that `task` takes over. It is stopped here because
@@ -498,13 +498,15 @@ class _Pass:
         if place.refusal and not place.is_brief:
             return place
         for service, storage in self._former_writers.given_away(task):
-            return Place(refusal=f"{service.spec.name} has taken over {storage}", is_brief=True)
+            return AllowedNodes(
+                refusal=f"{service.spec.name} has taken over {storage}", is_brief=True
+            )
         for other, storage in self._former_writers.of(task):
             self._stop(other)
-            place = Place(refusal=f"{other.name} still writes to {storage}", is_brief=True)
+            place = AllowedNodes(refusal=f"{other.name} still writes to {storage}", is_brief=True)
         return place
 
-    def _with_room_for_group(self, task: Task, place: Place) -> Place:
+    def _with_room_for_group(self, task: Task, place: AllowedNodes) -> AllowedNodes:
         """Narrow a place down to the nodes that take the task's whole group, if there are such."""
         group = self._places.group_of(task)
         if group is None:

@@ -61,7 +61,7 @@ class LogEntry(ObjectStruct, frozen=True, kw_only=True, gc=False):
     changes: tuple[Change, ...]
 
 
-class Plan(ObjectStruct, frozen=True, kw_only=True, gc=False):
+class ChangePlan(ObjectStruct, frozen=True, kw_only=True, gc=False):
     """Changes that bring the state closer to the desired one, and the time of the next run.
 
     An empty plan means that nothing needs to change. `Transaction.carry_out` applies a plan and
@@ -79,4 +79,4 @@ class Plan(ObjectStruct, frozen=True, kw_only=True, gc=False):
         return not (self.create or self.update or self.delete)
 
 
-NOTHING = Plan()
+NOTHING = ChangePlan()

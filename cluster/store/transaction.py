@@ -53,7 +53,7 @@ from cluster.model.token import DeployToken
 from cluster.model.units import Timestamp
 from cluster.model.volume_mounts import all_mounts, may_share_paths
 from cluster.store.added_members import additions_in
-from cluster.store.change import Change, Created, Deleted, Plan, StoredObject, Updated
+from cluster.store.change import Change, ChangePlan, Created, Deleted, StoredObject, Updated
 from cluster.store.formats import NEWEST_FORMAT, format_of, use_format
 from cluster.store.state import ClusterState, Leaving
 
@@ -145,7 +145,7 @@ class Transaction:
         old = self._stored(item)
         self._record(Deleted(old))
 
-    def carry_out(self, plan: Plan) -> None:
+    def carry_out(self, plan: ChangePlan) -> None:
         """Make the changes of a reconciler's plan."""
         for item in plan.delete:
             self.delete(item)

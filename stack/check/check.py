@@ -11,7 +11,7 @@ from msgspec.structs import replace
 
 from stack.check import rules
 from stack.check.kept_storage import kept_storage
-from stack.check.project import Place, Project
+from stack.check.project import KeyLocation, Project
 from stack.check.project_paths import first_deployed
 from stack.check.refusals import refusals, unfollowed_schedules
 from stack.check.rule import Finding, Severity
@@ -109,7 +109,7 @@ def merged_tree(source: Source, stack: str) -> Mapping | None:
 
 def _of_note(note: Note) -> Finding:
     """Make a finding of what was decided about a mounted path of the project."""
-    finding = BIND_RELATIVE.finding(Place(note.key, note.mark), note.text, note.instead)
+    finding = BIND_RELATIVE.finding(KeyLocation(note.key, note.mark), note.text, note.instead)
     return replace(finding, severity=Severity(note.level))
 
 
@@ -124,7 +124,7 @@ def _of_specification(source: Source, refusal: Finding | None) -> Iterator[Findi
             yield replace(rules.AGAINST_SPECIFICATION.finding(place, message), severity=severity)
 
 
-def _is_same_problem(refusal: Finding, place: Place, message: str) -> bool:
+def _is_same_problem(refusal: Finding, place: KeyLocation, message: str) -> bool:
     if (refusal.mark.file, refusal.mark.line) != (place.mark.file, place.mark.line):
         return False
     is_about_key = message.startswith(UNKNOWN_KEY)  # one place may have several unknown keys

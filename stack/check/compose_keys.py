@@ -17,7 +17,7 @@ import re
 from collections.abc import Callable, Iterator
 from typing import Any, Final, NamedTuple
 
-from stack.check.project import Place
+from stack.check.project import KeyLocation
 from stack.compose.http_routes import addresses_in
 from stack.compose.tree import Mapping, Node, Scalar, Sequence
 from stack.engine.payloads import Json
@@ -121,7 +121,7 @@ class _At(NamedTuple):
     """A node of the tree with its place."""
 
     node: Node
-    place: Place
+    place: KeyLocation
 
     def below(self, *steps: str | int) -> _At | None:
         """The node at keys and indexes; None if there is none."""
@@ -131,13 +131,13 @@ class _At(NamedTuple):
         step = steps[0]
         path = self.place.path
         if isinstance(step, int) and isinstance(node, Sequence) and step < len(node.items):
-            found = _At(node.items[step], Place(f"{path}[{step}]", node.items[step].mark))
+            found = _At(node.items[step], KeyLocation(f"{path}[{step}]", node.items[step].mark))
         elif isinstance(step, str) and isinstance(node, Mapping) and step in node.entries:
             entry = node.entries[step]
             is_value = isinstance(entry.value, Scalar) and entry.value.value is not None
             mark = entry.value.mark if is_value else entry.key_mark  # a later file may have set it
             key = step if step.isprintable() else repr(step)
-            found = _At(entry.value, Place(f"{path}.{key}".removeprefix("."), mark))
+            found = _At(entry.value, KeyLocation(f"{path}.{key}".removeprefix("."), mark))
         else:
             return None
         return found.below(*steps[1:])
@@ -172,7 +172,7 @@ def _keys_in(members: str) -> Iterator[tuple[str, str]]:
     yield from ((members[1:end], members[end:]) for end in reversed(ends[1:_MOST_PARTS]))
 
 
-def place_of(root: Mapping, kind: str, request: Json, member: str, skipped: int = 0) -> Place:
+def place_of(root: Mapping, kind: str, request: Json, member: str, skipped: int = 0) -> KeyLocation:
     """Return the place in the files of a member of the request that creates an object.
 
     Args:
@@ -182,7 +182,7 @@ def place_of(root: Mapping, kind: str, request: Json, member: str, skipped: int 
         member: its place in the request, "" for the whole object.
         skipped: how many objects of this kind and name stand before it.
     """
-    top = _At(root, Place("", root.mark))
+    top = _At(root, KeyLocation("", root.mark))
     if kind != "service":
         return _of_declared(top, kind, request["Name"], member, skipped).place
     key = request["Name"].removeprefix(f"{root.text_at('name')}_")
@@ -198,9 +198,9 @@ def place_of(root: Mapping, kind: str, request: Json, member: str, skipped: int 
     return (_of_item(top, service, request, member) or _key_of(service, member, _KEYS)).place
 
 
-def place_of_key(root: Mapping, path: str) -> Place:
+def place_of_key(root: Mapping, path: str) -> KeyLocation:
     """Return the place of a key, such as ``services.web.ports[0]``."""
-    return _At(root, Place("", root.mark)).nearest(f".{path}").place
+    return _At(root, KeyLocation("", root.mark)).nearest(f".{path}").place
 
 
 def _of_declared(top: _At, kind: str, name: str, member: str, skipped: int) -> _At:

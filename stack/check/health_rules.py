@@ -15,7 +15,7 @@ from collections import defaultdict
 from collections.abc import Iterator
 from typing import Final
 
-from stack.check.project import Part, Project, ServicePart
+from stack.check.project import Project, Section, ServicePart
 from stack.check.rule import Found, FoundInService, RuleTable, Severity
 from stack.compose.quantities import duration_ns
 from stack.compose.tree import EMPTY
@@ -177,7 +177,7 @@ def is_database(service: ServicePart) -> bool:
     return image in _DATABASES or not _DATABASE_CHECKS.isdisjoint(_WORD.findall(test))
 
 
-def _seconds(check: Part, key: str) -> float:
+def _seconds(check: Section, key: str) -> float:
     try:
         return duration_ns(check.text(key) or "0") / 1e9
     except ValueError:
@@ -280,7 +280,7 @@ def _may_have_check(project: Project, server: ServicePart) -> bool:
     return bool(_dockerfile_check(project, build))
 
 
-def _dockerfile_check(project: Project, build: Part) -> str:
+def _dockerfile_check(project: Project, build: Section) -> str:
     """Return the last HEALTHCHECK of a build's Dockerfile in upper case; "" if it has no check."""
     if not build.has("context") and not build.has("dockerfile_inline"):
         return ""
@@ -290,7 +290,7 @@ def _dockerfile_check(project: Project, build: Part) -> str:
     return " ".join(checks[-1]) if checks and checks[-1][1:2] != ["NONE"] else ""
 
 
-def _dockerfile(project: Project, build: Part) -> str:
+def _dockerfile(project: Project, build: Section) -> str:
     path = posixpath.join(build.text("context"), build.text("dockerfile") or "Dockerfile")
     try:
         return (project.read_file(path) or b"").decode(errors="replace")

@@ -24,7 +24,7 @@ from cluster.model.node import Node, NodeDescription, NodeSpec, NodeStatus
 from cluster.model.service import Service, ServiceSpec, task_extensions
 from cluster.rules.extensions import decode_extensions
 from stack.check.health_rules import is_database
-from stack.check.project import Part, Project, ServicePart
+from stack.check.project import Project, Section, ServicePart
 from stack.check.rule import Finding
 from stack.check.storage_rules import (
     STORAGE_APART,
@@ -179,12 +179,12 @@ def _is_data(use: Use, *, has_files: bool) -> bool:
     return not has_files and not any(is_within(target, one) for one in _SETUP_DIRECTORIES)
 
 
-def _mount_of(service: ServicePart, use: Use) -> Part | None:
+def _mount_of(service: ServicePart, use: Use) -> Section | None:
     mounts = service.items("volumes")
     return next((one for one in mounts if one.text("target") == use.mount.target), None)
 
 
-def _not_shared(service: ServicePart, mount: Part, use: Use) -> Finding:
+def _not_shared(service: ServicePart, mount: Section, use: Use) -> Finding:
     """Say that the tasks of a service each get the storage of their node."""
     text = f"{service.tasks} of {service.name} do not share {mount.text('source')}"
     instead = ""

@@ -20,17 +20,17 @@ _NUMBER = re.compile(r"[0-9]{1,19}")
 _PORTS = re.compile(r"([0-9]{1,5})-([0-9]{1,5})")
 
 
-class Place(msgspec.Struct, frozen=True):
+class KeyLocation(msgspec.Struct, frozen=True):
     """A place in a project: the path of keys, and the file and line."""
 
     path: str
     mark: Mark
 
 
-class Part:
+class Section:
     """A mapping of the tree with its place; a missing one is an empty part."""
 
-    def __init__(self, node: Node | None, place: Place) -> None:
+    def __init__(self, node: Node | None, place: KeyLocation) -> None:
         self.node = node if isinstance(node, Mapping) else EMPTY
         self.place = place
 
@@ -56,41 +56,41 @@ class Part:
         """Whether a boolean is true."""
         return self.text(key).lower() in {"true", "yes", "on", "y"}
 
-    def at(self, key: str) -> Place:
+    def at(self, key: str) -> KeyLocation:
         """The place of a key, with the part's own line if the key is missing."""
         path = f"{self.place.path}.{key}" if self.place.path else key
         entry = self.node.entries.get(key)
-        return Place(path, entry.key_mark if entry else self.place.mark)
+        return KeyLocation(path, entry.key_mark if entry else self.place.mark)
 
-    def below(self, key: str) -> Part:
+    def below(self, key: str) -> Section:
         """The mapping under a key."""
-        return Part(self.get(key), self.at(key))
+        return Section(self.get(key), self.at(key))
 
-    def children(self) -> Iterator[tuple[str, Part]]:
+    def children(self) -> Iterator[tuple[str, Section]]:
         """The mappings under all keys; other values are empty parts."""
         for name, entry in self.node.entries.items():
             if not name.startswith("x-"):
-                yield name, Part(entry.value, self.at(name))
+                yield name, Section(entry.value, self.at(name))
 
-    def items(self, key: str) -> Iterator[Part]:
+    def items(self, key: str) -> Iterator[Section]:
         """The mappings in a list."""
         for index, item in enumerate(self.node.items_at(key)):
-            yield Part(item, Place(f"{self.at(key).path}[{index}]", item.mark))
+            yield Section(item, KeyLocation(f"{self.at(key).path}[{index}]", item.mark))
 
-    def texts(self, key: str) -> Iterator[tuple[str, Place]]:
+    def texts(self, key: str) -> Iterator[tuple[str, KeyLocation]]:
         """The scalars in a list, or a single scalar, with their places."""
         value = self.get(key)
         if isinstance(value, Scalar):
             yield value.text, self.at(key)
         for index, item in enumerate(self.node.items_at(key)):
             if isinstance(item, Scalar):
-                yield item.text, Place(f"{self.at(key).path}[{index}]", item.mark)
+                yield item.text, KeyLocation(f"{self.at(key).path}[{index}]", item.mark)
 
 
-class ServicePart(Part):
+class ServicePart(Section):
     """A service."""
 
-    def __init__(self, name: str, node: Node | None, place: Place) -> None:
+    def __init__(self, name: str, node: Node | None, place: KeyLocation) -> None:
         super().__init__(node, place)
         self.name = name
         self.deploy = self.below("deploy")
@@ -133,7 +133,7 @@ class ServicePart(Part):
         most = self.deploy.below("placement").number("max_replicas_per_node")
         return 1 if any(self.host_ports()) else most
 
-    def published_ports(self) -> Iterator[tuple[str, Part]]:
+    def published_ports(self) -> Iterator[tuple[str, Section]]:
         """The published ports, such as "8080/tcp", with ranges expanded."""
         for port in self.items("ports"):
             published = port.text("published")
@@ -147,7 +147,7 @@ class ServicePart(Part):
             for number in range(int(several[1]), int(several[2]) + 1):
                 yield f"{number}/{protocol}", port
 
-    def host_ports(self) -> Iterator[tuple[str, Part]]:
+    def host_ports(self) -> Iterator[tuple[str, Section]]:
         """The published ports in host mode."""
         return ((name, one) for name, one in self.published_ports() if one.text("mode") == "host")
 
@@ -159,7 +159,7 @@ class Project:
         """Take the merged tree with short syntax expanded, and the number of nodes if known."""
         self.nodes = nodes
         self.read_file = read_file
-        self.root = Part(root, Place("", root.mark))
+        self.root = Section(root, KeyLocation("", root.mark))
         self.services = [
             ServicePart(name, part.node, part.place)
             for name, part in self.root.below("services").children()
@@ -174,7 +174,7 @@ class Project:
             if dependency.text("condition") == "service_completed_successfully"
         }
 
-    def build_of(self, service: ServicePart) -> Part:
+    def build_of(self, service: ServicePart) -> Section:
         """The `build` that makes a service's image, which may be that of another service."""
         if not service.has("build") and service.has("image"):
             service = self._builders.get(service.text("image"), service)

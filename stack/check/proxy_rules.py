@@ -4,7 +4,7 @@ import re
 from collections.abc import Iterator
 from typing import NamedTuple
 
-from stack.check.project import Part, Project, ServicePart
+from stack.check.project import Project, Section, ServicePart
 from stack.check.rule import Found, RuleTable, Severity
 from stack.check.traefik_routes import translated
 
@@ -167,12 +167,12 @@ def _served(project: Project) -> Iterator[tuple[ServicePart, Proxy]]:
                 yield service, proxy
 
 
-def _labels(part: Part, proxy: Proxy) -> list[str]:
+def _labels(part: Section, proxy: Proxy) -> list[str]:
     names = ((name, _FIRST_WORD.match(name)) for name, _ in part.below("labels").children())
     return [name for name, first in names if first and first[1] == proxy.label]
 
 
-def _is_off(part: Part) -> bool:
+def _is_off(part: Section) -> bool:
     return part.below("labels").text("traefik.enable").lower() == "false"
 
 

@@ -10,7 +10,7 @@ from typing import Final
 
 import msgspec
 
-from stack.check.project import Place
+from stack.check.project import KeyLocation
 from stack.compose.loader import Loaded
 from stack.compose.tree import Mapping as Tree
 from stack.compose.tree import Mark
@@ -35,7 +35,7 @@ _OF_THE_API: Final = (
 class Refusal(msgspec.Struct, frozen=True):
     """Something that the managers refuse. With `is_of_stackd`, Docker Swarm may accept it."""
 
-    place: Place
+    place: KeyLocation
     text: str
     is_of_stackd: bool = False
 
@@ -159,7 +159,7 @@ def _requests(wanted: StackSpec) -> Mapping[str, tuple[Json, ...]]:
 
 def _placed(
     wanted: StackSpec, kind: str, request: Json, member: str, text: str, skipped: int = 0
-) -> tuple[Place, str]:
+) -> tuple[KeyLocation, str]:
     from stack.check.compose_keys import place_of  # most projects are refused nothing
 
     assert wanted.tree is not None

@@ -5,7 +5,7 @@ from enum import Enum
 
 import msgspec
 
-from stack.check.project import Place, Project, ServicePart
+from stack.check.project import KeyLocation, Project, ServicePart
 from stack.compose.tree import Mark
 
 
@@ -28,8 +28,9 @@ class Finding(msgspec.Struct, frozen=True):
     instead: str  # the suggested fix
 
 
-Found = Iterator[tuple[Place, str] | tuple[Place, str, str]]  # place, message, a fix of its own
-FoundInService = Iterator[tuple[Place | str, str]]  # the same; a key stands for its place
+Found = Iterator[tuple[KeyLocation, str] | tuple[KeyLocation, str, str]]
+"""Each finding has a place and a message, and may have a fix of its own."""
+FoundInService = Iterator[tuple[KeyLocation | str, str]]  # the same; a key stands for its place
 InDeploy = bool | Callable[[ServicePart], bool]
 _About = tuple[str, Severity, str, str, str]  # the first members of a `Rule`
 
@@ -53,7 +54,7 @@ class Rule(msgspec.Struct, frozen=True):
         """Whether a deployment warns of the rule's findings in a service."""
         return self.in_deploy(service) if callable(self.in_deploy) else self.in_deploy
 
-    def finding(self, place: Place, message: str, instead: str = "") -> Finding:
+    def finding(self, place: KeyLocation, message: str, instead: str = "") -> Finding:
         """Make a finding of the rule; `instead` replaces the rule's general fix."""
         fix = instead or self.instead
         return Finding(self.id, self.severity, place.mark, place.path, message, fix)

@@ -9,7 +9,7 @@ from collections.abc import Iterable
 import msgspec
 
 from stack.check import health_rules, network_rules, proxy_rules, running_rules, storage_rules
-from stack.check.project import Place
+from stack.check.project import KeyLocation
 from stack.check.rule import Finding, Rule, Severity
 from stack.compose.tree import Mapping, Mark, Node, Notice, Sequence
 from stack.errors import UsageError
@@ -85,7 +85,7 @@ def of_loader(rule: Rule, text: str, files: Iterable[str]) -> Finding:
                 text = rest.removeprefix(":").lstrip()
             break
     path, problem = _PATH.fullmatch(text).groups()  # type: ignore[union-attr]  # matches all
-    return rule.finding(Place(path or "", mark), problem)
+    return rule.finding(KeyLocation(path or "", mark), problem)
 
 
 def of_notice(notice: Notice) -> Finding:

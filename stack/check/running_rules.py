@@ -2,7 +2,7 @@
 
 from collections.abc import Iterator
 
-from stack.check.project import Place, Project, ServicePart
+from stack.check.project import KeyLocation, Project, ServicePart
 from stack.check.rule import Found, FoundInService, RuleTable, Severity
 from stack.compose.builds import GIVE_OWN_IMAGE, conflicting_builds
 from stack.compose.normalise import with_image_names
@@ -46,7 +46,7 @@ def _build(service: ServicePart) -> FoundInService:
 def _build_conflict(project: Project) -> Found:
     root = project.root.node
     for service, mark, problem in conflicting_builds(with_image_names(root, root.text_at("name"))):
-        yield Place(f"services.{service}.build", mark), problem
+        yield KeyLocation(f"services.{service}.build", mark), problem
 
 
 @RULES.add(

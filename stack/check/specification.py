@@ -15,7 +15,7 @@ from typing import Any
 from jsonschema import Draft202012Validator, ValidationError
 from jsonschema.validators import extend
 
-from stack.check.project import Place
+from stack.check.project import KeyLocation
 from stack.compose import structure, tree
 from stack.compose.budget import Budget
 from stack.compose.casts import cast
@@ -32,7 +32,7 @@ def schema_text() -> str:
     return path.read_text(encoding="utf-8")
 
 
-def violations(source: Source) -> Iterator[tuple[Place, str]]:
+def violations(source: Source) -> Iterator[tuple[KeyLocation, str]]:
     """Find all places where the files of a project violate the schema.
 
     Files that cannot be parsed or interpolated are skipped: the loader reports them.
@@ -70,7 +70,7 @@ class _Specification:
         )
         self._validator = validator(self._schema)
 
-    def violations(self, root: tree.Node) -> Iterator[tuple[Place, str]]:
+    def violations(self, root: tree.Node) -> Iterator[tuple[KeyLocation, str]]:
         """Validate one document."""
         for error in self._validator.iter_errors(tree.to_plain(root)):
             types: dict[str, None] = {}
@@ -101,7 +101,7 @@ class _Specification:
             if name not in names and not any(re.search(one, name) for one in patterns):
                 yield ValidationError("unknown key", path=(name,))
 
-    def _unknown_key(self, error: ValidationError, root: tree.Node) -> tuple[Place, str]:
+    def _unknown_key(self, error: ValidationError, root: tree.Node) -> tuple[KeyLocation, str]:
         *path, name = error.absolute_path
         place, parent = _located(root, path)
         assert isinstance(parent, tree.Mapping)
@@ -112,7 +112,7 @@ class _Specification:
             usual = "letters, digits, '.', '_' and '-'"
             allowed = "lower-case letters" if "^[a-z]+$" in patterns else usual
             problem = f"invalid name {name!r}: use {allowed}"
-        return Place(place.path, parent.entries[str(name)].key_mark), problem
+        return KeyLocation(place.path, parent.entries[str(name)].key_mark), problem
 
     def _keys(self, schema: Mapping[str, Any]) -> tuple[set[str], set[str]]:
         """The names and patterns of the keys that a schema allows, also by ``allOf``."""
@@ -152,7 +152,7 @@ def _row(steps: Iterable[str | int]) -> Key:
     return row
 
 
-def _located(root: tree.Node, steps: Iterable[str | int]) -> tuple[Place, tree.Node]:
+def _located(root: tree.Node, steps: Iterable[str | int]) -> tuple[KeyLocation, tree.Node]:
     node = root
     path = ""
     for step in steps:
@@ -162,4 +162,4 @@ def _located(root: tree.Node, steps: Iterable[str | int]) -> tuple[Place, tree.N
         elif isinstance(node, tree.Sequence):
             node = node.items[int(step)]
             path = f"{path}[{step}]"
-    return Place(path, node.mark), node
+    return KeyLocation(path, node.mark), node

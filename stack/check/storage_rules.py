@@ -4,7 +4,7 @@ import posixpath
 import re
 from collections.abc import Iterator
 
-from stack.check.project import Part, Project, ServicePart
+from stack.check.project import Project, Section, ServicePart
 from stack.check.proxy_rules import OF_STACKD, proxy_of
 from stack.check.rule import Found, FoundInService, Rule, RuleTable, Severity
 from stack.compose.tree import Scalar
@@ -23,7 +23,7 @@ _LAST_POSTGRES_WITH_DATA = 17  # later images declare /var/lib/postgresql itself
 RULES = RuleTable()
 
 
-def _mounts(project: Project, kind: str) -> Iterator[tuple[ServicePart, Part, str]]:
+def _mounts(project: Project, kind: str) -> Iterator[tuple[ServicePart, Section, str]]:
     for service in project.services:
         for mount in service.items("volumes"):
             if mount.text("type") == kind:
@@ -72,7 +72,7 @@ def _bind_absolute(project: Project) -> Found:
             yield place, text, instead
 
 
-def _is_of_project(part: Part, key: str) -> bool:
+def _is_of_project(part: Section, key: str) -> bool:
     path = part.get(key)
     return isinstance(path, Scalar) and (path.is_relative or path.text.startswith("."))
 

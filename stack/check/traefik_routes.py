@@ -11,7 +11,7 @@ import re
 from collections.abc import Iterable, Iterator, Mapping
 from typing import Final, NamedTuple
 
-from stack.check.project import Part, ServicePart
+from stack.check.project import Section, ServicePart
 from stack.engine_api.proxy import DOMAIN, ROUTE_PATH
 
 _LABEL: Final = r"traefik\.http\.(?P<kind>[a-z]+)\.(?P<name>[^.]+)\.(?P<setting>.+)"
@@ -55,7 +55,7 @@ class _Route(NamedTuple):
 
 
 def translated(
-    service: ServicePart, part: Part, others: Iterable[ServicePart]
+    service: ServicePart, part: Section, others: Iterable[ServicePart]
 ) -> Translation | None:
     """Translate the labels of `part`, the service or its ``deploy``; None if no router is simple.
 
@@ -96,7 +96,7 @@ def translated(
     return Translation(_line(routes), tuple(routers), tuple(dict.fromkeys(lost)), is_port_guessed)
 
 
-def _labels(part: Part) -> dict[str, str]:
+def _labels(part: Section) -> dict[str, str]:
     """Return the labels of a part with their names in lower case, as Traefik ignores the case."""
     labels = part.below("labels")
     return {name.lower(): labels.text(name) for name, _ in labels.children()}

@@ -5,7 +5,7 @@ from contextlib import suppress
 import click
 
 from stack.check.check import check as find
-from stack.check.project import Place
+from stack.check.project import KeyLocation
 from stack.check.project_paths import as_laid_out, first_deployed
 from stack.check.report import json_report, sarif_report, text_report
 from stack.check.rule import Finding, Severity
@@ -98,4 +98,6 @@ def _of_preview(source: Source, profiles: tuple[str, ...], choice: PreviewChoice
         found = preview_obstacles(source, profiles, choice)
     except UsageError as error:
         return [of_loader(NOT_LOADED, str(error), [file.name for file in source.files])]
-    return [REFUSED.finding(Place(one.path, one.mark), one.message, one.advice) for one in found]
+    return [
+        REFUSED.finding(KeyLocation(one.path, one.mark), one.message, one.advice) for one in found
+    ]

@@ -1,7 +1,7 @@
 """Defines the response of ``GET /stackyard/logs``, and finds a text in lines that come in parts.
 
-The response has one `Part` on each line. Parts of different containers come in any order, and those
-of one container in the order of its log.
+The response has one `SearchPart` on each line. Parts of different containers come in any order, and
+those of one container in the order of its log.
 """
 
 from collections import deque
@@ -59,7 +59,7 @@ class End(_Object, frozen=True, kw_only=True):
     reason: str = ""
 
 
-class Part(_Object, frozen=True, kw_only=True):
+class SearchPart(_Object, frozen=True, kw_only=True):
     """Lines or the end of one container, or without a `source` the last part of a node.
 
     That last part says how many containers the node has `searched`, whether lines matched or not.

@@ -274,7 +274,7 @@ class HostVolumes:
                 if step.is_final:
                     self._check_unused(name)
                 self._send(step, self._mirrors[key] if step.is_mirrored else self._copy(name))
-            case steps.Place():
+            case steps.PutInPlace():
                 self._place(step, self._staged[key])
             case steps.Stage():
                 self._receiving[step.transfer_id] = name
@@ -290,7 +290,7 @@ class HostVolumes:
         name = target._receiving.get(step.transfer_id, step.volume)
         target._staged[name, step.transfer_id] = copy._replace(source=self._host.name)
 
-    def _place(self, step: steps.Place, copy: Copy) -> None:
+    def _place(self, step: steps.PutInPlace, copy: Copy) -> None:
         name, host = step.volume, self._host.name
         self._check_unused(name)
         if self._content(name) and step.is_move:

@@ -11,7 +11,7 @@ from msgspec.structs import replace
 from cluster.daemon.feature_list import FEATURES
 from cluster.daemon.roles.leader_duties import all_reconcilers
 from cluster.scheduler.schedule import Scheduler
-from cluster.store.change import Plan, StoredObject
+from cluster.store.change import ChangePlan, StoredObject
 from tests.support.builders import make_service, make_state, make_task
 from tests.support.cluster_model import check_writes
 from tests.support.shared_members import SHARED_MEMBERS
@@ -31,6 +31,6 @@ def test_declared_members_exist() -> None:
 
 def test_a_write_that_was_not_declared_is_found() -> None:
     task = make_task("t1", make_service("web"))
-    plan = Plan(update=(replace(task, is_moving=True),))
+    plan = ChangePlan(update=(replace(task, is_moving=True),))
     with pytest.raises(AssertionError, match=r"scheduler writes \{'Task.is_moving'\}"):
         check_writes(Scheduler(), plan, make_state(task))

@@ -31,7 +31,7 @@ from cluster.model.units import SECOND_NS, Timestamp, after
 from cluster.orchestrator.affected_services import SlotKeys
 from cluster.orchestrator.node_return import keep_tasks
 from cluster.orchestrator.task_reaper import TaskReaper
-from cluster.store.change import Change, Created, Deleted, Plan, StoredObject
+from cluster.store.change import Change, ChangePlan, Created, Deleted, StoredObject
 from cluster.store.state import ClusterState
 from cluster.store.transaction import Transaction
 from stack.engine_api.well_known import REBALANCE_LABEL
@@ -408,7 +408,7 @@ class ClusterModel:
         self.settle()
 
 
-def check_writes(reconciler: Reconciler, plan: Plan, state: ClusterState) -> None:
+def check_writes(reconciler: Reconciler, plan: ChangePlan, state: ClusterState) -> None:
     """Check that a plan changes only the members that its reconciler has declared."""
     for item in plan.update:
         before = state.table_of(item).get(item.id)  # None: the same plan has made it

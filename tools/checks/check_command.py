@@ -31,7 +31,7 @@ MOST_WORKERS = 16
 
 
 @dataclass(frozen=True)
-class Part:
+class Check:
     """One command, and what to do when it fails."""
 
     name: str
@@ -41,7 +41,7 @@ class Part:
 
 @dataclass(frozen=True)
 class Result:
-    part: Part
+    part: Check
     has_passed: bool
     wall_s: float
     cpu_s: float
@@ -83,17 +83,17 @@ def main(arguments: Sequence[str] | None = None) -> int:
     return check(static_parts(), tests_part(workers, with_slow=options.slow or options.all_cases))
 
 
-def static_parts() -> list[Part]:
+def static_parts() -> list[Check]:
     """Return the checks that read the source without running it."""
     programs = python_programs()
     return [
-        Part("format", ["ruff", "format", "--check", ".", *programs], "run scripts/format"),
-        Part("lint", ["ruff", "check", "-q", ".", *programs], "scripts/format fixes a part of it"),
-        Part("shell", ["shellcheck", *shell_scripts()], "fix what shellcheck names above"),
-        Part("js", ["oxlint", *JAVASCRIPT], "fix what oxlint names above"),
-        Part("manual", ["mkdocs", "build"], "scripts/manual repeats it"),
-        Part("types", ["mypy", "--no-error-summary"], "fix what mypy names above"),
-        Part(
+        Check("format", ["ruff", "format", "--check", ".", *programs], "run scripts/format"),
+        Check("lint", ["ruff", "check", "-q", ".", *programs], "scripts/format fixes a part of it"),
+        Check("shell", ["shellcheck", *shell_scripts()], "fix what shellcheck names above"),
+        Check("js", ["oxlint", *JAVASCRIPT], "fix what oxlint names above"),
+        Check("manual", ["mkdocs", "build"], "scripts/manual repeats it"),
+        Check("types", ["mypy", "--no-error-summary"], "fix what mypy names above"),
+        Check(
             "imports",
             ["lint-imports", "--no-logo"],
             "docs/architecture.md says who may import whom",
@@ -101,7 +101,7 @@ def static_parts() -> list[Part]:
     ]
 
 
-def tests_part(workers: int, *, with_slow: bool) -> Part:
+def tests_part(workers: int, *, with_slow: bool) -> Check:
     """Return the run of the tests that need only Python, shared among so many processes.
 
     Those with the mark `slow` are left to `scripts/test`, unless they are asked for.
@@ -109,7 +109,7 @@ def tests_part(workers: int, *, with_slow: bool) -> Part:
     marks = "not e2e and not integration"
     if not with_slow:
         marks += " and not slow"
-    return Part(
+    return Check(
         "tests",
         [
             *("pytest", "-q", "--tb=short", "--maxfail=20", "--durations=10"),
@@ -145,7 +145,7 @@ def shell_scripts() -> list[str]:
     return sorted(path.relative_to(ROOT).as_posix() for path in files if is_script(path))
 
 
-def check(static: Sequence[Part], tests: Part) -> int:
+def check(static: Sequence[Check], tests: Check) -> int:
     """Run the static parts beside the tests, and say how long each took and what to do."""
     environment = dict(os.environ)
     environment["PATH"] = f"{ROOT / '.venv/bin'}:{environment['PATH']}"
@@ -168,7 +168,7 @@ def check(static: Sequence[Part], tests: Part) -> int:
     return 1 if failed else 0
 
 
-def run(part: Part, environment: Mapping[str, str], *, is_shown: bool = False) -> Result:
+def run(part: Check, environment: Mapping[str, str], *, is_shown: bool = False) -> Result:
     """Run a part; unless its output is shown as it comes, print it when the part has failed."""
     began = time.monotonic()
     with tempfile.TemporaryFile() as output:

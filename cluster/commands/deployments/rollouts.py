@@ -41,7 +41,7 @@ from cluster.model.task import Task
 from cluster.model.units import SECOND_NS, Timestamp, after
 from cluster.orchestrator import rollout_outcome
 from cluster.store.audit_log import record
-from cluster.store.change import NOTHING, Change, Created, Deleted, Plan, Updated
+from cluster.store.change import NOTHING, Change, ChangePlan, Created, Deleted, Updated
 from cluster.store.state import ClusterState
 from cluster.store.transaction import Transaction
 from stack.engine_api.rollout_rules import BACK_AFTER_FAILURE, PRUNED, Failure
@@ -93,7 +93,7 @@ class Rollouts:
         """Return all stacks with an atomic deployment."""
         return sorted(one.name for one in state.stacks if one.rollout is not None)
 
-    def reconcile(self, state: ClusterState, key: str, now: Timestamp, new_id: NewId) -> Plan:
+    def reconcile(self, state: ClusterState, key: str, now: Timestamp, new_id: NewId) -> ChangePlan:
         """Plan the next step of a stack's deployment."""
         tx = Transaction(state, now)
         stack = state.stack_by_name(key)
@@ -274,8 +274,8 @@ def _store_rollout(tx: Transaction, name: str, rollout: Rollout) -> None:
     tx.update(replace(stack, rollout=rollout))
 
 
-def _plan(changes: Sequence[Change], wake_at: Timestamp | None) -> Plan:
-    return Plan(
+def _plan(changes: Sequence[Change], wake_at: Timestamp | None) -> ChangePlan:
+    return ChangePlan(
         create=tuple(one.item for one in changes if isinstance(one, Created)),
         update=tuple(one.item for one in changes if isinstance(one, Updated)),
         delete=tuple(one.item for one in changes if isinstance(one, Deleted)),

@@ -5,7 +5,7 @@ were delivered before. A part is a path in the volume that an archive covers, ""
 `Stamp` identifies the task that delivered a part. A change is withheld if it is not made because
 containers have written there.
 
-`volume_files` carries the `Plan` out, or reports it to a client. The rules:
+`volume_files` carries the `DeliveryPlan` out, or reports it to a client. The rules:
 
 1. While no container has written, the volume becomes exactly the project's state. An archive
    without files removes nothing.
@@ -57,7 +57,7 @@ class Delivery(NamedTuple):
     now: int = 0
 
 
-class Plan(msgspec.Struct, kw_only=True):
+class DeliveryPlan(msgspec.Struct, kw_only=True):
     """What a delivery does, and the `record` after that; the lists are those of a `Comparison`.
 
     Attributes:
@@ -88,7 +88,7 @@ class Plan(msgspec.Struct, kw_only=True):
         self.withheld.append(path)
 
 
-def plan_of(record: Record, volume: VolumeView, delivery: Delivery) -> Plan:
+def plan_of(record: Record, volume: VolumeView, delivery: Delivery) -> DeliveryPlan:
     """Return what a delivery does to a volume; it changes none of its arguments."""
     return _Planner(record, volume, delivery).plan()
 
@@ -124,10 +124,10 @@ class _Planner:
         self._wanted = self._wanted_files()
         self._files = dict(record.files)
         self._before = ContainerWrites(record, volume)
-        self._plan = Plan(record=replace(record, files=self._files))
+        self._plan = DeliveryPlan(record=replace(record, files=self._files))
         self._overwritten: set[str] = set()
 
-    def plan(self) -> Plan:
+    def plan(self) -> DeliveryPlan:
         self._plan_overwrite()
         free: Changes = {}
         careful: Changes = {}

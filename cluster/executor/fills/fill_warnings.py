@@ -10,7 +10,7 @@ from collections.abc import Collection, Iterable
 from typing import Final
 
 from cluster.executor.fills.fill_record import lies_in
-from cluster.executor.fills.fill_rules import Plan
+from cluster.executor.fills.fill_rules import DeliveryPlan
 from stack.engine_api.extensions import VolumeFill
 from stack.engine_api.project_files import shown_path
 from stack.engine_api.wording import name_some
@@ -19,7 +19,7 @@ _NAMED_FILES: Final = 3
 
 
 def warnings_of(
-    plan: Plan, fill: VolumeFill, subpaths: Collection[str], *, is_file: bool
+    plan: DeliveryPlan, fill: VolumeFill, subpaths: Collection[str], *, is_file: bool
 ) -> dict[str, str]:
     """Return the warning with its advice, if the container that mounts `subpaths` is affected."""
 

@@ -17,7 +17,7 @@ from cluster.engine.volume_directory import prepare_for_task
 from cluster.executor.fills.container_users import User
 from cluster.executor.fills.file_access import Owner
 from cluster.executor.fills.fill_record import Stamp, delivered
-from cluster.executor.fills.fill_rules import Delivery, Plan, files_of
+from cluster.executor.fills.fill_rules import Delivery, DeliveryPlan, files_of
 from cluster.executor.fills.volume_changes import Opener, inline_content
 from cluster.executor.fills.volume_files import VolumeFiles, locked_volume
 from cluster.executor.fills.volume_owners import VolumeOwners
@@ -60,7 +60,7 @@ class PathVolume(NamedTuple):
     root: Owner = Owner()
     engine_uid: int = 0
 
-    def make_ready(self, supply: Supply, uses: Sequence[Use]) -> Plan:
+    def make_ready(self, supply: Supply, uses: Sequence[Use]) -> DeliveryPlan:
         """Deliver the files, and prepare some mounts; return what was delivered and what was not.
 
         Raises:
@@ -107,12 +107,12 @@ class PathVolume(NamedTuple):
             owners.give_private(use.subpath, use.user.of_keys)
 
 
-def _leave_to_dump(volume: VolumeFiles, files: Mapping[str, Entry]) -> Plan:
+def _leave_to_dump(volume: VolumeFiles, files: Mapping[str, Entry]) -> DeliveryPlan:
     """Create only the mounted paths, empty, in a volume that is to be restored from a dump."""
     for path in volume.record.mounted & files.keys():
         volume.provide(path, replace(files[path], content=b"", stored=None), inline_content)
         volume.record.files[path] = delivered(files[path])
-    return Plan(record=volume.record)
+    return DeliveryPlan(record=volume.record)
 
 
 def _bind(part: Path, place: Path) -> None:

@@ -26,7 +26,7 @@ from cluster.executor.fills.fill_record import (
     delivered,
     parent_of,
 )
-from cluster.executor.fills.fill_rules import Delivery, Plan, files_of, plan_of
+from cluster.executor.fills.fill_rules import Delivery, DeliveryPlan, files_of, plan_of
 from cluster.executor.fills.record_places import RecordPlace
 from cluster.executor.fills.volume_changes import (
     Opener,
@@ -119,7 +119,7 @@ class VolumeFiles:
         """Return what the volume has."""
         return ContainerWrites(self.record, self.tree).content()
 
-    def deliver(self, delivery: Delivery, open_content: Opener = inline_content) -> Plan:
+    def deliver(self, delivery: Delivery, open_content: Opener = inline_content) -> DeliveryPlan:
         """Bring in the project's files, and return what was done and what was not."""
         plan = plan_of(self.record, self.tree, delivery)
         if plan.changes:
@@ -146,7 +146,7 @@ class VolumeFiles:
                 staging.put(path, delivered(entry), None)
             self.record.files[path] = delivered(entry)
 
-    def _unstaged_files(self, plan: Plan, staging: Staging) -> list[str]:
+    def _unstaged_files(self, plan: DeliveryPlan, staging: Staging) -> list[str]:
         """Return the files and links whose new content is neither in the volume nor staged."""
         lacking = []
         for path, wanted in plan.changes.items():
@@ -156,7 +156,7 @@ class VolumeFiles:
                 lacking.append(path)
         return lacking
 
-    def _carry_out(self, plan: Plan, staging: Staging) -> None:
+    def _carry_out(self, plan: DeliveryPlan, staging: Staging) -> None:
         """Make the planned changes, after recording them as pending in case of a crash.
 
         A change is withheld in `plan` if a container has written to its path since the planning.

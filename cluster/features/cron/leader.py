@@ -45,7 +45,7 @@ from cluster.orchestrator.scheduled_services import (
     with_new_run,
 )
 from cluster.orchestrator.slots import TASK_WRITES, Slot, with_desired_state
-from cluster.store.change import NOTHING, Change, Plan
+from cluster.store.change import NOTHING, Change, ChangePlan
 from cluster.store.state import ClusterState, is_swarm_cronjob
 from stack.engine_api.extensions import time_limit_ns_in
 from stack.engine_api.redaction import redacted
@@ -92,7 +92,7 @@ class Schedules(ServiceKeys):
         service = state.service(ServiceId(key))
         return service if service is not None and is_scheduled(state, service) else None
 
-    def reconcile(self, state: ClusterState, key: str, now: Timestamp, new_id: NewId) -> Plan:
+    def reconcile(self, state: ClusterState, key: str, now: Timestamp, new_id: NewId) -> ChangePlan:
         stored = self.find(state, key)
         if stored is None:
             return NOTHING
@@ -115,15 +115,17 @@ class Schedules(ServiceKeys):
         return replace(plan, update=(*plan.update, *changed), wake_at=min(wakes, default=None))
 
 
-def _end_schedule(state: ClusterState, service: Service, now: Timestamp) -> Plan:
+def _end_schedule(state: ClusterState, service: Service, now: Timestamp) -> ChangePlan:
     """Plan to make a service an ordinary one again, as it has no schedule to follow any more."""
     released = replace(service, timetable=None)
     if service.spec.is_job:  # it runs for the changed spec, as every job does
         number = service.job_iteration + (schedule_of(service.spec.labels) is None)
-        return Plan(update=(replace(released, job_iteration=number),))
+        return ChangePlan(update=(replace(released, job_iteration=number),))
     tasks = (task for task in state.tasks_of_service(service.id) if task.is_of_job)
     removed = (with_desired_state(task, TaskState.REMOVE, now) for task in tasks)
-    return Plan(update=(*removed, replace(released, job_iteration=0, job_began_at=Timestamp(0))))
+    return ChangePlan(
+        update=(*removed, replace(released, job_iteration=0, job_began_at=Timestamp(0)))
+    )
 
 
 def _is_run_cancelled(state: ClusterState, service: Service) -> bool:
@@ -167,12 +169,12 @@ def _hindrance(state: ClusterState, service: Service) -> str:
 
 def _cancel_run(
     state: ClusterState, service: Service, schedule: Schedule, now: Timestamp, reason: str
-) -> Plan:
+) -> ChangePlan:
     """Plan to stop the tasks of the present run, and to record that it has not succeeded."""
     tasks = (task for task in state.tasks_of_service(service.id) if task.is_active)
     stops = (with_desired_state(task, TaskState.SHUTDOWN, now) for task in tasks)
     ended = _with_result(service, "failed", now, reason)
-    return Plan(update=(*stops, _follow_clock(state, ended, schedule, now)))
+    return ChangePlan(update=(*stops, _follow_clock(state, ended, schedule, now)))
 
 
 # The clock
@@ -242,7 +244,7 @@ def _handle_due(
 
 def _advance(
     state: ClusterState, service: Service, now: Timestamp, new_id: NewId
-) -> tuple[Service, Plan]:
+) -> tuple[Service, ChangePlan]:
     """Plan the tasks of the last run, and record its end."""
     table = _timetable(service)
     job = as_job(service)
@@ -259,7 +261,7 @@ def _advance(
         if task.is_wanted and task.job_iteration != number and not _is_inherited(service, task)
     )
     if not table.is_running or not run.have_ended(others) or unmet_dependencies(state, job):
-        return service, Plan(update=stops, wake_at=run.wake_at)
+        return service, ChangePlan(update=stops, wake_at=run.wake_at)
     plan = run.plan()
     plan = replace(plan, update=(*plan.update, *stops))
     # after an election the nodes register one by one

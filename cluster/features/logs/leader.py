@@ -28,7 +28,7 @@ from cluster.model.node import Node
 from cluster.model.stack import stack_of
 from cluster.model.task import Task
 from cluster.runtime.task_group import results_of
-from stack.engine_api.log_search import FEATURE, Line, Part, TextFilter
+from stack.engine_api.log_search import FEATURE, Line, SearchPart, TextFilter
 
 NODES_AT_ONCE: Final = 8
 """So many nodes send lines for one request at a time, which bounds the leader's memory."""
@@ -68,7 +68,7 @@ class Search:
     broker: LogSource
     step: SearchLogs
     tasks: Mapping[str, Sequence[Task]]
-    write: Callable[[Part], Awaitable[None]]
+    write: Callable[[SearchPart], Awaitable[None]]
 
     async def run(self, nodes: Iterable[Node]) -> None:
         """Write the parts of all nodes; a node that fails does not disturb the others."""
@@ -81,7 +81,7 @@ class Search:
         asked = (node for node in nodes if not node.status.has_left or node.id in self.tasks)
         await results_of(map(search, asked))
 
-    async def _last_part(self, node: Node) -> Part:
+    async def _last_part(self, node: Node) -> SearchPart:
         """Write the lines of a node, and return how that has ended."""
         name = node.shown_name
         try:
@@ -93,15 +93,15 @@ class Search:
             for task in tasks:
                 await self._read_through_engine(node, task)
         except Unavailable:
-            return Part(error=f"node {name} is not available: its part of the log is missing")
+            return SearchPart(error=f"node {name} is not available: its part of the log is missing")
         except ClusterError as error:
-            return Part(error=f"{error}; its part of the log is missing")
+            return SearchPart(error=f"{error}; its part of the log is missing")
         older = (
             f"node {name} has an older release of stackd: it keeps no logs of removed containers"
         )
-        return Part(searched=len(tasks), error=older)
+        return SearchPart(searched=len(tasks), error=older)
 
-    async def _search_on(self, node: Node) -> Part:
+    async def _search_on(self, node: Node) -> SearchPart:
         """Pass on what a node finds, and return its last part."""
         searched = 0
         damaged: set[str] = set()
@@ -125,12 +125,12 @@ class Search:
                 unkept.add(record_of_task(task, stack_of(task.service_labels)).service)
                 await self._read_through_engine(node, task)
                 if end := unread[task.id].end:
-                    await self._write(node, Part(source=unread[task.id].source, end=end))
+                    await self._write(node, SearchPart(source=unread[task.id].source, end=end))
         gaps = [_damage_text(node, damaged)]
         query = self.step.query
         if query.since or query.until or query.text:  # such a search asks about the past
             gaps.append(_unkept_text(node, unkept))
-        return Part(searched=searched, error="; ".join(filter(None, gaps)))
+        return SearchPart(searched=searched, error="; ".join(filter(None, gaps)))
 
     async def _read_through_engine(self, node: Node, task: Task) -> None:
         """Pass on the wanted lines of a task's container. The engine applies the tail first."""
@@ -148,9 +148,11 @@ class Search:
                     if line.timestamp <= until:
                         found += parts.feed(line.stream, line.data, line)
                 if found:
-                    await self._write(node, Part(source=source, lines=list(map(_line, found))))
+                    await self._write(
+                        node, SearchPart(source=source, lines=list(map(_line, found)))
+                    )
 
-    async def _write(self, node: Node, part: Part) -> None:
+    async def _write(self, node: Node, part: SearchPart) -> None:
         await self.write(replace(part, node_id=node.id, node=node.shown_name))
 
 

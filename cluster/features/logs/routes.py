@@ -29,7 +29,7 @@ from cluster.model.spec_struct import Json, SpecStruct
 from cluster.model.units import Timestamp
 from cluster.runtime.computation import compute
 from cluster.runtime.task_group import errors_in
-from stack.engine_api.log_search import MOST_TEXT_BYTES, Part
+from stack.engine_api.log_search import MOST_TEXT_BYTES, SearchPart
 
 ROUTES = Routes()
 
@@ -58,7 +58,7 @@ async def search_logs(api: RequestContext, request: ApiRequest) -> web.StreamRes
     response = web.StreamResponse(headers={"Content-Type": "application/x-ndjson"})
     writing = asyncio.Lock()
 
-    async def write(part: Part) -> None:
+    async def write(part: SearchPart) -> None:
         async with writing:
             await response.write(msgspec.json.encode(part) + b"\n")
 

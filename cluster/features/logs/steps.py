@@ -8,7 +8,7 @@ from cluster.model.logs import ALL_LINES
 from cluster.model.node_step import NodeStep
 from cluster.model.spec_struct import ObjectStruct
 from cluster.model.units import Timestamp
-from stack.engine_api.log_search import Part
+from stack.engine_api.log_search import SearchPart
 
 
 class Wanted(ObjectStruct, frozen=True, kw_only=True, gc=False):
@@ -62,7 +62,7 @@ class PruneLogs(NodeStep, frozen=True, kw_only=True, gc=False, tag="prune logs")
     retention: LogRetention = LogRetention()
 
 
-class NodePart(Part, frozen=True, kw_only=True):
+class NodePart(SearchPart, frozen=True, kw_only=True):
     """A part as a node sends it. With `has_other_driver`, only the engine can read the log.
 
     With `is_damaged`, the search has skipped a damaged part of the log.

@@ -45,7 +45,7 @@ _SHOWN_CHARACTERS: Final = 600
 """How much of the nodes' reasons an error shows, so that it stays readable in a large cluster."""
 
 
-class Part(NamedTuple):
+class MovedVolume(NamedTuple):
     """A volume to be moved from a node; `labels` are those of the new volume."""
 
     name: str
@@ -57,7 +57,7 @@ class Move(NamedTuple):
     """The volumes that must go to a node, so that all that belong together are there."""
 
     target: Node
-    parts: tuple[Part, ...]
+    parts: tuple[MovedVolume, ...]
 
     @property
     def names(self) -> tuple[str, ...]:
@@ -354,7 +354,9 @@ def check_no_bind_mount(state: ClusterState, name: str, node: Node) -> None:
                 )
 
 
-def _parts_of(state: ClusterState, asked: str, names: Sequence[str], now: Timestamp) -> list[Part]:
+def _parts_of(
+    state: ClusterState, asked: str, names: Sequence[str], now: Timestamp
+) -> list[MovedVolume]:
     """Find the volumes of a group on their nodes, and check that each can be moved.
 
     One that is still to be created is left out, unless it is the one that the user `asked` for.
@@ -369,7 +371,7 @@ def _parts_of(state: ClusterState, asked: str, names: Sequence[str], now: Timest
         _check_no_one_off_task(state, name)
         check_no_bind_mount(state, name, source)
         labels = next(volume.labels for volume in source.volumes or () if volume.name == name)
-        parts.append(Part(name, source, labels))
+        parts.append(MovedVolume(name, source, labels))
     return parts
 
 

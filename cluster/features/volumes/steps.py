@@ -189,7 +189,7 @@ class Clean(TransferStep, frozen=True, kw_only=True, tag="clean"):
     is_move: bool = False
 
 
-class Place(TransferStep, frozen=True, kw_only=True, tag="place"):
+class PutInPlace(TransferStep, frozen=True, kw_only=True, tag="place"):
     """Makes the staging directory the volume's data."""
 
     is_move: bool = False

@@ -10,11 +10,11 @@ from stack.console.terminal import one_line
 from stack.engine.client import EngineClient
 from stack.engine.log_lines import LogLine
 from stack.engine_api.log_frames import STDERR
-from stack.engine_api.log_search import FEATURE, End, Part, Source
+from stack.engine_api.log_search import FEATURE, End, SearchPart, Source
 from stack.errors import StackError
 
 _SECONDS_END: Final = len("2026-12-21T18:05:59")
-_decoder = msgspec.json.Decoder(Part)
+_decoder = msgspec.json.Decoder(SearchPart)
 
 
 def can_search(client: EngineClient) -> bool:
@@ -61,7 +61,7 @@ class LogSearch:
             if part.source is not None:
                 yield self._lines(part, part.source)
 
-    def _lines(self, part: Part, source: Source) -> list[LogLine]:
+    def _lines(self, part: SearchPart, source: Source) -> list[LogLine]:
         key = f"{source.task_id}.{source.step}" if source.step else source.task_id
         self.names[key] = f"{source.name}@{part.node}"
         times = [self.newest.get(source.task_id, ""), *(line.time for line in part.lines)]
@@ -83,7 +83,7 @@ class LogSearch:
         return lines
 
 
-def _parts(chunks: Iterable[bytes]) -> Iterator[Part]:
+def _parts(chunks: Iterable[bytes]) -> Iterator[SearchPart]:
     rest = b""
     for chunk in chunks:
         whole, _, rest = (rest + chunk).rpartition(b"\n")

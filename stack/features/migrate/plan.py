@@ -34,7 +34,7 @@ The files of a "sent" path are only read. A "host" path stays a bind mount.
 _WITH_DATA: Final = ("named", "anonymous", "directory", "file", "empty")
 
 
-class Place(NamedTuple):
+class MountPoint(NamedTuple):
     """Where a service mounts something; `source` is the path or volume in the compose file."""
 
     service: str
@@ -52,7 +52,7 @@ class Storage(msgspec.Struct, frozen=True, kw_only=True):
     kind: Kind
     shown: str
     volume: str = ""
-    places: tuple[Place, ...] = ()
+    places: tuple[MountPoint, ...] = ()
     has_backups: bool = False
     is_scratch: bool = False
 
@@ -69,7 +69,7 @@ class Storage(msgspec.Struct, frozen=True, kw_only=True):
         return self.has_data or self.kind == "editable"
 
 
-class Group(NamedTuple):
+class ColocatedServices(NamedTuple):
     """Services that run on one node, and the storage that keeps them there."""
 
     services: tuple[str, ...]
@@ -86,7 +86,7 @@ class AnonymousVolume(msgspec.Struct, frozen=True, kw_only=True):
     target: str
 
 
-class Plan(msgspec.Struct, frozen=True, kw_only=True):
+class MigrationPlan(msgspec.Struct, frozen=True, kw_only=True):
     """What a migration does.
 
     Attributes:
@@ -97,20 +97,20 @@ class Plan(msgspec.Struct, frozen=True, kw_only=True):
     """
 
     storage: tuple[Storage, ...]
-    groups: tuple[Group, ...]
+    groups: tuple[ColocatedServices, ...]
     left_out: tuple[str, ...]
     ports: tuple[int, ...]
     front: tuple[str, ...]
     longest_stop_s: int
 
 
-def make_plan(facts: Facts) -> Plan:
+def make_plan(facts: Facts) -> MigrationPlan:
     """Return the plan for a project."""
     services = facts.services
     names = [one.name for one in services]
     storage = _merged([*_of_mounts(facts), *_of_anonymous(facts)])
     ports = {port.published for one in services for port in one.ports if _is_public(port)}
-    return Plan(
+    return MigrationPlan(
         storage=storage,
         groups=_groups(names, [one for one in storage if one.is_binding]),
         left_out=tuple(one.name for one in facts.compose.services if one.name not in names),
@@ -208,7 +208,7 @@ def _of_mounts(facts: Facts) -> Iterator[Storage]:
             else:
                 continue
             source = _shown(facts, use.local) if use is not None else found.shown
-            place = Place(service.name, source, mount.target, is_written=not mount.read_only)
+            place = MountPoint(service.name, source, mount.target, is_written=not mount.read_only)
             yield msgspec.structs.replace(found, places=(place,))
 
 
@@ -276,7 +276,7 @@ def _of_anonymous(facts: Facts) -> Iterator[Storage]:
             kind="anonymous",
             shown=f"{volume.target} of {service}",
             volume=volume.new,
-            places=(Place(service, "", volume.target, is_written=True),),
+            places=(MountPoint(service, "", volume.target, is_written=True),),
         )
 
 
@@ -297,7 +297,7 @@ def _merged(mounted: Sequence[Storage]) -> tuple[Storage, ...]:
     return tuple(merged.values())
 
 
-def _groups(services: Sequence[str], binding: Sequence[Storage]) -> tuple[Group, ...]:
+def _groups(services: Sequence[str], binding: Sequence[Storage]) -> tuple[ColocatedServices, ...]:
     """Join the services that share storage, directly or through others."""
     joined = {name: {name} for name in services}
     for storage in binding:
@@ -305,7 +305,7 @@ def _groups(services: Sequence[str], binding: Sequence[Storage]) -> tuple[Group,
         joined.update(dict.fromkeys(members, members))
     ordered = (tuple(one for one in services if one in joined[name]) for name in services)
     return tuple(
-        Group(names, tuple(one for one in binding if one.places[0].service in names))
+        ColocatedServices(names, tuple(one for one in binding if one.places[0].service in names))
         for names in dict.fromkeys(ordered)
     )
 

@@ -8,7 +8,7 @@ from typing import Final
 
 from stack.engine_api.proxy import HAND_OVER, HTTP_PORT
 from stack.features.migrate.facts import Facts
-from stack.features.migrate.plan import Group, Kind, Place, Plan, Storage
+from stack.features.migrate.plan import ColocatedServices, Kind, MigrationPlan, MountPoint, Storage
 from stack.project_files.names import relative_path
 from stack.project_files.uses import has_replicas
 
@@ -28,7 +28,7 @@ _OUTCOMES: Final[dict[Kind, str]] = {
 }
 
 
-def announcement(plan: Plan) -> Iterator[str]:
+def announcement(plan: MigrationPlan) -> Iterator[str]:
     """Yield the lines that say what a migration will do."""
     if plan.storage:
         yield "Data:"
@@ -46,7 +46,7 @@ def announcement(plan: Plan) -> Iterator[str]:
     yield f"  Stopping takes up to {plan.longest_stop_s} s if containers have to be killed."
 
 
-def advice(facts: Facts, plan: Plan, nodes: int) -> Iterator[str]:
+def advice(facts: Facts, plan: MigrationPlan, nodes: int) -> Iterator[str]:
     """Yield the lines that end a migration; `nodes` is the size of the cluster."""
     yield f"From now on deploy it with this command, in {facts.directory} or a copy with its files:"
     yield _deploy_command(facts)
@@ -77,7 +77,7 @@ def _deploy_command(facts: Facts) -> str:
     return shlex.join([*words, facts.compose.name])
 
 
-def _placement(group: Group) -> str:
+def _placement(group: ColocatedServices) -> str:
     names = ", ".join(group.services)
     if not group.storage:
         return f"{names} can spread over the nodes"
@@ -120,14 +120,14 @@ def _without_backups(storage: Sequence[Storage]) -> Iterator[str]:
             yield f"stack volume save {one.volume} -o {one.volume}.tar"
 
 
-def _backed_up_mount(place: Place) -> str:
+def _backed_up_mount(place: MountPoint) -> str:
     keys = f"type: bind, source: {json.dumps(place.source)}, target: {json.dumps(place.target)}"
     if not place.is_written:
         keys += ", read_only: true"
     return f"      - {{{keys}, x-stack: {{backups: 1}}}}"
 
 
-def _spreading(facts: Facts, plan: Plan) -> Iterator[str]:
+def _spreading(facts: Facts, plan: MigrationPlan) -> Iterator[str]:
     """Yield what keeps the services that visitors reach on one node, and the ways out."""
     is_held_by_data = False
     for name in plan.front:
@@ -148,7 +148,7 @@ def _spreading(facts: Facts, plan: Plan) -> Iterator[str]:
         yield "# See docs/volumes.md#why-an-application-stays-on-one-node"
 
 
-def _replicas(facts: Facts, plan: Plan, name: str) -> Iterator[str]:
+def _replicas(facts: Facts, plan: MigrationPlan, name: str) -> Iterator[str]:
     """Yield the line that spreads a service, unless several tasks might share or split its data.
 
     Only a service that the project builds gets it: another one may well be a database.

@@ -6,11 +6,11 @@ import sys
 
 import pytest
 
-from tools.checks.check_command import Part, check, shell_scripts
+from tools.checks.check_command import Check, check, shell_scripts
 
 
-def part(name: str, program: str) -> Part:
-    return Part(name, [sys.executable, "-c", program], f"fix {name}")
+def part(name: str, program: str) -> Check:
+    return Check(name, [sys.executable, "-c", program], f"fix {name}")
 
 
 def test_a_failed_part_is_shown_with_its_fix(capfd: pytest.CaptureFixture[str]) -> None:

@@ -17,7 +17,7 @@ from cluster.features.backups.leader.restores import (
 )
 from cluster.features.backups.leader.runs import BackupRuns
 from cluster.features.backups.rules.data_rollbacks import Target
-from cluster.features.backups.rules.groups import Group
+from cluster.features.backups.rules.groups import BackupGroup
 from cluster.features.backups.rules.lost_volumes import lost_with
 from cluster.features.volumes.leader.control import VolumeControl
 from cluster.features.volumes.leader.transfers import Report
@@ -64,7 +64,7 @@ class BackupControl:
     def back_up_revision(
         self,
         revision: StackRevision,
-        groups: Sequence[Group],
+        groups: Sequence[BackupGroup],
         occasion: Occasion,
         pin_id: str,
         token: DeployToken | None,

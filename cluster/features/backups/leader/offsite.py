@@ -32,7 +32,7 @@ from cluster.features.backups.node.restic import Restic
 from cluster.features.backups.rules import offsite as rules
 from cluster.features.backups.rules.anonymous import anonymous_with
 from cluster.features.backups.rules.groups import (
-    Group,
+    BackupGroup,
     backed_up_names,
     below_dumps,
     restoring_service,
@@ -162,7 +162,7 @@ class OffsiteBackups:
         retry = self._retries.pop(names[0], rules.Retry())
         try:
             match job:
-                case Group():
+                case BackupGroup():
                     await self._save_group(job, report, is_ordered=is_ordered)
                 case rules.ClusterBackup():
                     await self._save_cluster(is_ordered=is_ordered)
@@ -358,7 +358,7 @@ class OffsiteBackups:
             raise FailedPrecondition(f"the leader lacks image {lacking[0]}: see `stack image ls`")
         await self._forget(setting, CLUSTER, setting.line, is_ordered=is_ordered)
 
-    async def _save_group(self, group: Group, report: Report, *, is_ordered: bool) -> None:
+    async def _save_group(self, group: BackupGroup, report: Report, *, is_ordered: bool) -> None:
         """Save the volumes of a group as they are at one moment, and forget old snapshots."""
 
         async def take_turn() -> None:

@@ -18,7 +18,12 @@ from cluster.features.backups.leader.recovery import follow_dumps, leave_behind
 from cluster.features.backups.leader.restores import BackupRestores, send_backup
 from cluster.features.backups.leader.runs import BackupRuns
 from cluster.features.backups.rules.groups import BackupSet, restoring_service
-from cluster.features.backups.rules.other_volume import Part, Plan, Source, choose_backups
+from cluster.features.backups.rules.other_volume import (
+    OtherVolumePlan,
+    Source,
+    VolumePair,
+    choose_backups,
+)
 from cluster.features.volumes.leader.control import VolumeControl
 from cluster.features.volumes.leader.pipes import TRANSFER_TIMEOUT_S
 from cluster.features.volumes.leader.transfers import Report
@@ -63,7 +68,7 @@ class OtherVolumeRestores:
         """Return a volume's backup with this ID, or its newest, as `choose_backups` does."""
         return self.reader_of(name, choose_backups(self._store.view(), name, backup_id, keeper))
 
-    def reader_of(self, name: str, chosen: BackupSet, parts: Sequence[Part] = ()) -> Reader:
+    def reader_of(self, name: str, chosen: BackupSet, parts: Sequence[VolumePair] = ()) -> Reader:
         """Return the backups of a set that has the volume `name`; `parts` name readers of dumps."""
         ids = {backup.volume: backup.id[:ID_CHARACTERS] for backup in chosen.backups}
         dump_readers = {part.target: part.dump_reader for part in parts}
@@ -78,11 +83,11 @@ class OtherVolumeRestores:
         source = Source(name, chosen[name].at, ids, dumps, keeper=None)
         return Reader(source, partial(self._offsite.stage, chosen))
 
-    def begin(self, reader: Reader, plan: Plan) -> str:
+    def begin(self, reader: Reader, plan: OtherVolumePlan) -> str:
         """Begin `restore`, and return the ID of the job."""
         return self._volumes.start(plan.targets, partial(self.restore, reader, plan))
 
-    async def restore(self, reader: Reader, plan: Plan, report: Report) -> None:
+    async def restore(self, reader: Reader, plan: OtherVolumePlan, report: Report) -> None:
         """Replace the data of the plan's targets; their services stop only for the exchange.
 
         Raises:

@@ -11,7 +11,7 @@ from functools import partial
 from cluster.errors import ClusterError, FailedPrecondition
 from cluster.features.backups.leader.other_volume import OtherVolumeRestores
 from cluster.features.backups.rules.groups import BackupSet
-from cluster.features.backups.rules.other_volume import Part, Plan
+from cluster.features.backups.rules.other_volume import OtherVolumePlan, VolumePair
 from cluster.features.backups.rules.preview_data import (
     Copy,
     CopyGroup,
@@ -57,7 +57,7 @@ class PreviewData:
         for group in plan.groups:
             node = await self._node_with_room(group)
             for copies in _by_moment(group.copies):
-                restore = Plan(tuple(copy.part for copy in copies), node)
+                restore = OtherVolumePlan(tuple(copy.part for copy in copies), node)
                 await self._restore(name, begun, copies[0].backups, restore, report)
         await self._store.update(lambda tx: end_filling(tx, name, begun, plan.parts))
 
@@ -73,7 +73,7 @@ class PreviewData:
         raise FailedPrecondition(f"no node has room for {', '.join(names)} ({last}: {refusal})")
 
     async def _restore(
-        self, name: str, begun: Preview, backups: BackupSet, plan: Plan, report: Report
+        self, name: str, begun: Preview, backups: BackupSet, plan: OtherVolumePlan, report: Report
     ) -> None:
         """Restore the backups of one moment, unless the preview is removed meanwhile."""
         reader = self._restores.reader_of(plan.parts[0].source, backups, plan.parts)
@@ -90,7 +90,7 @@ class PreviewData:
             raise
 
     async def _remove_remains(
-        self, name: str, begun: Preview, parts: Sequence[Part], node: Node
+        self, name: str, begun: Preview, parts: Sequence[VolumePair], node: Node
     ) -> None:
         """Remove the empty volumes of a failed restore, which would tie the next to their node."""
         for part in parts:

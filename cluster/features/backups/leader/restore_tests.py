@@ -21,7 +21,7 @@ from cluster.errors import ClusterError, FailedPrecondition, Unavailable
 from cluster.features.backups import steps
 from cluster.features.backups.leader.runs import BackupRuns, watch_command
 from cluster.features.backups.leader.turns import silent
-from cluster.features.backups.rules.groups import BackupSet, Group, backup_sets
+from cluster.features.backups.rules.groups import BackupGroup, BackupSet, backup_sets
 from cluster.features.backups.rules.health import backed_up_group, max_age_ns
 from cluster.features.backups.rules.restore_tests import (
     due_restore_tests,
@@ -61,7 +61,7 @@ _NO_CHECK: Final = "it has no health check: it ran without failing, but may not 
 class _Subject(NamedTuple):
     """What a test examines: a group, and its recent backups on each node, the newest first."""
 
-    group: Group
+    group: BackupGroup
     sets: list[BackupSet]
 
 
@@ -135,7 +135,7 @@ class RestoreTests:
         recent = sets[0].taken_at - max_age_ns(group)  # other nodes keep only older backups
         return _Subject(group, [backups for backups in sets if backups.taken_at >= recent])
 
-    async def _test(self, group: Group, sets: list[BackupSet], report: Report) -> RestoreTest:
+    async def _test(self, group: BackupGroup, sets: list[BackupSet], report: Report) -> RestoreTest:
         """Verify the checksums, start the services if those are right, and store the result."""
         self._runs.being_read.extend(sets)
         try:
@@ -162,7 +162,9 @@ class RestoreTests:
                     errors.append(f"the backup of {backup.volume} on {there} is damaged: {files}")
         return RestoreTest(error="; ".join(errors)) if errors else None
 
-    async def _start(self, group: Group, sets: list[BackupSet], report: Report) -> RestoreTest:
+    async def _start(
+        self, group: BackupGroup, sets: list[BackupSet], report: Report
+    ) -> RestoreTest:
         """Start each service of a group; the result is that of the one that got least far."""
         if error := unreached_data(self._store.view(), group):
             return RestoreTest(error=error)
@@ -179,7 +181,7 @@ class RestoreTests:
         return min(tests, key=lambda test: _STAGES.index(test.reached))
 
     async def _start_slot(
-        self, group: Group, sets: list[BackupSet], service: Service, slot: int, report: Report
+        self, group: BackupGroup, sets: list[BackupSet], service: Service, slot: int, report: Report
     ) -> RestoreTest:
         """Start one slot of a service on a clone of the newest backups whose node may run it."""
         name = service.spec.name
@@ -234,7 +236,7 @@ def _first_fitting(sets: Sequence[BackupSet], spec: TaskSpec) -> BackupSet | Non
     return None
 
 
-def _slots(state: ClusterState, group: Group) -> Iterator[tuple[Service, int]]:
+def _slots(state: ClusterState, group: BackupGroup) -> Iterator[tuple[Service, int]]:
     """Yield a slot of a service for each volume of a group, none twice."""
     seen = set()
     for name, desired in group.members.items():
@@ -264,7 +266,12 @@ def _with_anonymous(service: Service, slot: int, spec: TaskSpec) -> TaskSpec:
 
 
 def _order(
-    state: ClusterState, group: Group, chosen: BackupSet, service: Service, slot: int, task_id: str
+    state: ClusterState,
+    group: BackupGroup,
+    chosen: BackupSet,
+    service: Service,
+    slot: int,
+    task_id: str,
 ) -> RestoreTestOrder:
     """Return all that a node needs to start a slot of a service on clones of `chosen`."""
     container = service.spec.task_template.container

@@ -27,8 +27,8 @@ from cluster.features.backups import steps
 from cluster.features.backups.leader.turns import Turns, silent
 from cluster.features.backups.rules import plans, retention
 from cluster.features.backups.rules.groups import (
+    BackupGroup,
     BackupSet,
-    Group,
     backups_with_id,
     group_of,
     removable_backups,
@@ -73,7 +73,7 @@ ATTEMPTS: Final = 3
 compares the contents, and the last one sends everything. The large files of a block-wise backup are
 sent once, before these attempts."""
 
-Targets = Callable[[ClusterState, Group, Node], list[Node]]
+Targets = Callable[[ClusterState, BackupGroup, Node], list[Node]]
 """Returns the nodes that may get the backups of a group from their source, the best first."""
 
 Pin = Callable[[Sequence[str], Timestamp], Awaitable[None]]
@@ -197,7 +197,11 @@ class BackupRuns:
 
     @asynccontextmanager
     async def frozen(
-        self, group: Group, take_turn: Callable[[], Awaitable[None]], *, is_shared: bool = True
+        self,
+        group: BackupGroup,
+        take_turn: Callable[[], Awaitable[None]],
+        *,
+        is_shared: bool = True,
     ) -> AsyncIterator[Frozen]:
         """Keep the volumes of a group at one moment, or their dumps, until the context ends.
 
@@ -256,7 +260,13 @@ class BackupRuns:
         await run_beside(dumping, watch_command(self._store, name, command))
 
     async def _freeze_files(
-        self, group: Group, source: Node, run_id: str, mirrors: AsyncExitStack, *, is_shared: bool
+        self,
+        group: BackupGroup,
+        source: Node,
+        run_id: str,
+        mirrors: AsyncExitStack,
+        *,
+        is_shared: bool,
     ) -> None:
         """Freeze the volumes that are not dumped, in mirrors that last as long as `mirrors`."""
         names = tuple(name for name in group.names if name not in group.dumps)
@@ -301,7 +311,7 @@ class BackupRuns:
             await self._drop(node, backup)
         return list({node.id: node for node, _ in found}.values())
 
-    async def _due_groups(self) -> list[Group]:
+    async def _due_groups(self) -> list[BackupGroup]:
         """Return the groups whose run is to begin, unless one has begun during the computation."""
         state = self._store.view()
         now = self._clock.now()
@@ -323,7 +333,7 @@ class BackupRuns:
         unused = await compute(partial(plans.unused_mirrors, self._store.view(), mirrored))
         return [name for name in unused if self._mirrored.get(name) == mirrored[name]]
 
-    async def _run_due(self, group: Group) -> None:
+    async def _run_due(self, group: BackupGroup) -> None:
         async with self.suspended(group.names, silent), self.turns.runs.turn(group.names):
             state = self._store.view()  # a deployment may have changed the group while it waited
             present = group_of(state, group.names[0])
@@ -333,13 +343,13 @@ class BackupRuns:
             if present.names == group.names:
                 await self._run_and_record(present, silent, plans.targets)
 
-    async def _until_reported(self, group: Group) -> None:
+    async def _until_reported(self, group: BackupGroup) -> None:
         last = self._last.get(group.names)
         while plans.is_settling(self._store.view(), group, last, self._clock.monotonic_s()):  # noqa: ASYNC110
             await asyncio.sleep(_REPORT_POLL_S)
 
     async def _run_and_record(
-        self, group: Group, report: Report, targets: Targets, pin: Pin | None = None
+        self, group: BackupGroup, report: Report, targets: Targets, pin: Pin | None = None
     ) -> str:
         state = self._store.view()
         began_at = plans.next_moment(state, group, self._clock.now())
@@ -357,7 +367,11 @@ class BackupRuns:
         return error
 
     async def _back_up(
-        self, group: Group, report: Report, targets: Targets = plans.targets, pin: Pin | None = None
+        self,
+        group: BackupGroup,
+        report: Report,
+        targets: Targets = plans.targets,
+        pin: Pin | None = None,
     ) -> str:
         """Renew the backups of a group; return what has gone wrong."""
         errors: list[ClusterError] = []
@@ -400,7 +414,7 @@ class BackupRuns:
         return text
 
     async def _drop_surplus(
-        self, group: Group, made: Mapping[NodeId, Sequence[VolumeBackup]], taken_at: Timestamp
+        self, group: BackupGroup, made: Mapping[NodeId, Sequence[VolumeBackup]], taken_at: Timestamp
     ) -> None:
         """Remove the earlier backups that are not needed beside those of the run at `taken_at`."""
         for node, backup in retention.surplus(self._store.view(), group, made):
@@ -408,7 +422,7 @@ class BackupRuns:
                 await self._drop(node, backup)
 
     async def _deliver_making_room(
-        self, group: Group, frozen: Frozen, node: Node, report: Report
+        self, group: BackupGroup, frozen: Frozen, node: Node, report: Report
     ) -> list[VolumeBackup]:
         """Send backups to a node; while its disk is full, remove its oldest ones and retry."""
         state = self._store.view()
@@ -427,7 +441,7 @@ class BackupRuns:
                     raise  # even without all of them, the new backups would not fit
             await self._drop_for_room(node, older.pop(0), report)
 
-    async def _free_full_disks(self, group: Group, report: Report) -> None:
+    async def _free_full_disks(self, group: BackupGroup, report: Report) -> None:
         """Remove the oldest backups on full nodes, as their tasks and other stacks need room."""
         for node in self._store.view().nodes:
             if node.full_disks and node.status.state == "ready":
@@ -469,7 +483,7 @@ class BackupRuns:
         return (backup.volume, backup.id) in in_use
 
     async def _deliver(
-        self, group: Group, frozen: Frozen, node: Node, *, renews: bool = True
+        self, group: BackupGroup, frozen: Frozen, node: Node, *, renews: bool = True
     ) -> list[VolumeBackup]:
         """Give a node backups of all volumes, and return their records.
 
@@ -573,7 +587,7 @@ class BackupRuns:
                     await self._requests.carry_out(node, step, timeout_s=NODE_TIMEOUT_S)
 
 
-def _source_of(state: ClusterState, group: Group, now: Timestamp) -> Node:
+def _source_of(state: ClusterState, group: BackupGroup, now: Timestamp) -> Node:
     """Return the node that has the volumes of a group.
 
     Raises:

@@ -26,7 +26,7 @@ from cluster.errors import RUN_AGAIN, ClusterError, FailedPrecondition, Unavaila
 from cluster.features.backups.leader.control import BackupControl
 from cluster.features.backups.rules import data_rollbacks, deployments, plans
 from cluster.features.backups.rules.data_rollbacks import Target
-from cluster.features.backups.rules.groups import Group, group_of
+from cluster.features.backups.rules.groups import BackupGroup, group_of
 from cluster.features.volumes.routes import job_begun
 from cluster.features.volumes.rules import common_source
 from cluster.model.backup_pin import Occasion
@@ -223,5 +223,5 @@ def _check_can_back_up(api: RequestContext, state: ClusterState, target: Target)
         raise FailedPrecondition(text, hint) from error
 
 
-def _volumes_of(groups: Iterable[Group]) -> list[str]:
+def _volumes_of(groups: Iterable[BackupGroup]) -> list[str]:
     return [name for group in groups for name in group.names]

@@ -15,7 +15,12 @@ from cluster.api.routing import NOT_AUDITED, Routes
 from cluster.commands.lookup import find_node
 from cluster.errors import FailedPrecondition
 from cluster.features.backups.leader.other_volume import OtherVolumeRestores, Reader
-from cluster.features.backups.rules.other_volume import Plan, consequences, has_data, plan_restore
+from cluster.features.backups.rules.other_volume import (
+    OtherVolumePlan,
+    consequences,
+    has_data,
+    plan_restore,
+)
 from cluster.features.volumes.routes import job_begun, named_node
 
 ROUTES = Routes()
@@ -54,7 +59,7 @@ async def restore_to(api: RequestContext, request: ApiRequest) -> web.StreamResp
     return await job_begun(api, job_id, (reader.source.volume, *plan.targets), plan.node)
 
 
-async def _plan(api: RequestContext, request: ApiRequest) -> tuple[Reader, Plan]:
+async def _plan(api: RequestContext, request: ApiRequest) -> tuple[Reader, OtherVolumePlan]:
     restores = api.node.leading_part(OtherVolumeRestores)
     name = request.parameter("name")
     backup_id = request.query.get("id", "")

@@ -68,7 +68,7 @@ class Target(NamedTuple):
     pin: BackupPin
 
 
-class Part(NamedTuple):
+class RestoredSet(NamedTuple):
     """Backups that are restored together, and the home of their volumes."""
 
     backups: BackupSet
@@ -162,7 +162,7 @@ def begun_target(state: ClusterState, stack: str) -> tuple[DataRollback, Target]
     raise Unavailable(f"stack {stack} has changed during the rollback", RUN_AGAIN)
 
 
-def parts_of(state: ClusterState, pin: BackupPin) -> list[Part]:
+def parts_of(state: ClusterState, pin: BackupPin) -> list[RestoredSet]:
     """Return the backups of a pin as they are restored, each from the best node that has it.
 
     Raises:
@@ -178,7 +178,7 @@ def parts_of(state: ClusterState, pin: BackupPin) -> list[Part]:
         together[moment, keeper.id, home.id].append(backup)
         nodes |= {keeper.id: keeper, home.id: home}
     return [
-        Part(BackupSet(nodes[keeper_id], moment, tuple(backups)), nodes[home_id])
+        RestoredSet(BackupSet(nodes[keeper_id], moment, tuple(backups)), nodes[home_id])
         for (moment, keeper_id, home_id), backups in together.items()
     ]
 

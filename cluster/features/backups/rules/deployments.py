@@ -9,7 +9,7 @@ from typing import Final
 
 from cluster.commands.stack_revisions import services_of_stack
 from cluster.errors import FailedPrecondition
-from cluster.features.backups.rules.groups import Group, group_of
+from cluster.features.backups.rules.groups import BackupGroup, group_of
 from cluster.features.backups.rules.health import backed_up_group
 from cluster.features.backups.rules.lost_volumes import users_of
 from cluster.locality.homes import home_node, homes_of
@@ -54,7 +54,7 @@ def has_data(state: ClusterState, name: str) -> bool:
     return any(task.is_wanted and task.running_since for task in users_of(state, node, [name]))
 
 
-def groups_to_back_up(state: ClusterState, names: Iterable[str]) -> list[Group]:
+def groups_to_back_up(state: ClusterState, names: Iterable[str]) -> list[BackupGroup]:
     """Return the groups of volumes, each once.
 
     Raises:

@@ -62,7 +62,7 @@ class DesiredBackup(NamedTuple):
     service: Service
 
 
-class Group(NamedTuple):
+class BackupGroup(NamedTuple):
     """Volumes with a policy that tasks need together; they are backed up at one moment."""
 
     members: Mapping[str, DesiredBackup]  # by name, sorted
@@ -140,20 +140,20 @@ def desired_backups(state: ClusterState) -> dict[str, DesiredBackup]:
     return {name: desired for group in groups_of(state) for name, desired in group.members.items()}
 
 
-def groups_of(state: ClusterState) -> Sequence[Group]:
+def groups_of(state: ClusterState) -> Sequence[BackupGroup]:
     """Return all volumes with a policy, each in one group."""
     return _groups(state.services, storage_map(state), unadopted_volumes(state.nodes)).all
 
 
-def group_of(state: ClusterState, name: str) -> Group | None:
+def group_of(state: ClusterState, name: str) -> BackupGroup | None:
     """Return the group of a volume; None if it has no policy."""
     groups = _groups(state.services, storage_map(state), unadopted_volumes(state.nodes))
     return groups.by_volume.get(name)
 
 
 class _Groups(NamedTuple):
-    all: Sequence[Group]
-    by_volume: Mapping[str, Group]
+    all: Sequence[BackupGroup]
+    by_volume: Mapping[str, BackupGroup]
 
 
 @functools.lru_cache(maxsize=1)  # the leader's loops ask each second
@@ -175,7 +175,7 @@ def _groups(services: Table[Service], storage: StorageMap, unadopted: frozenset[
                 members.setdefault(use.storage.name, DesiredBackup(policy, service))
     needed_together = {storage.group_of(Storage("volume", name)).volumes for name in members}
     groups = [
-        Group({name: members[name] for name in names if name in members})
+        BackupGroup({name: members[name] for name in names if name in members})
         for names in needed_together
     ]
     groups.sort(key=lambda group: group.names)
@@ -347,7 +347,7 @@ def sets_with_id(
     return [with_anonymous(state, kept) for kept in found if merit(kept) == best]
 
 
-def is_starting(state: ClusterState, group: Group, node_id: NodeId) -> bool:
+def is_starting(state: ClusterState, group: BackupGroup, node_id: NodeId) -> bool:
     """Whether a task of a group's services is about to run on a node."""
     return any(
         task.is_wanted and task.status.state < TaskState.RUNNING and task.node_id == node_id

@@ -14,8 +14,8 @@ from cluster.errors import FailedPrecondition
 from cluster.features.backups.rules import offsite
 from cluster.features.backups.rules.anonymous import anonymous_with
 from cluster.features.backups.rules.groups import (
+    BackupGroup,
     BackupSet,
-    Group,
     backup_sets,
     below_dumps,
     group_of,
@@ -39,7 +39,7 @@ class Health(NamedTuple):
     """The backup status of a volume that asks for backups on other nodes."""
 
     name: str
-    group: Group
+    group: BackupGroup
     home: VolumeHome
     sets: list[BackupSet]  # see `good_sets`
     own_sets: list[BackupSet]
@@ -67,7 +67,7 @@ class Health(NamedTuple):
         return "was not backed up last time" if self.home.backup_error else ""
 
 
-def max_age_ns(group: Group) -> int:
+def max_age_ns(group: BackupGroup) -> int:
     """Return the age beyond which the backups of a group are too old."""
     return MISSED_RUNS * group.every_ns + GRACE_NS
 
@@ -93,7 +93,7 @@ def is_untested(state: ClusterState, health: Health) -> bool:
     return any(name not in homes or homes[name].restore_test is None for name in anonymous)
 
 
-def backed_up_group(state: ClusterState, name: str) -> Group:
+def backed_up_group(state: ClusterState, name: str) -> BackupGroup:
     """Return the group of a volume that a user has named, as `with_data` does.
 
     Raises:
@@ -109,13 +109,13 @@ def backed_up_group(state: ClusterState, name: str) -> Group:
     return with_data(state, group)
 
 
-def with_data(state: ClusterState, group: Group) -> Group:
+def with_data(state: ClusterState, group: BackupGroup) -> BackupGroup:
     """Return a group without the volumes that no task has made yet."""
     homes = homes_of(state)
-    return Group({name: desired for name, desired in group.members.items() if name in homes})
+    return BackupGroup({name: desired for name, desired in group.members.items() if name in homes})
 
 
-def good_sets(state: ClusterState, group: Group) -> list[BackupSet]:
+def good_sets(state: ClusterState, group: BackupGroup) -> list[BackupSet]:
     """Return the undamaged backups that would outlive the volumes' node, the newest first."""
     own = home_nodes(state, group)
     return [
@@ -125,13 +125,13 @@ def good_sets(state: ClusterState, group: Group) -> list[BackupSet]:
     ]
 
 
-def own_sets(state: ClusterState, group: Group) -> list[BackupSet]:
+def own_sets(state: ClusterState, group: BackupGroup) -> list[BackupSet]:
     """Return the backups on the volumes' own node, which would be lost together with the data."""
     own = home_nodes(state, group)
     return [found for found in backup_sets(state, group.names) if found.node.id in own]
 
 
-def home_nodes(state: ClusterState, group: Group) -> set[NodeId]:
+def home_nodes(state: ClusterState, group: BackupGroup) -> set[NodeId]:
     """Return the nodes that have the data of a group's volumes."""
     homes = homes_of(state)
     return {homes[name].node_id for name in group.names if name in homes}

@@ -19,7 +19,7 @@ from cluster.model.units import Timestamp, after
 from cluster.orchestrator.replicated_services import ReplicatedServices
 from cluster.raft.quorum import majority
 from cluster.scheduler.schedule import PENDING_TASKS, Scheduler
-from cluster.store.change import Change, Created, Deleted, Plan, Updated
+from cluster.store.change import Change, ChangePlan, Created, Deleted, Updated
 from cluster.store.state import ClusterState
 
 
@@ -83,7 +83,7 @@ class LossTrials:
     def _new_id(self) -> str:
         return f"trial{next(self._numbers):020}"
 
-    def _after(self, state: ClusterState, plan: Plan) -> ClusterState:
+    def _after(self, state: ClusterState, plan: ChangePlan) -> ClusterState:
         meta = Meta(created_at=self._now, updated_at=self._now)
         changes: list[Change] = [*map(Deleted, plan.delete), *map(Updated, plan.update)]
         changes += (Created(replace(item, meta=meta)) for item in plan.create)

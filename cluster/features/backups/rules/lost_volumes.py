@@ -222,7 +222,7 @@ def _about_failover(state: ClusterState, name: str) -> str:
 
 
 def _against_failover(
-    state: ClusterState, name: str, group: groups.Group, node: Node, users: Sequence[Task]
+    state: ClusterState, name: str, group: groups.BackupGroup, node: Node, users: Sequence[Task]
 ) -> Iterator[str]:
     """Yield the reasons against the failover of a volume, whose `users` are tasks on `node`."""
     names = lost_with(state, name)
@@ -254,7 +254,9 @@ def _may_run(task: Task) -> bool:
     return task.status.state is TaskState.ORPHANED or not task.status.state.is_terminal
 
 
-def _left_behind(state: ClusterState, name: str, group: groups.Group, node: Node) -> Iterator[str]:
+def _left_behind(
+    state: ClusterState, name: str, group: groups.BackupGroup, node: Node
+) -> Iterator[str]:
     """Yield why the services of a volume would not have all their storage after its failover."""
     leased = [
         volume for volume, desired in group.members.items() if desired.policy.failover_after_s

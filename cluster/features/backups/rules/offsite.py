@@ -16,7 +16,12 @@ from msgspec.structs import replace
 
 from cluster.errors import FailedPrecondition, InvalidArgument, NotFound
 from cluster.features.backups.rules.anonymous import anonymous_with
-from cluster.features.backups.rules.groups import Group, desired_backups, groups_of, is_starting
+from cluster.features.backups.rules.groups import (
+    BackupGroup,
+    desired_backups,
+    groups_of,
+    is_starting,
+)
 from cluster.locality.homes import homes_of, set_home
 from cluster.locality.paths import path_homes
 from cluster.locality.restored import doubt_about, unreported_nodes
@@ -85,7 +90,7 @@ class Fetch(NamedTuple):
     names: tuple[str, ...]
 
 
-Job = Group | ClusterBackup | Fetch
+Job = BackupGroup | ClusterBackup | Fetch
 """Work on the repositories of some `names`; a group is backed up."""
 
 
@@ -314,7 +319,7 @@ def is_backup_due(state: ClusterState, now: Timestamp, saved_places: object = No
     return is_changed and now - last.at >= BACKUP_AFTER_CHANGE_NS
 
 
-def groups_with(state: ClusterState, names: Sequence[str]) -> list[Group]:
+def groups_with(state: ClusterState, names: Sequence[str]) -> list[BackupGroup]:
     """Return the groups of volumes that go off-site: all, or those with one of the names.
 
     Raises:
@@ -327,13 +332,13 @@ def groups_with(state: ClusterState, names: Sequence[str]) -> list[Group]:
         }
         is_asked = not names or any(name in members for name in names)
         if members and is_asked:
-            groups.append(Group(members))
+            groups.append(BackupGroup(members))
     if unknown := set(names).difference(*(group.names for group in groups)):
         raise NotFound(f"no service has a volume {min(unknown)} with `x-stack: {{offsite: true}}`")
     return groups
 
 
-def due_groups(state: ClusterState, now: Timestamp) -> Iterator[Group]:
+def due_groups(state: ClusterState, now: Timestamp) -> Iterator[BackupGroup]:
     """Yield the groups that are to be saved; those that no task has made yet are not."""
     setting = offsite_of(state)
     homes = homes_of(state)

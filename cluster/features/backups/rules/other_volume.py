@@ -40,7 +40,7 @@ class Source(NamedTuple):
     keeper: Node | None  # None if they are off-site
 
 
-class Part(NamedTuple):
+class VolumePair(NamedTuple):
     """One volume that gets the data of another."""
 
     source: str
@@ -49,10 +49,10 @@ class Part(NamedTuple):
     dump_reader: str = ""  # the service that reads a dump, if it does not exist yet
 
 
-class Plan(NamedTuple):
+class OtherVolumePlan(NamedTuple):
     """The volumes that get other data, the one that a user has named first, and their node."""
 
-    parts: tuple[Part, ...]
+    parts: tuple[VolumePair, ...]
     node: Node
 
     @property
@@ -102,7 +102,9 @@ def choose_backups(
     )
 
 
-def plan_restore(state: ClusterState, source: Source, target: str, node: Node | None) -> Plan:
+def plan_restore(
+    state: ClusterState, source: Source, target: str, node: Node | None
+) -> OtherVolumePlan:
     """Plan to give `target` the data of a backup; `node` is a user's choice of its place.
 
     Raises:
@@ -115,21 +117,23 @@ def plan_restore(state: ClusterState, source: Source, target: str, node: Node | 
         _check_mounting(target, mounting)
     if source.volume in source.dumps and mountings:
         _check_reads_dump(state, source.volume, target)
-    named = Part(source.volume, target, _labels(mountings))
-    plan = Plan((named, *_parts_below(state, source, target)), _node(state, source, target, node))
+    named = VolumePair(source.volume, target, _labels(mountings))
+    plan = OtherVolumePlan(
+        (named, *_parts_below(state, source, target)), _node(state, source, target, node)
+    )
     for name in plan.targets:
         check_free(state, name)
         check_certain(state, name)
     return plan
 
 
-def has_data(state: ClusterState, plan: Plan) -> bool:
+def has_data(state: ClusterState, plan: OtherVolumePlan) -> bool:
     """Whether the restore replaces a volume that exists."""
     places = VolumePlaces(state, Timestamp(0))
     return any(places.reported_on(name) or name in homes_of(state) for name in plan.targets)
 
 
-def consequences(state: ClusterState, source: Source, plan: Plan) -> list[str]:
+def consequences(state: ClusterState, source: Source, plan: OtherVolumePlan) -> list[str]:
     """Return what a user must know before the restore, a sentence each."""
     target = plan.targets[0]
     there = plan.node.shown_name
@@ -213,7 +217,7 @@ def _labels(mountings: list[_Mounting]) -> Labels:
     return without_policy(options.labels) if options is not None else {}
 
 
-def _parts_below(state: ClusterState, source: Source, target: str) -> Iterator[Part]:
+def _parts_below(state: ClusterState, source: Source, target: str) -> Iterator[VolumePair]:
     """Pair the anonymous volumes below the two mounts by their paths in the containers."""
     of_target = {
         volume.target: volume
@@ -229,7 +233,7 @@ def _parts_below(state: ClusterState, source: Source, target: str) -> Iterator[P
                 f" {target} has none below its mount: let its service start once with the same"
                 " image and mounts"
             )
-        yield Part(name, of_target[volume.target].name, of_target[volume.target].labels)
+        yield VolumePair(name, of_target[volume.target].name, of_target[volume.target].labels)
 
 
 def _node(state: ClusterState, source: Source, target: str, named: Node | None) -> Node:

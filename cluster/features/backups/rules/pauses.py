@@ -6,7 +6,7 @@ The leader remembers the last pause of each volume (`leader.runs`), and stores n
 from collections.abc import Iterator, Mapping
 from typing import Final, NamedTuple
 
-from cluster.features.backups.rules.groups import Group, groups_of
+from cluster.features.backups.rules.groups import BackupGroup, groups_of
 from cluster.locality.homes import homes_of
 from cluster.model.diagnosis import Finding, finding
 from cluster.model.ids import NodeId
@@ -25,7 +25,9 @@ class Pause(NamedTuple):
     length_s: float
 
 
-def long_pause(state: ClusterState, group: Group, pauses: Mapping[str, Pause]) -> Finding | None:
+def long_pause(
+    state: ClusterState, group: BackupGroup, pauses: Mapping[str, Pause]
+) -> Finding | None:
     """Describe the last pause of a group, if it was long and the next one may be like it."""
     for name in group.names:
         pause = pauses.get(name)

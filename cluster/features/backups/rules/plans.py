@@ -20,7 +20,7 @@ from msgspec.structs import replace
 
 from cluster.errors import ClusterError, DiskFull, FailedPrecondition, Unavailable
 from cluster.features.backups.rules.groups import (
-    Group,
+    BackupGroup,
     backed_up_names,
     backup_sets,
     groups_of,
@@ -88,7 +88,7 @@ _NO_SPACE: Final = "No space left on device"
 class LastRun(NamedTuple):
     """What the leader remembers of the last backup run of a group."""
 
-    group: Group
+    group: BackupGroup
     began_at: Timestamp
     ended_s: float
     failures: int  # in a row
@@ -96,7 +96,7 @@ class LastRun(NamedTuple):
 
 
 def ended_run(
-    group: Group,
+    group: BackupGroup,
     before: LastRun | None,
     error: str,
     began_at: Timestamp,
@@ -116,7 +116,7 @@ def due_groups(
     busy: Set[str],
     now: Timestamp,
     now_s: float,
-) -> Iterator[Group]:
+) -> Iterator[BackupGroup]:
     """Yield the groups whose backup run is to begin; the `busy` volumes are in one already."""
     for group in (with_data(state, whole) for whole in groups_of(state)):
         if group.names and group.backups and busy.isdisjoint(group.names):
@@ -128,7 +128,7 @@ def due_groups(
 
 
 def _wait_s(
-    state: ClusterState, group: Group, last: LastRun, now: Timestamp, now_s: float
+    state: ClusterState, group: BackupGroup, last: LastRun, now: Timestamp, now_s: float
 ) -> float:
     if any(
         desired.policy != last.group.members[name].policy for name, desired in group.members.items()
@@ -144,7 +144,9 @@ def _wait_s(
     return min(SETTLE_S * 2.0**last.failures, every_s)
 
 
-def is_settling(state: ClusterState, group: Group, last: LastRun | None, now_s: float) -> bool:
+def is_settling(
+    state: ClusterState, group: BackupGroup, last: LastRun | None, now_s: float
+) -> bool:
     """Whether nodes may still be about to report the backups of the last run."""
     if last is None or now_s >= last.ended_s + SETTLE_S:
         return False
@@ -154,7 +156,7 @@ def is_settling(state: ClusterState, group: Group, last: LastRun | None, now_s: 
     return sum(kept.taken_at >= last.began_at for kept in good_sets(state, group)) < group.backups
 
 
-def group_to_back_up(state: ClusterState, name: str, now: Timestamp) -> Group:
+def group_to_back_up(state: ClusterState, name: str, now: Timestamp) -> BackupGroup:
     """Return the group of a volume that a user wants backed up now.
 
     Raises:
@@ -186,7 +188,7 @@ def error_text(errors: Iterable[ClusterError]) -> str:
     return "; ".join(dict.fromkeys(texts))[:_ERROR_CHARACTERS]
 
 
-def is_due(state: ClusterState, group: Group, now: Timestamp) -> bool:
+def is_due(state: ClusterState, group: BackupGroup, now: Timestamp) -> bool:
     """Whether a run is to begin; a backup on a node that is away counts until it is old."""
     homes = [homes_of(state)[name] for name in group.names]
     source = state.node(homes[0].node_id)
@@ -206,7 +208,7 @@ def is_due(state: ClusterState, group: Group, now: Timestamp) -> bool:
     return fresh < group.backups and (not fresh or fresh < len(targets(state, group, source)))
 
 
-def targets(state: ClusterState, group: Group, source: Node) -> list[Node]:
+def targets(state: ClusterState, group: BackupGroup, source: Node) -> list[Node]:
     """Return the other nodes that can keep backups now, the best first."""
     services = storage_map(state).group_of(Storage("volume", group.names[0])).services
     has_files = any(has_project_files(service.spec.task_template) for service in services)
@@ -224,23 +226,23 @@ def targets(state: ClusterState, group: Group, source: Node) -> list[Node]:
     return sorted(able, key=rank)
 
 
-def has_targets(state: ClusterState, group: Group) -> bool:
+def has_targets(state: ClusterState, group: BackupGroup) -> bool:
     """Whether another node can keep the backups of a group now."""
     source = home_node(state, group.names[0])
     return source is not None and bool(targets(state, group, source))
 
 
-def requested_targets(state: ClusterState, group: Group, source: Node) -> list[Node]:
+def requested_targets(state: ClusterState, group: BackupGroup, source: Node) -> list[Node]:
     """Return the nodes for a backup that was asked for: the `targets`, or `source` if alone."""
     return [source] if is_alone(state, group, source) else targets(state, group, source)
 
 
-def is_alone(state: ClusterState, group: Group, source: Node) -> bool:
+def is_alone(state: ClusterState, group: BackupGroup, source: Node) -> bool:
     """Whether no other node could keep backups, even if all were ready, active and upgraded."""
     return not _fitting_nodes(state, group, source)
 
 
-def _fitting_nodes(state: ClusterState, group: Group, source: Node) -> list[Node]:
+def _fitting_nodes(state: ClusterState, group: BackupGroup, source: Node) -> list[Node]:
     """Return the other nodes that meet the constraints of all services that need the volumes.
 
     Constraints that name a single node are ignored, as no other node could meet them.
@@ -260,7 +262,7 @@ def _names_one_node(text: str) -> bool:
     return constraint.is_equal and constraint.key.lower() in ("node.hostname", "node.id")
 
 
-def lack_of_nodes(state: ClusterState, group: Group, found: int) -> str:
+def lack_of_nodes(state: ClusterState, group: BackupGroup, found: int) -> str:
     """Return why there are only so many nodes for the backups."""
     old = sorted(n.shown_name for n in state.nodes if not n.supports(BACKUPS_FEATURE))
     named = ", ".join(old[:_NAMED_NODES])
@@ -271,7 +273,7 @@ def lack_of_nodes(state: ClusterState, group: Group, found: int) -> str:
     )
 
 
-def delivery_text(group: Group, source: Node, keeper: Node) -> str:
+def delivery_text(group: BackupGroup, source: Node, keeper: Node) -> str:
     """Tell a user where a run has left its backups, and warn if that is the volumes' own node."""
     there = keeper.shown_name
     text = f"backed up {', '.join(group.names)} on {there}"
@@ -313,7 +315,7 @@ def is_lack_of_room(error: ClusterError) -> bool:
     return isinstance(error, DiskFull) or is_in_words
 
 
-def dumping_task(state: ClusterState, group: Group, name: str, source: Node) -> str:
+def dumping_task(state: ClusterState, group: BackupGroup, name: str, source: Node) -> str:
     """Return the task in whose container the dump of a volume is written.
 
     The task must have been started with this dump command, or be up to date. Otherwise a deploy
@@ -337,7 +339,7 @@ def dumping_task(state: ClusterState, group: Group, name: str, source: Node) -> 
     )
 
 
-def next_moment(state: ClusterState, group: Group, now: Timestamp) -> Timestamp:
+def next_moment(state: ClusterState, group: BackupGroup, now: Timestamp) -> Timestamp:
     """Return the time for a run: later than all before, even if the clock was set back."""
     sent = (backup for node in state.nodes for backup in node.backups if backup.generation)
     times = [backup.taken_at + 1 for backup in sent if backup.volume in group.members]
@@ -386,7 +388,7 @@ def check_home(state: ClusterState, name: str, node_id: NodeId, generation: int)
     return home
 
 
-def add_keeper(tx: Transaction, group: Group, node_id: NodeId) -> None:
+def add_keeper(tx: Transaction, group: BackupGroup, node_id: NodeId) -> None:
     """Record that a node is sent backups, so that its reports of them count."""
     for name in group.names:
         home = homes_of(tx.state).get(name)
@@ -394,7 +396,7 @@ def add_keeper(tx: Transaction, group: Group, node_id: NodeId) -> None:
             set_home(tx, name, replace(home, keepers=(*home.keepers, node_id)[-_MOST_KEEPERS:]))
 
 
-def note_error(tx: Transaction, group: Group, error: str) -> None:
+def note_error(tx: Transaction, group: BackupGroup, error: str) -> None:
     """Store why a run has failed, "" if it has not."""
     for name in group.names:
         home = homes_of(tx.state).get(name)

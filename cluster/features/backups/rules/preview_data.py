@@ -16,7 +16,7 @@ from cluster.commands.deployments.stacks import Deployment, deploy_stack
 from cluster.commands.stack_revisions import has_services, services_of_stack
 from cluster.errors import FailedPrecondition, NotFound
 from cluster.features.backups.rules import groups
-from cluster.features.backups.rules.other_volume import Part, choose_backups
+from cluster.features.backups.rules.other_volume import VolumePair, choose_backups
 from cluster.features.volumes.first_fills import FirstFill, plan_first_fill
 from cluster.locality.homes import homes_of
 from cluster.locality.storage import Storage, Use, storage_map, uses_of
@@ -51,7 +51,7 @@ class WantedData(NamedTuple):
 class Copy(NamedTuple):
     """A volume of the preview, and the backups of one moment among which is its data."""
 
-    part: Part
+    part: VolumePair
     backups: groups.BackupSet
 
     @property
@@ -74,7 +74,7 @@ class DataPlan(NamedTuple):
     omissions: Sequence[str]
 
     @property
-    def parts(self) -> list[Part]:
+    def parts(self) -> list[VolumePair]:
         """The volumes that are filled."""
         return [copy.part for group in self.groups for copy in group.copies]
 
@@ -177,7 +177,7 @@ def check_still_filling(state: ClusterState, name: str, begun: Preview) -> None:
         raise FailedPrecondition(f"preview {name} was removed while its volumes were filled")
 
 
-def end_filling(tx: Transaction, name: str, begun: Preview, parts: Sequence[Part]) -> None:
+def end_filling(tx: Transaction, name: str, begun: Preview, parts: Sequence[VolumePair]) -> None:
     """Let a preview get tasks, which then find its anonymous volumes too.
 
     Raises:
@@ -246,7 +246,7 @@ def _after_deployment(
 
 def _named_parts(
     wanted: WantedData, of_source: Sequence[_Mounted], of_preview: Sequence[_Mounted]
-) -> Iterator[Part]:
+) -> Iterator[VolumePair]:
     """Yield the preview's named volumes, each with its source; that is "" if there is none.
 
     The source has the same name after the stack's prefix. A fixed name has no prefix, so otherwise
@@ -266,7 +266,7 @@ def _named_parts(
         source = sources.setdefault(name, next(free, ""))
         options = own[0].use.mount.volume_options
         labels = without_policy(options.labels if options is not None else None)
-        yield Part(source, name, labels, _dump_reader(own))
+        yield VolumePair(source, name, labels, _dump_reader(own))
 
 
 def _dump_reader(mounts: Sequence[_Mounted]) -> str:
@@ -284,7 +284,7 @@ def _anonymous_parts(
     wanted: WantedData,
     of_source: Sequence[_Mounted],
     of_preview: Sequence[_Mounted],
-) -> Iterator[Part]:
+) -> Iterator[VolumePair]:
     """Yield a volume for each anonymous one with data that a service of the same name has."""
     taken = {mounted.place for mounted in of_preview if not mounted.use.is_anonymous}
     in_dumps = groups.below_dumps(deployed, _dumped(of_source))
@@ -297,7 +297,7 @@ def _anonymous_parts(
             target = mounted.use.mount.target
             name = anonymous_name(service.spec.name, 1, target)
             labels = anonymous_labels(wanted.preview, service.spec.name, 1, target)
-            yield Part(mounted.volume, name, labels)
+            yield VolumePair(mounted.volume, name, labels)
 
 
 def _dumped(mounts: Sequence[_Mounted]) -> set[str]:
@@ -305,7 +305,7 @@ def _dumped(mounts: Sequence[_Mounted]) -> set[str]:
 
 
 def _why_not_copied(
-    state: ClusterState, source: str, part: Part, chosen: dict[str, groups.BackupSet]
+    state: ClusterState, source: str, part: VolumePair, chosen: dict[str, groups.BackupSet]
 ) -> str:
     """Return why a volume gets no data. Otherwise return "", with its backups added to `chosen`.
 
@@ -358,7 +358,10 @@ def _check_target(state: ClusterState, preview: str, copy: Copy) -> None:
 
 
 def _unused_backups(
-    state: ClusterState, wanted: WantedData, of_source: Sequence[_Mounted], parts: Sequence[Part]
+    state: ClusterState,
+    wanted: WantedData,
+    of_source: Sequence[_Mounted],
+    parts: Sequence[VolumePair],
 ) -> Iterator[str]:
     """Name the source's volumes with backups for which the preview has no volume."""
     unused = {mounted.volume for mounted in of_source} - {part.source for part in parts}
@@ -391,7 +394,7 @@ def _grouped(
         yield CopyGroup(members, plan.nodes)
 
 
-def _record_anonymous(tx: Transaction, parts: Sequence[Part]) -> None:
+def _record_anonymous(tx: Transaction, parts: Sequence[VolumePair]) -> None:
     """Make anonymous volumes storage of their slots, without waiting for their node's report."""
     cluster = tx.state.cluster
     assert cluster is not None, "a preview has a cluster"
@@ -399,7 +402,7 @@ def _record_anonymous(tx: Transaction, parts: Sequence[Part]) -> None:
     tx.update(replace(cluster, anonymous_volumes=dict(sorted(recorded.items()))))
 
 
-def _anonymous_among(parts: Sequence[Part]) -> Mapping[str, AnonymousVolume]:
+def _anonymous_among(parts: Sequence[VolumePair]) -> Mapping[str, AnonymousVolume]:
     volumes = (NodeVolume(name=part.target, labels=part.labels) for part in parts)
     found = {volume.name: as_anonymous(volume) for volume in volumes}
     return {name: volume for name, volume in found.items() if volume is not None}

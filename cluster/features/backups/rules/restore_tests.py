@@ -55,11 +55,11 @@ def time_limit_s(tested: groups.BackupSet) -> float:
     return min(_SHORTEST_LIMIT_S + size_bytes / _SLOWEST_BYTES_PER_S, _LONGEST_LIMIT_S)
 
 
-def _is_due(state: ClusterState, group: groups.Group, name: str, now: Timestamp) -> bool:
+def _is_due(state: ClusterState, group: groups.BackupGroup, name: str, now: Timestamp) -> bool:
     return 0 < next_restore_test(state, name, group.members[name], now) <= now
 
 
-def _can_be_tested(state: ClusterState, group: groups.Group) -> bool:
+def _can_be_tested(state: ClusterState, group: groups.BackupGroup) -> bool:
     """Whether a ready node has reported a backup; a test without one would only fail and pause."""
     sets = groups.backup_sets(state, group.names)
     return any(backups.node.status.state == "ready" for backups in sets)
@@ -83,7 +83,7 @@ def next_restore_test(
     return next_time(schedule, Timestamp(since))
 
 
-def unreached_data(state: ClusterState, group: groups.Group) -> str:
+def unreached_data(state: ClusterState, group: groups.BackupGroup) -> str:
     """Return why the backups of a group lack data below its mounts, "" if they do not."""
     covered = {*group.names, *groups.below_dumps(state, group.dumps)}
     for name, volume in anonymous_with(state, group.names[0]).items():

@@ -22,7 +22,7 @@ from collections.abc import Collection, Iterator, Mapping, Sequence
 from itertools import groupby
 from typing import Final, NamedTuple
 
-from cluster.features.backups.rules.groups import Group, groups_of, is_current
+from cluster.features.backups.rules.groups import BackupGroup, groups_of, is_current
 from cluster.features.backups.rules.health import home_nodes
 from cluster.locality.homes import homes_of
 from cluster.model.cron import time_text
@@ -71,7 +71,7 @@ def current_on(state: ClusterState, node: Node, names: Collection[str]) -> list[
 
 
 def surplus(
-    state: ClusterState, group: Group, made: Mapping[NodeId, Sequence[VolumeBackup]]
+    state: ClusterState, group: BackupGroup, made: Mapping[NodeId, Sequence[VolumeBackup]]
 ) -> Iterator[tuple[Node, VolumeBackup]]:
     """Yield the backups to remove after a run, each with its node.
 
@@ -96,7 +96,7 @@ def surplus(
 
 
 def _unneeded(
-    state: ClusterState, group: Group, own: list[VolumeBackup], others: list[VolumeBackup]
+    state: ClusterState, group: BackupGroup, own: list[VolumeBackup], others: list[VolumeBackup]
 ) -> list[VolumeBackup]:
     """Return those of a node's `own` backups that no kept moment needs beside the `others`."""
     kept = [moment.at for moment in kept_moments(state, group, own + others)]
@@ -105,7 +105,7 @@ def _unneeded(
     return [backup for backup in own if not any(_can_restore(backup, at) for at in needed)]
 
 
-def expendable(state: ClusterState, group: Group, node: Node) -> list[list[VolumeBackup]]:
+def expendable(state: ClusterState, group: BackupGroup, node: Node) -> list[list[VolumeBackup]]:
     """Return the backups that a full disk gives up for a group, run by run, the oldest first.
 
     They all belong to the group's own stack, so that no stack can push out the backups of another.
@@ -124,7 +124,7 @@ def expendable(state: ClusterState, group: Group, node: Node) -> list[list[Volum
     return [list(run) for _, run in groupby(found, key=lambda backup: backup.taken_at)]
 
 
-def reasons_of(state: ClusterState, group: Group) -> dict[tuple[NodeId, str, str], list[str]]:
+def reasons_of(state: ClusterState, group: BackupGroup) -> dict[tuple[NodeId, str, str], list[str]]:
     """Return why each backup of a group is kept, by its node, volume and ID."""
     kept = {node.id: current_on(state, node, group.members) for node in _keepers(state, group)}
     freshest = max(kept.values(), key=lambda own: own[-1].taken_at if own else 0, default=[])
@@ -140,7 +140,7 @@ def reasons_of(state: ClusterState, group: Group) -> dict[tuple[NodeId, str, str
 
 
 def kept_moments(
-    state: ClusterState, group: Group, backups: Sequence[VolumeBackup]
+    state: ClusterState, group: BackupGroup, backups: Sequence[VolumeBackup]
 ) -> list[Moment]:
     """Return the moments that are kept of these backups of a group."""
     intact = [backup for backup in backups if not backup.is_damaged]
@@ -155,7 +155,7 @@ def kept_moments(
     return found
 
 
-def _pinned_moments(state: ClusterState, group: Group) -> list[Timestamp]:
+def _pinned_moments(state: ClusterState, group: BackupGroup) -> list[Timestamp]:
     """Return the moments of a group that pins keep, in addition to the `kept_moments`."""
     moments = (moment for pin in pins_in(state) for moment in pin.moments.items())
     return [at for name, at in moments if name in group.members]
@@ -214,7 +214,7 @@ def offsite_shrink_warning(
     )
 
 
-def shrink_warning(state: ClusterState, group: Group, name: str) -> VolumeWarning | None:
+def shrink_warning(state: ClusterState, group: BackupGroup, name: str) -> VolumeWarning | None:
     """Return a warning if a volume has shrunk.
 
     The warning ends when the last large backup is older than all daily ones. That backup is still
@@ -249,7 +249,7 @@ def room_warnings(state: ClusterState, now: Timestamp) -> dict[str, VolumeWarnin
     }
 
 
-def _keepers(state: ClusterState, group: Group) -> Collection[Node]:
+def _keepers(state: ClusterState, group: BackupGroup) -> Collection[Node]:
     """Return the nodes that report a backup of some volume of a group."""
     nodes = {node.id: node for name in group.names for node in state.nodes.find("copy", name)}
     return nodes.values()

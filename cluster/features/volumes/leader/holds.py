@@ -15,7 +15,7 @@ from cluster.model.task_state import TaskState
 from cluster.model.units import Timestamp
 from cluster.model.volume_mounts import volumes_of
 from cluster.orchestrator.slots import TASK_WRITES, with_desired_state
-from cluster.store.change import Change, Plan
+from cluster.store.change import Change, ChangePlan
 from cluster.store.state import ClusterState, carried_key
 
 HELD = "held"
@@ -38,7 +38,7 @@ class VolumeHolds:
     def all_keys(self, state: ClusterState) -> Iterable[str]:
         return (HELD,)
 
-    def reconcile(self, state: ClusterState, key: str, now: Timestamp, new_id: NewId) -> Plan:
+    def reconcile(self, state: ClusterState, key: str, now: Timestamp, new_id: NewId) -> ChangePlan:
         stopped: dict[str, Task] = {}
         for name, home in homes_of(state).items():
             if home.hold is None or home.hold.is_open:  # an open hold lets tasks go on running
@@ -46,4 +46,4 @@ class VolumeHolds:
             for task in state.tasks.find("load", carried_key(home.hold.node_id)):
                 if task.is_wanted and any(volume.name == name for volume in volumes_of(task)):
                     stopped[task.id] = with_desired_state(task, TaskState.SHUTDOWN, now)
-        return Plan(update=tuple(stopped.values()))
+        return ChangePlan(update=tuple(stopped.values()))

@@ -19,7 +19,7 @@ from cluster.model.cluster import Cluster
 from cluster.model.ids import NewId
 from cluster.model.node import Node
 from cluster.model.units import Timestamp
-from cluster.store.change import Change, Plan
+from cluster.store.change import Change, ChangePlan
 from cluster.store.state import ClusterState
 
 _ALL: Final = "all"
@@ -37,11 +37,11 @@ class LeftDirectories:
     def all_keys(self, state: ClusterState) -> Iterable[str]:
         return (_ALL,)
 
-    def reconcile(self, state: ClusterState, key: str, now: Timestamp, new_id: NewId) -> Plan:
+    def reconcile(self, state: ClusterState, key: str, now: Timestamp, new_id: NewId) -> ChangePlan:
         table = {
             stack: tuple(followed(state, one, now) for one in records)
             for stack, records in table_of(state).items()
         }
         if state.cluster is None or table == table_of(state):
-            return Plan()
-        return Plan(update=(replace(state.cluster, project_paths=table),))
+            return ChangePlan()
+        return ChangePlan(update=(replace(state.cluster, project_paths=table),))

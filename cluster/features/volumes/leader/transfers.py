@@ -192,7 +192,7 @@ class VolumeTransfers:
         transfer_id = self._new_id()
         create = steps.Create(volume=name, transfer_id=transfer_id, labels=labels)
         # as at the end of a move, the node refuses if the volume has files
-        place = steps.Place(volume=name, transfer_id=transfer_id, is_move=True)
+        place = steps.PutInPlace(volume=name, transfer_id=transfer_id, is_move=True)
         try:
             await self._store.update(lambda tx: begin_first_fill(tx, name, node, transfer_id))
             async with self._requests.begun(node, create):
@@ -255,7 +255,9 @@ class VolumeTransfers:
             async with self.held(names, node, "is being loaded") as hold_id:
                 report("replacing the data")
                 for name in names:
-                    await self._carry_out(node, steps.Place(volume=name, transfer_id=transfer_id))
+                    await self._carry_out(
+                        node, steps.PutInPlace(volume=name, transfer_id=transfer_id)
+                    )
 
                 def end(tx: Transaction) -> None:
                     settle(tx)
@@ -359,7 +361,7 @@ class VolumeTransfers:
                 if not await self._is_equal(part, move.target, transfer_id):
                     raise FailedPrecondition(f"volume {part.name} differs after the transfer")
         for part in move.parts:
-            place = steps.Place(volume=part.name, transfer_id=transfer_id, is_move=True)
+            place = steps.PutInPlace(volume=part.name, transfer_id=transfer_id, is_move=True)
             await self._carry_out(move.target, place)
         await self._store.update(lambda tx: _end_move(tx, move, transfer_id))
 
@@ -385,7 +387,13 @@ class VolumeTransfers:
         return size
 
     async def _rsync(
-        self, part: rules.Part, target: Node, transfer_id: str, *, is_mirrored: bool, is_final: bool
+        self,
+        part: rules.MovedVolume,
+        target: Node,
+        transfer_id: str,
+        *,
+        is_mirrored: bool,
+        is_final: bool,
     ) -> int:
         """Run both ends of rsync; return the number of bytes that the source sends."""
         push = steps.Push(
@@ -396,7 +404,7 @@ class VolumeTransfers:
         )
         return (await pipe(self._requests, (part.source, push), (target, stage))).size_bytes
 
-    async def _is_equal(self, part: rules.Part, target: Node, transfer_id: str) -> bool:
+    async def _is_equal(self, part: rules.MovedVolume, target: Node, transfer_id: str) -> bool:
         """Whether the staged files on `target` have the names and metadata of the source's."""
         of_staged = steps.Digest(volume=part.name, transfer_id=transfer_id)
         async with (

@@ -107,7 +107,7 @@ class VolumeSteps:
             streaming(steps.ApplyPatches, self._apply_patches),
             streaming(steps.Stage, self._stage),
             plain(steps.Clean, self._clean),
-            plain(steps.Place, self._place),
+            plain(steps.PutInPlace, self._place),
         )
 
     def handle(self, *actions: Action) -> None:
@@ -405,7 +405,7 @@ class VolumeSteps:
             await self.pauses.check_unused([step.volume])
         await in_thread(self._make_staged, await self.top(step.volume), step)
 
-    async def _place(self, step: steps.Place) -> None:
+    async def _place(self, step: steps.PutInPlace) -> None:
         await self.pauses.check_unused([step.volume])
         await in_thread(self._replace_data, await self.top(step.volume), step)
         self.report_change()
@@ -423,7 +423,7 @@ class VolumeSteps:
                 _delete_old_copy(root, staged)
             staged.mkdir(mode=0o700)
 
-    def _replace_data(self, root: Path, step: steps.Place) -> None:
+    def _replace_data(self, root: Path, step: steps.PutInPlace) -> None:
         """Let what was received take the place of the volume's data."""
         staged = _beside(root, STAGED_PREFIX, step)
         with self._changing.setdefault(step.volume, Lock()):

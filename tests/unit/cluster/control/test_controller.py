@@ -16,7 +16,7 @@ from cluster.model.task import Task, TaskStatus
 from cluster.model.task_state import TaskState
 from cluster.model.units import SECOND_NS, Timestamp
 from cluster.orchestrator.replicated_services import ReplicatedServices
-from cluster.store.change import NOTHING, Change, Plan
+from cluster.store.change import NOTHING, Change, ChangePlan
 from cluster.store.state import ClusterState
 from tests.support.manual_clock import ManualClock
 from tests.support.memory_store import MemoryStore
@@ -35,7 +35,7 @@ class MakesOneTask:
     def all_keys(self, state: ClusterState) -> Iterable[str]:
         return [service.id for service in state.services]
 
-    def reconcile(self, state: ClusterState, key: str, now: Timestamp, new_id: NewId) -> Plan:
+    def reconcile(self, state: ClusterState, key: str, now: Timestamp, new_id: NewId) -> ChangePlan:
         if state.tasks_of_service(ServiceId(key)):
             return NOTHING
         task = Task(
@@ -45,7 +45,7 @@ class MakesOneTask:
             service_name="web",
             spec=TaskSpec(),
         )
-        return Plan(create=(task,))
+        return ChangePlan(create=(task,))
 
 
 class MovesOn:
@@ -60,12 +60,12 @@ class MovesOn:
     def all_keys(self, state: ClusterState) -> Iterable[str]:
         return []
 
-    def reconcile(self, state: ClusterState, key: str, now: Timestamp, new_id: NewId) -> Plan:
+    def reconcile(self, state: ClusterState, key: str, now: Timestamp, new_id: NewId) -> ChangePlan:
         task = state.task(TaskId(key))
         if task is None or task.status.state != TaskState.NEW:
             return NOTHING
         status = TaskStatus(state=TaskState.PENDING, timestamp=now)
-        return Plan(update=(msgspec.structs.replace(task, status=status),))
+        return ChangePlan(update=(msgspec.structs.replace(task, status=status),))
 
 
 class Breaks:
@@ -84,7 +84,7 @@ class Breaks:
     def all_keys(self, state: ClusterState) -> Iterable[str]:
         return [service.spec.name for service in state.services]
 
-    def reconcile(self, state: ClusterState, key: str, now: Timestamp, new_id: NewId) -> Plan:
+    def reconcile(self, state: ClusterState, key: str, now: Timestamp, new_id: NewId) -> ChangePlan:
         self.seen.append(key)
         if key == self.broken:
             raise ValueError("our own bug")
@@ -142,7 +142,9 @@ async def test_each_part_of_a_plan_is_completed_before_the_next() -> None:
         def keys_of(self, change: Change, state: ClusterState) -> Iterable[str]:
             return self.all_keys(state)
 
-        def reconcile(self, state: ClusterState, key: str, now: Timestamp, new_id: NewId) -> Plan:
+        def reconcile(
+            self, state: ClusterState, key: str, now: Timestamp, new_id: NewId
+        ) -> ChangePlan:
             self.seen.update(task.status.state for task in state.tasks)
             if len(state.tasks) == 5:
                 return NOTHING
@@ -160,7 +162,9 @@ async def test_a_committed_plan_does_not_wake_its_own_reconciler_again() -> None
     class Counts(MovesOn):
         keys: ClassVar[list[str]] = []
 
-        def reconcile(self, state: ClusterState, key: str, now: Timestamp, new_id: NewId) -> Plan:
+        def reconcile(
+            self, state: ClusterState, key: str, now: Timestamp, new_id: NewId
+        ) -> ChangePlan:
             self.keys.append(key)
             return super().reconcile(state, key, now, new_id)
 
@@ -201,9 +205,11 @@ async def test_a_rejected_plan_delays_only_its_own_key() -> None:
         def all_keys(self, state: ClusterState) -> Iterable[str]:
             return ["bad"]
 
-        def reconcile(self, state: ClusterState, key: str, now: Timestamp, new_id: NewId) -> Plan:
+        def reconcile(
+            self, state: ClusterState, key: str, now: Timestamp, new_id: NewId
+        ) -> ChangePlan:
             self.tries += 1
-            return Plan(delete=(service("nobody"),))
+            return ChangePlan(delete=(service("nobody"),))
 
     store = MemoryStore(service("a"), service("b"))
     broken = DeletesWhatIsNotThere()
@@ -248,10 +254,14 @@ async def test_a_wake_up_waits_in_the_queue_until_its_time() -> None:
         def all_keys(self, state: ClusterState) -> Iterable[str]:
             return ["key"]
 
-        def reconcile(self, state: ClusterState, key: str, now: Timestamp, new_id: NewId) -> Plan:
+        def reconcile(
+            self, state: ClusterState, key: str, now: Timestamp, new_id: NewId
+        ) -> ChangePlan:
             self.times.append(now)
             return (
-                Plan(wake_at=Timestamp(now + SECOND_NS // 100)) if len(self.times) == 1 else NOTHING
+                ChangePlan(wake_at=Timestamp(now + SECOND_NS // 100))
+                if len(self.times) == 1
+                else NOTHING
             )
 
     reconciler = WakesLater()
@@ -275,8 +285,10 @@ async def test_an_empty_plan_that_wakes_at_once_does_not_block_others() -> None:
         def all_keys(self, state: ClusterState) -> Iterable[str]:
             return ["key"]
 
-        def reconcile(self, state: ClusterState, key: str, now: Timestamp, new_id: NewId) -> Plan:
-            return Plan(wake_at=now)
+        def reconcile(
+            self, state: ClusterState, key: str, now: Timestamp, new_id: NewId
+        ) -> ChangePlan:
+            return ChangePlan(wake_at=now)
 
     store = MemoryStore(service("a"))
     async with running(Controller(store, [NeverEnds(), MakesOneTask()], store.clock, ids())):
@@ -299,7 +311,7 @@ class TakesTime:
     def all_keys(self, state: ClusterState) -> Iterable[str]:
         return ()
 
-    def reconcile(self, state: ClusterState, key: str, now: Timestamp, new_id: NewId) -> Plan:
+    def reconcile(self, state: ClusterState, key: str, now: Timestamp, new_id: NewId) -> ChangePlan:
         self.began_s.append(asyncio.get_running_loop().time())
         jump(self._seconds)
         return NOTHING
@@ -332,9 +344,11 @@ def test_a_clock_that_is_set_is_noticed_during_a_long_sleep(step_s: int) -> None
             return self.now_at(self.monotonic_s() + self.offset_s)
 
     class WakesInAnHour(Breaks):
-        def reconcile(self, state: ClusterState, key: str, now: Timestamp, new_id: NewId) -> Plan:
+        def reconcile(
+            self, state: ClusterState, key: str, now: Timestamp, new_id: NewId
+        ) -> ChangePlan:
             self.seen.append(key)
-            return Plan(wake_at=Timestamp(now + 3600 * SECOND_NS))
+            return ChangePlan(wake_at=Timestamp(now + 3600 * SECOND_NS))
 
     async def main() -> list[str]:
         clock, reconciler = SetClock(), WakesInAnHour("")

@@ -19,7 +19,7 @@ from cluster.locality.claims import observe
 from cluster.model.service import GlobalJobMode, ReplicatedJobMode, UpdateStatus
 from cluster.model.task_state import TaskState
 from cluster.raft.entry import ConfState
-from cluster.replication.role_changes import BecomeManager, Group, next_step
+from cluster.replication.role_changes import BecomeManager, RaftGroup, next_step
 from cluster.store.change import Deleted, Updated
 from cluster.store.state import ClusterState
 from cluster.store.transaction import Transaction
@@ -185,7 +185,7 @@ def test_a_label_filter_skips_the_tasks_of_other_services() -> None:
 
 def test_the_search_for_a_changed_role_skips_the_workers() -> None:
     def searching(size: int) -> int:
-        group, node = Group(own_id=1, conf=ConfState((1,), ())), make_node("z")
+        group, node = RaftGroup(own_id=1, conf=ConfState((1,), ())), make_node("z")
         node = replace(node, spec=replace(node.spec, role="manager"), manager_addr="10.9.9.9:2377")
         assert next_step(nodes(size).apply([Updated(node)]), group) == BecomeManager(node_id="z")
         return lines_of(lambda: next_step(nodes(size), group))

@@ -12,7 +12,7 @@ from typing import Any
 import pytest
 
 from cluster.executor.fills.fill_record import Stamp
-from cluster.executor.fills.fill_rules import Delivery, Plan
+from cluster.executor.fills.fill_rules import Delivery, DeliveryPlan
 from cluster.executor.fills.path_volume import PathVolume, Supply, Use
 from stack.engine_api.project_files import (
     Archive,
@@ -63,7 +63,9 @@ def stamp(version: int) -> Stamp:
     return Stamp("cluster", version, 100, 0)
 
 
-def deliver(top: Path, files: Mapping[str, str] | Archive, version: int = 1, *uses: Use) -> Plan:
+def deliver(
+    top: Path, files: Mapping[str, str] | Archive, version: int = 1, *uses: Use
+) -> DeliveryPlan:
     sent = files if isinstance(files, Archive) else archive(files)
     delivery = Delivery(sent, "data", stamp(version), time.time_ns())
     return PathVolume(top).make_ready(Supply(delivery), uses)

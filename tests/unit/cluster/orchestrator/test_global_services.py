@@ -6,7 +6,7 @@ from msgspec.structs import replace
 from cluster.model.service import Service, UpdateStatus
 from cluster.model.task_state import TaskState
 from cluster.orchestrator.global_services import GlobalServices
-from cluster.store.change import Plan, StoredObject
+from cluster.store.change import ChangePlan, StoredObject
 from tests.support.builders import (
     counting_ids,
     make_node,
@@ -21,7 +21,7 @@ AGENT = make_service("agent", is_global=True, constraints=["node.labels.disk==ss
 SSD = {"disk": "ssd"}
 
 
-def plan(*objects: StoredObject) -> Plan:
+def plan(*objects: StoredObject) -> ChangePlan:
     return GlobalServices().reconcile(make_state(*objects), "agent", seconds(100), counting_ids())
 
 

@@ -9,7 +9,7 @@ from cluster.model.task import Task
 from cluster.model.task_state import TaskState
 from cluster.orchestrator.jobs import Jobs
 from cluster.orchestrator.replicated_services import MAX_NEW_SLOTS
-from cluster.store.change import Created, Plan, Updated
+from cluster.store.change import ChangePlan, Created, Updated
 from tests.support.builders import (
     counting_ids,
     make_node,
@@ -34,12 +34,12 @@ def task(slot: int, state: TaskState = S.RUNNING, service: Service | None = None
     return make_task(f"old{slot}", service or job(), slot=slot, state=state, **kwargs)
 
 
-def reconcile(service: Service, *objects) -> Plan:
+def reconcile(service: Service, *objects) -> ChangePlan:
     state = make_state(make_node("a"), service, *objects)
     return Jobs().reconcile(state, service.id, seconds(NOW), counting_ids())
 
 
-def made(plan: Plan) -> list[int]:
+def made(plan: ChangePlan) -> list[int]:
     return [t.slot for t in plan.create if isinstance(t, Task)]
 
 

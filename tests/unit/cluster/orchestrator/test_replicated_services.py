@@ -6,7 +6,7 @@ from cluster.model.ids import TaskId
 from cluster.model.task import Task
 from cluster.model.task_state import TaskState
 from cluster.orchestrator.replicated_services import MAX_NEW_SLOTS, ReplicatedServices
-from cluster.store.change import Plan, StoredObject
+from cluster.store.change import ChangePlan, StoredObject
 from tests.support.builders import (
     counting_ids,
     make_node,
@@ -20,13 +20,13 @@ S = TaskState
 NODES = (make_node("a"), make_node("b"))
 
 
-def plan(*objects: StoredObject, key: str = "web", now: float = 100) -> Plan:
+def plan(*objects: StoredObject, key: str = "web", now: float = 100) -> ChangePlan:
     return ReplicatedServices().reconcile(
         make_state(*NODES, *objects), key, seconds(now), counting_ids()
     )
 
 
-def created(plan: Plan) -> list[Task]:
+def created(plan: ChangePlan) -> list[Task]:
     return list(plan.create)  # type: ignore[arg-type]
 
 

@@ -8,7 +8,7 @@ from cluster.model.network import Network, NetworkSpec
 from cluster.model.service import ReplicatedJobMode, RestartPolicy
 from cluster.model.task_state import TaskState
 from cluster.orchestrator.task_reaper import TaskReaper
-from cluster.store.change import Created, Deleted, Plan, StoredObject, Updated
+from cluster.store.change import ChangePlan, Created, Deleted, StoredObject, Updated
 from tests.support.builders import (
     counting_ids,
     make_cluster,
@@ -24,7 +24,7 @@ DAY = 24 * 3600
 WEB = make_service("web")
 
 
-def reap(*objects: StoredObject, now: float = 1000, key: str = "web") -> Plan:
+def reap(*objects: StoredObject, now: float = 1000, key: str = "web") -> ChangePlan:
     return TaskReaper().reconcile(make_state(*objects), key, seconds(now), counting_ids())
 
 

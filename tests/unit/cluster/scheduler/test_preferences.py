@@ -6,7 +6,7 @@ from collections.abc import Iterable, Sequence
 from cluster.model.ids import ServiceId
 from cluster.scheduler.node_load import NodeLoad
 from cluster.scheduler.preferences import GroupPicker, Tree
-from cluster.scheduler.ranking import Accepts, Group
+from cluster.scheduler.ranking import Accepts, RankingCriteria
 from tests.support.builders import make_node
 
 WEB = ServiceId("web")
@@ -26,7 +26,7 @@ def group(
 ) -> GroupPicker:
     tree = Tree(loads, spread)
     counts = tree.counts(WEB, loads if busy else ())
-    group = Group(WEB, {}, frozenset(load.id for load in allowance_nodes))
+    group = RankingCriteria(WEB, {}, frozenset(load.id for load in allowance_nodes))
     return GroupPicker(group, tree, counts)
 
 

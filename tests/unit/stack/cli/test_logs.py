@@ -10,7 +10,7 @@ import msgspec
 import pytest
 
 from stack.engine.log_lines import _RUN_BYTES
-from stack.engine_api.log_search import FEATURE, Line, Part, Source
+from stack.engine_api.log_search import FEATURE, Line, SearchPart, Source
 from tests.unit.stack.cli.command_line import DEPLOY, Cli
 
 
@@ -147,11 +147,11 @@ def _time(second: int) -> str:
 
 
 def _let_nodes_find(cli: Cli, **seconds_by_task: list[int]) -> None:
-    parts = [Part(searched=len(seconds_by_task))]
+    parts = [SearchPart(searched=len(seconds_by_task))]
     for task, seconds in seconds_by_task.items():
         source = Source(task_id=task, name=task, service="shop_web", service_id="s")
         lines = [Line(_time(second), 1, f"{task} {second}\n") for second in seconds]
-        parts.append(Part(source=source, lines=lines))
+        parts.append(SearchPart(source=source, lines=lines))
     cli.engine.nodes[0]["Description"]["Features"] = [FEATURE]
     cli.engine.search = msgspec.json.Encoder().encode_lines(parts)
 

@@ -20,7 +20,7 @@ from cluster.features.backups.findings import backup_findings
 from cluster.features.backups.leader.runs import BackupRuns
 from cluster.features.backups.node.stored_backup import StoredBackup
 from cluster.features.backups.rules.groups import (
-    Group,
+    BackupGroup,
     backup_sets,
     groups_of,
     with_backups,
@@ -101,7 +101,7 @@ class Lab:
         self.store.put(replace(service, spec=replace(service.spec, task_template=template)))
 
     @property
-    def group(self) -> Group:
+    def group(self) -> BackupGroup:
         [group] = groups_of(self.store.view())
         return group
 

@@ -30,7 +30,7 @@ from cluster.model.volume import NodeVolume, VolumeBackup, VolumeHome
 from cluster.model.volume_recovery import FEATURE, Lease
 from cluster.orchestrator.outdated_tasks import OutdatedCheck
 from cluster.scheduler.schedule import PENDING_TASKS, Scheduler
-from cluster.store.change import Plan
+from cluster.store.change import ChangePlan
 from cluster.store.formats import FORMAT_FEATURES
 from stack.engine_api.backup_policy import BackupPolicy
 from tests.support.builders import counting_ids, make_cluster, make_node, make_service, make_task
@@ -104,7 +104,7 @@ class World:
         kept = (VolumeBackup(volume=one, id=name, **times, **facts) for one in self.volumes)
         self.change(name, backups=tuple(kept))
 
-    def schedule(self) -> Plan:
+    def schedule(self) -> ChangePlan:
         now = self.clock.now()
         return Scheduler([offer_for]).reconcile(
             self.store.view(), PENDING_TASKS, now, counting_ids()

@@ -17,7 +17,7 @@ from cluster.features.logs.node.search import MOST_SEARCHES, MOST_SEARCHES_OF_TO
 from cluster.features.logs.record import LogRecord
 from cluster.features.logs.steps import LineQuery, Scope, SearchLogs, Wanted
 from cluster.model.log_retention import LogRetention
-from stack.engine_api.log_search import FEATURE, Part
+from stack.engine_api.log_search import FEATURE, SearchPart
 from tests.support.builders import make_node
 from tests.unit.cluster.features.logs.test_files import numbered
 
@@ -71,7 +71,7 @@ class Node:
 
     async def errors(self, text: str = "") -> list[str]:
         """Search as the leader does, and return what the client would warn of."""
-        parts: asyncio.Queue[Part] = asyncio.Queue()
+        parts: asyncio.Queue[SearchPart] = asyncio.Queue()
         scope = Scope(began={"shop": 0})
         step = SearchLogs(wanted=Wanted(stack="shop"), scope=scope, query=LineQuery(text=text))
         leader = Search(requests=self, broker=None, step=step, tasks={}, write=parts.put)

@@ -16,7 +16,7 @@ from cluster.engine.directory_trees import exchange
 from cluster.errors import FailedPrecondition, NotFound, Unavailable
 from cluster.features.volumes.node.handlers import streaming
 from cluster.features.volumes.node.steps import STAGED_PREFIX
-from cluster.features.volumes.steps import Freeze, Measure, Place, Push
+from cluster.features.volumes.steps import Freeze, Measure, Push, PutInPlace
 from cluster.locality.homes import homes_of
 from cluster.model.container import ContainerSpec, Mount
 from cluster.model.container_request import FEATURE as CONTAINERS
@@ -63,7 +63,7 @@ async def test_data_written_at_the_target_during_a_move_is_not_overwritten(lab: 
     await lab.b.engine.create_volume("data", {})
     (lab.b.data().parent / f"{STAGED_PREFIX}c").mkdir()
     (lab.b.data() / "new").touch()
-    step = Place(volume="data", transfer_id="c", is_move=True)
+    step = PutInPlace(volume="data", transfer_id="c", is_move=True)
     with pytest.raises(FailedPrecondition, match="was replaced here meanwhile"):
         await lab.requests.carry_out(lab.node("b"), step, timeout_s=10)
     assert (lab.b.data() / "new").exists()
@@ -218,7 +218,7 @@ async def test_volumes_of_a_service_stay_together_when_a_move_fails_at_its_end(l
     lab.add_service("app", "data", "state")
 
     def fail(step: NodeStep) -> None:
-        if isinstance(step, Place) and step.volume == "state":
+        if isinstance(step, PutInPlace) and step.volume == "state":
             raise Unavailable("no")
 
     lab.b.before = fail
