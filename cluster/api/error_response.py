@@ -11,6 +11,7 @@ import msgspec
 from aiohttp import web
 
 from cluster import errors
+from cluster.api.transport.http_server import start_stream
 from cluster.api.transport.request_gate import closed_gate_of
 from stack.engine_api.redaction import without_values
 
@@ -93,7 +94,7 @@ async def sent(response: web.StreamResponse, http: web.BaseRequest) -> web.Strea
     )
     stream.content_length = len(response.body)
     try:
-        await stream.prepare(http)
+        await start_stream(stream, http)
         for start in range(0, len(response.body), PART_BYTES):
             await stream.write(response.body[start : start + PART_BYTES])
         await stream.write_eof()

@@ -13,6 +13,7 @@ from typing import Any, Final
 import msgspec
 
 from cluster.errors import InvalidArgument
+from cluster.model.abort_flag import abort_if_asked
 
 _MOST_VALUES: Final = 5000
 """Of one key: each object is compared with all."""
@@ -48,6 +49,7 @@ class Filters:
 
     def get(self, key: str) -> tuple[str, ...]:
         """Return the values of a key, none if it is missing."""
+        abort_if_asked()
         return self._values.get(key, ())
 
     def check(self, key: str, allowed: Container[str], expected: str) -> None:

@@ -5,6 +5,7 @@ from typing import Any, Final
 
 import msgspec
 
+from cluster.model.abort_flag import abort_if_asked
 from cluster.store.change import StoredObject
 
 _ENTRIES_PER_OBJECT: Final = 4  # an object may be cached in several variants
@@ -28,6 +29,7 @@ class JsonCache:
 
         The `variant` distinguishes several forms of one object.
         """
+        abort_if_asked()
         key = (item.id, variant)
         known, json = self._entries.get(key, (None, b""))
         if known is not item:

@@ -8,6 +8,7 @@ from urllib.parse import quote, unquote, urlencode
 from aiohttp import web
 
 from cluster.api.tokens.token_memory import JSON_COPIES, RequestMemory, slow_after_s
+from cluster.api.transport.http_server import start_stream
 from cluster.api.versions import LEAST_OFFERED, NEWEST
 from cluster.engine.api_version import ApiVersion, split_path
 from cluster.runtime.computation import compute
@@ -129,7 +130,7 @@ class ApiRequest:
     async def start(self, response: web.StreamResponse) -> None:
         """Send the head of a response whose body follows as a stream."""
         self.add_headers(response)
-        await response.prepare(self.http)
+        await start_stream(response, self.http)
 
     def abort(self) -> None:
         """Break the connection off: a proper end would make a response look complete."""

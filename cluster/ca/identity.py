@@ -17,6 +17,11 @@ _CACHED_SITE_CERTIFICATES: Final = 4096  # parsing is slow, and the same files a
 ROLE_NAMES: Final[dict[Role, str]] = {"manager": "swarm-manager", "worker": "swarm-worker"}
 """The roles in certificates, as organizational unit and DNS name."""
 
+_NAME_PARTS = {
+    NameOID.COMMON_NAME: "commonName",
+    NameOID.ORGANIZATION_NAME: "organizationName",
+    NameOID.ORGANIZATIONAL_UNIT_NAME: "organizationalUnitName",
+}
 _ROLES: Final[dict[str, Role]] = {name: role for role, name in ROLE_NAMES.items()}
 
 
@@ -113,6 +118,6 @@ def _expiry(certificate: x509.Certificate) -> Timestamp:
 def _name_part(certificate: x509.Certificate, oid: x509.ObjectIdentifier) -> str:
     parts = certificate.subject.get_attributes_for_oid(oid)
     if len(parts) != 1 or not parts[0].value:
-        raise Unauthenticated(f"the certificate's subject must name one {oid._name}")  # noqa: SLF001 - the only spelling of an OID's name
+        raise Unauthenticated(f"the certificate's subject must name one {_NAME_PARTS[oid]}")
     value = parts[0].value
     return value if isinstance(value, str) else value.decode()

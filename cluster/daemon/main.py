@@ -1,13 +1,10 @@
 """Starts the program `stackd`; `stackd_command` has its options."""
 
-from cluster.daemon.missing_calls import add_missing_calls
+from cluster.daemon.stackd_command import stackd
 
 
 def main() -> None:
     """Run the command."""
-    add_missing_calls()  # before any module uses them
-    from cluster.daemon.stackd_command import stackd
-
     stackd()
 
 

@@ -3,24 +3,19 @@
 All functions block. The executor and the transfers of volumes use them.
 """
 
-import ctypes
 import os
 import subprocess
 from pathlib import Path
 from typing import Final
 
 from cluster.errors import Unavailable
+from cluster.system import libc
 from cluster.system.durable_files import closing_descriptor
 
 ENVIRONMENT: Final = {"PATH": os.defpath, "LC_ALL": "C"}
 """Of the programs that work on volumes."""
 
 _SHOWN_ERROR_BYTES: Final = 300  # rm may print a line for each file
-
-_AT_FDCWD: Final = -100
-_RENAME_EXCHANGE: Final = 2
-
-_libc = ctypes.CDLL(None, use_errno=True)
 
 
 def exchange(first: Path, second: Path) -> None:
@@ -29,8 +24,7 @@ def exchange(first: Path, second: Path) -> None:
     Raises:
         OSError: the file system cannot do it.
     """
-    names = _AT_FDCWD, os.fsencode(first), _AT_FDCWD, os.fsencode(second)
-    _check(_libc.renameat2(*names, _RENAME_EXCHANGE), first)
+    libc.exchange(first, second)
 
 
 def write_out(directory: Path) -> None:
@@ -40,7 +34,7 @@ def write_out(directory: Path) -> None:
         OSError: something could not be written.
     """
     with closing_descriptor(os.open(directory, os.O_RDONLY | os.O_DIRECTORY)) as descriptor:
-        _check(_libc.syncfs(descriptor), directory)
+        libc.syncfs(descriptor, directory)
 
 
 def remove_tree(path: Path) -> None:
@@ -56,9 +50,3 @@ def remove_tree(path: Path) -> None:
     if done.returncode:
         reason = done.stderr[:_SHOWN_ERROR_BYTES].decode(errors="replace")
         raise Unavailable(f"cannot remove {path}: {reason}")
-
-
-def _check(result: int, place: Path) -> None:
-    if result:
-        number = ctypes.get_errno()
-        raise OSError(number, os.strerror(number), str(place))

@@ -10,6 +10,7 @@ from collections.abc import Callable, Mapping
 from typing import Final
 
 from cluster.errors import InvalidArgument
+from cluster.model.abort_flag import abort_if_asked
 from cluster.model.spec_struct import Labels
 from stack.engine_api.go_template.builtin_functions import ANY, text_of
 from stack.engine_api.go_template.execution import Execution
@@ -130,6 +131,7 @@ def _execute(
     *,
     is_secret: bool = False,
 ) -> str:
+    abort_if_asked()
     try:
         own = {name: _typed(function) for name, function in functions.items()}
         parse(text, {"join": (_join, 1, ANY), **own})(run)

@@ -7,6 +7,7 @@ from itertools import chain, count, islice
 from typing import Final, NamedTuple
 
 from cluster.errors import InvalidArgument
+from cluster.model.abort_flag import abort_if_asked
 from cluster.model.anonymous_volumes import anonymous_mounts, anonymous_mounts_of
 from cluster.model.container import Mount
 from cluster.model.hooks import runs_of, step_spec
@@ -179,6 +180,7 @@ def mounts_of(spec: TaskSpec) -> tuple[Mount, ...]:
 
 def all_mounts(spec: TaskSpec) -> tuple[Mount, ...]:
     """Return the mounts of a task's container, then those that only its `pre_start` steps have."""
+    abort_if_asked()
     found = mounts_of(spec)
     if spec.extensions is None:
         return found

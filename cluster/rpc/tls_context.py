@@ -8,6 +8,7 @@ import ssl
 
 from cluster.ca.credentials import NodeCredentials
 from cluster.model.token import RemoteKey
+from cluster.system import libc
 
 
 def server_context(credentials: NodeCredentials | RemoteKey) -> ssl.SSLContext:
@@ -16,7 +17,7 @@ def server_context(credentials: NodeCredentials | RemoteKey) -> ssl.SSLContext:
     context.minimum_version = ssl.TLSVersion.TLSv1_2
     context.num_tickets = 0  # no client resumes a session
     # the ssl module reads keys from files only: this one is in memory
-    handle = os.memfd_create("node-key", os.MFD_CLOEXEC)
+    handle = libc.memfd_create("node-key")
     try:
         os.write(handle, (credentials.key_pem + credentials.certificate_pem).encode())
         context.load_cert_chain(f"/proc/self/fd/{handle}")

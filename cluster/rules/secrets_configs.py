@@ -5,6 +5,7 @@ from collections.abc import Iterator
 from typing import Final
 
 from cluster.errors import InvalidArgument
+from cluster.model.abort_flag import abort_if_asked
 from cluster.model.secrets_configs import ConfigSpec, SecretSpec
 from cluster.rules.problem import Problem, of_error, unplaced
 from stack.engine_api.project_files import ARCHIVE_LABEL, MOST_BYTES, unpack
@@ -52,6 +53,7 @@ def secret_or_config_problems(spec: SecretSpec | ConfigSpec) -> Iterator[Problem
 
 
 def _of_archive(data: bytes) -> Iterator[Problem]:
+    abort_if_asked()
     if len(data) > MOST_BYTES:
         yield Problem("Data", f"is too long: files of a project may have {MOST_BYTES} bytes")
         return

@@ -15,6 +15,7 @@ from typing import Any, Final
 import msgspec
 from msgspec.structs import astuple
 
+from cluster.model.abort_flag import abort_if_asked
 from cluster.model.units import WholeNumbers
 from cluster.rules.problem import Problem, refuse
 
@@ -65,6 +66,7 @@ def value_problems(value: Any, place: str = "", member: _Member | None = None) -
 
 
 def _of_members(value: msgspec.Struct, place: str) -> Iterator[Problem]:
+    abort_if_asked()
     kind = type(value)
     for number, member in enumerate(astuple(value)):
         if not member or (type(member) is str and "\0" not in member):

@@ -1,9 +1,18 @@
 """Runs computations in a thread, so that the event loop stays responsive however long they take.
 
 A computation is a function whose time grows with a user's input: decoding a request, a transaction,
-a list in a response, the templates of a task. It must only read what is immutable, such as a
-`ClusterState`, and change nothing that others see, because it may be aborted at any line. It cannot
-use the event loop, or objects that live there, such as Raft and the dispatcher.
+a list in a response, the templates of a task. It cannot use the event loop, or objects that live
+there, such as Raft and the dispatcher.
+
+Nothing interrupts its thread. To end a computation early, the event loop sets a flag, and the work
+raises `Aborted` at its next abort point (`cluster.model.abort_flag`). So an abort can come from any
+use of the state, but never from within a library. A computation may read immutable values, such as
+a `ClusterState`, and may change two kinds of objects:
+
+- Those that only its caller uses, such as a transaction, the controller's queue, or a token's entry
+  in a `WriteLimit`. The caller waits for the end of the computation, even if it is cancelled.
+- Shared caches, such as `JsonCache`, `Sizes`, `TokenViews` and the index of `ImageStore`. They make
+  an entry completely, and then store it with one assignment or under a lock of their own.
 
 Python's threads take turns many times a millisecond (`stackd_command`), but not within one call of
 a C function. Those calls stay short because the sizes of requests and objects are limited.
@@ -14,9 +23,7 @@ A task may have a `Budget`, which then pays for all its computations.
 
 import asyncio
 import contextlib
-import ctypes
 import math
-import sys
 import threading
 import time
 from collections.abc import AsyncIterator, Callable
@@ -25,6 +32,7 @@ from contextvars import ContextVar
 from typing import Final, Generic, Protocol, TypeVar
 
 from cluster.errors import ClusterError
+from cluster.model.abort_flag import Aborted, AbortFlag, abort_if_asked, current_flag
 
 T = TypeVar("T")
 
@@ -36,8 +44,6 @@ _CHECK_S: Final = 0.02  # how often the CPU time of a computation is read
 
 _MOST_THREADS: Final = 16
 """A token has one computation at a time, so several tokens leave threads for administrators."""
-
-_OWN_MODULES: Final = ("cluster.", "stack.")
 
 _threads = ThreadPoolExecutor(_MOST_THREADS, "computation")
 _threads_for_locks = ThreadPoolExecutor(_MOST_THREADS, "transaction")  # a store needs one
@@ -100,7 +106,7 @@ async def _run(work: Callable[[], T], threads: ThreadPoolExecutor) -> T:
         if not job.has_ended.wait(in_place_s):
             await _watch(job, running, math.inf if paying is None else paying.limit_s)
     except asyncio.CancelledError:
-        await _watch(job, running, 0)  # or a client could start computations and hang up
+        await _abort(job, running)  # or a client could start computations and hang up
         raise
     finally:
         _unfinished.discard(job.has_ended)
@@ -108,41 +114,35 @@ async def _run(work: Callable[[], T], threads: ThreadPoolExecutor) -> T:
             paying.charge(job.cpu_s)
     try:
         return job.result()
-    except _Aborted:
+    except Aborted:
         assert paying is not None
         raise paying.exceeded() from None
 
 
-class _Aborted(BaseException):
-    """Passes all handlers of errors in the aborted computation."""
-
-
 class _Job(Generic[T]):
-    """One computation, which a thread runs and the event loop may abort."""
+    """One computation. The event loop sets `flag`, and its thread writes all other members."""
 
     def __init__(self, work: Callable[[], T]) -> None:
         self._work = work
         self._results: list[T] = []
         self._errors: list[BaseException] = []
-        self._thread: int | None = None  # while it can be aborted
-        self._aborting = threading.Lock()
         self._began_cpu_s = 0.0
+        self._cpu_clock: int | None = None  # of its thread, once it has begun
+        self.flag = AbortFlag()
         self.cpu_s = 0.0  # once it has ended
         self.has_ended = threading.Event()
 
     def run(self) -> None:
         """Run the computation in this thread, and keep its outcome."""
         self._began_cpu_s = time.thread_time()
+        self._cpu_clock = time.pthread_getcpuclockid(threading.get_ident())
+        former = current_flag.set(self.flag)
         try:
-            self._thread = threading.get_ident()
-            try:
-                self._results.append(self._work())
-            finally:
-                # An abort that is on its way arrives when the lock is released, at the latest.
-                with self._aborting:
-                    self._thread = None
+            abort_if_asked()  # it may have been cancelled while it waited for a thread
+            self._results.append(self._work())
         except BaseException as error:  # noqa: BLE001 - `result` raises it
             self._errors.append(error)
+        current_flag.reset(former)
         self.cpu_s = time.thread_time() - self._began_cpu_s
         self.has_ended.set()
 
@@ -152,38 +152,26 @@ class _Job(Generic[T]):
             raise self._errors.pop()  # kept here, it would be in a cycle with its traceback
         return self._results.pop()
 
-    def abort_after(self, limit_s: float) -> None:
-        """Abort the computation if it has used that much CPU time, and is not inside a library.
-
-        A library may hold a lock or change a cache, so the caller tries again later.
-        """
-        if not self._aborting.acquire(blocking=False):
-            return
-        try:
-            thread = self._thread
-            if thread is None:
-                return
-            used_s = time.clock_gettime(time.pthread_getcpuclockid(thread)) - self._began_cpu_s
-            if used_s >= limit_s and _module_in(thread).startswith(_OWN_MODULES):
-                self._thread = None
-                _abort(thread)
-        finally:
-            self._aborting.release()
+    def used_s(self) -> float:
+        """Return the CPU time that the running computation has used so far."""
+        if self._cpu_clock is None:
+            return 0.0
+        return time.clock_gettime(self._cpu_clock) - self._began_cpu_s
 
 
 async def _watch(job: _Job[T], running: asyncio.Future[None], limit_s: float) -> None:
-    """Wait for the end of a job, and abort it after some CPU time."""
+    """Wait for the end of a job, and set its flag after some CPU time."""
     while not job.has_ended.is_set():
-        job.abort_after(limit_s)
+        if job.used_s() >= limit_s:
+            job.flag.is_set = True
         await asyncio.wait({running}, timeout=None if limit_s == math.inf else _CHECK_S)
 
 
-def _module_in(thread: int) -> str:
-    """Return the name of the module whose code a thread is running."""
-    frame = sys._current_frames()[thread]  # noqa: SLF001 - documented despite its name
-    return str(frame.f_globals.get("__name__", ""))
-
-
-def _abort(thread: int) -> None:
-    """Have a thread raise `_Aborted` at its next call or at the end of its present loop."""
-    ctypes.pythonapi.PyThreadState_SetAsyncExc(ctypes.c_ulong(thread), ctypes.py_object(_Aborted))
+async def _abort(job: _Job[T], running: asyncio.Future[None]) -> None:
+    """Set the flag of a cancelled task's job, and wait for the job's end."""
+    job.flag.is_set = True
+    while not job.has_ended.is_set():
+        try:
+            await asyncio.wait({running})
+        except asyncio.CancelledError:
+            continue  # the caller raises the first cancellation

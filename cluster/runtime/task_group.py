@@ -35,14 +35,20 @@ failure_watcher: ContextVar[FailureWatcher | None] = ContextVar("failure_watcher
 class TaskGroup(asyncio.TaskGroup):
     """Raises the failures of its tasks, and a cancellation at the next `await` after them."""
 
-    _parent_task: asyncio.Task[Any]
-    _parent_cancel_requested: bool
-
     def __init__(self, *, is_vital: bool = False) -> None:
         """Make a group; `is_vital` tells the watcher that no caller catches a bug in it."""
         super().__init__()
         self._is_vital = is_vital
         self._watcher = failure_watcher.get()
+        self._unfinished_count = 0
+        self._has_finished = asyncio.Event()
+
+    def create_task(self, coro: Coroutine[Any, Any, T], **options: Any) -> asyncio.Task[T]:  # type: ignore[override] # 3.11 takes generators too
+        """Start a task in this group."""
+        task = super().create_task(coro, **options)
+        self._unfinished_count += 1
+        task.add_done_callback(self._note_end)
+        return task
 
     async def __aexit__(
         self,
@@ -51,25 +57,39 @@ class TaskGroup(asyncio.TaskGroup):
         tb: TracebackType | None,
     ) -> None:
         self._report(exc)
-        task = self._parent_task
-        was_cancelled_by_group = self._parent_cancel_requested
         try:
-            await super().__aexit__(et, exc, tb)
+            # A failed task makes the group cancel its parent. Python before 3.13 withdraws that
+            # cancellation only if it came before its own `__aexit__`, so the waiting is done here.
+            while exc is None and self._unfinished_count:
+                self._has_finished.clear()
+                await self._has_finished.wait()
+        except asyncio.CancelledError as cancelled:
+            await self._leave(type(cancelled), cancelled, cancelled.__traceback__)
+            raise
+        await self._leave(et, exc, tb)
+
+    async def _leave(
+        self,
+        kind: type[BaseException] | None,
+        error: BaseException | None,
+        trace: TracebackType | None,
+    ) -> None:
+        try:
+            await super().__aexit__(kind, error, trace)
         except BaseExceptionGroup:
-            if sys.version_info < (3, 13):
-                if self._parent_cancel_requested and not was_cancelled_by_group:
-                    # Withdraw the group's own cancellation, which these versions still count.
-                    task.uncancel()
-                if task.cancelling():
-                    # The cancellation is repeated later, as an enclosing group or time limit may
-                    # yet withdraw it.
-                    task.get_loop().call_soon(_cancel_again, task)
+            task = asyncio.current_task()
+            if sys.version_info < (3, 13) and task is not None and task.cancelling():
+                # The cancellation is repeated later, as an enclosing group or time limit may yet
+                # withdraw it.
+                task.get_loop().call_soon(_cancel_again, task)
             raise
 
-    def _on_task_done(self, task: asyncio.Task[object]) -> None:
+    def _note_end(self, task: asyncio.Task[Any]) -> None:
+        self._unfinished_count -= 1
+        if not self._unfinished_count:
+            self._has_finished.set()
         if not task.cancelled():
             self._report(task.exception())
-        super()._on_task_done(task)
 
     def _report(self, error: BaseException | None) -> None:
         if self._watcher is not None and isinstance(error, Exception):

@@ -3,6 +3,9 @@
 Objects and indexes are in hash array mapped tries. A changed table shares all but a few of their
 nodes with the previous one, so a change costs O(log n), and the previous table stays valid.
 `plain_map` stands in where the package ``immutables`` is not installed.
+
+Reads and changes are abort points (`cluster.model.abort_flag`), and so is each write of a
+transaction, which changes a table.
 """
 
 from __future__ import annotations
@@ -10,6 +13,7 @@ from __future__ import annotations
 from collections.abc import Callable, Iterator, Mapping
 from typing import Generic, TypeVar
 
+from cluster.model.abort_flag import abort_if_asked
 from cluster.store.change import StoredObject
 
 try:
@@ -49,14 +53,17 @@ class Table(Generic[O]):
     def __iter__(self) -> Iterator[O]:
         """Iterate over all objects in the order of their IDs."""
         for object_id in sorted(self._objects):
+            abort_if_asked()
             yield self._objects[object_id]
 
     def get(self, object_id: str) -> O | None:
         """Return the object of that ID, or None."""
+        abort_if_asked()
         return self._objects.get(object_id)
 
     def ids(self, index: str, key: str) -> list[str]:
         """Return the IDs under `key` of an index, sorted."""
+        abort_if_asked()
         return sorted(self._indexes[index].get(key, Map()))
 
     def find(self, index: str, key: str) -> list[O]:
@@ -65,6 +72,7 @@ class Table(Generic[O]):
 
     def each(self, index: str, key: str) -> Iterator[O]:
         """Iterate over the objects under `key` in any order, for a search that may end early."""
+        abort_if_asked()
         return map(self._objects.__getitem__, self._indexes[index].get(key, ()))
 
     def count(self, index: str, key: str) -> int:
@@ -80,6 +88,7 @@ class Table(Generic[O]):
 
     def put(self, item: O) -> Table[O]:
         """Return a table with `item`, which replaces any object with the same ID."""
+        abort_if_asked()
         old = self._objects.get(item.id)
         indexes = self._indexes
         for name, keys_of in self._index_keys.items():
@@ -100,6 +109,7 @@ class Table(Generic[O]):
         Raises:
             KeyError: the object does not exist.
         """
+        abort_if_asked()
         old = self._objects[object_id]
         indexes = self._indexes
         for name, keys_of in self._index_keys.items():

@@ -123,3 +123,9 @@ def test_a_module_for_earlier_releases_says_when_it_can_be_removed() -> None:
     for path in legacy:
         head = ast.get_docstring(ast.parse(path.read_text()))
         assert "can be removed once" in " ".join(head.split()), _relative(path)
+
+
+def test_each_root_package_loads_the_c_library_in_one_module() -> None:
+    loading = re.compile(r"""CDLL\((None|"libc)|pythonapi|ctypes\.cdll""")
+    modules = [_relative(path) for path in _modules() if loading.search(path.read_text())]
+    assert modules == ["cluster/system/libc.py", "stack/hosts/building/legacy_sitecustomize.py"]

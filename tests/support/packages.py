@@ -22,8 +22,6 @@ _BUILT = ROOT / ".lab/packages/for-tests"
 
 WHOLE_PACKAGE = r"""
 import importlib, inspect, pkgutil, re, cluster, stack
-from cluster.daemon.missing_calls import add_missing_calls
-add_missing_calls()
 OF_THE_SYSTEM = r"(?<![\w.`/-])(errno|fcntl|mmap|os|resource|select|signal|socket|termios|time)\.(\w+)"
 for package in (cluster, stack):
     for found in pkgutil.walk_packages(package.__path__, f"{package.__name__}."):
@@ -85,7 +83,7 @@ def _built(pattern: str, source: str | Path) -> Path:
 
 
 def _state_of(source: str | Path) -> str:
-    files = [ROOT / "scripts/package", ROOT / "cluster/daemon/missing_calls.py"]
+    files = [ROOT / "scripts/package"]
     files += [*(ROOT / "packaging").rglob("*"), *(ROOT / "stack/hosts/building").iterdir()]
     digest = hashlib.sha256()
     if (tree := Path(source)).is_dir():

@@ -96,10 +96,7 @@ class WarmStarts:
 
 
 def load(what: str) -> Callable[[], object]:
-    """Import what a daemon needs, beginning as it does; returns its `main`."""
-    from cluster.daemon.missing_calls import add_missing_calls
-
-    add_missing_calls()
+    """Import what a daemon needs, and return its `main`."""
     if what == "stackd":
         import cluster.daemon.process
         from cluster.daemon.stackd_command import stackd as start

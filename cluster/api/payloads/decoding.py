@@ -16,6 +16,7 @@ from typing import Any, Literal, TypeVar, Union, cast
 import msgspec
 
 from cluster.errors import InvalidArgument
+from cluster.model.abort_flag import abort_if_asked
 from cluster.rules.value_checks import check_values, readable
 
 T = TypeVar("T")
@@ -101,6 +102,7 @@ def _fold_for_struct(kind: type[msgspec.Struct]) -> _Fold:
     members = {field.encode_name.lower(): _member(field) for field in msgspec.structs.fields(kind)}
 
     def fold(tree: Any) -> Any:
+        abort_if_asked()
         if not isinstance(tree, dict):
             return tree
         folded: dict[str, Any] = {}

@@ -11,13 +11,11 @@ import socket
 from collections.abc import AsyncIterator, Callable, Sequence
 from contextlib import asynccontextmanager
 from dataclasses import dataclass
-from email.utils import formatdate
 from functools import partial
 from pathlib import Path
-from typing import Any, Protocol
+from typing import Protocol
 
 from aiohttp import web
-from aiohttp.http import SERVER_SOFTWARE
 from aiohttp.http_exceptions import HttpProcessingError
 
 from cluster.api.client_connection import ClientConnection, ConnectionSettings
@@ -29,6 +27,7 @@ from cluster.api.routing import Route, RouteTable
 from cluster.api.serving.request_handler import RequestHandler
 from cluster.api.serving.scrape_endpoint import only_metrics
 from cluster.api.serving.token_port import serve_remote_tokens
+from cluster.api.transport.http_server import HttpServer
 from cluster.api.transport.request_gate import (
     HttpHandler,
     PlainRequestGate,
@@ -43,7 +42,6 @@ from cluster.engine.api_version import split_path
 from cluster.engine.client import EngineClient
 from cluster.errors import InvalidArgument
 from cluster.model.ids import NewId
-from cluster.model.units import SECOND_NS
 from cluster.rpc.connection_limit import ConnectionLimit
 from cluster.rpc.refusal_log import RefusalLog
 from cluster.runtime.clock import Clock
@@ -174,10 +172,9 @@ class ApiServer:
 
 
 def _http_server(handle: HttpHandler, clock: Clock) -> web.Server:
-    return web.Server(
+    return HttpServer(
         closing_unauthenticated(handle),
-        request_factory=partial(_HttpRequest, clock, loop=asyncio.get_running_loop()),
-        handler_cancellation=True,
+        clock,
         access_log=None,
         logger=http_logger(),
         keepalive_timeout=_KEEP_ALIVE_S,
@@ -265,20 +262,6 @@ def _is_handled(routes: RouteTable, method: str, target: str) -> bool:
     _, path = split_path(target.partition("?")[0])
     match = routes.find(method, path)
     return match is not None and match.route.handler in task_containers.UPGRADING
-
-
-class _HttpRequest(web.BaseRequest):
-    """A request whose response, also that of the HTTP library itself, has the right headers."""
-
-    def __init__(self, clock: Clock, *arguments: Any, loop: asyncio.AbstractEventLoop) -> None:
-        super().__init__(*arguments, loop=loop)  # type: ignore[misc]  # the library's own order
-        self._clock = clock
-
-    async def _prepare_hook(self, response: web.StreamResponse) -> None:
-        response.headers["Date"] = formatdate(self._clock.now() // SECOND_NS, usegmt=True)
-        response.headers["X-Content-Type-Options"] = "nosniff"
-        if response.headers.get("Server") == SERVER_SOFTWARE:  # the releases of Python and aiohttp
-            del response.headers["Server"]
 
 
 def http_logger() -> logging.Logger:

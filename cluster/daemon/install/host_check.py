@@ -1,6 +1,5 @@
 """Checks what a node needs of its host, before anything is installed."""
 
-import ctypes
 import errno
 import os
 import shutil
@@ -19,8 +18,7 @@ from cluster.model.encryption import GET_WIREGUARD, NO_WIREGUARD
 from cluster.model.engine_version import CRASH, CRASH_REMEDY, crashes_with_plugins
 from cluster.network.encryption import wireguard
 from cluster.network.kernel_check import kernel_problems
-
-_TIMEX_BYTES: Final = 256  # enough for the kernel's `struct timex`
+from cluster.system import libc
 
 OLDEST_ENGINE: Final = ApiVersion(1, 41)
 PORTS: Final = {"TCP": DEFAULT_PORT, "UDP": 4789}
@@ -101,11 +99,9 @@ def port_problems(ports: Mapping[str, int] = PORTS) -> Iterator[Problem]:
                     yield Problem(f"{protocol} port {port} is in use: {remedy}", is_error=False)
 
 
-def clock_problems(adjtimex: Callable[[object], int] | None = None) -> list[Problem]:
-    """Return whether nothing keeps the clock right; `adjtimex` is the kernel's call."""
-    call = adjtimex or ctypes.CDLL(None).adjtimex
-    settings = ctypes.create_string_buffer(_TIMEX_BYTES)  # with all zeros, the call only reads
-    if call(settings) != _UNSYNCHRONIZED:
+def clock_problems(clock_state: Callable[[], int] = libc.clock_state) -> list[Problem]:
+    """Return whether nothing keeps the clock right; `clock_state` asks the kernel."""
+    if clock_state() != _UNSYNCHRONIZED:
         return []
     text = "the clock is not synchronized: install chrony or systemd-timesyncd"
     return [Problem(text, is_error=False)]

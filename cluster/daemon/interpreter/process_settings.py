@@ -2,7 +2,6 @@
 
 import asyncio
 import contextlib
-import ctypes
 import gc
 import resource
 import sys
@@ -13,15 +12,10 @@ from cluster.daemon.interpreter.ending import Ending
 from cluster.daemon.interpreter.old_python import fix_timeouts
 from cluster.runtime.log import configure_logging
 from cluster.runtime.task_group import TaskGroup
+from cluster.system import libc
 
 _USUAL_FULL_EVERY: Final = 10  # collections of the middle generation; Python's own default
 _RARE_FULL_EVERY: Final = 100
-
-_ARENA_MAX: Final = -8
-"""``M_ARENA_MAX`` of ``malloc.h``."""
-
-_MMAP_THRESHOLD: Final = -3
-"""``M_MMAP_THRESHOLD``."""
 
 _LARGE_BYTES: Final = 128 << 10
 
@@ -47,8 +41,7 @@ def prepare_process(log_level: str) -> None:
     fix_timeouts()
     # glibc gives each thread its own heap, and what one of them frees is of no use to the others.
     # Python lets its threads take turns, so that they hardly wait for each other on a single one.
-    with contextlib.suppress(AttributeError, OSError):  # other C libraries have one anyway
-        ctypes.CDLL(None).mallopt(_ARENA_MAX, 1)
+    libc.mallopt(libc.M_ARENA_MAX, 1)
 
 
 def return_large_blocks() -> None:
@@ -57,8 +50,7 @@ def return_large_blocks() -> None:
     On the heap they would leave lasting gaps. `stack-netd` does not use this, because there it
     doubles the CPU time of a change of rules.
     """
-    with contextlib.suppress(AttributeError, OSError):  # only glibc has the setting
-        ctypes.CDLL(None).mallopt(_MMAP_THRESHOLD, _LARGE_BYTES)
+    libc.mallopt(libc.M_MMAP_THRESHOLD, _LARGE_BYTES)
 
 
 async def run_process(run: Callable[[asyncio.Event], Awaitable[None]], trim_s: float) -> None:
@@ -86,8 +78,7 @@ async def _return_free_memory(interval_s: float) -> None:
     The C library does that only at the heap's end, so a process would stay as large as it ever was.
     Each pass also calls `pace_collections`.
     """
-    trim = getattr(ctypes.CDLL(None), "malloc_trim", None)  # other C libraries have none
-    while trim is not None:
+    while True:
         await asyncio.sleep(interval_s)
-        trim(0)
+        libc.malloc_trim()
         pace_collections()

@@ -4,12 +4,10 @@
 `volume_owners` lets the container's user work with them. A part is a subpath of the volume.
 """
 
-import ctypes
-import os
 import posixpath
 from collections.abc import Mapping, Sequence
 from pathlib import Path
-from typing import Final, NamedTuple
+from typing import NamedTuple
 
 from msgspec.structs import replace
 
@@ -23,11 +21,8 @@ from cluster.executor.fills.volume_files import VolumeFiles, locked_volume
 from cluster.executor.fills.volume_owners import VolumeOwners
 from cluster.executor.fills.volume_tree import name_of
 from cluster.model.volume import DUMP_FILE, PENDING_DUMP
+from cluster.system import libc
 from stack.engine_api.project_files import Entry
-
-_MS_BIND: Final = 4096  # <sys/mount.h>
-
-_libc = ctypes.CDLL(None, use_errno=True)
 
 
 class Use(NamedTuple):
@@ -119,5 +114,4 @@ def _bind(part: Path, place: Path) -> None:
     if part.is_dir():
         place.unlink()
         place.mkdir()
-    if _libc.mount(bytes(part), bytes(place), None, ctypes.c_ulong(_MS_BIND), None):
-        raise OSError(ctypes.get_errno(), os.strerror(ctypes.get_errno()))
+    libc.mount(part, place, libc.MS_BIND)

@@ -6,7 +6,6 @@ within a moment.
 """
 
 import contextlib
-import ctypes
 import errno
 import io
 import os
@@ -18,6 +17,7 @@ from typing import BinaryIO, Final
 from cluster.executor.fills.file_access import Owner
 from cluster.executor.fills.fill_record import STAGING, Delivered, directories_above, parent_of
 from cluster.executor.fills.volume_tree import ENTER, VolumeTree, name_of, unless_gone
+from cluster.system import libc
 from cluster.system.durable_files import closing_descriptor
 from stack.engine_api.project_files import Entry
 
@@ -26,8 +26,6 @@ Opener = Callable[[Entry], BinaryIO]
 
 _SYNCED_ONE_BY_ONE: Final = 100  # for more files, it is faster to write out the whole file system
 _SPARE_BLOCKS: Final = 2  # must be free, beyond its size, before a file is overwritten in place
-
-_libc = ctypes.CDLL(None, use_errno=True)
 
 
 def inline_content(entry: Entry) -> BinaryIO:
@@ -180,8 +178,7 @@ def remove(tree: VolumeTree, path: str) -> None:
 def write_out(tree: VolumeTree, paths: list[str]) -> None:
     """Flush files and directories to the disk, and skip those that do not exist."""
     if len(paths) > _SYNCED_ONE_BY_ONE:
-        if _libc.syncfs(tree.top):
-            raise OSError(ctypes.get_errno(), os.strerror(ctypes.get_errno()))
+        libc.syncfs(tree.top)
         return
     for path in paths:
         with (

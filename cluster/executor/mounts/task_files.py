@@ -8,7 +8,6 @@ them again. A few secrets are written in the event loop, and the files of a proj
 """
 
 import contextlib
-import ctypes
 import errno
 import io
 import os
@@ -32,26 +31,17 @@ from cluster.model.spec_struct import Json
 from cluster.model.task import Task
 from cluster.model.units import Timestamp
 from cluster.runtime.log import log
+from cluster.system import libc
 from cluster.system.durable_files import closing_descriptor
 from stack.engine_api.project_files import size_of
 
 Mounted = MountedFile | MountedTree
 
-# <sys/mount.h>. Not MS_NOEXEC: scripts are often delivered as configs and run.
-_MS_NOSUID: Final = 2
-_MS_NODEV: Final = 4
-_MNT_DETACH: Final = 2
-_UMOUNT_NOFOLLOW: Final = 8
 _SELINUX: Final = "security.selinux"
 _PAGE_BYTES: Final = 64 * 1024  # the largest page of any platform
 _PRIVATE_MOUNTS: Final = "private-mounts"  # a file beside those of a task, which nothing mounts
 
 _freeing = ThreadPoolExecutor(1, "task-files")
-
-_libc = ctypes.CDLL(None, use_errno=True)
-_text = ctypes.c_char_p
-_libc.mount.argtypes = (_text, _text, _text, ctypes.c_ulong, _text)
-_libc.umount2.argtypes = (_text, ctypes.c_int)
 
 
 class FileRules(NamedTuple):
@@ -207,8 +197,9 @@ class TaskFiles:
         held = None
         with contextlib.suppress(OSError):
             held = os.open(directory, os.O_PATH)
-        while _libc.umount2(os.fsencode(directory), _MNT_DETACH | _UMOUNT_NOFOLLOW) == 0:
-            pass  # there may be several mounts on top of each other
+        with contextlib.suppress(OSError):
+            while True:  # there may be several mounts on top of each other
+                libc.umount(directory, libc.MNT_DETACH | libc.UMOUNT_NOFOLLOW)
         if held is not None:  # the last user of a tmpfs waits until all its files are freed
             _freeing.submit(os.close, held)
         try:
@@ -223,12 +214,11 @@ class TaskFiles:
 
 def _mount_tmpfs(directory: Path, size_bytes: int) -> None:
     options = f"mode=0700,size={size_bytes}"
-    flags = _MS_NOSUID | _MS_NODEV
-    for tried in (f"{options},noswap", options):  # older kernels refuse unknown options
-        if _libc.mount(b"stackyard", os.fsencode(directory), b"tmpfs", flags, tried.encode()) == 0:
-            return
-    number = ctypes.get_errno()
-    raise OSError(number, os.strerror(number))
+    flags = libc.MS_NOSUID | libc.MS_NODEV  # not noexec: scripts are often delivered as configs
+    try:
+        libc.mount("stackyard", directory, flags, kind="tmpfs", options=f"{options},noswap")
+    except OSError:  # older kernels refuse unknown options
+        libc.mount("stackyard", directory, flags, kind="tmpfs", options=options)
 
 
 def _targets(file: Mounted) -> list[tuple[str, str]]:

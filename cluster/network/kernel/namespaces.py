@@ -2,32 +2,21 @@
 
 A named namespace is a file in /run/netns, as with `ip netns`, so it outlives every process. A
 socket stays in the namespace of the thread that created it, so a thread enters a namespace only
-briefly. Python has `os.setns` from 3.12 on, hence ctypes.
+briefly.
 """
 
-import ctypes
 import os
 from collections.abc import Callable, Iterator
 from concurrent.futures import ThreadPoolExecutor
-from contextlib import ExitStack, contextmanager
+from contextlib import ExitStack, contextmanager, suppress
 from pathlib import Path
 from typing import Final, TypeVar
+
+from cluster.system import libc
 
 T = TypeVar("T")
 
 NAMESPACES: Final = Path("/run/netns")
-CLONE_NEWNET: Final = 0x40000000
-MS_BIND: Final = 4096
-MNT_DETACH: Final = 2
-
-# The system calls of the mount API of Linux 5.2, and their arguments.
-_FSOPEN: Final = 430
-_FSCONFIG: Final = 431
-_FSMOUNT: Final = 432
-_CLOEXEC: Final = 1
-_CREATE: Final = 6
-
-_libc = ctypes.CDLL("libc.so.6", use_errno=True)
 
 
 def names(prefix: str) -> set[str]:
@@ -69,9 +58,8 @@ def create(name: str) -> None:
     path.touch(exist_ok=False)
 
     def bind() -> None:
-        _check(_libc.unshare(CLONE_NEWNET))
-        source = b"/proc/thread-self/ns/net"
-        _check(_libc.mount(source, bytes(path), b"none", MS_BIND, None))
+        libc.unshare(libc.CLONE_NEWNET)
+        libc.mount("/proc/thread-self/ns/net", path, libc.MS_BIND)
 
     try:
         in_thread(bind)
@@ -83,7 +71,8 @@ def create(name: str) -> None:
 def remove(name: str) -> None:
     """Remove a namespace's name; it ends with the last socket and process in it."""
     path = NAMESPACES / name
-    _libc.umount2(bytes(path), MNT_DETACH)  # fails if only the file is left
+    with suppress(OSError):  # only the file may be left
+        libc.umount(path, libc.MNT_DETACH)
     path.unlink(missing_ok=True)
 
 
@@ -95,11 +84,11 @@ def inside(name: str) -> Iterator[None]:
         return
     with Path("/proc/thread-self/ns/net").open("rb", buffering=0) as back:
         with (NAMESPACES / name).open("rb", buffering=0) as target:
-            _check(_libc.setns(target.fileno(), CLONE_NEWNET))
+            libc.setns(target.fileno(), libc.CLONE_NEWNET)
         try:
             yield
         finally:
-            _check(_libc.setns(back.fileno(), CLONE_NEWNET))
+            libc.setns(back.fileno(), libc.CLONE_NEWNET)
 
 
 def write_sysctls(name: str, values: dict[tuple[str, ...], int]) -> None:
@@ -114,10 +103,7 @@ def write_sysctls(name: str, values: dict[tuple[str, ...], int]) -> None:
 def write_device_setting(name: str, device: str, setting: str, value: int) -> None:
     """Write a file of /sys/class/net in a namespace, through a sysfs that is attached nowhere."""
     with inside(name), ExitStack() as opened:
-        context = _check(_libc.syscall(_FSOPEN, b"sysfs", _CLOEXEC))
-        opened.callback(os.close, context)
-        _check(_libc.syscall(_FSCONFIG, context, _CREATE, None, None, 0))
-        root = _check(_libc.syscall(_FSMOUNT, context, _CLOEXEC, 0))
+        root = libc.open_detached_mount("sysfs")
         opened.callback(os.close, root)
         file = os.open(f"class/net/{device}/{setting}", os.O_WRONLY, dir_fd=root)
         opened.callback(os.close, file)
@@ -128,10 +114,3 @@ def in_thread(act: Callable[[], T]) -> T:
     """Run a function in a thread of its own, which may change its namespaces."""
     with ThreadPoolExecutor(1) as thread:
         return thread.submit(act).result()
-
-
-def _check(result: int) -> int:
-    if result < 0:
-        number = ctypes.get_errno()
-        raise OSError(number, os.strerror(number))
-    return result

@@ -56,6 +56,8 @@ CHECK_INTERVAL_S: Final = 30.0
 """How often a connection is checked for a closed socket that the relay is not reading from."""
 LAST_BYTES_TIMEOUT_S: Final = 60.0
 """After one end has closed, how long the other end may stall in taking the remaining bytes."""
+_TCP_NOTSENT_LOWAT: Final = 25  # of <linux/tcp.h>; the packages' interpreter lacks the name
+
 UNSENT_BYTES: Final = 1 << 17
 """What the kernel queues for a slow reader; it would be megabytes."""
 
@@ -260,7 +262,7 @@ class PortRelay:
             end.setsockopt(socket.IPPROTO_TCP, socket.TCP_NODELAY, 1)
             end.setsockopt(socket.SOL_SOCKET, socket.SO_KEEPALIVE, 1)
             end.setsockopt(socket.IPPROTO_TCP, socket.TCP_KEEPIDLE, KEEPALIVE_S)
-            end.setsockopt(socket.IPPROTO_TCP, socket.TCP_NOTSENT_LOWAT, UNSENT_BYTES)
+            end.setsockopt(socket.IPPROTO_TCP, _TCP_NOTSENT_LOWAT, UNSENT_BYTES)
         pumps = {self._loop.create_task(self._pump(*way)): way for way in (ends, ends[::-1])}
         try:
             while True:

@@ -12,7 +12,7 @@ from typing import Final
 from stack.hosts.building.file_tree import File, Tree, below, checksums, tar
 from stack.hosts.building.interpreter import interpreter_files, pinned
 from stack.hosts.building.libraries import library_files
-from stack.hosts.building.own_code import ROOT, OwnCode
+from stack.hosts.building.own_code import OwnCode
 from stack.hosts.building.target import LIBRARY, PYTHON, SITE_PACKAGES
 
 TIME_WITHOUT_COMMIT: Final = 1_580_601_600
@@ -35,7 +35,7 @@ def archive_for_hosts(code: OwnCode, lock: str, architecture: str, cache: Path) 
 
 def own_files(code: OwnCode) -> Tree:
     """Return Stackyard's files where the interpreter finds them."""
-    added = File((ROOT / "cluster/daemon/missing_calls.py").read_bytes())  # for any release
+    added = File(Path(__file__).with_name("legacy_sitecustomize.py").read_bytes())
     return {**below(SITE_PACKAGES, code.files), f"{LIBRARY}/sitecustomize.py": added}
 
 

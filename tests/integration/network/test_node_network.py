@@ -37,6 +37,7 @@ from cluster.network.kernel.netlink import KernelChanges, Netlink
 from cluster.network.node_network import NodeNetwork
 from cluster.network.overlay_plan import plan_ingress, plan_overlay, plan_tunnel
 from cluster.network.stored_state import EngineEndpoint, StoredState
+from cluster.system.libc import CLONE_NEWNET
 
 CLONE_NEWNS = 0x20000
 LIBC = ctypes.CDLL("libc.so.6", use_errno=True)
@@ -72,7 +73,7 @@ def in_own_world(directory: Path, act: Callable[[NodeNetwork], None]) -> None:
     """Do something with a node's network in network and mount namespaces of its own."""
 
     def body() -> None:
-        if LIBC.unshare(namespaces.CLONE_NEWNET | CLONE_NEWNS):
+        if LIBC.unshare(CLONE_NEWNET | CLONE_NEWNS):
             raise OSError(ctypes.get_errno(), "unshare")
         for command in (
             "mount --make-rprivate /",

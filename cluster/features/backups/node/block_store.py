@@ -14,7 +14,6 @@ found loses its permission to be written, and no later backup builds on it.
 """
 
 import contextlib
-import ctypes
 import errno
 import fcntl
 import hashlib
@@ -37,6 +36,7 @@ from cluster.features.backups.node.segments import (
     Blocks,
 )
 from cluster.features.volumes.node.files import next_data
+from cluster.system import libc
 from cluster.system.durable_files import closing_descriptor
 
 _SEGMENTS: Final = "segments"
@@ -46,10 +46,6 @@ _SLOTS: Final = struct.Struct(f"<{SEGMENT_BLOCKS}i")
 _NO_SLOT: Final = -2  # of a block that has only zeros; unlike -1, it is in no run with a slot
 _READ_AHEAD_BYTES: Final = 128 * 1024  # Linux may cut a longer request short
 _DISK_BLOCK_BYTES: Final = 512
-_PUNCH_HOLE: Final = 0x03  # FALLOC_FL_PUNCH_HOLE | FALLOC_FL_KEEP_SIZE of <linux/falloc.h>
-
-_libc = ctypes.CDLL(None, use_errno=True)
-_libc.fallocate.argtypes = (ctypes.c_int, ctypes.c_int, ctypes.c_int64, ctypes.c_int64)
 
 
 class _Index(NamedTuple):
@@ -257,7 +253,8 @@ def _punch_holes(file: int, slots: list[int]) -> None:
         offset = run.first * BLOCK_BYTES
         length = run.length * BLOCK_BYTES
         if next_data((file,), offset) < offset + length:
-            _libc.fallocate(file, _PUNCH_HOLE, offset, length)
+            with contextlib.suppress(OSError):  # the room then stays in use
+                libc.punch_hole(file, offset, length)
 
 
 def _links_below(volume: Path) -> defaultdict[int, list[Path]]:
@@ -282,7 +279,7 @@ def _read_index(path: Path) -> _Index:
 
 def _copy_range(source: int, target: int, length: int, start: int, offset: int) -> None:
     while length:
-        copied = os.copy_file_range(source, target, length, start, offset)
+        copied = libc.copy_file_range(source, target, length, start, offset)
         if not copied:
             raise OSError(errno.EBADMSG, "blocks of the backup are missing")
         length -= copied

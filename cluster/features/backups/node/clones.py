@@ -13,6 +13,7 @@ from cluster.errors import FailedPrecondition
 from cluster.features.volumes.node.child_process import ChildProcess
 from cluster.features.volumes.node.files import disk_usage, in_thread, room_at
 from cluster.features.volumes.node.mirror import can_clone
+from cluster.system import libc
 from stack.engine_api.wording import format_size
 
 _CP: Final = ("cp", "--archive", "--reflink=auto", "--no-target-directory", "--")
@@ -35,7 +36,7 @@ async def clone_tree(source: Path, target: Path, more_bytes: int = 0) -> None:
                 f"a clone of the backup needs {format_size(needed)}, and the disk has room for"
                 f" {format_size(room)}: free disk space"
             )
-    with open(os.memfd_create("messages"), "rb") as errors:  # noqa: PTH123, ASYNC230 - in memory
+    with open(libc.memfd_create("messages"), "rb") as errors:  # noqa: PTH123, ASYNC230 - in memory
         async with ChildProcess((*_CP, str(source), str(target)), errors, env=ENVIRONMENT) as cp:
             status = await cp.wait()
         if status:

@@ -39,6 +39,7 @@ from cluster.features.volumes.node.files import in_thread, remove_devices
 from cluster.model.offsite import Destination, OffsiteSnapshot
 from cluster.model.units import SECOND_NS, Timestamp
 from cluster.runtime.task_group import run_beside
+from cluster.system import libc
 
 OPEN_TIMEOUT_S: Final = 30.0
 """The wait for a destination that is silent; one that refuses is reported sooner."""
@@ -233,7 +234,7 @@ class Restic:
         variables, extras = self._surroundings(files)
         host = closed_host(directory or self._cache, is_writable=is_writable, extras=extras)
         with contextlib.ExitStack() as stack:
-            errors = stack.enter_context(os.fdopen(os.memfd_create("messages"), "r+b", 0))
+            errors = stack.enter_context(os.fdopen(libc.memfd_create("messages"), "r+b", 0))
             self._cache.mkdir(mode=0o700, parents=True, exist_ok=True)
             namespace = await in_thread(stack.enter_context, host)  # a share may hang
             # The program is killed with stackd, lest it save a directory that is being removed.

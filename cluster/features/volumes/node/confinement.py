@@ -8,7 +8,6 @@ directory that has nothing but the directory and the host's programs.
 """
 
 import contextlib
-import ctypes
 import os
 import re
 from collections.abc import Callable, Iterator, Mapping
@@ -18,33 +17,19 @@ from pathlib import Path
 from typing import Final, NamedTuple
 
 from cluster.errors import FailedPrecondition
+from cluster.system import libc
 from cluster.system.durable_files import closing_descriptor
 
 DIRECTORY: Final = "/volume"
 """Where programs find the directory in a `closed_host`."""
 
-_CLONE_NEWNS: Final = 0x20000  # <sched.h>
-_MS_RDONLY: Final = 1  # <sys/mount.h>
-_MS_NOSUID: Final = 2
-_MS_NODEV: Final = 4
-_MS_NOEXEC: Final = 8
-_MS_REMOUNT: Final = 32
-_MS_NOSYMFOLLOW: Final = 256
-_MS_BIND: Final = 4096
-_MS_REC: Final = 16384
-_MS_SLAVE: Final = 1 << 19
-_CLOSED: Final = _MS_NOSYMFOLLOW | _MS_NODEV | _MS_NOSUID | _MS_NOEXEC
-_MNT_DETACH: Final = 2
+_CLOSED: Final = libc.MS_NOSYMFOLLOW | libc.MS_NODEV | libc.MS_NOSUID | libc.MS_NOEXEC
 _ST_NOSYMFOLLOW: Final = 0x2000  # <linux/statfs.h>
 _NEEDED: Final = ("usr", "bin", "lib", "lib64", "etc/ld.so.cache", "dev/null")
 """What programs start with."""
 
 _ESCAPED: Final = re.compile(rb"\\([0-7]{3})")
 _MOUNT_POINT_FIELD: Final = 4  # of a line of mountinfo; see proc(5)
-
-_libc = ctypes.CDLL(None, use_errno=True)
-_text = ctypes.c_char_p
-_libc.mount.argtypes = (_text, _text, _text, ctypes.c_ulong, _text)
 
 
 class Extras(NamedTuple):
@@ -117,10 +102,15 @@ def _in_own_namespace(make: Callable[[], int]) -> contextlib.AbstractContextMana
     """Return the descriptor that `make` opens in a new mount namespace; its context closes it."""
 
     def work() -> int:
-        if _libc.unshare(_CLONE_NEWNS):
-            why = os.strerror(ctypes.get_errno())
-            raise FailedPrecondition(f"stackd needs permission to mount to access volumes: {why}")
-        _mount(None, Path("/"), _MS_REC | _MS_SLAVE)  # the host does not see what follows
+        try:
+            libc.unshare(libc.CLONE_NEWNS)
+        except OSError as error:
+            raise FailedPrecondition(
+                f"stackd needs permission to mount to access volumes: {error.strerror}"
+            ) from None
+        libc.mount(
+            None, Path("/"), libc.MS_REC | libc.MS_SLAVE
+        )  # the host does not see what follows
         return make()
 
     with ThreadPoolExecutor(1) as thread:  # only this short-lived thread enters the namespace
@@ -132,9 +122,11 @@ def _open_closed(directory: Path) -> int:
     descriptor = os.open(directory, os.O_PATH | os.O_DIRECTORY)
     # Detach the mount now. The namespace outlives the join of its thread for a moment, and until
     # then ".." would lead out of the directory.
-    if failed := _libc.umount2(os.fsencode(directory), _MNT_DETACH):
+    try:
+        libc.umount(directory, libc.MNT_DETACH)
+    except OSError:
         os.close(descriptor)
-    check_result(failed, directory)
+        raise
     return descriptor
 
 
@@ -142,7 +134,7 @@ def _change_root(directory: Path, extras: Extras, *, is_writable: bool) -> int:
     """Build the root directory of a `closed_host` and enter it; return the namespace, opened."""
     with open("/proc/thread-self/ns/mnt", "rb") as namespace:  # noqa: PTH123
         top = Path("/proc")  # exists everywhere, and hides nothing that is needed below
-        _mount("tmpfs", top, 0, b"tmpfs")
+        libc.mount("tmpfs", top, 0, kind="tmpfs")
         for name, outside in {**{one: Path("/", one) for one in _NEEDED}, **extras.read}.items():
             inside = top / name
             inside.parent.mkdir(exist_ok=True)
@@ -152,7 +144,7 @@ def _change_root(directory: Path, extras: Extras, *, is_writable: bool) -> int:
                 inside.touch()
             else:
                 continue
-            _bind(outside, inside, _MS_RDONLY)
+            _bind(outside, inside, libc.MS_RDONLY)
         for name, outside in extras.written.items():
             (top / name).mkdir()
             _bind(outside, top / name, _CLOSED)
@@ -162,10 +154,12 @@ def _change_root(directory: Path, extras: Extras, *, is_writable: bool) -> int:
             (top / name).write_bytes(content)
         inside = top / DIRECTORY.lstrip("/")
         inside.mkdir()
-        _bind(directory, inside, _CLOSED | (0 if is_writable else _MS_RDONLY))
-        _mount(None, top, _MS_REMOUNT | _MS_BIND | _MS_RDONLY)
+        _bind(directory, inside, _CLOSED | (0 if is_writable else libc.MS_RDONLY))
+        libc.mount(None, top, libc.MS_REMOUNT | libc.MS_BIND | libc.MS_RDONLY)
         os.chdir(top)  # of this thread alone
-        check_result(_libc.pivot_root(b".", b".") or _libc.umount2(b".", _MNT_DETACH), top)
+        here = Path()
+        libc.pivot_root(here, here)
+        libc.umount(here, libc.MNT_DETACH)  # the former root
         return os.dup(namespace.fileno())
 
 
@@ -177,17 +171,5 @@ def _mounts() -> list[bytes]:
 
 
 def _bind(source: Path, target: Path, flags: int) -> None:
-    _mount(source, target, _MS_BIND)
-    _mount(None, target, _MS_REMOUNT | _MS_BIND | flags)
-
-
-def _mount(source: Path | str | None, target: Path, flags: int, kind: bytes | None = None) -> None:
-    origin = None if source is None else os.fsencode(source)
-    check_result(_libc.mount(origin, os.fsencode(target), kind, flags, None), target)
-
-
-def check_result(result: int, place: Path) -> None:
-    """Raise `OSError` for a call of the C library that has not returned 0."""
-    if result:
-        number = ctypes.get_errno()
-        raise OSError(number, os.strerror(number), str(place))
+    libc.mount(source, target, libc.MS_BIND)
+    libc.mount(None, target, libc.MS_REMOUNT | libc.MS_BIND | flags)

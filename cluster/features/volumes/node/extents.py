@@ -6,7 +6,6 @@ they have the same content. `file_contents` clones the rest.
 """
 
 import contextlib
-import ctypes
 import fcntl
 import itertools
 import os
@@ -15,9 +14,9 @@ from collections.abc import Iterator
 from typing import Final, NamedTuple
 
 from cluster.features.volumes.node.blocks import Blocks, joined
+from cluster.system import libc
 
 _XFS_MAGIC: Final = 0x58465342  # <linux/magic.h>
-_STATFS_WORDS: Final = 32  # more than `struct statfs` has; its first word is the type
 _FS_IOC_FIEMAP: Final = 0xC020660B  # <linux/fs.h>
 _FS_IOC_FSGETXATTR: Final = 0x801C581F
 _FS_IOC_FSSETXATTR: Final = 0x401C5820
@@ -32,8 +31,6 @@ _EXTENT: Final = struct.Struct("=QQQ16xI12x")  # offset, address, length, flags
 _EXTENTS_PER_CALL: Final = 2048
 _RUN_BYTES: Final = 16 * _EXTENT.size  # equal parts of two maps are skipped in such steps
 
-_libc = ctypes.CDLL(None, use_errno=True)
-
 
 class _Extent(NamedTuple):
     offset: int
@@ -44,8 +41,10 @@ class _Extent(NamedTuple):
 
 def is_on_xfs(file: int) -> bool:
     """Whether the maps of an open file can be compared; btrfs also has compressed extents."""
-    facts = (ctypes.c_long * _STATFS_WORDS)()
-    return not _libc.fstatfs(file, facts) and facts[0] == _XFS_MAGIC
+    try:
+        return libc.file_system_type(file) == _XFS_MAGIC
+    except OSError:
+        return False
 
 
 def reserve_single_blocks(file: int) -> None:

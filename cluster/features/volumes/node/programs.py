@@ -23,6 +23,7 @@ from cluster.features.volumes.node.child_process import ChildProcess
 from cluster.features.volumes.node.confinement import DIRECTORY, check_mounts, closed_host, path_of
 from cluster.features.volumes.node.files import in_thread, remove_devices
 from cluster.runtime.task_group import run_beside
+from cluster.system import libc
 from stack.engine_api.volume_archive import ArchiveReader, ArchiveWriter, DamagedArchive
 
 Send = Callable[[bytes], Awaitable[None]]
@@ -212,7 +213,7 @@ async def _run(
 
     Without `send`, all input is fed to the program before its end is awaited.
     """
-    with open(os.memfd_create("messages"), "rb") as errors:  # noqa: PTH123, ASYNC230 - in memory
+    with open(libc.memfd_create("messages"), "rb") as errors:  # noqa: PTH123, ASYNC230 - in memory
         with closed_host(root, is_writable=is_writable) as namespace:
             entering = ("nsenter", f"--mount={path_of(namespace)}", *command)
             process = ChildProcess(entering, errors, pass_fds=(namespace,), env=ENVIRONMENT)

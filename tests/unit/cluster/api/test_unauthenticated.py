@@ -102,7 +102,7 @@ async def test_unauthenticated_clients_see_no_versions(
     head = (await reader.readuntil(b"\r\n\r\n")).decode()
     writer.close()
     assert "X-Content-Type-Options: nosniff" in head
-    assert "Server:" not in head
+    assert set(re.findall(r"Server: (.*)\r", head)) <= {"Stackyard"}
     assert not set(re.findall(r"Api-Version: (.*)\r", head)) - {str(LEAST_OFFERED)}
 
 

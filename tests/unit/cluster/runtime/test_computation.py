@@ -3,15 +3,25 @@ from __future__ import annotations
 import asyncio
 import contextlib
 import threading
+import time
 from collections.abc import Iterator
 
 import pytest
 
+from cluster.api.filters import Filters
+from cluster.api.payloads.decoding import decode_body
 from cluster.errors import ClusterError, InvalidArgument, PermissionDenied
-from cluster.model.secrets_configs import ConfigSpec
+from cluster.model import task_templates
+from cluster.model.abort_flag import abort_if_asked
+from cluster.model.secrets_configs import ConfigSpec, SecretSpec
 from cluster.rules.secrets_configs import secret_or_config_problems
 from cluster.runtime import computation
 from cluster.runtime.computation import compute
+from cluster.store.change import Created
+from cluster.store.state import ClusterState
+from cluster.store.transaction import Transaction
+from stack.engine_api.project_files import ARCHIVE_LABEL
+from tests.support.builders import make_service
 
 
 class SmallBudget:
@@ -31,7 +41,7 @@ class SmallBudget:
 
 
 class Endless:
-    """Runs code of the daemon for ever, and ignores all errors."""
+    """Passes abort points for ever, and ignores all errors."""
 
     def __init__(self) -> None:
         self.has_begun = threading.Event()
@@ -42,7 +52,7 @@ class Endless:
         try:
             while True:
                 with contextlib.suppress(Exception):
-                    list(secret_or_config_problems(ConfigSpec(name="a", data=b"a")))
+                    abort_if_asked()
         finally:
             self.has_ended = True
 
@@ -88,7 +98,8 @@ async def test_only_cpu_time_counts_so_a_busy_machine_aborts_nothing() -> None:
 
         def wait_and_work() -> bool:
             is_resumed.wait(60)
-            return not list(secret_or_config_problems(ConfigSpec(name="a", data=b"a")))
+            abort_if_asked()
+            return True
 
         assert await compute(wait_and_work)
 
@@ -112,3 +123,52 @@ async def test_work_under_a_lock_does_not_queue_behind_other_computations() -> N
         waiting = [group.create_task(compute(lambda: has_run.wait(20))) for _ in range(40)]
         group.create_task(computation.compute_in_turn(has_run.set))
     assert all(task.result() for task in waiting)
+
+
+SERVICE = make_service("web")
+STATE = ClusterState().preview([Created(SERVICE)], 1)
+ARCHIVE = SecretSpec(name="a", data=b"a", labels={ARCHIVE_LABEL: '["a"]'})
+MULTIPLYING = {
+    "a table": lambda: list(STATE.services),
+    "a look-up": lambda: STATE.service(SERVICE.id),
+    "a write": lambda: Transaction(STATE, 0).delete(SERVICE),
+    "a template": lambda: task_templates.check("{{.Task.ID}}", "Env"),
+    "an archive": lambda: list(secret_or_config_problems(ARCHIVE)),
+    "a body": lambda: decode_body(b'{"Name": "a"}', ConfigSpec),
+    "a filter": lambda: Filters({"name": ("a",)}).one_starts("name", "b"),
+}
+
+
+@pytest.mark.parametrize("kind", MULTIPLYING)
+async def test_work_that_multiplies_has_an_abort_point(kind: str) -> None:
+    def repeat() -> None:
+        end_s = time.thread_time() + 20
+        while time.thread_time() < end_s:
+            MULTIPLYING[kind]()
+
+    with small_budget(), pytest.raises(PermissionDenied):
+        await compute(repeat)
+
+
+async def test_cancellations_wait_for_the_next_abort_point() -> None:
+    has_begun = threading.Event()
+    may_go_on = threading.Event()
+    steps = []
+
+    def work() -> None:
+        has_begun.set()
+        may_go_on.wait(60)
+        steps.append("before")
+        abort_if_asked()
+        steps.append("after")
+
+    task = asyncio.ensure_future(compute(work))
+    await asyncio.to_thread(has_begun.wait)
+    for _ in range(5):
+        task.cancel()
+        await asyncio.sleep(0)
+    assert not task.done()
+    may_go_on.set()
+    await asyncio.wait({task})
+    assert task.cancelled()
+    assert steps == ["before"]

@@ -16,10 +16,10 @@ from tests.unit.stack.engine_server import EngineServer, serving
 
 
 def test_an_unsynchronized_clock_is_reported() -> None:
-    [problem] = clock_problems(lambda _: 5)
+    [problem] = clock_problems(lambda: 5)
     assert "not synchronized" in problem.text
     assert not problem.is_error
-    assert clock_problems(lambda _: 0) == []
+    assert clock_problems(lambda: 0) == []
 
 
 def test_a_port_in_use_is_reported_with_the_command_that_names_the_process() -> None:

@@ -61,7 +61,7 @@ def size_bytes() -> int:
 @pytest.fixture(autouse=True)
 def _one_target(lab: Lab, monkeypatch: pytest.MonkeyPatch) -> None:
     # No power fails here, and each run would wait for all that the machine writes.
-    monkeypatch.setattr("cluster.engine.directory_trees._libc.syncfs", lambda _: 0)
+    monkeypatch.setattr("cluster.system.libc.syncfs", lambda *_: None)
     monkeypatch.setattr("cluster.features.backups.leader.runs.rate_of", lambda _: 1e12)
     lab.c.mark("down")
     for name in "ab":

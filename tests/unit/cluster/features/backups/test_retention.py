@@ -122,7 +122,7 @@ def size_bytes() -> int:
 @pytest.fixture
 def days(lab: Lab, monkeypatch: pytest.MonkeyPatch) -> Days:
     # No power fails here, and each of the many runs would wait for all that the machine writes.
-    monkeypatch.setattr("cluster.engine.directory_trees._libc.syncfs", lambda _: 0)
+    monkeypatch.setattr("cluster.system.libc.syncfs", lambda *_: None)
     for name in "abc":
         add_features(lab, name, RECOVERY, *FORMAT_FEATURES)
     return Days(lab)
