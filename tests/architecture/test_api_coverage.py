@@ -4,15 +4,12 @@ from __future__ import annotations
 
 import pytest
 
-from tests.compat.api_coverage import FIELDS, OPERATIONS, OWN_OPERATIONS, Row
-from tests.compat.swarm_parity import PARITY
+from tests.architecture.covering_tests import ALL_OPERATIONS, PROMISES, TESTS
+from tests.compat.api_coverage import FIELDS, OPERATIONS, Row
 from tests.support.all_routes import ROUTES
 from tools.lab.host import ROOT
 
 MEMBERS = (ROOT / "tests/compat/traces/service-members-1.50.txt").read_text().split()
-ALL_OPERATIONS = OPERATIONS | OWN_OPERATIONS
-PROMISES = [row for rows in PARITY.values() for row in rows.values()]
-TESTS = sorted({row.test for row in (*FIELDS.values(), *PROMISES)} | set(ALL_OPERATIONS.values()))
 
 
 @pytest.mark.parametrize("member", MEMBERS)

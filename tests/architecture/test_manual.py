@@ -5,7 +5,7 @@ from __future__ import annotations
 import re
 from pathlib import Path
 
-from tests.architecture.test_words import messages
+from tests.architecture.source_messages import messages
 from tests.support.command_reference import command_reference
 
 ROOT = Path(__file__).parents[2]

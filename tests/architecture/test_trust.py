@@ -6,8 +6,6 @@ import ast
 import re
 from pathlib import Path
 
-from tests.e2e.test_trust import PARTIES
-
 ROOT = Path(__file__).parents[2]
 PAGE = ROOT / "docs/security.md"
 UNIT = "unit/cluster/"
@@ -199,7 +197,9 @@ def _has_test(name: str) -> bool:
 
 
 def test_every_party_is_tested() -> None:
-    assert set(_rows("who has or reaches")) == set(PARTIES), "try the new row in tests/e2e"
+    source = (ROOT / "tests" / TRIAL.partition("::")[0]).read_text()
+    tried = re.findall(r'^@party\(\s*"(.+)"', source, re.MULTILINE)
+    assert set(_rows("who has or reaches")) == set(tried), "try the new row in tests/e2e"
 
 
 def test_every_limit_of_a_party_is_tested() -> None:

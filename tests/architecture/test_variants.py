@@ -4,7 +4,7 @@ from __future__ import annotations
 
 import re
 
-from tests.architecture.test_api_coverage import TESTS as TESTS_OF_THE_API
+from tests.architecture.covering_tests import TESTS as TESTS_OF_THE_API
 from tools.checks.quick_tests import QUICK_TESTS
 from tools.lab.host import ROOT
 

@@ -6,17 +6,14 @@ one of them has another meaning or is part of an interface that must not change.
 
 from __future__ import annotations
 
-import ast
 import re
 from collections.abc import Iterable, Iterator
-from pathlib import Path
 from typing import NamedTuple
 
 import pytest
 
+from tests.architecture.source_messages import ROOT, messages, source_files
 from tests.support.command_reference import command_reference
-
-ROOT = Path(__file__).parents[2]
 
 RETIRED = {
     r"(the|stack) entry": "reverse proxy, stack proxy",
@@ -88,39 +85,20 @@ def help_texts() -> Iterator[tuple[str, str]]:
     yield "help", command_reference()
 
 
-def messages() -> Iterator[tuple[str, str]]:
-    """Yield the string literals that have a space. Others are keys and names, which must stay."""
-    for path in _files("stack/**/*.py", "cluster/**/*.py"):
-        nodes = list(ast.walk(ast.parse((ROOT / path).read_text())))
-        docstrings = {node.value for node in nodes if isinstance(node, ast.Expr)}
-        for node in nodes:
-            if isinstance(node, ast.Constant) and node not in docstrings and _is_text(node.value):
-                yield f"{path}:{node.lineno}", str(node.value)
-
-
 def dashboard_texts() -> Iterator[tuple[str, str]]:
     """Yield the dashboard's source without its comments and the members that it reads."""
     comments = r"(?s:/\*.*?\*/)|(?<!:)//.*"
     members = r"""(?<=[\w)\]?])\.\w+|(?<![">])\b(Proof|Copies|Elsewhere)\b"""
-    for path in _files("cluster/api/dashboard/*.js", "cluster/api/dashboard/views/*.js"):
+    for path in source_files("cluster/api/dashboard/*.js", "cluster/api/dashboard/views/*.js"):
         yield path, re.sub(f"{comments}|{members}", " ", (ROOT / path).read_text())
 
 
 def manual() -> Iterator[tuple[str, str]]:
     """Yield the pages without the targets of links. Decision records keep their words."""
     patterns = ("README.md", "docs/**/*.md", "docs/**/*.yml", "compose_examples/**/*.md")
-    for path in _files(*patterns):
+    for path in source_files(*patterns):
         if not path.startswith("docs/decisions/"):
             yield path, re.sub(r"\]\([^)\s]+\)|\[", "", (ROOT / path).read_text())
-
-
-def _files(*patterns: str) -> list[str]:
-    paths = (path for pattern in patterns for path in ROOT.glob(pattern))
-    return sorted(path.relative_to(ROOT).as_posix() for path in paths)
-
-
-def _is_text(value: object) -> bool:
-    return isinstance(value, str) and " " in value
 
 
 def _assert_none_retired(texts: Iterable[tuple[str, str]]) -> None:

@@ -12,7 +12,7 @@ from pathlib import Path
 import pytest
 
 from tests.compat.conftest import IMAGE, DockerCli
-from tests.unit.cluster.api.test_http2 import PREFACE, SETTINGS, TALK, other_process
+from tests.unit.cluster.api.http2_peer import PREFACE, SETTINGS, TALK, other_process
 
 pytestmark = pytest.mark.integration
 

@@ -20,7 +20,7 @@ from cluster.runtime.clock import SystemClock
 from tests.compat.conftest import IMAGE, DockerCli
 from tests.compat.memory_node import MemoryNode, counting_ids
 from tests.support.certificates import TestAuthority
-from tests.unit.cluster.api.test_documented_certificates import make_as_documented
+from tests.unit.cluster.api.documented_certificates import make_as_documented
 from tools.lab.host import ROOT
 
 pytestmark = pytest.mark.integration

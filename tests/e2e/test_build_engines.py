@@ -12,7 +12,7 @@ from urllib.parse import quote
 
 import pytest
 
-from tests.e2e.test_images import BASE, import_base
+from tests.e2e.base_image import BASE, import_base
 from tests.support.ssh_server import ssh_server
 from tools.lab.cluster import HOSTS, MANAGER, ROOT, Cluster
 from tools.lab.host import NETNS

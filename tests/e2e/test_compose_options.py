@@ -7,7 +7,7 @@ from pathlib import Path
 
 import pytest
 
-from tests.e2e.test_registry import image, image_of, push, registry
+from tests.e2e.private_registry import image, image_of, push, registry
 from tests.support.registry import Registry
 from tools.lab.cluster import COMMAND_LIMIT_S, HOSTS, MANAGER, Cluster, wait_for
 from tools.lab.host import ROOT, environment

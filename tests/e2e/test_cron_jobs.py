@@ -4,16 +4,11 @@ from __future__ import annotations
 
 import time
 from pathlib import Path
-from typing import Any
 
-from tools.lab.cluster import Cluster, lean, wait_for
+from tests.e2e.cron_services import job
+from tools.lab.cluster import Cluster, wait_for
 
 NEVER = "0 3 29 2 *"
-
-
-def job(script: str, **more: Any) -> dict[str, Any]:
-    service = {key: value for key, value in lean().items() if key != "deploy"}
-    return {**service, "entrypoint": ["sh", "-c", script], **more}
 
 
 def outcomes(cluster: Cluster, name: str) -> list[str]:

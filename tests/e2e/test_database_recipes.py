@@ -10,16 +10,14 @@ from pathlib import Path
 from typing import Any, NamedTuple
 
 import pytest
-import yaml
 
+from tests.e2e.database_recipes import PASSWORD, recipe
 from tools.lab.cluster import MANAGER, WORKERS, Cluster, lean, wait_for
 from tools.lab.engine import image_archive
-from tools.lab.host import ROOT
 
 pytestmark = pytest.mark.timeout(900)
 
 HOME, KEEPER = WORKERS
-PASSWORD = "for-the-test"
 TABLE = "create table items (id int primary key); insert into items values (1);"
 ROWS = f"insert into items values {', '.join(f'({n})' for n in range(2, 1001))};"
 COUNT = "select count(*) from items;"
@@ -86,13 +84,6 @@ def cluster(cluster: Cluster) -> Iterator[Cluster]:
     cluster.restore()
     for title in DATABASES:
         cluster.stack("backup", "rm", volume_of(title), code=None)
-
-
-def recipe(title: str) -> Any:
-    page = (ROOT / "docs/databases.md").read_text()
-    found = re.search(rf"^## {title}\n.*?```yaml\n(.*?)```", page, re.MULTILINE | re.DOTALL)
-    assert found, title
-    return yaml.safe_load(found[1])
 
 
 def volume_of(title: str) -> str:

@@ -5,7 +5,7 @@ from __future__ import annotations
 from functools import partial
 from typing import Any
 
-from tests.e2e.test_upgrade import hosts_with, upgrade
+from tests.e2e.earlier_releases import hosts_with, upgrade
 from tests.support.canary import chatter, listening, network, wait_for_echo
 from tools.lab.cluster import Cluster, wait_for
 

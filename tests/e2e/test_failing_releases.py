@@ -14,7 +14,7 @@ from typing import Any, NamedTuple
 
 import pytest
 
-from tests.e2e.test_alerts import webhook_of
+from tests.e2e.webhooks import webhook_of
 from tools.lab.cluster import Cluster, lean, wait_for
 
 Services = dict[str, dict[str, Any]]

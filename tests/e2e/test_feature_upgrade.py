@@ -17,7 +17,7 @@ import pytest
 from cluster.features.backups.node.segments import LARGE_BYTES
 from cluster.features.backups.node.stored_backup import StoredBackup
 from stack.engine_api.proxy import SERVICE
-from tests.e2e.test_upgrade import hosts_with, upgrade
+from tests.e2e.earlier_releases import hosts_with, upgrade
 from tests.support.proxy_lab import IMAGE, Authority, import_caddy, set_names
 from tools.lab.cluster import HOSTS, MANAGER, WORKERS, Cluster, lean, wait_for
 from tools.lab.host import environment, run

@@ -2,7 +2,6 @@
 
 from __future__ import annotations
 
-import json
 import signal
 from collections.abc import Iterator
 from functools import partial
@@ -12,6 +11,7 @@ from typing import Any
 import pytest
 
 from tests.e2e.conftest import Measure
+from tests.e2e.node_keys import is_wrapped
 from tools.lab.cluster import HOSTS, MANAGER, Cluster, idle, lean, wait_for
 from tools.lab.host import kill, running
 
@@ -76,13 +76,6 @@ def locking(cluster: Cluster) -> Iterator[Cluster]:
         cluster.stack("cluster", "leave", "--force")
     else:
         cluster.docker("swarm", "update", "--autolock=false")
-
-
-def is_wrapped(node_key: Path, *, unlike: bytes = b"") -> bool:
-    """Whether everything on a host's disk is wrapped, by another node key than before."""
-    content = node_key.read_bytes()
-    is_complete = bool(json.loads(content).get("is_complete"))
-    return content != unlike and is_complete
 
 
 def restart(cluster: Cluster, host: int) -> None:

@@ -2,16 +2,14 @@
 
 from __future__ import annotations
 
-import io
-import os
 import re
-import tarfile
 from pathlib import Path
 from subprocess import CompletedProcess
 
 import pytest
 
-from tests.support.small_image import SMALL, busybox_archive, import_small
+from tests.e2e.base_image import BASE, import_base
+from tests.support.small_image import SMALL, import_small
 from tools.lab.cluster import HOSTS, Cluster
 from tools.lab.programs import tool
 
@@ -23,8 +21,6 @@ services:
     stop_grace_period: 1s
     deploy: {replicas: 3, placement: {max_replicas_per_node: 1}}
 """
-
-BASE = "stackyard/base:1"
 LAPTOP = 2  # a host with an engine; the client there only reaches the manager's API
 
 COMPOSE = """
@@ -44,17 +40,6 @@ services:
     stop_grace_period: 1s
     deploy: {placement: {constraints: [node.hostname != h2]}}
 """
-
-
-def import_base(cluster: Cluster, host: int, directory: Path) -> None:
-    """Give one engine `BASE`: small, and with a layer that the cluster has never seen."""
-    file, noise = directory / "base.tar", tarfile.TarInfo("noise")
-    file.write_bytes(busybox_archive())
-    noise.size = 500_000
-    with tarfile.open(file, "a") as tar:
-        tar.addfile(noise, io.BytesIO(os.urandom(noise.size)))
-    idle = """CMD ["sh", "-c", "trap 'exit 0' TERM; sleep 100000 & wait"]"""
-    cluster.lab.enter(host, "docker", "import", "--change", idle, str(file), BASE)
 
 
 def test_a_project_with_builds_runs_on_all_nodes(cluster: Cluster, tmp_path: Path) -> None:

@@ -12,7 +12,7 @@ from dataclasses import dataclass
 
 import pytest
 
-from tests.e2e.test_upgrade import hosts_with, upgrade
+from tests.e2e.earlier_releases import hosts_with, upgrade
 from tests.support.checkouts import AT_ONCE, Checkout, Json, bind, on, printed_commands
 from tests.support.deploying_machines import laptop, manager
 from tests.support.probe_service import PORT, load, probe, unchecked_server

@@ -12,7 +12,11 @@ from typing import Any
 
 import pytest
 
-from tests.e2e.test_registry import image, push, registry  # noqa: F401 - a fixture
+from tests.e2e.private_registry import (
+    image,
+    push,
+    registry,  # noqa: F401 - a fixture
+)
 from tests.support.registry import Registry
 from tests.support.small_image import busybox_archive
 from tools.lab.cluster import Cluster, lean, wait_for

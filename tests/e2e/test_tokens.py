@@ -3,17 +3,16 @@
 from __future__ import annotations
 
 import json
-import subprocess
 from collections.abc import Iterator
 from pathlib import Path
 
 import pytest
 
+from tests.e2e.token_pipeline import CLIENT, Pipeline
 from tests.support.file_search import files_with
-from tests.support.tcp_manager import PORT, accepting_tokens
-from tools.lab.cluster import MANAGER, Cluster, idle, wait_for
+from tests.support.tcp_manager import accepting_tokens
+from tools.lab.cluster import Cluster, idle, wait_for
 
-CLIENT = 2  # the host on which the pipeline's commands run
 QUICK = {"update_config": {"monitor": "1s", "parallelism": 0}}
 
 
@@ -22,42 +21,6 @@ def directory(cluster: Cluster) -> Iterator[Path]:
     """A pipeline's directory with the authority's certificate; the manager serves on TCP."""
     with accepting_tokens(cluster) as made:
         yield made
-
-
-class Pipeline:
-    """Commands on another host, which has a token and no certificate."""
-
-    def __init__(self, cluster: Cluster, directory: Path, token: str) -> None:
-        self._cluster, self._directory, self._token = cluster, directory, token
-        self.set_header(token)
-
-    def set_header(self, token: str) -> None:
-        """What the stock client sends with each request."""
-        config = {"HttpHeaders": {"Authorization": f"Bearer {token}"}}
-        (self._directory / "config.json").write_text(json.dumps(config))
-
-    def __call__(self, program: str, *arguments: str) -> subprocess.CompletedProcess[str]:
-        command = [
-            "env",
-            f"DOCKER_HOST=tcp://{self._cluster.address(MANAGER)}:{PORT}",
-            "DOCKER_TLS_VERIFY=1",
-            f"DOCKER_CERT_PATH={self._directory}",
-            f"DOCKER_CONFIG={self._directory}",
-            *([f"STACK_TOKEN={self._token}"] if program != "docker" else []),
-            program,
-            *arguments,
-        ]
-        return self._cluster.lab.enter(CLIENT, *command, check=False)
-
-    def ok(self, program: str, *arguments: str) -> str:
-        done = self(program, *arguments)
-        assert done.returncode == 0, f"{arguments}\n{done.stdout}\n{done.stderr}"
-        return done.stdout
-
-    def refused(self, message: str, program: str, *arguments: str) -> None:
-        done = self(program, *arguments)
-        assert done.returncode != 0, f"{arguments}: {done.stdout}"
-        assert message in done.stderr, f"{arguments}: {done.stderr}"
 
 
 def test_a_token_deploys_only_its_own_stack(cluster: Cluster, directory: Path) -> None:

@@ -31,10 +31,10 @@ from cluster.network.kernel.namespaces import inside
 from cluster.replication.backup_file import decrypt_backup
 from cluster.rpc.methods import ALL_METHODS, MANAGERS
 from stack.engine_api.well_known import TOKEN_PORT
-from tests.e2e.network.test_stack_networks import addresses
-from tests.e2e.test_dashboard_access import opened
-from tests.e2e.test_identity import is_wrapped
-from tests.e2e.test_tokens import Pipeline
+from tests.e2e.dashboard_pages import opened
+from tests.e2e.network.name_lookups import addresses
+from tests.e2e.node_keys import is_wrapped
+from tests.e2e.token_pipeline import Pipeline
 from tests.support.all_routes import ROUTES
 from tests.support.identities import credentials
 from tests.support.node_calls import allowed_methods

@@ -12,176 +12,32 @@ from pathlib import Path
 
 import pytest
 
+from tests.e2e.manual_commands import (
+    AUTHORITY,
+    COPY,
+    LOCK,
+    LOOKS,
+    MAINTENANCE,
+    MANAGER_LEAVES,
+    NO_MAJORITY,
+    NO_NETWORKS,
+    ONE_NODE,
+    OVER_TCP,
+    RESTORE,
+    ROLES,
+    SHUT_OUT,
+    STEP_DEATH,
+    STEP_DEPLOY,
+    STEP_FAILURE,
+    STEP_UPDATE,
+    THREE_NODES,
+    UNLOCK,
+    WORKER_LEAVES,
+)
 from tests.support.certificates import TestAuthority
-from tests.support.typed_commands import FIRST_STEPS, INSTALL, README, Typed, blocks, replaced
+from tests.support.typed_commands import FIRST_STEPS, README, Typed, blocks, replaced
 from tools.lab.cluster import HOSTS, MANAGER, Cluster, idle, wait_for
 from tools.lab.host import ROOT, Host, environment, in_parallel
-
-AUTOLOCK = "docs/operations/autolock.md"
-BACKUP = "docs/operations/backup.md"
-CERTIFICATES = "docs/operations/certificates.md"
-LOGS = "docs/operations/logs.md"
-MANAGERS = "docs/operations/managers.md"
-MONITORING = "docs/operations/monitoring.md"
-NETWORKING = "docs/operations/networking.md"
-OPERATIONS = "docs/operations/maintenance.md"
-TROUBLESHOOTING = "docs/operations/troubleshooting.md"
-
-DEPLOY = "stack deploy -c docker-compose.yml shop"
-JOIN = "stack cluster join --token SWMTKN-1-... ADDRESS:2377"
-INIT = "stack cluster init --advertise-addr ADDRESS"
-
-ONE_NODE = (Typed(README, 1, DEPLOY),)
-THREE_NODES = (
-    Typed(INSTALL, 1, INIT),
-    Typed(INSTALL, 1, "stack cluster token worker"),
-    Typed(INSTALL, 2, JOIN),
-    Typed(INSTALL, 3, JOIN),
-    Typed(INSTALL, 1, "stack node ls"),
-    Typed(INSTALL, 1, "stack cluster doctor"),
-    Typed(INSTALL, 1, "docker -H unix:///run/stackyard/stackd.sock node ls"),
-)
-LOOKS = (
-    Typed(MONITORING, 1, "curl --unix-socket /run/stackyard/stackd.sock http://stackd/metrics"),
-    Typed(MONITORING, 1, "stack top"),
-    Typed(MONITORING, 1, "stack top --by node"),
-    Typed(MONITORING, 1, "stack top --sort memory shop"),
-    Typed(MONITORING, 1, "stack top --by task --once --json"),
-    Typed(LOGS, 1, "stack logs --since 1h shop"),
-    Typed(
-        LOGS,
-        1,
-        'stack logs --grep "connection refused" --since 2026-01-31T02:00:00 '
-        "--until 2026-01-31T03:00:00 shop",
-    ),
-    Typed(LOGS, 1, "stack cluster logs limit --max-age 14d --max-size 4g"),
-    Typed(LOGS, 1, "stack cluster logs rm shop"),
-    Typed(TROUBLESHOOTING, 1, "stack ps shop"),
-    Typed(TROUBLESHOOTING, 1, "stack logs shop"),
-    Typed(OPERATIONS, 1, "docker ps -a --filter label=com.stackyard.cluster"),
-    Typed(TROUBLESHOOTING, 1, "curl -s --unix-socket /run/stackyard/netd.sock http://netd/status"),
-    Typed(TROUBLESHOOTING, 1, "ip netns exec stknet-k2rfzqmk ip route"),
-    Typed(TROUBLESHOOTING, 1, "ip netns exec stknet-k2rfzqmk nft list ruleset"),
-    Typed(
-        NETWORKING,
-        1,
-        "docker -H unix:///run/stackyard/stackd.sock network create --driver overlay --attachable yard",
-    ),
-    Typed(
-        NETWORKING,
-        1,
-        "docker -H unix:///run/stackyard/stackd.sock run --network yard --name box IMAGE",
-    ),
-)
-AUTHORITY = (
-    Typed(CERTIFICATES, 1, "stack cluster ca"),
-    Typed(CERTIFICATES, 1, "stack node ls"),
-    Typed(
-        CERTIFICATES,
-        1,
-        "openssl x509 -in /var/lib/stackyard/certificates/node.pem -noout -subject -issuer -enddate",
-    ),
-    Typed(CERTIFICATES, 1, "stack cluster ca --cert-expiry 720h"),
-    Typed(CERTIFICATES, 1, "stack cluster ca --rotate"),
-    Typed(CERTIFICATES, 1, "stack cluster ca --rotate --ca-cert root.pem --ca-key root.key"),
-)
-COPY = (Typed(BACKUP, 1, "stack backup cluster create /backup/cluster-$(date +%F).backup"),)
-RESTORE = (
-    Typed(
-        BACKUP,
-        3,
-        "stack backup cluster restore /backup/cluster-2026-11-25.backup --advertise-addr ADDRESS",
-    ),
-)
-OVER_TCP = (
-    Typed(
-        INSTALL,
-        1,
-        "stackd install --host tcp://ADDRESS:2376 --tlscacert ca.pem --tlscert server-cert.pem "
-        "--tlskey server-key.pem",
-    ),
-    Typed(
-        INSTALL,
-        2,
-        "DOCKER_HOST=tcp://ADDRESS:2376 DOCKER_TLS_VERIFY=1 DOCKER_CERT_PATH=~/.docker "
-        "stack node ls",
-    ),
-)
-ROLES = (
-    Typed(MANAGERS, 1, "stack cluster token manager"),
-    Typed(MANAGERS, 1, "stack node promote worker-1"),
-    Typed(MANAGERS, 1, "stack node demote manager-2"),
-)
-MANAGER_LEAVES = (
-    Typed(MANAGERS, 3, "stack cluster leave --force"),
-    Typed(MANAGERS, 1, "stack node rm manager-2"),
-)
-NO_MAJORITY = (Typed(MANAGERS, 1, "stack cluster init --force-new-cluster"),)
-SHUT_OUT = (Typed(CERTIFICATES, 1, "stack node rm --force NODE"),)
-MAINTENANCE = (
-    Typed(OPERATIONS, 1, "stack node drain --wait worker-2"),
-    Typed(OPERATIONS, 1, "stack node update --availability active worker-2"),
-    Typed(OPERATIONS, 1, "stack node rebalance"),
-)
-WORKER_LEAVES = (
-    Typed(OPERATIONS, 3, "stack cluster leave"),
-    Typed(OPERATIONS, 1, "stack node rm worker-2"),
-)
-LOCK = (
-    Typed(AUTOLOCK, 1, "stack cluster init --autolock"),
-    Typed(AUTOLOCK, 1, "stack cluster lock on"),
-    Typed(AUTOLOCK, 1, "stack cluster unlock-key"),
-)
-UNLOCK = (
-    Typed(AUTOLOCK, 1, "stack cluster unlock"),
-    Typed(AUTOLOCK, 1, "stack cluster unlock-key --rotate"),
-    Typed(AUTOLOCK, 1, "stack cluster lock off"),
-)
-NO_NETWORKS = (
-    Typed(
-        NETWORKING,
-        3,
-        'for n in $(ls /run/netns | grep -e ^stknet- -e ^stkwire); do ip netns delete "$n"; done',
-    ),
-    Typed(NETWORKING, 3, "nft delete table ip stackyard"),
-    Typed(NETWORKING, 3, "nft delete table inet stackyard"),
-)
-
-VISIT = Typed(FIRST_STEPS, 1, "curl http://ADDRESS_OF_H2:8080")
-STEP_DEPLOY = (
-    Typed(FIRST_STEPS, 1, "printf 'open sesame' >api_key.txt"),
-    Typed(FIRST_STEPS, 1, DEPLOY),
-    Typed(FIRST_STEPS, 1, "stack ps shop"),
-    VISIT,
-)
-STEP_UPDATE = (Typed(FIRST_STEPS, 1, DEPLOY), VISIT)
-STEP_FAILURE = (
-    Typed(FIRST_STEPS, 1, r"printf 'services: {web: {command: [--nonsense]}}\n' >broken.yml"),
-    Typed(
-        FIRST_STEPS,
-        1,
-        'stack deploy -c docker-compose.yml -c broken.yml --atomic shop || echo "exit code $?"',
-    ),
-    VISIT,
-    Typed(FIRST_STEPS, 1, "stack history shop"),
-)
-STEP_DEATH = (Typed(FIRST_STEPS, 1, "stack node ls"), Typed(FIRST_STEPS, 1, "stack ps shop"), VISIT)
-
-TYPED = (
-    *(*ONE_NODE, *THREE_NODES, *LOOKS, *AUTHORITY, *COPY, *RESTORE, *OVER_TCP, *ROLES),
-    *(
-        *MANAGER_LEAVES,
-        *NO_MAJORITY,
-        *SHUT_OUT,
-        *MAINTENANCE,
-        *WORKER_LEAVES,
-        *LOCK,
-        *UNLOCK,
-        *NO_NETWORKS,
-    ),
-    *(*STEP_DEPLOY, *STEP_UPDATE, *STEP_FAILURE, *STEP_DEATH),
-)
-"""All that these tests type; tests/architecture compares it with the documents."""
 
 IMAGES = {
     "traefik/whoami:v1.10": "stackyard/hello:1",

@@ -2,41 +2,16 @@
 
 from __future__ import annotations
 
-import signal
-import tempfile
-import time
 from collections.abc import Iterator
-from contextlib import contextmanager
 from pathlib import Path
 
 import pytest
 
-from cluster.daemon.install.legacy_leader import time_to_restart
+from tests.e2e.earlier_releases import hosts_with, upgrade
 from tests.support.probe_service import both, probe, server
 from tools.lab.cluster import HOSTS, WORKERS, Cluster, idle, lean, wait_for
-from tools.lab.host import ROOT
-from tools.lab.lab import Lab
-from tools.lab.programs import tool
-from tools.lab.warm_start import WarmStarts
 
-NAME, SUBNET = "upgrade", "10.79.0.0/24"
 SLOW_START_S = 5.0  # longer than a node may be silent
-
-
-@contextmanager
-def hosts_with(release: str) -> Iterator[Cluster]:
-    """Three hosts with stackd and stack-netd of a release, in no cluster."""
-    checkout = tool(f"stackyard-{release}")
-    with (
-        WarmStarts() as starts,
-        Lab(NAME, subnet=SUBNET) as lab,
-        tempfile.TemporaryDirectory(prefix="sy-e2e-") as directory,
-    ):
-        lab.down()  # what a run that was killed has left
-        lab.checkout = checkout
-        lab.up(3, stackd=True)
-        lab.checkout, lab.warm_starts = ROOT, starts
-        yield Cluster(lab, Path(directory))
 
 
 @pytest.fixture
@@ -49,17 +24,6 @@ def first_release() -> Iterator[Cluster]:
 def last_release() -> Iterator[Cluster]:
     with hosts_with("f05db087") as cluster:
         yield cluster
-
-
-def upgrade(cluster: Cluster, host: int, away_s: float = 0.0) -> None:
-    """Restart the daemons as `stackd install` does, but without systemd."""
-    with time_to_restart(cluster.lab.host(host).stackd_socket):
-        for kill in (cluster.lab.kill_stackd, cluster.lab.kill_netd):
-            kill(host, signal.SIGTERM)
-        time.sleep(away_s)
-        cluster.lab.start_netd(host)
-        cluster.lab.start_stackd(host)
-    cluster.wait_for_node(host, "ready")
 
 
 def test_old_and_new_nodes_work_together_during_an_upgrade(first_release: Cluster) -> None:

@@ -19,8 +19,8 @@ from stack.engine.dashboard_relay import DashboardRelay
 from stack.engine.endpoint import Endpoint
 from tests.support.browser import chromium
 from tests.support.remote_engine import remote_engine
-from tests.unit.cluster.api.callers.test_dashboard_session import Browser
-from tests.unit.cluster.api.test_unauthenticated import accepting_tokens
+from tests.unit.cluster.api.callers.dashboard_browser import Browser
+from tests.unit.cluster.api.token_endpoint import accepting_tokens
 
 if TYPE_CHECKING:
     from playwright.sync_api import Response

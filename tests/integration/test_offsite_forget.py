@@ -18,13 +18,12 @@ from cluster.model.offsite import Destination, Offsite, Saved
 from cluster.runtime.clock import SystemClock
 from stack.cli.main import run
 from tests.compat.memory_node import MemoryNode, counting_ids
-from tests.integration import test_restic
-from tests.integration.test_restic import PASSWORD, snapshot
+from tests.integration.restic_places import PASSWORD, restic_on_path, snapshot
 from tests.support.manual_clock import ManualClock
 from tests.support.restic_keys import create_repository
 from tests.unit.cluster.api.api_client import HeaderClient, cluster_client
 
-_restic = test_restic._restic
+__all__ = ["restic_on_path"]
 
 SIZE_BYTES = 100_000
 

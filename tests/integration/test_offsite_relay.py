@@ -32,14 +32,19 @@ from cluster.rpc.bounded_stream import BoundedStream
 from cluster.rpc.messages import ResponsePart
 from cluster.rpc.running_request import RunningRequest
 from cluster.runtime.task_group import run_beside
-from tests.integration import test_restic
-from tests.integration.test_restic import PASSWORD, snapshot
+from tests.integration.restic_places import (
+    PASSWORD,
+    bucket,
+    data,
+    restic_on_path,
+    small_disk,
+    snapshot,
+)
 from tests.support.free_port import free_port
 from tests.support.restic_keys import create_repository, encrypted
 from tests.support.ssh_server import ssh_server
 
-_restic, bucket = test_restic._restic, test_restic.bucket
-data, small_disk = test_restic.data, test_restic.small_disk
+__all__ = ["bucket", "data", "restic_on_path", "small_disk"]
 
 Worker = Callable[[Received, Send], Awaitable[object]]
 FOR_NODES = "the password for nodes"

@@ -1,166 +1,32 @@
 """A real Caddy and a real ACME server on loopback, with what the real commands have stored."""
 
-import asyncio
-import json
-import socket
 import ssl
-import subprocess
-import time
 from collections.abc import AsyncIterator
-from contextlib import AsyncExitStack
-from pathlib import Path
-from types import SimpleNamespace
-from typing import Any
 
 import grpc
-import msgspec
 import pytest
 from aiohttp import web
 
 from cluster.features.proxy import rules, storage
-from cluster.features.proxy.feature import PROXY
-from cluster.features.proxy.issuer import Issuer
-from cluster.features.proxy.node import WriteFiles, write_files
-from stack.engine_api.proxy import DIRECTORY, SERVICE
 from stack.features.proxy.rules import IMAGE
-from tests.support.builders import counting_ids, make_task_spec
+from tests.integration.proxy_site import (
+    BALANCER,
+    CERTIFICATE,
+    DAY_S,
+    HERE,
+    HOUR_S,
+    Site,
+    received,
+    site,
+)
+from tests.support.builders import make_task_spec
 from tests.support.free_port import free_port
-from tests.support.manual_clock import ManualClock
-from tests.support.proxy_lab import pebble_command, pebble_counts
-from tests.support.proxy_leader import allocate
-from tests.unit.cluster.features.proxy.test_admission import UP, add_nodes
-from tests.unit.cluster.rules.test_refusals import DEPLOY, Shop, shop
-from tools.lab.cluster import wait_for
+from tests.support.proxy_lab import pebble_command
+from tests.unit.cluster.rules.shop_project import shop
 from tools.lab.host import run
 from tools.lab.programs import tool
 
-__all__ = ["shop"]
-
-HERE, BALANCER = "127.0.0.1", "127.0.0.2"
-CERTIFICATE = ("-o/dev/null", "-w%{certs}")
-HOUR_S, DAY_S = 3600, 86_400
-
-
-class Site:
-    """One replica, whose services are servers of the test."""
-
-    def __init__(self, shop: Shop, top: Path, stack: AsyncExitStack) -> None:
-        self.shop, self.top, self.stack = shop, top, stack
-        self.http, self.https, self._dns_api = free_port(), free_port(), free_port()
-        self.clock, self._new_id = ManualClock(time.time_ns()), counting_ids("stored")
-        self.is_here, self._delivered = True, shop.state
-        (top / "task/0/routes").mkdir(parents=True)
-
-    def start(self, name: str, port: int, *command: str) -> None:
-        with (self.top / f"{name}.log").open("w") as log:
-            process = self.stack.enter_context(subprocess.Popen(command, stdout=log, stderr=log))
-        self.stack.callback(process.kill)
-
-        def listens() -> bool:
-            assert process.poll() is None, (self.top / f"{name}.log").read_text()
-            with socket.socket() as probe:
-                return probe.connect_ex((HERE, port)) == 0
-
-        wait_for(name, listens)
-
-    def start_pebble(
-        self, http_port: int, reuse: int = 0, release: str = "pebble", **settings: object
-    ) -> tuple[str, ...]:
-        port, dns = free_port(), f"{HERE}:{free_port()}"
-        self.start(
-            "dns", self._dns_api, str(tool("pebble") / "usr/bin/pebble-challtestsrv"),
-            f"-dns01={dns}", f"-management={HERE}:{self._dns_api}",
-            "-http01=", "-https01=", "-tlsalpn01=", "-defaultIPv6=",
-        )  # fmt: skip
-        ports = (port, free_port(), http_port, self.https)
-        command = pebble_command(self.top, HERE, ports, 90 * DAY_S, reuse, release)
-        config = Path(command[command.index("-config") + 1])
-        config.write_text(
-            json.dumps({"pebble": json.loads(config.read_text())["pebble"] | settings})
-        )
-        self.start("pebble", port, *command, "-dnsserver", dns)
-        return "--ca", f"https://{HERE}:{port}/dir", "--ca-root", f"{self.top}/server.crt"
-
-    def point_at(self, address: str) -> None:
-        url = f"http://{HERE}:{self._dns_api}/set-default-ipv4"
-        run("curl", "-sf", "--noproxy", "*", "-d", json.dumps({"ip": address}), url)
-        self.is_here = address == HERE
-
-    def count(self, what: str) -> int:
-        return pebble_counts(self.top / "pebble.log")[what]
-
-    async def up(self, *options: str) -> None:
-        await add_nodes(self.shop, "manager")
-        await self.shop(*UP, *options)
-        [config] = self.shop.state.configs
-        text = config.spec.data.decode().replace(DIRECTORY, f"{self.top}/task/0")
-        text = text.replace("/run/secrets/own-0", str(Path("site.pem").absolute()))
-        text = text.replace(":2020", f":{free_port()}")  # first, as a free port may begin like it
-        text = text.replace('":80"', f'"{HERE}:{self.http}"')
-        (self.top / "caddy.json").write_text(text.replace('":443"', f'"{HERE}:{self.https}"'))
-        caddy = (str(tool("caddy") / "bin/caddy"), "run", "--config", f"{self.top}/caddy.json")
-        self.start("caddy", self.https, "env", f"XDG_DATA_HOME={self.top}", *caddy)
-
-    async def deploy(self, http: object, **secrets: str) -> None:
-        for name, text in secrets.items():
-            Path(name).write_text(text)
-        service = {"image": "i", "secrets": list(secrets), "x-stack": {"http": http}}
-        files = {name: {"file": name} for name in secrets}
-        await self.shop(*DEPLOY, file=json.dumps({"services": {"web": service}, "secrets": files}))
-        await self.shop.node.store().update(allocate)
-        await self.lead()
-
-    async def lead(self) -> None:
-        """Do one round of the leader's work, each time as a new leader that remembers nothing."""
-        manager = SimpleNamespace(
-            store=self.shop.node.store(), clock=self.clock, new_id=self._new_id
-        )
-        issuer = Issuer(manager, self._deliver)
-        issuer._points_here = lambda _: asyncio.sleep(0, self.is_here)  # port 80 is not ours
-        await issuer.make_placeholder()
-        for name in self.shop.state.services.index("domain"):
-            await issuer.renew(name)
-        if self.shop.state is not self._delivered:
-            await self._deliver()
-
-    async def _deliver(self) -> None:
-        async def sent() -> AsyncIterator[bytes]:
-            template = self.shop.state.service_by_name(SERVICE).spec.task_template
-            yield msgspec.msgpack.encode(rules.proxy_files(self.shop.state, template))
-
-        self._delivered = self.shop.state
-        await write_files(self.top, WriteFiles(task_id="task"), sent(), None)
-
-    async def get(self, url: str, *options: str) -> str:
-        port = self.https if url.startswith("https") else self.http
-        curl = ("curl", "-sSki", "--noproxy", "*", "--connect-to", f"::{HERE}:{port}", *options)
-        done = await asyncio.to_thread(run, *curl, url, check=False)
-        return done.stdout + done.stderr
-
-    async def backend(self, context: ssl.SSLContext | None = None) -> int:
-        async def echo(request: web.BaseRequest) -> web.Response:
-            headers = {name.lower(): value for name, value in request.headers.items()}
-            return web.json_response({**headers, "path": request.raw_path})
-
-        runner, port = web.ServerRunner(web.Server(echo)), free_port()
-        await runner.setup()
-        self.stack.push_async_callback(runner.cleanup)
-        await web.TCPSite(runner, HERE, port, ssl_context=context).start()
-        return port
-
-    def findings(self) -> list[str]:
-        return [one.text for one in PROXY.findings(self.shop.state, self.clock.now())]
-
-
-@pytest.fixture
-async def site(shop: Shop, tmp_path: Path) -> AsyncIterator[Site]:
-    async with AsyncExitStack() as stack:
-        yield Site(shop, tmp_path, stack)
-
-
-def received(response: str) -> Any:
-    assert " 200" in response[:15], response
-    return json.loads(response.splitlines()[-1])
+__all__ = ["shop", "site"]
 
 
 def test_the_default_image_is_the_tested_release() -> None:

@@ -9,9 +9,10 @@ import grpc
 import pytest
 
 from cluster.features.proxy import storage
-from tests.integration.test_proxy import CERTIFICATE, HERE, Site, received, shop, site
+from tests.integration.proxy_site import CERTIFICATE, HERE, Site, received, site
 from tests.support.free_port import free_port
-from tests.unit.cluster.features.proxy.test_admission import own_certificate
+from tests.unit.cluster.features.proxy.proxied_projects import own_certificate
+from tests.unit.cluster.rules.shop_project import shop
 from tools.lab.cluster import wait_for
 
 __all__ = ["shop", "site"]

@@ -23,7 +23,7 @@ from cluster.model.diagnosis import Finding
 from cluster.model.node_step import NodeStep
 from tests.integration.conftest import RealEngine
 from tests.unit.cluster.api.api_client import Client, client_of
-from tests.unit.cluster.daemon.test_last_manager import initialize, is_current
+from tests.unit.cluster.daemon.first_manager import initialize, is_current
 
 ROUTES = Routes()
 

@@ -18,7 +18,7 @@ from cluster.model.registry_login import RegistryAuth
 from cluster.model.service import Service
 from cluster.model.task import ONE_OFF, Task
 from cluster.model.task_state import TaskState
-from tests.simulation.test_storage_placement import DATA, Hosts
+from tests.simulation.storage_hosts import DATA, Hosts
 from tests.support.storage_cases import host, mounting, volume
 
 

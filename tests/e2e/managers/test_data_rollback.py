@@ -10,7 +10,7 @@ from typing import Any
 
 import pytest
 
-from tests.e2e.test_database_recipes import PASSWORD, recipe
+from tests.e2e.database_recipes import PASSWORD, recipe
 from tools.lab.cluster import wait_for
 from tools.lab.engine import image_archive
 from tools.lab.host import ROOT

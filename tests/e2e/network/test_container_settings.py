@@ -7,8 +7,8 @@ from contextlib import contextmanager
 from functools import partial
 from typing import Any
 
-from tests.e2e.network.test_plain_containers import address, create, run
-from tests.e2e.network.test_stack_networks import ASK, eventually, python, resolve
+from tests.e2e.network.name_lookups import ASK, eventually, python, resolve
+from tests.e2e.network.plain_containers import address, create, run
 from tools.lab.cluster import MANAGER, WORKERS, Cluster, Container, idle
 
 IMAGE = "stackyard/hello:1"

@@ -5,32 +5,10 @@ from __future__ import annotations
 import subprocess
 from functools import partial
 
-from tests.e2e.network.test_stack_networks import (
-    ASK,
-    RESOLVE,
-    eventually,
-    leftovers,
-    python,
-    resolve,
-)
-from tools.lab.cluster import Cluster, Container, idle, wait_for
-
-IMAGE = "stackyard/hello:1"
-
-
-def run(cluster: Cluster, host: int, name: str, *options: str) -> Container:
-    """Run a plain container through a host's stackd."""
-    made = cluster.docker("run", "-d", "--name", name, *options, IMAGE, host=host)
-    return Container(host=host, id=made.stdout.strip(), service="", task="", state="running")
-
-
-def create(cluster: Cluster, name: str, *options: str) -> None:
-    cluster.docker("network", "create", "-d", "overlay", *options, name)
-
-
-def address(cluster: Cluster, container: Container, network: str) -> str:
-    found = cluster.inspect(container)["NetworkSettings"]["Networks"][network]
-    return str(found["IPAddress"])
+from tests.e2e.network.name_lookups import ASK, RESOLVE, eventually, python, resolve
+from tests.e2e.network.plain_containers import IMAGE, address, create, run
+from tests.support.network_leftovers import leftovers
+from tools.lab.cluster import Cluster, idle, wait_for
 
 
 def remove(cluster: Cluster, network: str) -> None:

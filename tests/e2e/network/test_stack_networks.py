@@ -4,32 +4,17 @@ from __future__ import annotations
 
 import json
 from collections import Counter
-from collections.abc import Callable
 from functools import partial
 from typing import Any
 
 import pytest
 
+from tests.e2e.network.name_lookups import ASK, addresses, eventually, python, resolve
 from tests.support.network_leftovers import leftovers
 from tests.support.probe_service import health
-from tools.lab.cluster import HOSTS, Cluster, Container, idle, wait_for
+from tools.lab.cluster import HOSTS, Cluster, idle, wait_for
 
 LISTENS = "grep -q :1F90 /proc/net/tcp /proc/net/tcp6"  # on port 8080
-
-ASK = """
-import sys, urllib.request
-for _ in range(int(sys.argv[2])):
-    print(urllib.request.urlopen(sys.argv[1], timeout=20).read().decode().split()[-1])
-"""
-
-RESOLVE = """
-import socket, sys
-for name in sys.argv[1:]:
-    try:
-        print(*sorted(socket.gethostbyname_ex(name)[2]))
-    except socket.gaierror:
-        print("unknown")
-"""
 
 RESOLV_CONF = "/etc/resolv.conf"
 
@@ -43,31 +28,6 @@ def shop(replicas: int = 3) -> dict[str, Any]:
         },
         "client": idle(mode="global"),
     }
-
-
-def python(cluster: Cluster, container: Container, program: str, *arguments: str) -> str:
-    """Run a program inside a container and return what it prints."""
-    return cluster.enter(container, "python3", "-c", program, *arguments).stdout.strip()
-
-
-def resolve(cluster: Cluster, container: Container, *names: str) -> list[str]:
-    return python(cluster, container, RESOLVE, *names).split()
-
-
-def addresses(cluster: Cluster, service: str) -> list[str]:
-    """The addresses that the cluster gave a service's running tasks."""
-    tasks = cluster.api("GET", f'/tasks?filters={{"service":["{service}"]}}')
-    return sorted(
-        attachment["Addresses"][0].partition("/")[0]
-        for task in tasks
-        if task["Status"]["State"] == "running" and task["DesiredState"] == "running"
-        for attachment in task["NetworksAttachments"]
-    )
-
-
-def eventually(what: str, wanted: object, look: Callable[[], object]) -> None:
-    """Wait until `look` returns what is wanted."""
-    wait_for(f"{what}: {wanted}", lambda: look() == wanted)
 
 
 def test_names_resolve_to_tasks_on_all_hosts_in_rotation(cluster: Cluster) -> None:

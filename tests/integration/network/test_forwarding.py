@@ -7,36 +7,10 @@ from collections.abc import Callable, Iterator
 
 import pytest
 
-from tests.support.data_plane import IMAGE, PORT, Container, DataPlane, eventually
+from tests.integration.network.plain_containers import PUBLISHED, plain_container
+from tests.support.data_plane import PORT, DataPlane, eventually
 
 BRIDGE = "172.17.0.0/16"  # of the engine's plain containers
-PUBLISHED = 9100
-
-
-@contextlib.contextmanager
-def plain_container(plane: DataPlane, host: int) -> Iterator[str]:
-    """Have a container of the engine alone, with one port published; its address."""
-    body = {
-        "Image": IMAGE,
-        "Cmd": ["sleep", "100000"],
-        "ExposedPorts": {f"{PORT}/tcp": {}},
-        "HostConfig": {"PortBindings": {f"{PORT}/tcp": [{"HostPort": str(PUBLISHED)}]}},
-    }
-    made = plane.lab.engine(host, "POST", "/containers/create?name=plain", body)["Id"]
-    try:
-        plane.lab.engine(host, "POST", f"/containers/{made}/start")
-        about = plane.lab.engine(host, "GET", f"/containers/{made}/json")
-        plane.containers["plain"] = Container(host, "plain", made, about["State"]["Pid"], {})
-        servers = [plane.start_in("plain", "serve", "plain", str(p)) for p in (PORT, PORT + 1)]
-        for server in servers:
-            assert server.stdout
-            assert server.stdout.readline() == "ready\n"
-        yield about["NetworkSettings"]["Networks"]["bridge"]["IPAddress"]
-        for server in servers:
-            server.communicate("")
-    finally:
-        plane.containers.pop("plain", None)
-        plane.lab.engine(host, "DELETE", f"/containers/{made}?force=1")
 
 
 @contextlib.contextmanager

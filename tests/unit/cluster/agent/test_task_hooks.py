@@ -14,8 +14,8 @@ from cluster.model.task import Task, TaskStatus
 from cluster.model.task_state import TaskState
 from stack.engine_api.extensions import Hook, PreStartStep
 from tests.support.fake_executor import FakeContainer, FakeExecutor
+from tests.unit.cluster.agent.running_worker import ONE, at_work, until
 from tests.unit.cluster.agent.tasks import a_task
-from tests.unit.cluster.agent.test_worker import ONE, at_work, until
 
 S = TaskState
 

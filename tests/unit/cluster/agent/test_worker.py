@@ -1,79 +1,26 @@
 from __future__ import annotations
 
 import asyncio
-from collections.abc import AsyncIterator, Callable
-from contextlib import asynccontextmanager
 from pathlib import Path
 
 import pytest
 from msgspec.structs import replace
 
-from cluster.agent.task_dependencies import TaskDependencies
-from cluster.agent.worker import Worker
 from cluster.errors import ClusterError, NotFound, Unavailable
 from cluster.model.container import ContainerSpec, Mount
 from cluster.model.ids import NodeId, TaskId
 from cluster.model.service import TaskSpec
-from cluster.model.task import OneOff, Task
+from cluster.model.task import OneOff
 from cluster.model.task_state import TaskState
-from cluster.rpc.messages import AssignmentsMessage, ManagerAddress
-from cluster.runtime.clock import SystemClock
+from cluster.rpc.messages import ManagerAddress
 from tests.support.captured_logs import captured_logs
 from tests.support.fake_executor import FakeContainer, FakeExecutor
-from tests.support.fake_networks import no_networks
 from tests.support.local_states import local_state
+from tests.unit.cluster.agent.running_worker import ONE, at_work, until
 from tests.unit.cluster.agent.tasks import a_task
 
 S = TaskState
-ONE = TaskId("one")
 TIMEOUT_S = 60.0  # with containers that end at once
-
-
-class Bench:
-    """A worker at work, and what it reports."""
-
-    def __init__(self, executor: FakeExecutor, worker: Worker) -> None:
-        self.executor = executor
-        self.worker = worker
-
-    def assign(self, *tasks: Task) -> None:
-        self.worker.apply(AssignmentsMessage(sequence=0, is_complete=True, tasks=tasks))
-
-    def change(self, *tasks: Task) -> None:
-        self.worker.apply(AssignmentsMessage(sequence=1, tasks=tasks))
-
-    def state(self, task_id: TaskId = ONE) -> TaskState | None:
-        status = self.worker.reporter.newest.get(task_id)
-        return None if status is None else status.state
-
-    def error(self, task_id: TaskId = ONE) -> str:
-        return self.worker.reporter.newest[task_id].error
-
-    async def until_state(self, state: TaskState, task_id: TaskId = ONE) -> None:
-        await until(lambda: self.state(task_id) is state)
-
-
-async def until(condition: Callable[[], bool]) -> None:
-    async with asyncio.timeout(60):
-        while not condition():
-            await asyncio.sleep(0.001)
-
-
-@asynccontextmanager
-async def at_work(directory: Path, executor: FakeExecutor | None = None) -> AsyncIterator[Bench]:
-    executor = executor or FakeExecutor()
-    worker = Worker(
-        executor,
-        local_state(directory),
-        SystemClock(),
-        TaskDependencies(),
-        no_networks(),
-    )
-    async with asyncio.TaskGroup() as group:
-        running = group.create_task(worker.run())
-        await asyncio.sleep(0)
-        yield Bench(executor, worker)
-        running.cancel()
 
 
 async def test_a_task_runs(tmp_path: Path) -> None:

@@ -34,8 +34,8 @@ from cluster.store.state import ClusterState
 from cluster.store.transaction import Transaction
 from stack.engine_api.well_known import EXTENSION_LABEL
 from tests.support.builders import make_network, make_node, make_service, make_state
-from tests.unit.cluster.allocator.test_networks import World, new
-from tests.unit.cluster.dispatcher.test_attachments import NOW, Manager, seen
+from tests.unit.cluster.allocator.allocator_world import World, new
+from tests.unit.cluster.dispatcher.attaching_manager import NOW, Manager, seen
 
 LATEST = ApiVersion(1, 52)
 

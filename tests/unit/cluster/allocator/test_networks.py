@@ -17,11 +17,7 @@ from cluster.model.cluster import Cluster
 from cluster.model.network import Ipam, IpamConfig, Network
 from cluster.model.node import Node
 from cluster.model.service import Service, TaskExtensions
-from cluster.model.task import Task
-from cluster.model.task_state import TaskState
-from cluster.store.change import Change, StoredObject
 from cluster.store.state import ClusterState
-from cluster.store.transaction import Transaction
 from tests.support.builders import (
     counting_ids,
     make_cluster,
@@ -29,77 +25,14 @@ from tests.support.builders import (
     make_node,
     make_service,
     make_state,
-    make_task,
     seconds,
 )
-
-S = TaskState
-
-
-class World:
-    """A state, and the allocator that is woken by its changes."""
-
-    def __init__(self, *items: StoredObject) -> None:
-        self.state = make_state(*items)
-        self.allocator = Allocator()
-        for key in self.allocator.all_keys(self.state):
-            self._reconcile(key)
-
-    def put(self, *items: StoredObject) -> None:
-        tx = Transaction(self.state, seconds(1))
-        for item in items:
-            (tx.update if item.id in tx.state.table_of(item) else tx.create)(item)
-        self._take(tx.changes)
-
-    def remove(self, *items: StoredObject) -> None:
-        tx = Transaction(self.state, seconds(1))
-        for item in items:
-            tx.delete(item)
-        self._take(tx.changes)
-
-    def move(self, task_id: str, state: TaskState) -> None:
-        task = self.task(task_id)
-        self.put(replace(task, status=replace(task.status, state=state)))
-
-    def task(self, task_id: str) -> Task:
-        task = self.state.tasks.get(task_id)
-        assert task is not None
-        return task
-
-    def service(self, service_id: str) -> Service:
-        service = self.state.services.get(service_id)
-        assert service is not None
-        return service
-
-    def node(self, node_id: str) -> Node:
-        node = self.state.nodes.get(node_id)
-        assert node is not None
-        return node
-
-    def addresses(self, task_id: str) -> list[str]:
-        return [attachment.address for attachment in self.task(task_id).networks]
-
-    def _take(self, changes: tuple[Change, ...]) -> None:
-        self.state = self.state.apply(changes)
-        keys = [key for change in changes for key in self.allocator.keys_of(change, self.state)]
-        for key in dict.fromkeys(keys):
-            self._reconcile(key)
-
-    def _reconcile(self, key: str) -> None:
-        tx = Transaction(self.state, seconds(1))
-        tx.carry_out(self.allocator.reconcile(self.state, key, seconds(1), counting_ids()))
-        if tx.changes:
-            self._take(tx.changes)
-
+from tests.unit.cluster.allocator.allocator_world import S, World, new
 
 FRONT = make_network("front", subnet="10.0.1.0/24")
 BACK = make_network("back", subnet="10.0.2.0/24", vni=0x100001)
 INGRESS = make_network("ingress", subnet="10.255.0.0/16", is_ingress=True, vni=0x100002)
 WEB = make_service("web", networks=("front", "back"))
-
-
-def new(task_id: str, service: Service, **options: Any) -> Task:
-    return make_task(task_id, service, state=S.NEW, **options)
 
 
 def test_a_service_has_an_address_in_each_network_and_so_has_each_task() -> None:

@@ -14,15 +14,17 @@ import pytest
 from cluster.api.callers.authentication import CALLER, FORWARDED, ORIGIN
 from tests.compat.memory_node import MemoryNode
 from tests.support.manual_clock import ManualClock
-from tests.unit.cluster.api.serving import test_token_access
-from tests.unit.cluster.api.serving.test_token_access import SHOP, Client, service
-
-engine_paths, api, node, clock = (
-    test_token_access.engine_paths,
-    test_token_access.api,
-    test_token_access.node,
-    test_token_access.clock,
+from tests.unit.cluster.api.serving.token_api import (
+    SHOP,
+    Client,
+    api,
+    clock,
+    engine_paths,
+    node,
+    service,
 )
+
+__all__ = ["api", "clock", "engine_paths", "node"]
 
 ASK = """
 import socket, sys

@@ -2,7 +2,6 @@
 
 from __future__ import annotations
 
-import asyncio
 import shutil
 import ssl
 import subprocess
@@ -16,24 +15,9 @@ from cluster.api.transport.tcp_endpoint import TcpEndpoint
 from cluster.api.transport.tls_protocol import server_context
 from tests.compat.memory_node import MemoryNode, counting_ids
 from tests.support.manual_clock import ManualClock
-from tools.lab.host import ROOT
+from tests.unit.cluster.api.documented_certificates import ADDRESS, make_as_documented
 
 pytestmark = pytest.mark.skipif(not shutil.which("openssl"), reason="openssl is not installed")
-
-ADDRESS = "127.0.0.1"
-
-
-async def make_as_documented(directory: Path, address: str) -> None:
-    """Type the commands of the page in a directory, for a server at an address."""
-    page = (ROOT / "docs/operations/install.md").read_text()
-    script = page.partition("<!-- openssl -->\n```sh\n")[2].partition("```")[0]
-    assert "10.0.0.1" in script
-    script = script.replace("10.0.0.1", address)
-    process = await asyncio.create_subprocess_exec(
-        *("sh", "-e", "-c", script), cwd=directory, stderr=asyncio.subprocess.PIPE
-    )
-    _, err = await process.communicate()
-    assert process.returncode == 0, err.decode()
 
 
 @pytest.fixture

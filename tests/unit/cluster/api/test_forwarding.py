@@ -2,41 +2,13 @@
 
 from __future__ import annotations
 
-from collections.abc import AsyncGenerator
 from pathlib import Path
 
 import pytest
 
-from cluster.api.local_node import LeaderRequired
-from cluster.rpc.messages import ForwardPart, ForwardRequest
-from cluster.store.transaction import ClusterStore
-from tests.compat.memory_node import MemoryNode
 from tests.support.manual_clock import ManualClock
 from tests.unit.cluster.api.api_client import HeaderClient, cluster_client
-
-
-class Follower(MemoryNode):
-    """A manager whose leader gives one answer to everything."""
-
-    answer: tuple[int, bytes] | None = None
-
-    def store(self) -> ClusterStore:
-        if self.answer is not None:
-            raise LeaderRequired("another manager leads")
-        return super().store()
-
-    def replica(self) -> ClusterStore:
-        return super().store()
-
-    async def wait_leader(self) -> bool:
-        return False
-
-    async def forward(self, request: ForwardRequest) -> AsyncGenerator[ForwardPart, None]:
-        assert self.answer is not None, request
-        status, body = self.answer
-        yield ForwardPart(status=status, headers=(("Content-Type", "application/json"),))
-        if body:
-            yield ForwardPart(body=body)
+from tests.unit.cluster.api.follower import Follower
 
 
 @pytest.mark.parametrize(

@@ -3,8 +3,6 @@
 from __future__ import annotations
 
 import asyncio
-import subprocess
-import sys
 from collections.abc import AsyncIterator
 from pathlib import Path
 from typing import NamedTuple
@@ -16,9 +14,8 @@ from cluster.api.serving.server import ApiServer
 from cluster.api.transport.tcp_endpoint import TcpEndpoint
 from tests.compat.memory_node import MemoryNode, counting_ids
 from tests.support.manual_clock import ManualClock
+from tests.unit.cluster.api.http2_peer import PREFACE, SETTINGS, TALK, other_process
 
-PREFACE = b"PRI * HTTP/2.0\r\n\r\nSM\r\n\r\n"
-SETTINGS = b"\0\0\0\4\0\0\0\0\0"
 LARGE = 3_000_000
 
 CALL = """
@@ -27,15 +24,6 @@ with grpc.insecure_channel(f"unix://{sys.argv[1]}") as channel:
     call = channel.stream_stream("/test.Echo/Talk")
     for answer in call(iter((b"one", b"x" * int(sys.argv[2]))), timeout=60):
         print(len(answer), answer[:8].decode())
-"""
-TALK = """
-import socket, sys
-connection = socket.socket(socket.AF_UNIX)
-connection.connect(sys.argv[1])
-connection.settimeout(60)
-for part in sys.argv[2:]:
-    connection.sendall(bytes.fromhex(part))
-    sys.stdout.buffer.write(connection.recv(65536))
 """
 
 
@@ -76,14 +64,6 @@ async def node(tmp_path: Path) -> AsyncIterator[Node]:
     async with server.serving(socket, [TcpEndpoint("127.0.0.1", 0, None)]) as (port,):
         yield Node(socket, port, calls)
     await engine.stop(None)
-
-
-async def other_process(script: str, *arguments: str) -> bytes:
-    done = await asyncio.to_thread(
-        subprocess.run, [sys.executable, "-c", script, *arguments], capture_output=True, check=False
-    )
-    assert done.returncode == 0, done.stderr.decode()
-    return done.stdout
 
 
 async def test_a_grpc_call_is_relayed_to_the_engine(node: Node) -> None:

@@ -25,15 +25,13 @@ from cluster.model.service import ServiceSpec
 from stack.engine_api.redaction import without_values
 from stack.engine_api.well_known import EXTENSION_LABEL, NAMESPACE_LABEL
 from tests.compat.memory_node import counting_ids
-from tests.support.builders import make_network, make_node
 from tests.support.growth import grows_too_fast, seconds_of
 from tests.support.memory_store import MemoryStore
+from tests.unit.cluster.api.ingress_node import INGRESS, NODE
 
 Json = dict[str, Any]
 SIZE = 670  # four times as many ports can be chosen by the cluster
 NOTICEABLE_S = 0.1
-NODE = replace(make_node("a"), network_index=1, ingress_address="10.255.0.2")
-INGRESS = make_network("ingress", subnet="10.255.0.0/16", is_ingress=True)
 
 
 def _each(count: int, item: Callable[[int], Any]) -> list[Any]:

@@ -20,7 +20,7 @@ from stack.engine_api.well_known import TOKEN_PORT
 from tests.compat.memory_node import MemoryNode
 from tests.support.all_routes import ROUTES
 from tests.unit.cluster.api.api_client import Client
-from tests.unit.cluster.api.serving.test_token_port import (
+from tests.unit.cluster.api.serving.token_shell import (
     DEPLOY,
     HOST,
     OTHER,

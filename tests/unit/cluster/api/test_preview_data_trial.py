@@ -10,9 +10,9 @@ from cluster.model import volume
 from cluster.model.volume import NodeVolume, VolumeBackup, VolumeHome
 from cluster.store.transaction import Transaction
 from tests.compat.memory_node import MANAGER_ID
-from tests.unit.cluster.api.test_preview_tokens import DEPLOY, PREVIEW, Pipeline, ci, shop
-from tests.unit.cluster.api.test_token_limits import give_features
-from tests.unit.cluster.rules.test_refusals import Shop
+from tests.unit.cluster.api.preview_pipeline import DEPLOY, PREVIEW, Pipeline, ci
+from tests.unit.cluster.api.token_holders import give_features
+from tests.unit.cluster.rules.shop_project import Shop, shop
 
 __all__ = ["ci", "shop"]
 

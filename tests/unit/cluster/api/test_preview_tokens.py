@@ -20,49 +20,16 @@ from cluster.model.resources import Limits, ResourceRequirements
 from cluster.model.units import MIB_BYTES, SECOND_NS, Timestamp
 from cluster.model.volume import NodeVolume
 from cluster.store.added_members import additions_in
-from stack.engine_api.previews import FEATURE
 from stack.engine_api.well_known import NAMESPACE_LABEL
 from tests.compat.memory_node import MANAGER_ID
 from tests.support.manual_clock import ManualClock
-from tests.unit.cluster.api.test_token_limits import give_features
-from tests.unit.cluster.rules.test_refusals import Shop, shop
+from tests.unit.cluster.api.preview_pipeline import DEPLOY, FILE, PREVIEW, Pipeline, ci
+from tests.unit.cluster.rules.shop_project import Shop, shop
 
-__all__ = ["shop"]
+__all__ = ["ci", "shop"]
 
 pytestmark = pytest.mark.with_features
-
-FILE = "services: {web: {image: web, volumes: ['data:/data']}}\nvolumes: {data: {}}\n"
-DEPLOY = ("deploy", "-d", "--resolve-image", "never")
-PREVIEW = (*DEPLOY, "--preview")
 HOUR = {"Lifetime": 3600 * SECOND_NS}
-
-
-class Pipeline:
-    """Has a token for the previews shop*, which also matches the ordinary stack shop."""
-
-    def __init__(self, shop: Shop, token: str, monkeypatch: pytest.MonkeyPatch) -> None:
-        self._shop = shop
-        self._token = token
-        self._monkeypatch = monkeypatch
-
-    async def __call__(self, *arguments: str, code: int = 0, file: str = "") -> str:
-        with self._monkeypatch.context() as patch:
-            patch.setenv("STACK_TOKEN", self._token)
-            return await self._shop(*arguments, code=code, file=file)
-
-    async def api(self, method: str, path: str, body: Any = None) -> tuple[int, Any]:
-        return await self._shop.api(method, path, body, Authorization=f"Bearer {self._token}")
-
-
-@pytest.fixture
-async def ci(shop: Shop, monkeypatch: pytest.MonkeyPatch) -> Pipeline:
-    give_features(shop, lambda features: (*features, FEATURE))
-    await shop(*DEPLOY, "shop", file=FILE)
-    limits = ("--max-previews", "2", "--max-memory", "1g", "--max-expiry", "4d")
-    await shop(
-        "token", "create", "ci", "--previews", "--stack", "shop*", "--allow", "exec", *limits
-    )
-    return Pipeline(shop, shop.out.strip(), monkeypatch)
 
 
 def limit_of(shop: Shop, service: str) -> int:

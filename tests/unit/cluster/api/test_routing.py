@@ -3,16 +3,10 @@
 from __future__ import annotations
 
 import pytest
-from aiohttp import web
 
-from cluster.api.context import RequestContext
-from cluster.api.request import ApiRequest
 from cluster.api.routing import NOT_AUDITED, Route, RouteTable
 from tests.support.all_routes import ROUTES
-
-
-async def handler(api: RequestContext, request: ApiRequest) -> web.StreamResponse:
-    raise AssertionError((api, request))
+from tests.unit.cluster.api.route_handler import handler
 
 
 def test_a_new_route_is_closed_to_deploy_tokens_by_default() -> None:

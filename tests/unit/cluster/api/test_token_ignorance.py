@@ -30,7 +30,7 @@ from tests.support.manual_clock import ManualClock
 from tests.support.remote_engine import Containers, RemoteAccessNode
 from tests.unit.cluster.api.api_client import cluster_client
 from tests.unit.cluster.features.registry.images import digest_of
-from tests.unit.cluster.features.registry.test_routes import BLOBS, DIGEST, Client
+from tests.unit.cluster.features.registry.registry_client import BLOBS, DIGEST, Client
 
 pytestmark = pytest.mark.slow
 

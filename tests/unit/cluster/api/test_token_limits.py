@@ -14,75 +14,21 @@ from pathlib import Path
 from typing import Any
 
 import pytest
-from msgspec.structs import replace
 
 from cluster.api.tokens import token_time
 from cluster.commands.access import token_quota as quota
 from cluster.errors import InvalidArgument
 from cluster.features.proxy.admission import MAX_DOMAINS
-from cluster.model.port_guard import FEATURE as GUARDS
 from stack.engine_api.project_files import ARCHIVE_LABEL, TARGETS, Entry, pack
-from stack.engine_api.well_known import EXTENSION_LABEL, NAMESPACE_LABEL
+from stack.engine_api.well_known import EXTENSION_LABEL
 from tests.compat.memory_node import MANAGER_ID
-from tests.unit.cluster.rules.test_refusals import DEPLOY, DRY_RUN, Shop, shop
+from tests.unit.cluster.api.token_holders import Holder, Json, ci, give_features, holder, other
+from tests.unit.cluster.rules.shop_project import DEPLOY, DRY_RUN, Shop, shop
 
-__all__ = ["shop"]
+__all__ = ["ci", "other", "shop"]
 
 pytestmark = pytest.mark.with_features
-
-Json = dict[str, Any]
 HIDDEN = "outside the stacks of the deploy token"
-
-
-class Holder:
-    """Sends deployments of one stack with its token."""
-
-    def __init__(self, shop: Shop, stack: str, token: str) -> None:
-        self.shop, self.stack, self.token, self._count = shop, stack, token, 0
-
-    async def __call__(self, *services: Json, way: str = "deploy", **more: list[Json]) -> str:
-        """Add objects to the stack; return why they are refused, "" if they are not."""
-        body = {kind: [self._named(one) for one in objects] for kind, objects in more.items()}
-        body["Services"] = [{"Spec": self._named(self._service(one))} for one in services]
-        header = f"Bearer {self.token}"
-        path = f"/stacks/{self.stack}/{way}"
-        _, answer = await self.shop.api("POST", path, body, Authorization=header)
-        return answer.get("message") or "".join(r["Message"] for r in answer.get("Refusals", ()))
-
-    def _service(self, members: Json) -> Json:
-        members = dict(members)
-        container = {"Image": "i", "Mounts": members.pop("Mounts", [])}
-        template = {"ContainerSpec": container, "Networks": [{"Target": f"{self.stack}_1"}]}
-        return {"TaskTemplate": template, **members}
-
-    def _named(self, spec: Json) -> Json:
-        self._count += 1
-        labels = {NAMESPACE_LABEL: self.stack, **spec.get("Labels", {})}
-        return {**spec, "Name": f"{self.stack}_{self._count}", "Labels": labels}
-
-
-async def holder(shop: Shop, stack: str, domains: str = "*.a.test") -> Holder:
-    token = await shop.token(Name=stack, Stacks=[stack], Allow=[f"http={domains}", "volumes"])
-    made = Holder(shop, stack, token)
-    assert await made(Networks=[{"Driver": "overlay"}]) == ""
-    return made
-
-
-def give_features(shop: Shop, change: Callable[[tuple[str, ...]], tuple[str, ...]]) -> None:
-    node = shop.state.node(MANAGER_ID)
-    features = change(node.description.features)
-    shop.node.memory.put(replace(node, description=replace(node.description, features=features)))
-
-
-@pytest.fixture
-async def ci(shop: Shop) -> Holder:
-    give_features(shop, lambda features: (*features, GUARDS))
-    return await holder(shop, "shop")
-
-
-@pytest.fixture
-async def other(shop: Shop) -> Holder:
-    return await holder(shop, "blog")
 
 
 @pytest.fixture

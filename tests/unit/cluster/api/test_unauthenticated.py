@@ -8,31 +8,25 @@ import json
 import re
 import ssl
 from collections.abc import AsyncIterator
-from contextlib import asynccontextmanager, suppress
+from contextlib import suppress
 from pathlib import Path
 from typing import Any
 
 import aiohttp
 import pytest
 
-from cluster.api.serving.server import ApiServer
-from cluster.api.transport.tcp_endpoint import TcpEndpoint
-from cluster.api.transport.tls_protocol import server_context
 from cluster.api.versions import LEAST_OFFERED
 from cluster.commands.access.tokens import Credential, create_token
 from cluster.model.units import Timestamp
 from cluster.store.transaction import Transaction
 from stack.engine_api.well_known import NAMESPACE_LABEL
-from tests.compat.memory_node import MemoryNode, counting_ids
+from tests.compat.memory_node import counting_ids
 from tests.support.all_routes import ROUTES
 from tests.support.certificates import TestAuthority
 from tests.support.growth import no_garbage_collection
-from tests.support.identities import cluster_object
-from tests.support.manual_clock import ManualClock
-from tests.support.memory_store import MemoryStore
 from tests.support.virtual_time import run_virtual
+from tests.unit.cluster.api.token_endpoint import ADDRESS, accepting_tokens
 
-ADDRESS = "127.0.0.1"
 NEEDS_TOKEN = "a client without a certificate needs a deploy token"
 
 
@@ -40,21 +34,6 @@ NEEDS_TOKEN = "a client without a certificate needs a deploy token"
 async def url(tmp_path: Path) -> AsyncIterator[str]:
     async with accepting_tokens(tmp_path) as (url, _):
         yield url
-
-
-@asynccontextmanager
-async def accepting_tokens(directory: Path) -> AsyncIterator[tuple[str, MemoryNode]]:
-    """A manager that takes deploy tokens over TCP."""
-    files = TestAuthority().fill(directory / "server", address=ADDRESS)
-    context = server_context(
-        *(files / name for name in ("ca.pem", "cert.pem", "key.pem")), accepts_tokens=True
-    )
-    node = MemoryNode()
-    node.memory = MemoryStore(cluster_object())
-    server = ApiServer(node, directory / "nothing.sock", ManualClock(), counting_ids())
-    endpoint = TcpEndpoint(ADDRESS, 0, context)
-    async with server.serving(directory / "stackd.sock", [endpoint]) as (port,):
-        yield f"https://{ADDRESS}:{port}", node
 
 
 async def fetch(url: str, path: str, directory: Path, **headers: str) -> tuple[int, Any]:

@@ -14,8 +14,8 @@ from cluster.rpc.messages import ForwardPart, ForwardRequest
 from stack.engine_api.well_known import EXTENSION_LABEL
 from tests.support.manual_clock import ManualClock
 from tests.unit.cluster.api.api_client import SERVICE, Client, HeaderClient, cluster_client
+from tests.unit.cluster.api.follower import Follower
 from tests.unit.cluster.api.golden_files import golden
-from tests.unit.cluster.api.test_forwarding import Follower
 
 MIB = 1 << 20
 LIMITS = {"Limits": {"MemoryBytes": 64 * MIB}}

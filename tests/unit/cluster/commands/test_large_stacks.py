@@ -40,8 +40,8 @@ from tests.compat.memory_node import counting_ids
 from tests.support.growth import no_garbage_collection
 from tests.support.memory_store import MemoryStore
 from tests.support.random_cases import slow_after
-from tests.unit.cluster.api.test_long_services import INGRESS, NODE
-from tests.unit.cluster.commands.access.test_token_scope import TOKEN
+from tests.unit.cluster.api.ingress_node import INGRESS, NODE
+from tests.unit.cluster.commands.access.scoped_token import TOKEN
 
 pytestmark = pytest.mark.with_features
 

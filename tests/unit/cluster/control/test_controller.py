@@ -1,7 +1,6 @@
 import asyncio
 import itertools
-from collections.abc import AsyncIterator, Iterable
-from contextlib import asynccontextmanager
+from collections.abc import Iterable
 from typing import ClassVar
 
 import msgspec
@@ -21,6 +20,7 @@ from cluster.store.state import ClusterState
 from tests.support.manual_clock import ManualClock
 from tests.support.memory_store import MemoryStore
 from tests.support.virtual_time import VirtualClock, jump, run_virtual
+from tests.unit.cluster.control.running_controller import ids, running, settle
 
 
 class MakesOneTask:
@@ -95,24 +95,6 @@ def service(name: str) -> Service:
     return Service(
         id=ServiceId(f"id-{name}"), meta=Meta(), spec=ServiceSpec(name=name), spec_version=1
     )
-
-
-@asynccontextmanager
-async def running(controller: Controller) -> AsyncIterator[None]:
-    async with asyncio.TaskGroup() as group:
-        task = group.create_task(controller.run())
-        yield
-        task.cancel()
-
-
-async def settle() -> None:
-    for _ in range(30):
-        await asyncio.sleep(0)
-
-
-def ids() -> NewId:
-    numbers = itertools.count(1)
-    return lambda: f"t{next(numbers)}"
 
 
 async def test_plans_of_several_reconcilers_become_one_entry() -> None:

@@ -36,7 +36,7 @@ from tests.support.builders import (
 )
 from tests.support.growth import lines_of
 from tests.support.storage_cases import bind, mounting
-from tests.unit.cluster.dispatcher.test_network_views import INGRESS, WEB, task
+from tests.unit.cluster.dispatcher.network_objects import INGRESS, WEB, task
 
 S = TaskState
 NOW = seconds(100)

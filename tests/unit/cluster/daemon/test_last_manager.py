@@ -17,21 +17,14 @@ from cluster.daemon.membership.state_archive import KEPT_DAYS
 from cluster.daemon.membership.state_dir import StateDir
 from cluster.daemon.process import NodeProcess
 from cluster.daemon.settings.config import DaemonConfig
-from cluster.errors import ClusterError
 from cluster.model.ids import SecretId
 from cluster.model.meta import Meta
 from cluster.model.secrets_configs import Secret, SecretSpec
 from cluster.model.units import SECOND_NS
 from tests.support.free_port import free_port
-from tests.support.new_cluster import new_cluster
+from tests.unit.cluster.daemon.first_manager import initialize, is_current
 
 PASSWORD = Secret(id=SecretId("s1"), meta=Meta(), spec=SecretSpec(name="password", data=b"x"))
-
-
-def initialize(state_dir: StateDir) -> None:
-    membership, keys, state = new_cluster(free_port())
-    with state_dir.lock():
-        write_member(state_dir, NodeLock(state_dir.root), membership, keys, state)
 
 
 @asynccontextmanager
@@ -48,15 +41,6 @@ async def running(state_dir: StateDir) -> AsyncIterator[NodeProcess]:
             await asyncio.sleep(0.02)
         yield node
         stop.set()
-
-
-async def is_current(node: NodeProcess) -> bool:
-    try:
-        await node.ensure_current()
-        node.replica()
-    except ClusterError:
-        return False
-    return True
 
 
 def voters(node: NodeProcess) -> int:

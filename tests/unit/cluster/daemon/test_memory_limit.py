@@ -10,7 +10,7 @@ import pytest
 
 from tests.support.free_port import free_port
 from tests.support.token_flood import Flood
-from tests.unit.cluster.daemon.test_open_file_limit import HOST, manager, status_of
+from tests.unit.cluster.daemon.manager_process import HOST, manager, status_of
 
 MOST_MIB = 240
 """With the memory of its files, as the kernel counts the most that a process ever had."""

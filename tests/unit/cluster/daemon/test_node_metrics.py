@@ -22,7 +22,7 @@ from cluster.store.transaction import Transaction
 from tests.support.builders import make_service, make_task
 from tests.support.free_port import free_port
 from tests.support.new_cluster import new_cluster
-from tests.unit.cluster.daemon.roles.test_member import member
+from tests.unit.cluster.daemon.roles.members import member
 
 
 def values(page: MetricsPage) -> dict[str, float]:

@@ -4,16 +4,14 @@ from __future__ import annotations
 
 import json
 import random
-from typing import Any
 
 import pytest
 from msgspec.structs import replace
 
 from cluster.dispatcher.network_views import NetworkViews
-from cluster.model.endpoint import EndpointSpec, NetworkAttachment, ServiceEndpoint, VirtualIp
-from cluster.model.ids import NetworkId, NodeId
+from cluster.model.endpoint import EndpointSpec
+from cluster.model.ids import NodeId
 from cluster.model.network_view import NodeView, PublishedPort
-from cluster.model.node import Node
 from cluster.model.service import Service
 from cluster.model.task import ContainerStatus, Task
 from cluster.model.task_state import TaskState
@@ -21,32 +19,20 @@ from cluster.store.change import Change, Created, Deleted, StoredObject, Updated
 from cluster.store.state import ClusterState
 from stack.engine_api.well_known import EXTENSION_LABEL, NAMESPACE_LABEL
 from tests.support.builders import make_network, make_node, make_service, make_state, make_task
+from tests.unit.cluster.dispatcher.network_objects import (
+    BACK,
+    FRONT,
+    INGRESS,
+    WEB,
+    node,
+    service,
+    task,
+)
 
 S = TaskState
-FRONT = make_network("front", subnet="10.0.1.0/24")
-BACK = make_network("back", subnet="10.0.2.0/24", vni=0x100001, is_internal=True)
-INGRESS = make_network("ingress", subnet="10.255.0.0/16", is_ingress=True, vni=0x100002)
-
-
-def node(name: str, index: int, **options: Any) -> Node:
-    made = make_node(name, addr=f"192.0.2.{index}", **options)
-    return replace(made, network_index=index, ingress_address=f"10.255.0.{index}")
-
-
-def service(name: str, *vips: tuple[str, str], **options: Any) -> Service:
-    made = make_service(name, **options)
-    ips = tuple(VirtualIp(network_id=NetworkId(n), address=a) for n, a in vips)
-    ports = made.spec.endpoint_spec.ports if made.spec.endpoint_spec else ()
-    return replace(made, endpoint=ServiceEndpoint(virtual_ips=ips, ports=ports))
-
-
-def task(name: str, of: Service, on: str, *joined: tuple[str, str], **options: Any) -> Task:
-    attachments = tuple(NetworkAttachment(network_id=NetworkId(n), address=a) for n, a in joined)
-    return replace(make_task(name, of, node=on, **options), networks=attachments)
 
 
 A, B, C = node("a", 1), node("b", 2), node("c", 3)
-WEB = service("web", ("front", "10.0.1.2"), networks=("front",))
 T1 = task("t1", WEB, "a", ("front", "10.0.1.3/24"))
 T2 = task("t2", WEB, "b", ("front", "10.0.1.4/24"), slot=2)
 

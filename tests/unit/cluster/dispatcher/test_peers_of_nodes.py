@@ -18,7 +18,7 @@ from cluster.store.state import ClusterState
 from stack.engine_api.extensions import PortExtensions
 from stack.engine_api.well_known import EXTENSION_LABEL
 from tests.support.builders import make_cluster, make_state
-from tests.unit.cluster.dispatcher.test_network_views import (
+from tests.unit.cluster.dispatcher.network_objects import (
     BACK,
     FRONT,
     INGRESS,

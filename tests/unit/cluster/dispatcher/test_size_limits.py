@@ -22,7 +22,7 @@ from tests.support.builders import make_state
 from tests.support.identities import credentials
 from tests.support.memory_store import MemoryStore
 from tests.unit.cluster.dispatcher.peers import leading, node
-from tests.unit.cluster.dispatcher.test_status_writer import task, written
+from tests.unit.cluster.dispatcher.task_reports import task, written
 
 LONG = "x" * 1_000_000
 

@@ -9,10 +9,8 @@ from msgspec.structs import replace
 
 from cluster.dispatcher.status_writer import StatusWriter, in_leaders_time
 from cluster.errors import InvalidArgument, NotLeader
-from cluster.model.ids import NodeId, ServiceId, TaskId
-from cluster.model.meta import Meta
-from cluster.model.service import TaskSpec
-from cluster.model.task import ContainerStatus, Task, TaskStatus
+from cluster.model.ids import TaskId
+from cluster.model.task import ContainerStatus, TaskStatus
 from cluster.model.task_state import TaskState
 from cluster.model.units import SECOND_NS, Timestamp
 from cluster.rpc.messages import TaskStatusUpdate
@@ -20,20 +18,9 @@ from tests.support.builders import seconds
 from tests.support.manual_clock import ManualClock
 from tests.support.memory_store import MemoryStore
 from tests.support.virtual_time import run_virtual
+from tests.unit.cluster.dispatcher.task_reports import task, written
 
 S = TaskState
-
-
-def task(name: str, state: TaskState) -> Task:
-    return Task(
-        id=TaskId(name),
-        meta=Meta(),
-        service_id=ServiceId("web"),
-        service_name="web",
-        node_id=NodeId("n1"),
-        spec=TaskSpec(),
-        status=TaskStatus(state=state),
-    )
 
 
 def report(name: str, state: TaskState, message: str = "", container: str = "") -> TaskStatusUpdate:
@@ -43,18 +30,6 @@ def report(name: str, state: TaskState, message: str = "", container: str = "") 
         container=ContainerStatus(container_id=container) if container else None,
     )
     return TaskStatusUpdate(task_id=TaskId(name), status=status)
-
-
-def written(store: MemoryStore, *reports: TaskStatusUpdate) -> MemoryStore:
-    async def main() -> None:
-        writer = StatusWriter(store)
-        async with asyncio.TaskGroup() as group:
-            running = group.create_task(writer.run())
-            await writer.write(reports)
-            running.cancel()
-
-    run_virtual(main())
-    return store
 
 
 @pytest.mark.parametrize(

@@ -14,9 +14,9 @@ from cluster.model.service import UpdateConfig
 from cluster.store.state import Admission
 from cluster.store.transaction import Transaction
 from tests.compat.memory_node import MemoryNode
-from tests.simulation.test_rollouts import Stack
+from tests.simulation.simulated_stack import Stack
 from tests.unit.cluster.commands.transactions import spec
-from tests.unit.cluster.rules.test_refusals import DEPLOY, DRY_RUN, Shop, shop
+from tests.unit.cluster.rules.shop_project import DEPLOY, DRY_RUN, Shop, shop
 
 __all__ = ["shop"]
 

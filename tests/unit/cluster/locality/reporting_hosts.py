@@ -19,7 +19,7 @@ from stack.engine_api.extensions import ContainerExtensions, VolumeFill
 from stack.engine_api.host_paths import PATH_LABEL
 from stack.engine_api.path_records import Content
 from stack.engine_api.project_files import FEATURE as PROJECT_FILES
-from tests.simulation.test_storage_placement import Hosts
+from tests.simulation.storage_hosts import Hosts
 from tests.support.storage_cases import host, mounting
 
 

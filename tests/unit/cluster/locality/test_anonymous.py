@@ -17,7 +17,7 @@ from cluster.orchestrator.restored_state import begin_restored
 from cluster.store.transaction import Transaction
 from stack.engine_api.backup_policy import BackupPolicy
 from stack.engine_api.well_known import NAMESPACE_LABEL, STOPPED_LABEL
-from tests.simulation.test_storage_placement import START_FIRST, one_writer
+from tests.simulation.storage_hosts import START_FIRST, one_writer
 from tests.support.cluster_model import ClusterModel
 from tests.support.storage_cases import mounting, volume
 from tests.unit.cluster.locality.reporting_hosts import ReportingHosts, anonymous, backed_up, having

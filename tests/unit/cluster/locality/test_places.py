@@ -21,14 +21,12 @@ from cluster.locality.homes import (
 )
 from cluster.locality.places import VolumePlaces
 from cluster.locality.storage import StorageMap
-from cluster.model.container import ContainerSpec, Driver, Mount, VolumeOptions
+from cluster.model.container import Driver, VolumeOptions
 from cluster.model.ids import NodeId, RevisionId
 from cluster.model.meta import Meta
-from cluster.model.node import Node
 from cluster.model.service import RestartPolicy, Service, TaskExtensions
 from cluster.model.stack import StackRevision
 from cluster.model.task import Task
-from cluster.model.task_state import TaskState
 from cluster.model.volume import NodeVolume, VolumeHold, VolumeHome
 from cluster.model.volume_mounts import volumes_of
 from cluster.scheduler.schedule import PENDING_TASKS, Scheduler
@@ -45,40 +43,19 @@ from tests.support.builders import (
     make_task,
     seconds,
 )
-
-S = TaskState
-NOW = 15 * 3600
-
-
-def with_volume(
-    service: Service, source: str = "data", options: VolumeOptions | None = None
-) -> Service:
-    container = ContainerSpec(
-        image="db", mounts=(Mount(source=source, target="/data", volume_options=options),)
-    )
-    template = replace(service.spec.task_template, container_spec=container)
-    return replace(service, spec=replace(service.spec, task_template=template))
-
-
-def database(name: str = "db", source: str = "data", **settings: Any) -> Service:
-    return with_volume(make_service(name, **settings), source)
-
-
-def node(node_id: str, *volumes: str, **settings: Any) -> Node:
-    made = tuple(NodeVolume(name=name) for name in volumes)
-    return replace(make_node(node_id, **settings), volumes=made)
-
-
-def home(node_id: str, **settings: Any) -> VolumeHome:
-    return VolumeHome(node_id=NodeId(node_id), node_name=node_id, **settings)
+from tests.unit.cluster.locality.placed_objects import (
+    NOW,
+    S,
+    database,
+    home,
+    node,
+    waiting,
+    with_volume,
+)
 
 
 def cluster(**homes: VolumeHome) -> StoredObject:
     return replace(make_cluster(), volume_homes=homes)
-
-
-def waiting(service: Service, slot: int = 1) -> Task:
-    return make_task(f"{service.id}.{slot}", service, slot=slot, state=S.PENDING, made_at=NOW)
 
 
 def schedule(*objects: StoredObject) -> dict[str, str]:

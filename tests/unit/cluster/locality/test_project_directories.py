@@ -20,7 +20,7 @@ from cluster.store.transaction import Transaction
 from stack.engine_api.host_paths import PATH_LABEL, held_paths_labels
 from stack.engine_api.path_records import PathRecord
 from stack.engine_api.well_known import SHARED, STOPPED_LABEL, VOLUME_LABEL
-from tests.simulation.test_storage_placement import START_FIRST, after, one_writer
+from tests.simulation.storage_hosts import START_FIRST, after, one_writer
 from tests.support.cluster_model import ClusterModel
 from tests.support.storage_cases import bind, mounting, volume
 from tests.unit.cluster.locality.reporting_hosts import ReportingHosts, having, path

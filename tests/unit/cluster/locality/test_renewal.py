@@ -13,7 +13,7 @@ from cluster.orchestrator.restored_state import begin_restored
 from cluster.store.transaction import Transaction
 from stack.engine_api.backup_policy import BackupPolicy
 from stack.engine_api.path_records import Content
-from tests.simulation.test_storage_placement import START_FIRST, one_writer
+from tests.simulation.storage_hosts import START_FIRST, one_writer
 from tests.support.storage_cases import mounting, volume
 from tests.unit.cluster.locality.reporting_hosts import ReportingHosts, having, path, with_files
 

@@ -34,8 +34,8 @@ from tests.support.builders import (
     seconds,
 )
 from tests.support.storage_cases import mounting, volume
-from tests.unit.cluster.features.backups.test_recovery import World
-from tests.unit.cluster.locality.test_places import NOW, database, home, node, waiting
+from tests.unit.cluster.features.backups.recovery_world import World
+from tests.unit.cluster.locality.placed_objects import NOW, database, home, node, waiting
 
 DB = database()
 RUNS = make_task("old", DB, node="a", state=TaskState.RUNNING)

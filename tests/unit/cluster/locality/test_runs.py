@@ -15,7 +15,7 @@ from cluster.model.container import Mount
 from cluster.model.service import Service
 from cluster.model.task import Task
 from cluster.model.task_state import TaskState
-from tests.simulation.test_storage_placement import one_writer
+from tests.simulation.storage_hosts import one_writer
 from tests.support.storage_cases import NFS, bind, mounting, volume
 from tests.unit.cluster.locality.reporting_hosts import ReportingHosts, anonymous, path
 

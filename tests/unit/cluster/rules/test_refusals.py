@@ -11,7 +11,7 @@ import asyncio
 import json
 import re
 import sys
-from collections.abc import AsyncIterator, Callable, Iterator
+from collections.abc import Callable, Iterator
 from concurrent.futures import ThreadPoolExecutor
 from contextlib import contextmanager
 from pathlib import Path
@@ -20,98 +20,32 @@ from typing import Any
 
 import msgspec
 import pytest
-from aiohttp import web as http
 from msgspec.structs import replace
 
 from cluster.commands.access.token_quota import MOST_TASKS
 from cluster.model.service import ServiceSpec
 from cluster.model.volume import NodeVolume
 from cluster.runtime import computation
-from cluster.store.state import ClusterState
 from cluster.store.transaction import Transaction
 from stack.check.refusals import refusal_of, refusals
 from stack.cli.anonymous_data import Renewal
-from stack.cli.main import run
 from stack.compose.loader import load
-from stack.compose.source import Source, SourceFile, read_source
+from stack.compose.source import Source, SourceFile
 from stack.compose.types import Compose, Network, Service, ServiceNetwork
-from stack.deploy.apply import deployment_request
-from stack.deploy.plan import ObservedStack, make_plan
 from stack.engine_api.well_known import NAMESPACE_LABEL
-from stack.translate.stack_spec import StackSpec, stack_spec
-from tests.compat.memory_node import MANAGER_ID, MemoryNode
+from stack.translate.stack_spec import stack_spec
+from tests.compat.memory_node import MANAGER_ID
 from tests.support.all_routes import ROUTES
 from tests.support.builders import make_task
 from tests.support.growth import grows_too_fast, seconds_of
-from tests.support.manual_clock import ManualClock
 from tests.support.random_cases import slow_after
-from tests.unit.cluster.api.api_client import HeaderClient, cluster_client
+from tests.unit.cluster.rules.shop_project import DEPLOY, DRY_RUN, Shop, shop, wanted_by
 from tests.unit.cluster.rules.slips import FAILING, NOT_LOADED, REFUSED, Slip, deploy, network, web
 
+__all__ = ["shop"]
+
 ROOT = Path(__file__).parents[4]
-DEPLOY = ("deploy", "--detach", "--resolve-image", "never")
-DRY_RUN = (*DEPLOY, "--dry-run")
 FINE = "services: {web: {image: i}}\n"
-
-
-class Shop:
-    """A project in the current directory, and a cluster."""
-
-    def __init__(self, api: HeaderClient, node: MemoryNode, socket: Path, capsys: Any) -> None:
-        self.api, self.node, self._capsys = api, node, capsys
-        self.host = ("-H", f"unix://{socket}")
-        self.out = ""
-
-    @property
-    def state(self) -> ClusterState:
-        return self.node.store().view()
-
-    async def __call__(self, *arguments: str, code: int = 0, file: str = "") -> str:
-        """Run a command that must end with `code`; return its standard error."""
-        if file:
-            Path("compose.yaml").write_text(file)
-        found = await asyncio.to_thread(run, [*self.host, *arguments])
-        self.out, err = self._capsys.readouterr()
-        assert found == code, err + self.out[:2000]
-        return str(err)
-
-    async def send(self, file: str) -> tuple[int, Any]:
-        """Send a new stack to the managers, past the client's checks."""
-        steps = make_plan(wanted_by(file), ObservedStack({}, {}), prune=False)
-        return await self.api("POST", "/stacks/shop/deploy", deployment_request(steps, {}))
-
-    async def token(self, **members: Any) -> str:
-        wanted = {"Name": "ci", "Stacks": ["shop"], **members}
-        return str((await self.api("POST", "/stackyard/tokens/create", wanted))[1]["Token"])
-
-
-def wanted_by(file: str) -> StackSpec:
-    Path("compose.yaml").write_text(file)
-    loaded = load(read_source((), env_files=(), directory=""), "shop")
-    return stack_spec(loaded.compose, loaded.root)
-
-
-@pytest.fixture
-async def shop(
-    tmp_path: Path, capsys: pytest.CaptureFixture[str], monkeypatch: pytest.MonkeyPatch
-) -> AsyncIterator[Shop]:
-    async def engine(request: http.Request) -> http.Response:
-        if request.path.endswith("/networks"):
-            return http.json_response([{"Name": "bridge", "Id": "b1", "Scope": "local"}])
-        if request.path.endswith("/version"):
-            return http.json_response({"ApiVersion": "1.50", "MinAPIVersion": "1.24"})
-        return http.json_response({"message": "not found"}, status=404)
-
-    runner = http.ServerRunner(http.Server(engine))
-    await runner.setup()
-    await http.UnixSite(runner, str(tmp_path / "engine.sock")).start()
-    (tmp_path / "shop").mkdir()
-    monkeypatch.chdir(tmp_path / "shop")
-    Path("empty").touch()
-    node = MemoryNode()
-    async with cluster_client(HeaderClient, node, ManualClock(), tmp_path) as api:
-        yield Shop(api, node, tmp_path / "stackd.sock", capsys)
-    await runner.cleanup()
 
 
 def name_of(slip: Slip) -> str:

@@ -9,7 +9,6 @@ from msgspec.structs import replace
 
 from cluster.model.resources import DiscreteResource, GenericResource, NamedResource
 from cluster.model.task import Task
-from cluster.model.task_state import TaskState
 from cluster.scheduler.filters import Pipeline
 from cluster.scheduler.node_set import NodeSet
 from cluster.scheduler.requirements import requirements_of
@@ -28,31 +27,7 @@ from tests.support.builders import (
     seconds,
 )
 from tests.support.random_cases import cases
-
-S = TaskState
-NOW = 1000
-
-
-def schedule_in(state: ClusterState) -> dict[str, Task]:
-    plan = Scheduler().reconcile(state, PENDING_TASKS, seconds(NOW), counting_ids())
-    assert not plan.create
-    assert not plan.delete
-    return {t.id: t for t in plan.update if isinstance(t, Task)}
-
-
-def schedule(*objects: StoredObject) -> dict[str, Task]:
-    return schedule_in(make_state(*objects))
-
-
-def where(tasks: dict[str, Task]) -> dict[str, str]:
-    return {task_id: task.node_id for task_id, task in sorted(tasks.items())}
-
-
-def pending(service: Any, number: int, first: int = 1) -> list[Task]:
-    return [
-        make_task(f"{service.id}-{i}", service, slot=i, state=S.PENDING)
-        for i in range(first, first + number)
-    ]
+from tests.unit.cluster.scheduler.scheduling import NOW, S, pending, schedule, schedule_in, where
 
 
 def test_a_task_is_assigned() -> None:

@@ -8,24 +8,10 @@ from textwrap import dedent
 import pytest
 
 from stack.check.check import check, merged_tree
-from stack.check.rule import Finding, Severity
+from stack.check.rule import Severity
 from stack.check.rules import RULES, of_loader, placed
 from stack.compose.source import Source, SourceFile
-
-BASE = "services:\n  web:\n    image: nginx:1.27\n"
-
-
-def look(*texts: str, nodes: int | None = None) -> list[Finding]:
-    files = tuple(
-        SourceFile(f"{chr(ord('a') + number)}.yml", dedent(text).encode())
-        for number, text in enumerate(texts)
-    )
-    return check(Source(files, "/srv/shop", {}, "/home/u"), nodes=nodes)
-
-
-def web(*lines: str, top: str = "") -> str:
-    return BASE + "".join(f"    {line}\n" for line in lines) + dedent(top)
-
+from tests.unit.stack.check.checked_projects import look, web
 
 ASKS = 'build: {dockerfile_inline: "HEALTHCHECK CMD curl localhost"}'
 COMPLETED = "{condition: service_completed_successfully}"

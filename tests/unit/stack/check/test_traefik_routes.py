@@ -9,7 +9,7 @@ from stack.compose.loader import load
 from stack.compose.source import Source, SourceFile
 from stack.engine_api.extensions import routes_of
 from stack.translate.stack_spec import stack_spec
-from tests.unit.stack.check.test_rules import look, web
+from tests.unit.stack.check.checked_projects import look, web
 
 PORT = "services.app.loadbalancer.server.port=8080"
 RULE = "routers.app.rule=Host(`a.test`)"

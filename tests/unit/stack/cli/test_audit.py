@@ -3,31 +3,9 @@
 from __future__ import annotations
 
 import json
-from typing import Any
 
+from tests.unit.stack.cli.audit_entries import change, entry
 from tests.unit.stack.cli.command_line import Cli
-
-
-def entry(**members: Any) -> dict[str, Any]:
-    return {
-        "ID": "a1",
-        "At": "2026-11-30T21:00:01.5Z",
-        "Who": "token ci",
-        "Token": "t1",
-        "Origin": "tcp 10.0.0.7",
-        "Node": {"ID": "n1", "Hostname": "alpha"},
-        "Action": "stack deploy",
-        "Stack": "shop",
-        "Revision": 3,
-        "Changes": [change("shop_web", "nginx:2")],
-        "LeftOut": 0,
-        "Refusal": "",
-        **members,
-    }
-
-
-def change(name: str, note: str = "") -> dict[str, str]:
-    return {"Deed": "updated", "Kind": "service", "Name": name, "Note": note}
 
 
 def test_a_record_is_one_line(cli: Cli) -> None:

@@ -1,6 +1,5 @@
 """`up`, `down`, `stop`, `start`, `restart` and `pull`, and the short names of services."""
 
-import json
 from pathlib import Path
 from typing import Any
 
@@ -8,9 +7,8 @@ import pytest
 
 from stack.deploy.stopping import start_spec, stop_spec
 from tests.unit.stack.cli.command_line import Cli
+from tests.unit.stack.cli.compose_verbs import NOW, UP, replicas, specs
 
-NOW = ("--stable", "0")
-UP = ("up", "-d", *NOW)
 FILE = """
 services:
   web: {image: i, deploy: {replicas: 3}, depends_on: [db], links: ["db:sql"], configs: [conf]}
@@ -24,16 +22,6 @@ configs: {conf: {content: text}}
 @pytest.fixture(autouse=True)
 def project(cli: Cli) -> None:
     Path("docker-compose.yml").write_text(FILE)
-
-
-def specs(cli: Cli) -> dict[str, Any]:
-    ids = cli("service", "ls", "-q").split()
-    found = json.loads(cli("service", "inspect", *ids)) if ids else []
-    return {one["Spec"]["Name"]: one["Spec"] for one in found}
-
-
-def replicas(cli: Cli) -> dict[str, int]:
-    return {name: one["Mode"]["Replicated"]["Replicas"] for name, one in specs(cli).items()}
 
 
 @pytest.mark.parametrize(

@@ -16,7 +16,7 @@ from stack.cli.cp import cp
 from stack.console import command_context
 from stack.engine.containers import PathStat
 from stack.errors import NotFound
-from tests.unit.stack.cli.test_task_target import Api
+from tests.unit.stack.cli.task_api import Api
 
 
 class Files:

@@ -15,7 +15,7 @@ from stack.cli import anonymous_data, lifecycle
 from stack.engine_api.anonymous_volumes import anonymous_labels, anonymous_name
 from stack.errors import StackError
 from tests.support.builders import make_node
-from tests.unit.stack.cli.test_release_outcomes import Shop, shop
+from tests.unit.stack.cli.released_shop import Shop, shop
 
 __all__ = ["shop"]
 

@@ -3,7 +3,7 @@
 from pathlib import Path
 
 from cluster.orchestrator.dependencies import unmet_dependencies
-from tests.unit.stack.cli.test_chosen_images import Cluster, cluster
+from tests.unit.stack.cli.image_cluster import Cluster, cluster
 
 __all__ = ["cluster"]
 

@@ -3,7 +3,7 @@
 import pytest
 
 from stack.engine_api.extensions import port_settings_of
-from tests.unit.cluster.rules.test_refusals import DEPLOY, Shop, shop
+from tests.unit.cluster.rules.shop_project import DEPLOY, Shop, shop
 
 __all__ = ["shop"]
 

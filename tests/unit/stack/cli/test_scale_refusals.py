@@ -2,7 +2,7 @@
 
 import pytest
 
-from tests.unit.cluster.rules.test_refusals import DEPLOY, Shop, shop
+from tests.unit.cluster.rules.shop_project import DEPLOY, Shop, shop
 
 __all__ = ["shop"]
 

@@ -2,7 +2,7 @@
 
 from cluster.model.task_state import TaskState
 from tests.support.builders import make_node, make_task
-from tests.unit.cluster.rules.test_refusals import DEPLOY, Shop, shop
+from tests.unit.cluster.rules.shop_project import DEPLOY, Shop, shop
 
 __all__ = ["shop"]
 

@@ -16,8 +16,8 @@ from stack.console.output.deploy_output import LiveView, Output
 from stack.console.output.terminal_table import fitted, shortened, terminal_table
 from stack.console.terminal import RED, harmless, paint, text_width
 from stack.deploy.events import EndEvent, FailureEvent, ServiceEvent
+from tests.unit.stack.cli.audit_entries import entry
 from tests.unit.stack.cli.command_line import Cli
-from tests.unit.stack.cli.test_audit import entry
 
 REASON = "starting container failed: " + "a long reason " * 20
 

@@ -22,7 +22,7 @@ from cluster.model.volume import VolumeBackup
 from cluster.store.backup_pins import data_rollback_of, pins_in
 from tests.support.builders import counting_ids, make_node
 from tests.support.manual_clock import START, ManualClock
-from tests.unit.stack.cli.test_release_outcomes import DEPLOY, Shop, shop
+from tests.unit.stack.cli.released_shop import DEPLOY, Shop, shop
 
 __all__ = ["shop"]
 

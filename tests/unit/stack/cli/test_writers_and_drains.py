@@ -5,7 +5,7 @@ from __future__ import annotations
 from typing import Any
 
 from tests.unit.stack.cli.command_line import Cli
-from tests.unit.stack.cli.test_volume import Volumes, volume
+from tests.unit.stack.cli.volume_api import Volumes, volume
 
 
 def test_a_drain_names_the_anonymous_data_that_stays_and_not_what_is_made_anew(cli: Cli) -> None:

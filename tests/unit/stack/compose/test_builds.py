@@ -5,48 +5,13 @@ import pytest
 from stack.check.check import check
 from stack.check.rule import Severity
 from stack.compose.loader import load
-from stack.compose.source import Source, SourceFile
+from stack.compose.source import Source
 from stack.deploy.build import build_arguments, pin_images
 from stack.deploy.build_order import with_bases
 from stack.deploy.image_digests import Distribution
 from stack.errors import ComposeError
 from stack.translate.stack_spec import stack_spec
-
-TEXT = """
-services:
-  Web:
-    build: ./web
-    platform: linux/arm64
-  api:
-    image: team/api:2
-    build: &api
-      context: https://example.org/api.git
-      dockerfile: Dockerfile.prod
-      target: run
-      args: {VERSION: 2, TOKEN: }
-      cache_from: [team/api:1]
-      extra_hosts: ["db=10.0.0.1"]
-      secrets: [npm]
-      platforms: [linux/amd64, linux/arm64]
-      no_cache: true
-  same:
-    image: team/api:2
-    build: *api
-  tool:
-    build:
-      dockerfile_inline: |
-        FROM scratch
-secrets: {npm: {file: ./npmrc}}
-"""
-
-
-def source(text: str = TEXT) -> Source:
-    return Source(
-        files=(SourceFile("a.yml", text.encode()),),
-        directory="/srv/shop",
-        environment={"TOKEN": "t"},
-        read_file=lambda _: None,
-    )
+from tests.unit.stack.compose.build_sources import source
 
 
 @pytest.fixture

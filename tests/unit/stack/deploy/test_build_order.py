@@ -12,7 +12,7 @@ from stack.compose.loader import load
 from stack.deploy.build import build_arguments
 from stack.deploy.build_order import with_bases
 from stack.deploy.dockerfile import read_dockerfile
-from tests.unit.stack.compose.test_builds import source
+from tests.unit.stack.compose.build_sources import source
 
 
 def service(image: str, dockerfile: str = "FROM scratch", *needs: str, **build: Any) -> Any:

@@ -10,8 +10,8 @@ from stack.compose.loader import load
 from stack.deploy.build_platforms import for_nodes
 from stack.engine.client import EngineClient
 from stack.engine.endpoint import find_address, find_endpoint
-from tests.unit.cluster.features.registry.test_stored_images import Pipeline, pipeline
-from tests.unit.stack.compose.test_builds import source
+from tests.unit.cluster.features.registry.image_pipeline import Pipeline, pipeline
+from tests.unit.stack.compose.build_sources import source
 from tests.unit.stack.engine_server import EngineServer, serving
 
 __all__ = ["pipeline"]

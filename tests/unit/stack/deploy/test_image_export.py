@@ -12,7 +12,7 @@ from stack.engine.endpoint import Endpoint
 from stack.engine.local_engine import LocalEngine
 from stack.errors import StackError
 from stack.features.registry.export import send_exported
-from tests.unit.stack.deploy.test_image_push import Sent, digest_of
+from tests.unit.stack.deploy.sent_images import Sent, digest_of
 
 BASE = b"base " * 1000
 CODE = b"code " * 1000

@@ -3,7 +3,6 @@
 from __future__ import annotations
 
 import base64
-import hashlib
 import http.client
 import io
 import json
@@ -11,7 +10,7 @@ import socket
 from collections.abc import Iterator
 from contextlib import closing
 from types import SimpleNamespace
-from typing import Any, BinaryIO
+from typing import Any
 
 import pytest
 
@@ -20,27 +19,7 @@ from stack.engine.local_engine import LocalEngine
 from stack.errors import EngineError, EngineUnreachable, StackError
 from stack.features.registry.push import CHUNK_BYTES, BlobSender, push_images
 from stack.features.registry.relay import PushRegistry
-
-
-def digest_of(content: bytes) -> str:
-    return f"sha256:{hashlib.sha256(content).hexdigest()}"
-
-
-class Sent:
-    """A target that remembers blobs."""
-
-    def __init__(self) -> None:
-        self.blobs: dict[str, bytes] = {}
-        self.refusal: StackError | None = None
-
-    def size_of(self, digest: str) -> int | None:
-        return len(self.blobs[digest]) if digest in self.blobs else None
-
-    def send(self, digest: str, size: int, content: BinaryIO) -> None:
-        if self.refusal is not None:
-            raise self.refusal
-        self.blobs[digest] = content.read()
-        assert len(self.blobs[digest]) == size
+from tests.unit.stack.deploy.sent_images import Sent, digest_of
 
 
 @pytest.fixture

@@ -11,18 +11,14 @@ from typing import Any
 import aiohttp
 import pytest
 
-from cluster.commands.access.tokens import create_token, remove_token
 from cluster.model.container import ContainerSpec
 from cluster.model.ids import ServiceId
 from cluster.model.meta import Meta
 from cluster.model.service import Service, ServiceSpec, TaskSpec
-from cluster.model.units import Timestamp
 from cluster.store.transaction import Transaction
 from stack.engine_api.well_known import CSRF_HEADER, NAMESPACE_LABEL
-from tests.compat.memory_node import MemoryNode, counting_ids
-from tests.unit.cluster.api.test_unauthenticated import accepting_tokens
-
-OWN = {"Sec-Fetch-Site": "same-origin"}
+from tests.unit.cluster.api.callers.dashboard_browser import OWN, Browser
+from tests.unit.cluster.api.token_endpoint import accepting_tokens
 
 
 def add_service(tx: Transaction) -> None:
@@ -30,56 +26,6 @@ def add_service(tx: Transaction) -> None:
     template = TaskSpec(container_spec=ContainerSpec(image="busybox"))
     spec = ServiceSpec(name="shop_web", labels=labels, task_template=template)
     tx.create(Service(id=ServiceId("s" * 25), meta=Meta(), spec=spec, spec_version=1))
-
-
-class Browser:
-    """Keeps cookies, and sends them with every request, as if it were asked by any page."""
-
-    def __init__(self, session: aiohttp.ClientSession, url: str, node: MemoryNode) -> None:
-        self._session = session
-        self._url = url
-        self.node = node
-        self.csrf = ""
-        self.set_cookie = ""
-
-    async def __call__(
-        self, method: str, path: str, body: Any = None, headers: dict[str, str] = OWN
-    ) -> tuple[int, Any]:
-        async with self._session.request(
-            method, f"{self._url}{path}", json=body, headers=headers
-        ) as answer:
-            self.set_cookie = answer.headers.get("Set-Cookie", "")
-            return answer.status, await answer.json() if answer.content_length else None
-
-    async def token(self, name: str, *stacks: str) -> str:
-        texts: list[str] = []
-
-        def make(tx: Transaction) -> None:
-            made = create_token(
-                tx,
-                name,
-                new_id,
-                stacks=stacks,
-                until=Timestamp(0),
-                allowed=(),
-                networks=(),
-                read_only=not stacks,
-            )
-            texts.append(made.text)
-
-        new_id = counting_ids()
-        await self.node.memory.update(make)
-        return texts[0]
-
-    async def remove(self, name: str) -> None:
-        await self.node.memory.update(lambda tx: remove_token(tx, name))
-
-    async def sign_in(self, token: str) -> dict[str, Any]:
-        status, user = await self("POST", "/ui/session", {"Token": token})
-        assert status == 200, user
-        self.csrf = user["CsrfToken"]
-        assert isinstance(user, dict)
-        return user
 
 
 @pytest.fixture

@@ -7,7 +7,7 @@ from cluster.api.serving.request_handler import CORE_ROUTES
 from cluster.api.serving.served_routes import ServedRoutes
 from cluster.daemon.feature_list import FEATURES
 from cluster.daemon.process import feature_routes_of
-from tests.unit.cluster.api.test_routing import handler
+from tests.unit.cluster.api.route_handler import handler
 
 
 def test_the_routes_of_features_are_loaded_once_and_only_for_a_path_that_may_need_them() -> None:

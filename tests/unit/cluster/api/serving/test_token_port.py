@@ -1,22 +1,18 @@
 """Remote tokens from end to end: the real commands, and a manager's API on loopback."""
 
 import asyncio
-import os
 import re
 import socket
 import ssl
-from dataclasses import dataclass
 from pathlib import Path
 
 import aiohttp
 import pytest
 
 from cluster.api.serving import request_handler, token_port
-from cluster.api.transport.tcp_endpoint import TcpEndpoint
 from cluster.commands.access.tokens import remote_key
 from cluster.errors import NotLeader
 from cluster.rpc.connection_limit import ConnectionLimit
-from stack.cli.main import run
 from stack.engine.client import EngineClient
 from stack.engine.endpoint import find_endpoint
 from stack.engine.raw_stream import open_stream
@@ -25,10 +21,17 @@ from tests.compat.memory_node import MemoryNode
 from tests.support.all_routes import ROUTES
 from tests.support.certificates import TestAuthority
 from tests.unit.cluster.api.api_client import Client
+from tests.unit.cluster.api.serving.token_shell import (
+    DEPLOY,
+    HOST,
+    OTHER,
+    Shell,
+    api,
+    port_is,
+    shell,
+)
 
-# The port is fixed, so each process has loopback addresses of its own.
-HOST, OTHER = (f"127.{n}.{os.getpid() >> 8 & 255}.{os.getpid() & 255}" for n in (74, 75))
-DEPLOY = ("deploy", "--detach", "--resolve-image", "never")
+__all__ = ["api", "shell"]
 PROJECT = """
 services:
   web:
@@ -41,59 +44,6 @@ services:
 networks: {shared: {external: true}}
 secrets: {pass: {environment: ONLY_IN_THE_PIPELINE}}
 """
-
-
-@dataclass
-class Shell:
-    directory: Path
-    capsys: pytest.CaptureFixture[str]
-    err: str = ""
-
-    async def stack(self, *arguments: str, token: str = "", code: int = 0) -> str:
-        """Run a command with nothing but a token, or else as an administrator."""
-        (file := self.directory / "token").write_text(token)
-        way = f"--token-file={file}" if token else f"-Hunix://{self.directory}/stackd.sock"
-        self.capsys.readouterr()
-        found = await asyncio.to_thread(run, [way, *arguments])
-        out, self.err = self.capsys.readouterr()
-        assert found == code, self.err
-        return out.strip()
-
-    async def remote(self, *more: str, name: str = "ci", code: int = 0) -> str:
-        options = ("--stack=shop", "--remote", *more, f"--address={HOST}")
-        text = await self.stack("token", "create", name, *options, code=code)
-        await port_is(is_open=not code)
-        return text
-
-    def write(self, text: str) -> None:
-        (self.directory / "compose.yaml").write_text(text)
-
-
-@pytest.fixture
-def api(with_engine: Client) -> Client:
-    return with_engine
-
-
-@pytest.fixture
-def shell(
-    manager: Client,
-    tmp_path: Path,
-    capsys: pytest.CaptureFixture[str],
-    monkeypatch: pytest.MonkeyPatch,
-) -> Shell:
-    monkeypatch.setattr(token_port, "_ALL_ADDRESSES", TcpEndpoint(HOST, TOKEN_PORT))
-    monkeypatch.setenv("DOCKER_HOST", f"unix://{tmp_path}/engine-that-builds.sock")
-    monkeypatch.chdir(tmp_path)
-    return Shell(tmp_path, capsys)
-
-
-async def port_is(*, is_open: bool) -> None:
-    async with asyncio.timeout(60):
-        while True:
-            with socket.socket() as probe:
-                if (probe.connect_ex((HOST, TOKEN_PORT)) == 0) == is_open:
-                    return
-            await asyncio.sleep(0.02)
 
 
 async def test_the_text_alone_deploys_its_stack_and_no_other(shell: Shell) -> None:

@@ -26,8 +26,8 @@ from stack.engine_api.project_files import ARCHIVE_LABEL, Entry, pack
 from tests.compat.memory_node import counting_ids
 from tests.support.manual_clock import ManualClock
 from tests.unit.cluster.api.api_client import HeaderClient, client_of
-from tests.unit.cluster.api.test_token_limits import Holder, ci, other
-from tests.unit.cluster.rules.test_refusals import Shop, shop
+from tests.unit.cluster.api.token_holders import Holder, ci, other
+from tests.unit.cluster.rules.shop_project import Shop, shop
 
 __all__ = ["ci", "other", "shop"]
 

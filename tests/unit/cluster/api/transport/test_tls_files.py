@@ -24,7 +24,7 @@ from cluster.runtime.clock import SystemClock
 from tests.compat.memory_node import MemoryNode, counting_ids
 from tests.support.captured_logs import captured_logs
 from tests.support.manual_clock import START
-from tests.unit.cluster.api.test_documented_certificates import ADDRESS, make_as_documented
+from tests.unit.cluster.api.documented_certificates import ADDRESS, make_as_documented
 from tools.lab.host import ROOT
 
 pytestmark = pytest.mark.skipif(not shutil.which("openssl"), reason="openssl is not installed")

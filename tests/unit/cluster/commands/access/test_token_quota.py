@@ -28,7 +28,7 @@ from cluster.store.transaction import Transaction
 from stack.engine_api.extensions import EXTENSION_LABEL
 from stack.engine_api.well_known import NAMESPACE_LABEL
 from tests.support.builders import make_node, make_task, seconds
-from tests.unit.cluster.commands.access.test_token_scope import TOKEN, service
+from tests.unit.cluster.commands.access.scoped_token import TOKEN, service
 
 COPIES = 3
 MOST_BYTES = MOST_MIB << 20

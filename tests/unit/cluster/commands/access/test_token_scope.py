@@ -30,8 +30,7 @@ from cluster.commands.services import (
 )
 from cluster.errors import PermissionDenied
 from cluster.model.container import FileTarget, Mount, SecretReference
-from cluster.model.ids import NetworkId, NodeId, SecretId, TokenId
-from cluster.model.meta import Meta
+from cluster.model.ids import NetworkId, NodeId, SecretId
 from cluster.model.network import NetworkSpec
 from cluster.model.registry_login import RegistryAuth
 from cluster.model.secrets_configs import SecretSpec
@@ -47,23 +46,10 @@ from cluster.model.token import DeployToken
 from cluster.model.volume import NodeVolume, PathHome
 from cluster.store.state import ClusterState
 from cluster.store.transaction import Transaction
-from stack.engine_api.well_known import EXTENSION_LABEL, NAMESPACE_LABEL
+from stack.engine_api.well_known import EXTENSION_LABEL
 from tests.support.builders import counting_ids, make_node, make_state, make_task, seconds
 from tests.support.identities import cluster_object
-from tests.unit.cluster.commands.transactions import spec
-
-TOKEN = DeployToken(id=TokenId("t"), meta=Meta(), name="ci", digest="", stacks=("shop", "blog-*"))
-
-
-def labels(stack: str) -> dict[str, str]:
-    return {NAMESPACE_LABEL: stack} if stack else {}
-
-
-def service(name: str, stack: str = "shop") -> ServiceSpec:
-    plain = spec(name)
-    nowhere = (NetworkAttachmentConfig(target="none"),)
-    template = replace(plain.task_template, networks=nowhere)
-    return replace(plain, labels=labels(stack), task_template=template)
+from tests.unit.cluster.commands.access.scoped_token import TOKEN, labels, service
 
 
 class Cluster:

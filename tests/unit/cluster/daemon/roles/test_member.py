@@ -3,31 +3,25 @@
 from __future__ import annotations
 
 import asyncio
-import random
 from collections.abc import Callable
 from pathlib import Path
 from typing import Any
 
-from cluster.ca.credentials import NodeCredentials
 from cluster.ca.credentials_file import CredentialsFile
 from cluster.ca.node_lock import NodeLock
 from cluster.daemon.membership.addresses import NodeAddresses
 from cluster.daemon.membership.cluster_init import join_cluster
-from cluster.daemon.membership.membership_files import write_member
 from cluster.daemon.membership.state_dir import Membership, StateDir
-from cluster.daemon.process import new_id
 from cluster.daemon.roles.member import Member, until_ready
-from cluster.daemon.roles.worker_role import RoleContext
-from cluster.daemon.settings.config import DaemonConfig
 from cluster.errors import NotLeader
 from cluster.model.ids import NodeId
 from cluster.model.units import SECOND_NS, Timestamp
-from cluster.runtime.clock import Clock, SystemClock
-from cluster.store.state import ClusterState
+from cluster.runtime.clock import SystemClock
 from tests.support.captured_logs import captured_logs
 from tests.support.free_port import free_port
 from tests.support.identities import CLUSTER_ID, credentials
 from tests.support.new_cluster import new_cluster
+from tests.unit.cluster.daemon.roles.members import member
 
 DAY_NS = 86_400 * SECOND_NS
 
@@ -47,33 +41,6 @@ class StandingClock(OtherClock):
 
     def monotonic_s(self) -> float:
         return 0.0
-
-
-def member(
-    state_dir: StateDir,
-    lock: NodeLock,
-    membership: Membership,
-    credentials: NodeCredentials,
-    *,
-    initial: ClusterState | None = None,
-    clock: Clock | None = None,
-) -> Member:
-    """Write a member's files and return it."""
-    write_member(state_dir, lock, membership, credentials, initial)
-    config = DaemonConfig(
-        state_dir=state_dir.root,
-        socket=state_dir.root / "s.sock",
-        engine_socket=state_dir.root / "none",
-    )
-    context = RoleContext(
-        config=config,
-        state_dir=state_dir,
-        lock=lock,
-        clock=clock or SystemClock(),
-        rng=random.Random(1),
-        new_id=new_id,
-    )
-    return Member(membership, context)
 
 
 async def run_until(one: Member, is_done: Callable[[], bool]) -> None:

@@ -12,8 +12,8 @@ from cluster.features.backups.leader import restores
 from cluster.features.backups.rules.groups import is_current
 from cluster.locality.homes import homes_of
 from cluster.store.backup_pins import pins_in
+from tests.unit.cluster.features.backups.backup_days import Days, days, names, size_bytes
 from tests.unit.cluster.features.backups.backup_lab import NAMES, Lab
-from tests.unit.cluster.features.backups.test_retention import Days, days, names, size_bytes
 
 __all__ = ["days", "names", "size_bytes"]
 

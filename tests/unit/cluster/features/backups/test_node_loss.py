@@ -26,7 +26,7 @@ from tests.support.cluster_model import ClusterModel
 from tests.support.storage_cases import bind, host, mounting
 from tests.support.storage_cases import volume as plain_volume
 from tests.unit.cluster.api.api_client import Client
-from tests.unit.cluster.features.backups.test_obstacles import (
+from tests.unit.cluster.features.backups.backed_up_site import (
     DATA,
     Site,
     anonymous,

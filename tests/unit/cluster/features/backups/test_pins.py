@@ -24,8 +24,8 @@ from cluster.model.stack import StackRevision
 from cluster.store.backup_pins import pins_in
 from stack.engine_api.backup_policy import BACKUPS_LABEL, BackupPolicy, policy_in
 from tests.support.builders import make_node
+from tests.unit.cluster.features.backups.backup_days import Days, days, names, size_bytes
 from tests.unit.cluster.features.backups.backup_lab import NAMES, Lab
-from tests.unit.cluster.features.backups.test_retention import Days, days, names, size_bytes
 
 __all__ = ["days", "names", "size_bytes"]
 

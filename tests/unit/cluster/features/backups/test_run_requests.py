@@ -10,7 +10,7 @@ import pytest
 from tests.compat.memory_node import MemoryNode
 from tests.support.manual_clock import ManualClock
 from tests.unit.cluster.api.api_client import HeaderClient, cluster_client
-from tests.unit.cluster.api.test_forwarding import Follower
+from tests.unit.cluster.api.follower import Follower
 
 pytestmark = pytest.mark.with_features
 

@@ -10,7 +10,7 @@ from msgspec.structs import replace
 from cluster.dispatcher.node_queries import Response
 from cluster.features.doctor.findings.cluster import clock_offset_s, findings, orders_for
 from cluster.model.cluster import ClusterSpec, EncryptionConfig
-from cluster.model.diagnosis import NetworkDiagnosis, NodeDiagnosis, PeerReach
+from cluster.model.diagnosis import NodeDiagnosis, PeerReach
 from cluster.model.ids import NodeId
 from cluster.model.manager_lag import ManagerLag
 from cluster.model.node import EngineDescription, IssuedCertificate, ManagerStatus, Node
@@ -18,40 +18,11 @@ from cluster.model.units import SECOND_NS, Timestamp
 from tests.support.builders import make_network, make_node, make_state
 from tests.support.growth import lines_of
 from tests.support.identities import cluster_object
-
-NOW = Timestamp(1_000_000 * SECOND_NS)
-
-
-def node(name: str, index: int, **options: Any) -> Node:
-    return replace(make_node(name, addr=f"192.0.2.{index}", **options), network_index=index)
-
-
-def response(
-    *peers: PeerReach,
-    offset_s: float = 0.0,
-    managers: dict[str, str] | None = None,
-    mtu: int = 1450,
-    **network: Any,
-) -> Response[NodeDiagnosis]:
-    """A response after five seconds, and a tenth each way, by a clock that may differ."""
-    asked = NOW + round((offset_s + 0.1) * SECOND_NS)
-    return Response(
-        sent_at=NOW,
-        received_at=Timestamp(NOW + round(5.2 * SECOND_NS)),
-        content=NodeDiagnosis(
-            asked_at=Timestamp(asked),
-            answered_at=Timestamp(asked + 5 * SECOND_NS),
-            managers=managers or {},
-            network=NetworkDiagnosis(mtu=mtu, peers=peers, **network),
-        ),
-    )
+from tests.unit.cluster.features.doctor.node_responses import NOW, A, B, node, response
 
 
 def reach(index: int, *, small: bool = True, large: bool = True) -> PeerReach:
     return PeerReach(index=index, has_small=small, has_large=large)
-
-
-A, B = node("a", 1), node("b", 2)
 
 
 def found(

@@ -6,7 +6,7 @@ from cluster.features.doctor.findings.cluster import findings
 from cluster.model.diagnosis import TaskLimits
 from tests.support.builders import make_service, make_state
 from tests.support.identities import cluster_object
-from tests.unit.cluster.features.doctor.test_cluster_findings import NOW, A, B, response
+from tests.unit.cluster.features.doctor.node_responses import NOW, A, B, response
 
 
 def found(a: TaskLimits, b: TaskLimits) -> list[tuple[str, str]]:

@@ -26,7 +26,7 @@ from stack.engine_api.rollout_rules import AS_ROLLED_BACK, PRUNED
 from stack.engine_api.well_known import EXTENSION_LABEL
 from tests.support.builders import make_node
 from tests.support.cluster_model import Behaviour, ClusterModel
-from tests.unit.cluster.commands.access.test_token_scope import TOKEN
+from tests.unit.cluster.commands.access.scoped_token import TOKEN
 from tests.unit.cluster.commands.stack_steps import service
 from tests.unit.cluster.dispatcher.peers import CLUSTER
 

@@ -19,7 +19,7 @@ from cluster.features.logs.steps import LineQuery, Scope, SearchLogs, Wanted
 from cluster.model.log_retention import LogRetention
 from stack.engine_api.log_search import FEATURE, SearchPart
 from tests.support.builders import make_node
-from tests.unit.cluster.features.logs.test_files import numbered
+from tests.unit.cluster.features.logs.numbered_lines import numbered
 
 
 class Node:

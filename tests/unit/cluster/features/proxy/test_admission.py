@@ -11,49 +11,27 @@ import pytest
 from cluster.features.proxy import storage
 from cluster.features.proxy.feature import PROXY
 from cluster.features.proxy.rules import credentials, proxy_files
-from cluster.store.formats import FORMAT_FEATURES, format_of
+from cluster.store.formats import format_of
 from stack.engine_api.extensions import routes_of
-from stack.engine_api.proxy import FILES_FEATURE, SERVICE, STACK
+from stack.engine_api.proxy import SERVICE, STACK
 from stack.engine_api.well_known import EXTENSION_LABEL
 from stack.hosts.adding import Addition
 from stack.hosts.fleet import Fleet
 from stack.hosts.host import Finished, Host
-from tests.support.builders import counting_ids, make_node, make_task_spec
+from tests.support.builders import counting_ids, make_task_spec
 from tests.support.proxy_leader import allocate
-from tests.unit.cluster.rules.test_refusals import DEPLOY, DRY_RUN, Shop, shop, wanted_by
-from tools.lab.host import run
+from tests.unit.cluster.features.proxy.proxied_projects import (
+    UP,
+    add_nodes,
+    own_certificate,
+    project,
+    spec,
+)
+from tests.unit.cluster.rules.shop_project import DEPLOY, DRY_RUN, Shop, shop, wanted_by
 
 __all__ = ["shop"]
 
 TAKEN = "a.test belongs to service shop_web"
-UP = ("proxy", "up", "--detach", "--resolve-image", "never")
-
-
-async def add_nodes(shop: Shop, *roles: str) -> None:
-    """Add nodes that can run the proxy, although they forbid exec."""
-    for role in roles:
-        name, features = f"added{len(shop.state.nodes)}", (FILES_FEATURE, *FORMAT_FEATURES)
-        node = make_node(name, role=role, features=features)
-        await shop.node.store().update(lambda tx, node=node: tx.create(node))
-
-
-def own_certificate(path: str, name: str) -> None:
-    """Write a certificate for a domain, with its key."""
-    made = run(
-        "openssl", "req", "-x509", "-newkey", "ec", "-pkeyopt", "ec_paramgen_curve:P-256", "-nodes",
-        "-days", "90", "-subj", f"/CN={name}", "-addext", f"subjectAltName=DNS:{name}",
-        "-keyout", "-",
-    )  # fmt: skip
-    Path(path).write_text(made.stdout)
-
-
-def project(**services: object) -> str:
-    made = {name: {"image": "i", "x-stack": {"http": http}} for name, http in services.items()}
-    return json.dumps({"services": made})
-
-
-def spec(name: str) -> dict[str, Any]:
-    return {"Name": name, "TaskTemplate": {"ContainerSpec": {"Image": "i"}}}
 
 
 def with_domain(name: str, domain: str) -> dict[str, Any]:

@@ -1,6 +1,5 @@
 """The doctor finds certificates of domains before they expire."""
 
-import json
 import time
 
 import msgspec
@@ -11,14 +10,9 @@ from cluster.model.meta import Meta
 from cluster.model.secrets_configs import Secret, SecretSpec
 from cluster.model.units import SECOND_NS
 from cluster.store.proxy import SECRET_PREFIX
-from stack.engine_api.proxy import SERVICE, STACK
-from stack.engine_api.well_known import EXTENSION_LABEL
-from tests.support.builders import make_service, make_state
+from tests.support.builders import make_state
+from tests.unit.cluster.features.proxy.proxy_objects import CADDY, WEB
 from tools.lab.host import run
-
-ROUTES = json.dumps({"http": [{"name": "a.test", "port": 80}]})
-WEB = make_service("web", labels={EXTENSION_LABEL: ROUTES})
-CADDY = make_service(SERVICE, labels={"com.docker.stack.namespace": STACK})
 
 
 @pytest.mark.parametrize(("day", "found"), [(47, []), (49, ["warning"]), (65, ["error"])])

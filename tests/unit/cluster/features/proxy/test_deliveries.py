@@ -17,8 +17,8 @@ from stack.engine_api.proxy import MAX_PATH_PARTS
 from stack.engine_api.well_known import EXTENSION_LABEL
 from tests.support.manual_clock import ManualClock
 from tests.support.proxy_leader import allocate, leading, run_tasks, running
-from tests.unit.cluster.features.proxy.test_admission import UP, add_nodes, spec
-from tests.unit.cluster.rules.test_refusals import Shop, shop
+from tests.unit.cluster.features.proxy.proxied_projects import UP, add_nodes, spec
+from tests.unit.cluster.rules.shop_project import Shop, shop
 
 __all__ = ["shop"]
 pytestmark = pytest.mark.slow

@@ -16,8 +16,8 @@ from cluster.store.change import Updated
 from cluster.store.formats import format_of
 from stack.engine_api.proxy import HAND_OVER, SERVICE
 from tests.support.builders import counting_ids
-from tests.unit.cluster.features.proxy.test_admission import UP, add_nodes, project
-from tests.unit.cluster.rules.test_refusals import DEPLOY, Shop, shop
+from tests.unit.cluster.features.proxy.proxied_projects import UP, add_nodes, project
+from tests.unit.cluster.rules.shop_project import DEPLOY, Shop, shop
 
 __all__ = ["shop"]
 

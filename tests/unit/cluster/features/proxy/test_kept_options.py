@@ -9,8 +9,8 @@ from cluster.model.service import Service
 from cluster.store.proxy import mounted_secrets
 from stack.engine_api.proxy import SERVICE
 from stack.features.proxy.rules import IMAGE, LETS_ENCRYPT, keeps_silent_streams
-from tests.unit.cluster.features.proxy.test_admission import UP, add_nodes, own_certificate
-from tests.unit.cluster.rules.test_refusals import Shop, shop
+from tests.unit.cluster.features.proxy.proxied_projects import UP, add_nodes, own_certificate
+from tests.unit.cluster.rules.shop_project import Shop, shop
 
 __all__ = ["shop"]
 

@@ -7,7 +7,7 @@ from cluster.model.container import ConfigReference
 from cluster.model.task import ContainerStatus
 from cluster.model.task_state import TaskState
 from tests.support.builders import make_state, make_task
-from tests.unit.cluster.features.proxy.test_certificates import CADDY
+from tests.unit.cluster.features.proxy.proxy_objects import CADDY
 
 
 def test_a_node_that_does_not_end_its_task_gets_no_more_keys() -> None:

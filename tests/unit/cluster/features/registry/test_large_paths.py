@@ -47,7 +47,7 @@ from tests.support.manual_clock import ManualClock
 from tests.support.memory_store import MemoryStore
 from tests.support.remote_engine import Containers, RemoteAccessNode
 from tests.unit.cluster.api.api_client import HeaderClient, cluster_client
-from tests.unit.cluster.features.registry.test_routes import _no_line
+from tests.unit.cluster.features.registry.registry_client import no_line
 
 NOBODY = "127.0.0.1:1"
 PASSWORD = b"PASSWORD=correct horse battery staple"
@@ -142,7 +142,7 @@ async def site(tmp_path: Path) -> AsyncIterator[Site]:
         made.opened,
     ):
         assert made.manager.memory is not None
-        requests = NodeRequests(made.manager.memory, _no_line, counting_ids())
+        requests = NodeRequests(made.manager.memory, no_line, counting_ids())
         made.manager.reached = Containers(requests, made.manager)
         request = {"Name": "ci", "Stacks": ["shop"]}
         made.token = (await made.api("POST", "/stackyard/tokens/create", request))[1]["Token"]

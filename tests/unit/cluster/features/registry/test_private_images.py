@@ -24,7 +24,7 @@ from tests.support.manual_clock import ManualClock
 from tests.support.remote_engine import Containers, RemoteAccessNode
 from tests.unit.cluster.api.api_client import cluster_client
 from tests.unit.cluster.features.registry.images import digest_of, for_platforms, image, named
-from tests.unit.cluster.features.registry.test_routes import BLOBS, DIGEST, Client
+from tests.unit.cluster.features.registry.registry_client import BLOBS, DIGEST, Client
 
 REFUSAL = "has not confirmed that"
 NEEDS_DIGEST = "write the image with its digest"

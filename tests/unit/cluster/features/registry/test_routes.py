@@ -2,7 +2,6 @@
 
 from __future__ import annotations
 
-import json
 from collections.abc import AsyncIterator
 from pathlib import Path
 from typing import Any
@@ -12,35 +11,13 @@ import pytest
 from aiohttp import web
 
 from cluster.dispatcher.node_requests import NodeRequests
-from cluster.model.ids import NodeId
 from stack.engine_api.well_known import NAMESPACE_LABEL
 from tests.compat.memory_node import counting_ids
 from tests.support.manual_clock import ManualClock
 from tests.support.remote_engine import Containers, RemoteAccessNode
-from tests.unit.cluster.api.api_client import SERVICE, HeaderClient, cluster_client
-from tests.unit.cluster.features.registry.images import digest_of, image
-
-DIGEST, BLOBS = image(b"base", b"app")
-
-
-class Client(HeaderClient):
-    async def send(self, digest: str, content: bytes, offset: int = 0) -> Any:
-        """Send a blob from an offset on."""
-        path = f"/stackyard/images/blobs/{digest}?offset={offset}&size={len(content)}"
-        headers = {"Authorization": f"Bearer {self.token}"} if self.token else {}
-        async with self._session.post(
-            f"http://d{path}", data=content[offset:], headers=headers
-        ) as answer:
-            return answer.status, json.loads(await answer.read())
-
-    async def push(self, name: str) -> tuple[int, Any]:
-        """Push the image under a name."""
-        for digest, content in BLOBS.items():
-            assert await self.send(digest, content) == (
-                200,
-                {"Received": len(content), "Complete": True},
-            )
-        return await self("POST", "/stackyard/images/push", {"Name": name, "Digest": DIGEST})
+from tests.unit.cluster.api.api_client import SERVICE, cluster_client
+from tests.unit.cluster.features.registry.images import digest_of
+from tests.unit.cluster.features.registry.registry_client import BLOBS, DIGEST, Client, no_line
 
 
 @pytest.fixture
@@ -54,12 +31,8 @@ async def api(tmp_path: Path, clock: ManualClock) -> AsyncIterator[Client]:
     node.images_dir, node.images_clock = tmp_path / "images", clock
     async with cluster_client(Client, node, clock, tmp_path) as client:
         assert node.memory is not None
-        node.reached = Containers(NodeRequests(node.memory, _no_line, counting_ids()), node)
+        node.reached = Containers(NodeRequests(node.memory, no_line, counting_ids()), node)
         yield client
-
-
-async def _no_line(node_id: NodeId) -> None:
-    raise AssertionError(node_id)
 
 
 async def test_a_pushed_image_is_pinned_by_its_name(api: Client) -> None:

@@ -16,7 +16,7 @@ from stack.engine_api.well_known import NAMESPACE_LABEL
 from tests.compat.memory_node import MemoryNode
 from tests.support.builders import make_node
 from tests.support.manual_clock import ManualClock
-from tests.unit.cluster.api.serving.test_token_access import (
+from tests.unit.cluster.api.serving.token_api import (
     SHOP,
     Client,
     api,

@@ -19,7 +19,7 @@ from stack.engine_api.well_known import NAMESPACE_LABEL
 from tests.compat.memory_node import WORKER_ID, MemoryNode
 from tests.support.builders import make_node
 from tests.unit.cluster.api.api_client import Client
-from tests.unit.cluster.features.volumes.test_path_table import with_token
+from tests.unit.cluster.features.volumes.token_requests import with_token
 from tests.unit.cluster.features.volumes.transfer_lab import Lab, lab  # noqa: F401
 
 

@@ -23,10 +23,10 @@ from cluster.engine.directory_trees import exchange, remove_tree
 from cluster.errors import FailedPrecondition, Unavailable
 from cluster.features.volumes.node.confinement import closed_directory, closed_host, path_of
 from cluster.features.volumes.node.files import disk_usage
-from cluster.features.volumes.node.programs import pack, push, take, unpack
-from cluster.rpc.bounded_stream import BoundedStream
+from cluster.features.volumes.node.programs import pack, unpack
 from stack.engine_api.volume_archive import ArchiveWriter
 from tests.support.volume_trees import digest, fill
+from tests.unit.cluster.features.volumes.rsync_pair import by_rsync
 
 MIB = 1024 * 1024
 
@@ -60,21 +60,6 @@ async def by_tar(source: Path, target: Path) -> None:
         yield await packed(source)
 
     await unpack(target, chunks())
-
-
-async def by_rsync(source: Path, target: Path, *, by_content: bool = False) -> int:
-    forth, back, sizes = BoundedStream(2), BoundedStream(2), []
-
-    async def send(data: bytes) -> None:
-        sizes.append(len(data))
-        await forth.put(data)
-
-    async with asyncio.timeout(60), asyncio.TaskGroup() as group:
-        sending = group.create_task(push(source, back, send, is_quiet=True, by_content=by_content))
-        sending.add_done_callback(lambda _: forth.end())
-        await take(target, forth, back.put, by_content=by_content)
-        back.end()
-    return sum(sizes)
 
 
 def running_tars() -> list[str]:

@@ -38,8 +38,8 @@ from stack.deploy.volume_upload import archive_chunks, local_files
 from stack.engine_api.volume_archive import FIRST_FILL_LABEL
 from stack.engine_api.well_known import NAMESPACE_LABEL
 from tests.unit.cluster.api.api_client import Client
-from tests.unit.cluster.features.volumes.test_path_table import with_token
-from tests.unit.cluster.features.volumes.test_transfers import Lab, running
+from tests.unit.cluster.features.volumes.token_requests import with_token
+from tests.unit.cluster.features.volumes.transfer_lab import Lab, running
 
 pytestmark = pytest.mark.skipif(os.geteuid() != 0, reason="needs root: files of other owners")
 

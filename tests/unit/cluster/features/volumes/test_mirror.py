@@ -20,7 +20,7 @@ from cluster.features.volumes.node.files import disk_usage
 from cluster.features.volumes.node.mirror import Mirror, Patch, apply_patches, can_clone
 from tests.support.random_cases import seeds
 from tests.support.volume_trees import MIB, access_list, digest, fill
-from tests.unit.cluster.features.volumes.test_files import by_rsync
+from tests.unit.cluster.features.volumes.rsync_pair import by_rsync
 
 pytestmark = pytest.mark.skipif(os.geteuid() != 0, reason="needs root: owners and mounts")
 

@@ -21,6 +21,7 @@ from tests.compat.memory_node import MANAGER_ID, WORKER_ID, MemoryNode
 from tests.support.builders import counting_ids, make_cluster, make_node
 from tests.support.memory_store import MemoryStore
 from tests.unit.cluster.api.api_client import Client
+from tests.unit.cluster.features.volumes.token_requests import with_token
 
 ROUTE = "/stackyard/project-paths"
 DATA = {"Path": "data", "Kind": "volume", "Volume": "shop_dir-data", "Mounts": ["db:/data"]}
@@ -42,19 +43,6 @@ async def describe(local_node: MemoryNode, *features: str) -> None:
 @pytest.fixture(autouse=True)
 async def _upgraded(local_node: MemoryNode, manager: Client) -> None:
     await describe(local_node, *FORMAT_FEATURES)
-
-
-async def with_token(manager: Client, *allowed: str) -> Any:
-    wanted = {"Name": "ci", "Stacks": ["shop*"], "Allow": allowed}
-    token = (await manager("POST", "/stackyard/tokens/create", wanted))[1]["Token"]
-
-    async def call(method: str, path: str, body: object = None) -> tuple[int, Any]:
-        headers = {"Authorization": f"Bearer {token}"}
-        request = manager.session.request(method, f"http://d{path}", json=body, headers=headers)
-        async with request as answer:
-            return answer.status, await answer.json()
-
-    return call
 
 
 async def table(call: Any) -> Any:

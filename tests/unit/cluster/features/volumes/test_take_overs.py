@@ -27,7 +27,7 @@ from stack.engine_api.host_paths import DIRECTORY_LABEL
 from stack.engine_api.path_records import PathRecord
 from tests.compat.memory_node import MANAGER_ID
 from tests.unit.cluster.api.api_client import Client
-from tests.unit.cluster.features.volumes.test_path_table import with_token
+from tests.unit.cluster.features.volumes.token_requests import with_token
 from tests.unit.cluster.features.volumes.transfer_lab import Lab, running
 
 pytestmark = pytest.mark.skipif(os.geteuid() != 0, reason="needs root: files of other owners")

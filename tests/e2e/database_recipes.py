@@ -1,0 +1,19 @@
+"""Reads the recipes of docs/databases.md."""
+
+from __future__ import annotations
+
+import re
+from typing import Any
+
+import yaml
+
+from tools.lab.host import ROOT
+
+PASSWORD = "for-the-test"
+
+
+def recipe(title: str) -> Any:
+    page = (ROOT / "docs/databases.md").read_text()
+    found = re.search(rf"^## {title}\n.*?```yaml\n(.*?)```", page, re.MULTILINE | re.DOTALL)
+    assert found, title
+    return yaml.safe_load(found[1])

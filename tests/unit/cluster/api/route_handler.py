@@ -1,0 +1,12 @@
+"""A handler for routes that tests make up."""
+
+from __future__ import annotations
+
+from aiohttp import web
+
+from cluster.api.context import RequestContext
+from cluster.api.request import ApiRequest
+
+
+async def handler(api: RequestContext, request: ApiRequest) -> web.StreamResponse:
+    raise AssertionError((api, request))

@@ -1,0 +1,24 @@
+"""Copies a directory with both ends of the real rsync."""
+
+from __future__ import annotations
+
+import asyncio
+from pathlib import Path
+
+from cluster.features.volumes.node.programs import push, take
+from cluster.rpc.bounded_stream import BoundedStream
+
+
+async def by_rsync(source: Path, target: Path, *, by_content: bool = False) -> int:
+    forth, back, sizes = BoundedStream(2), BoundedStream(2), []
+
+    async def send(data: bytes) -> None:
+        sizes.append(len(data))
+        await forth.put(data)
+
+    async with asyncio.timeout(60), asyncio.TaskGroup() as group:
+        sending = group.create_task(push(source, back, send, is_quiet=True, by_content=by_content))
+        sending.add_done_callback(lambda _: forth.end())
+        await take(target, forth, back.put, by_content=by_content)
+        back.end()
+    return sum(sizes)
