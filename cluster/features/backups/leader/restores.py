@@ -23,7 +23,7 @@ from cluster.features.backups.leader.runs import BackupRuns
 from cluster.features.backups.rules import groups
 from cluster.features.backups.rules.data_rollbacks import Target, parts_of
 from cluster.features.backups.rules.lost_volumes import lost_with, users_of
-from cluster.features.volumes.leader.pipes import TRANSFER_TIMEOUT_S, pipe
+from cluster.features.volumes.leader.pipes import NODE_TIMEOUT_S, TRANSFER_TIMEOUT_S, pipe
 from cluster.features.volumes.leader.transfers import Report, VolumeTransfers
 from cluster.features.volumes.steps import Stage, TransferStep
 from cluster.locality.homes import check_free, home_node, homes_of, set_home
@@ -201,10 +201,10 @@ async def send_backup(
     if backup.is_blockwise:
         large = steps.SendLargeFiles(volume=name, transfer_id=transfer_id, record=backup)
         stage_large = steps.StageLargeFiles(volume=into.volume, transfer_id=transfer_id)
-        await pipe(requests, (keeper, large), (node, stage_large))
+        await pipe(requests, (keeper, large), (node, stage_large), idle_s=NODE_TIMEOUT_S)
     send = steps.SendBackup(volume=name, transfer_id=transfer_id, record=backup)
     stage = Stage(volume=into.volume, transfer_id=transfer_id)
-    await pipe(requests, (keeper, send), (node, stage))
+    await pipe(requests, (keeper, send), (node, stage), idle_s=NODE_TIMEOUT_S)
 
 
 def node_with_data(state: ClusterState, name: str) -> Node | None:

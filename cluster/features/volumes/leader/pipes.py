@@ -48,23 +48,37 @@ class Piped(NamedTuple):
     is_relayed: bool
 
 
-async def pipe(requests: NodeRequests, source: End, target: End, pace: Pace | None = None) -> Piped:
+async def pipe(
+    requests: NodeRequests,
+    source: End,
+    target: End,
+    pace: Pace | None = None,
+    *,
+    idle_s: float = TRANSFER_TIMEOUT_S,
+) -> Piped:
     """Carry out both steps, each with the output of the other as its input.
 
     Raises:
-        ClusterError: a step has failed.
+        ClusterError: a step has failed, or the source has made no progress for `idle_s`.
     """
     size = 0
+    loop = asyncio.get_running_loop()
 
     async def count(more: int) -> None:
         nonlocal size
         size += more
         if pace is not None:
             await pace(more)
+        if not idle_limit.expired():
+            idle_limit.reschedule(loop.time() + idle_s)
 
     source_node, _ = source
     target_node, _ = target
-    async with time_limit(target_node, TRANSFER_TIMEOUT_S):
+    stalled = f"the transfer from {source_node.shown_name} has made no progress for {idle_s:.0f} s"
+    async with (
+        time_limit(target_node, TRANSFER_TIMEOUT_S),
+        unavailable_after(idle_s, stalled) as idle_limit,
+    ):
         if source_node.supports(BACKUPS_FEATURE) and target_node.supports(BACKUPS_FEATURE):
             obstacle = await _directly(requests, source, target, count)
             if not obstacle:

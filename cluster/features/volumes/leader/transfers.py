@@ -51,6 +51,11 @@ CLIENT_TIMEOUT_S: Final = 300.0
 STOP_TIMEOUT_S: Final = 180.0
 """How long tasks may take to stop, beyond their grace period."""
 
+STOPPED_S: Final = 300.0
+STOPPED_PER_PREPARING: Final = 3
+"""The work for which services are stopped may take `STOPPED_S`, plus so many times as long as the
+work before it. That has handled all of the data, so it shows how fast disks and links are."""
+
 REGISTERING_S: Final = 5.0
 """How long a move waits for nodes that have not found a new leader yet."""
 
@@ -111,9 +116,13 @@ class VolumeTransfers:
                 report(f"path {path} is not moved: its service gets what {target_name} has there")
             async with AsyncExitStack() as begun:
                 await self._prepare_nodes(begun, move, transfer_id, is_mirrored=is_mirrored)
+                began_s = self._clock.monotonic_s()
                 await self._copy_while_running(move, transfer_id, is_mirrored=is_mirrored)
                 report("stopping the service")
-                await self._finish(move, transfer_id, report, is_mirrored=is_mirrored)
+                await self._stop_services(move, transfer_id)
+                async with self._limited_outage(began_s):
+                    await self._finish(move, transfer_id, report, is_mirrored=is_mirrored)
+                await self._store.update(lambda tx: _end_move(tx, move, transfer_id))
             for part in move.parts:  # the user's next command must find them there
                 await self.until_reported(move.target, part.name)
             report(f"moved to {target_name}")
@@ -149,10 +158,11 @@ class VolumeTransfers:
                     mirror = steps.KeepMirror(volume=name, transfer_id=transfer_id)
                     await stack.enter_async_context(self._requests.begun(node, mirror))
                 await write(b"")
+                began_s = self._clock.monotonic_s()
                 if pause_s := await self._freeze(node, freeze(pause_s=options.pause_s)):
                     report(f"paused for {pause_s:.2f} s")
                 if is_stopped:
-                    async with held:
+                    async with held, self._limited_outage(began_s):
                         await self._freeze(node, freeze(is_final=True))
                 send = archives(is_mirrored=True)
             else:
@@ -245,6 +255,7 @@ class VolumeTransfers:
         for name in names:
             await self._store.update(partial(claim_home, name=name))
         transfer_id = self._new_id()
+        began_s = self._clock.monotonic_s()
         async with AsyncExitStack() as begun:
             for name, labels in volumes.items():
                 create = steps.Create(volume=name, transfer_id=transfer_id, labels=labels)
@@ -254,10 +265,10 @@ class VolumeTransfers:
                 report("stopping the service")
             async with self.held(names, node, "is being loaded") as hold_id:
                 report("replacing the data")
-                for name in names:
-                    await self._carry_out(
-                        node, steps.PutInPlace(volume=name, transfer_id=transfer_id)
-                    )
+                async with self._limited_outage(began_s):
+                    for name in names:
+                        place = steps.PutInPlace(volume=name, transfer_id=transfer_id)
+                        await self._carry_out(node, place)
 
                 def end(tx: Transaction) -> None:
                     settle(tx)
@@ -335,10 +346,8 @@ class VolumeTransfers:
                 return
             previous_bytes = sent_bytes
 
-    async def _finish(
-        self, move: rules.Move, transfer_id: str, report: Report, *, is_mirrored: bool
-    ) -> None:
-        """Stop the services, copy the rest, and make the target the home of the volumes."""
+    async def _stop_services(self, move: rules.Move, transfer_id: str) -> None:
+        """Stop the tasks that use the volumes, and wait for their end."""
 
         def close(tx: Transaction) -> None:
             _check_whole(tx, move)
@@ -349,6 +358,11 @@ class VolumeTransfers:
         await self._store.update(close)
         for part in move.parts:
             await self._until_unused(part.name, part.source)
+
+    async def _finish(
+        self, move: rules.Move, transfer_id: str, report: Report, *, is_mirrored: bool
+    ) -> None:
+        """Copy the rest, compare it, and put the data in place on the target."""
         report("copying the rest")
         await self._copy_changes(move, transfer_id, is_mirrored=is_mirrored, is_final=True)
         report("comparing")
@@ -363,7 +377,6 @@ class VolumeTransfers:
         for part in move.parts:
             place = steps.PutInPlace(volume=part.name, transfer_id=transfer_id, is_move=True)
             await self._carry_out(move.target, place)
-        await self._store.update(lambda tx: _end_move(tx, move, transfer_id))
 
     async def _copy_changes(
         self, move: rules.Move, transfer_id: str, *, is_mirrored: bool, is_final: bool
@@ -438,6 +451,18 @@ class VolumeTransfers:
 
     async def _carry_out(self, node: Node, step: NodeStep) -> bytes:
         return await self._requests.carry_out(node, step, timeout_s=TRANSFER_TIMEOUT_S)
+
+    @asynccontextmanager
+    async def _limited_outage(self, began_s: float) -> AsyncIterator[None]:
+        """Limit the work for which services are stopped; its preparation began at `began_s`."""
+        preparing_s = self._clock.monotonic_s() - began_s
+        limit_s = STOPPED_S + STOPPED_PER_PREPARING * preparing_s
+        try:
+            async with asyncio.timeout(limit_s):
+                yield
+        except TimeoutError:
+            text = f"the transfer has not ended {limit_s:.0f} s after the services were stopped"
+            raise Unavailable(text, RUN_AGAIN) from None
 
     def _check_can_hold(self, names: Sequence[str], node: Node) -> None:
         """Check that no transfer holds the volumes, and that their tasks may be stopped."""

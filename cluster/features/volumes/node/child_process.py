@@ -74,6 +74,12 @@ class ChildProcess:
         with contextlib.suppress(OSError):
             self._socket.shutdown(socket.SHUT_WR)
 
+    def wake(self) -> None:
+        """Interrupt the waits of the program and its children with a signal that ends none."""
+        if self._process.returncode is None:
+            with contextlib.suppress(ProcessLookupError):
+                os.killpg(self._process.pid, signal.SIGCHLD)
+
     async def wait(self) -> int:
         """Return the exit status."""
         return await in_thread(self._process.wait)

@@ -9,6 +9,7 @@ A `closed_host` is a mount namespace that shows no data of the host but the volu
 This module matches text of tar and rsync.
 """
 
+import asyncio
 import contextlib
 import os
 import re
@@ -54,6 +55,10 @@ _RSYNC_PARTIAL: Final = (23, 24)
 _AS_CLIENT: Final = ("sh", "-c", 'exec "$@" 3<&0 4>&1 </dev/null >&2', "sh")
 _REMOTE_SHELL: Final = "sh -c 'exec 5<&0; cat <&5 >&4 & exec cat <&3'"
 """Together they make the standard input and output of rsync its connection to the server."""
+
+_WAKE_EVERY_S: Final = 1.0
+"""At the end of a transfer, rsync tells its receiving child by a signal to exit. In rsync 3.5, a
+child that gets the signal just before it polls sleeps for a minute, or until the next signal."""
 
 _KEPT_BYTES: Final = 1024 * 1024  # of the messages of a program
 _SHOWN_CHARACTERS: Final = 300  # of those messages, in an error
@@ -183,7 +188,8 @@ async def take(
     target = f"{DIRECTORY / root.relative_to(top)}/"
     limit = [f"--max-size={below_bytes - 1}"] if below_bytes else []
     command = ("rsync", "--server", flags, *_RSYNC, *links, *limit, ".", target)
-    _check_rsync_end(await _run(command, top, received, send, is_writable=True), _RSYNC_PARTIAL)
+    end = await _run(command, top, received, send, is_writable=True, needs_waking=True)
+    _check_rsync_end(end, _RSYNC_PARTIAL)
     await _remove_devices_and_sync(root)
 
 
@@ -208,6 +214,7 @@ async def _run(
     send: Send | None,
     *,
     is_writable: bool,
+    needs_waking: bool = False,
 ) -> _End:
     """Run a program on `root`, with `received` as its input; its output is sent.
 
@@ -228,8 +235,15 @@ async def _run(
 
         async with process:
             feeding = [] if send is None else [_feed(process, received)]
-            status = await run_beside(work(), *feeding)
+            waking = [_keep_awake(process)] if needs_waking else []
+            status = await run_beside(work(), *feeding, *waking)
         return _End(status, os.pread(errors.fileno(), _KEPT_BYTES, 0))
+
+
+async def _keep_awake(process: ChildProcess) -> None:
+    while True:
+        await asyncio.sleep(_WAKE_EVERY_S)
+        process.wake()
 
 
 async def _feed(process: ChildProcess, data: AsyncIterator[bytes] | None) -> None:
