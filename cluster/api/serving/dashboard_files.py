@@ -26,7 +26,7 @@ ROOT: Final = "/ui/"
 SESSION: Final = "/ui/session"
 """The one path below it that is no file (`cluster.api.routes.dashboard`)."""
 
-_DIRECTORY: Final = Path(__file__).parent / "dashboard"
+_DIRECTORY: Final = Path(__file__).parents[1] / "dashboard"
 _TYPES: Final = {
     ".html": "text/html; charset=utf-8",
     ".js": "text/javascript; charset=utf-8",
