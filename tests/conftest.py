@@ -8,7 +8,7 @@ from hypothesis.internal.conjecture import providers
 
 from cluster.daemon.interpreter.old_python import fix_timeouts
 from cluster.daemon.interpreter.process_settings import raise_file_limit
-from tests.support.random_cases import cases, first_seed
+from tools.support.random_cases import cases, first_seed
 
 fix_timeouts()
 raise_file_limit()  # as the daemons do, of which tests run parts; shells begin with 1024

@@ -186,7 +186,8 @@ def test_a_slow_pattern_is_found(text: str, method: str) -> None:
 
 
 def _parameter(file: str) -> object:
-    marks = [pytest.mark.slow] if file in WITH_LONG_PATTERNS else []
+    costly = [pytest.mark.slow, pytest.mark.variant(of="test_patterns_need_linear_time")]
+    marks = costly if file in WITH_LONG_PATTERNS else []
     return pytest.param(file, marks=marks)
 
 

@@ -10,14 +10,14 @@ ROOT = Path(__file__).parents[2]
 PAGE = ROOT / "docs/security.md"
 UNIT = "unit/cluster/"
 
-TRIAL = "e2e/test_trust.py::test_a_party_can_do_what_its_row_says"
+TRIAL = "e2e/access/test_trust.py::test_a_party_can_do_what_its_row_says"
 """Tries each row of the first table; `PARTIES` there has the rows."""
 
 CANNOT = {
     "a manager's disk; for 7 days also that of a former manager": {
         "read a locked manager's state without the unlock key": (
-            f"{UNIT}daemon/test_autolock.py::test_no_secret_is_on_disk_in_plain_text",
-            f"{UNIT}daemon/test_state_archive.py::test_the_kept_state_of_a_locked_manager_stays_locked",
+            f"{UNIT}daemon/membership/test_autolock.py::test_no_secret_is_on_disk_in_plain_text",
+            f"{UNIT}daemon/membership/test_state_archive.py::test_the_kept_state_of_a_locked_manager_stays_locked",
         ),
     },
     "root on a worker, or its certificate": {
@@ -55,17 +55,17 @@ CANNOT = {
     },
     "a deploy token": {
         "touch other stacks": (
-            f"{UNIT}commands/test_token_scope.py::test_a_token_cannot_change_objects_of_others",
-            f"{UNIT}api/test_token_access.py::test_objects_of_other_stacks_are_refused",
+            f"{UNIT}commands/access/test_token_scope.py::test_a_token_cannot_change_objects_of_others",
+            f"{UNIT}api/serving/test_token_access.py::test_objects_of_other_stacks_are_refused",
         ),
         "stop their backups with commands that hang": (
             f"{UNIT}features/backups/test_turns.py::test_hanging_dumps_of_a_token_stop_no_other_backup",
             f"{UNIT}features/backups/test_turns.py::test_hanging_dumps_of_a_token_stop_no_other_off_site_backup",
         ),
         "use their networks, secrets and volumes": (
-            f"{UNIT}commands/test_token_scope.py::test_a_token_cannot_use_secrets_configs_and_networks_of_other_stacks",
-            f"{UNIT}commands/test_token_scope.py::test_a_step_cannot_use_objects_of_other_stacks",
-            f"{UNIT}commands/test_token_scope.py::test_a_token_cannot_mount_a_volume_that_may_belong_to_another_stack",
+            f"{UNIT}commands/access/test_token_scope.py::test_a_token_cannot_use_secrets_configs_and_networks_of_other_stacks",
+            f"{UNIT}commands/access/test_token_scope.py::test_a_step_cannot_use_objects_of_other_stacks",
+            f"{UNIT}commands/access/test_token_scope.py::test_a_token_cannot_mount_a_volume_that_may_belong_to_another_stack",
         ),
         "replace images that they run": (
             f"{UNIT}features/registry/test_routes.py::test_an_image_pushed_by_a_token_is_used_only_by_its_stacks",
@@ -77,13 +77,13 @@ CANNOT = {
             f"{UNIT}features/registry/test_private_images.py::test_a_manifest_names_only_layers_that_the_token_has_sent",
         ),
         "access the hosts": (
-            f"{UNIT}commands/test_token_policy.py::test_a_setting_that_reaches_beyond_the_container_needs_its_permission",
-            f"{UNIT}commands/test_token_policy.py::test_a_member_that_was_not_judged_is_refused",
-            f"{UNIT}api/test_token_access.py::test_only_the_intended_routes_are_open_to_tokens",
+            f"{UNIT}commands/access/test_token_policy.py::test_a_setting_that_reaches_beyond_the_container_needs_its_permission",
+            f"{UNIT}commands/access/test_token_policy.py::test_a_member_that_was_not_judged_is_refused",
+            f"{UNIT}api/serving/test_token_access.py::test_only_the_intended_routes_are_open_to_tokens",
         ),
         "exceed its quotas or fill a manager's memory with requests": (
-            f"{UNIT}api/test_token_access.py::test_repeated_writes_of_a_token_are_limited",
-            f"{UNIT}api/test_token_access.py::test_the_number_of_tasks_of_a_token_is_limited",
+            f"{UNIT}api/serving/test_token_access.py::test_repeated_writes_of_a_token_are_limited",
+            f"{UNIT}api/serving/test_token_access.py::test_the_number_of_tasks_of_a_token_is_limited",
             f"{UNIT}daemon/test_memory_limit.py::test_requests_of_a_deploy_token_do_not_fill_the_memory_of_a_manager",
         ),
     },
@@ -104,12 +104,12 @@ CANNOT = {
     "a web page of another origin, in the browser of an administrator": {
         "see the responses": (TRIAL,),
         "change or stop anything": (
-            f"{UNIT}api/test_foreign_pages.py::test_another_page_cannot_send_requests_with_effects",
-            f"{UNIT}api/test_foreign_pages.py::test_another_page_cannot_create_a_service",
-            f"{UNIT}api/test_foreign_pages.py::test_a_browser_is_refused_under_a_foreign_host_name",
+            f"{UNIT}api/callers/test_foreign_pages.py::test_another_page_cannot_send_requests_with_effects",
+            f"{UNIT}api/callers/test_foreign_pages.py::test_another_page_cannot_create_a_service",
+            f"{UNIT}api/callers/test_foreign_pages.py::test_a_browser_is_refused_under_a_foreign_host_name",
         ),
         "enter containers": (
-            f"{UNIT}api/test_foreign_pages.py::test_another_page_cannot_attach_to_a_container",
+            f"{UNIT}api/callers/test_foreign_pages.py::test_another_page_cannot_attach_to_a_container",
         ),
     },
     "an address of `stackd --metrics http://…`": {
@@ -124,7 +124,7 @@ CANNOT = {
             "integration/network/test_recovery.py::test_containers_on_a_node_without_networks_cannot_send_to_tunnels",
         ),
         "reach their unpublished ports, with few exceptions": (
-            "e2e/test_isolation.py::test_containers_reach_their_own_stack_and_no_other_container",
+            "e2e/networks/test_isolation.py::test_containers_reach_their_own_stack_and_no_other_container",
         ),
         "trick a backup into including files from the host": (
             f"{UNIT}features/volumes/test_files.py::test_nothing_outside_of_a_volume_is_packed_while_a_container_swaps_directories",
@@ -136,17 +136,17 @@ CANNOT = {
             f"{UNIT}rpc/test_server.py::test_a_server_of_another_ca_is_rejected",
         ),
         "read or enter encrypted networks": (
-            "e2e/network/test_encryption.py::test_the_listener_finds_the_canary_of_a_plain_network_and_port_but_not_of_an_encrypted_one",
+            "e2e/networks/test_encryption.py::test_the_listener_finds_the_canary_of_a_plain_network_and_port_but_not_of_an_encrypted_one",
             "integration/network/test_encrypted_networks.py::test_tunnel_packets_from_outside_wireguard_do_not_enter",
         ),
     },
     "TCP 2372, the port for remote tokens, without such a token": {
         "read or change anything, even with a certificate or another token": (
-            f"{UNIT}api/test_token_port.py::test_the_port_serves_nothing_without_a_remote_token",
-            f"{UNIT}api/test_token_port.py::test_the_port_limits_clients_that_have_not_authenticated",
+            f"{UNIT}api/serving/test_token_port.py::test_the_port_serves_nothing_without_a_remote_token",
+            f"{UNIT}api/serving/test_token_port.py::test_the_port_limits_clients_that_have_not_authenticated",
         ),
         "get a token by posing as a manager": (
-            f"{UNIT}api/test_token_port.py::test_a_server_with_another_key_gets_no_request",
+            f"{UNIT}api/serving/test_token_port.py::test_a_server_with_another_key_gets_no_request",
         ),
     },
     "TCP 2377, or the API with `--accept-tokens`, without credentials": {

@@ -4,7 +4,7 @@ from __future__ import annotations
 
 import pytest
 
-from tests.e2e.manual_commands import TYPED
+from tests.e2e.manual.manual_commands import TYPED
 from tests.support.typed_commands import DOCUMENTS, NOT_TYPED, commands
 
 

@@ -29,3 +29,14 @@ def test_no_variant_is_in_the_quick_selection_or_stands_for_a_part_of_the_api() 
     needed = {test.rpartition("::")[2] for test in (*QUICK_TESTS, *TESTS_OF_THE_API)}
     assert WHOLE_VARIANTS
     assert WHOLE_VARIANTS & needed == set()
+
+
+def test_the_checks_that_nothing_can_stand_in_for_are_no_variants() -> None:
+    irreplaceable = {
+        "test_the_history_of_a_fault_schedule_is_linearizable",
+        "test_the_site_returns_with_its_data_when_the_old_server_dies",
+        "test_docker_pys_own_tests_pass",
+        "test_the_same_code_runs_as_with_docker_compose",
+        "test_an_upgrade_outlives_its_leader_stops_at_a_broken_node_and_then_goes_on",
+    }
+    assert irreplaceable <= set(re.findall(DEFINITION, SOURCE)) - WHOLE_VARIANTS

@@ -19,29 +19,29 @@ class Row(NamedTuple):
     test: str
 
 
-_FIELDS = "e2e/test_service_fields.py::test_a_container_has_all_settings_of_its_service"
-_FILES = "e2e/test_secrets.py::test_files_have_owner_and_mode_and_are_only_on_nodes_that_need_them"
-_REFUSED = (
-    "unit/cluster/executor/test_create_payload.py::test_unsupported_settings_are_rejected_by_name"
-)
-_NEWER = "unit/cluster/executor/test_create_payload.py::test_settings_that_need_a_newer_engine_are_rejected_by_older_ones"
+_FIELDS = "e2e/services/test_service_fields.py::test_a_container_has_all_settings_of_its_service"
+_FILES = "e2e/services/test_secrets.py::test_files_have_owner_and_mode_and_are_only_on_nodes_that_need_them"
+_REFUSED = "unit/cluster/executor/payloads/test_create_payload.py::test_unsupported_settings_are_rejected_by_name"
+_NEWER = "unit/cluster/executor/payloads/test_create_payload.py::test_settings_that_need_a_newer_engine_are_rejected_by_older_ones"
 _NOT_THERE = (
     "unit/cluster/commands/test_service_validation.py::test_an_unsupported_setting_is_rejected"
 )
-_MOUNTS = "unit/cluster/executor/test_create_payload.py::test_mounts_of_each_type_are_translated"
-_SECURITY = "unit/cluster/executor/test_create_payload.py::test_security_options_are_set"
+_MOUNTS = (
+    "unit/cluster/executor/payloads/test_create_payload.py::test_mounts_of_each_type_are_translated"
+)
+_SECURITY = "unit/cluster/executor/payloads/test_create_payload.py::test_security_options_are_set"
 _NAMES = "unit/cluster/network/names/test_dns_records.py::test_a_container_finds_the_names_of_all_its_networks"
-_NETS = "e2e/network/test_stack_networks.py"
-_PORTS = "e2e/network/test_published_ports.py"
-_OPTIONS = "e2e/network/test_container_settings.py::test_driver_options_of_a_network_endpoint_reach_the_engine"
+_NETS = "e2e/networks/test_stack_networks.py"
+_PORTS = "e2e/ports/test_published_ports.py"
+_OPTIONS = "e2e/networks/test_container_settings.py::test_driver_options_of_a_network_endpoint_reach_the_engine"
 _JOINED = f"{_NETS}::test_names_resolve_to_tasks_on_all_hosts_in_rotation"
 _OLD_NETWORKS = "unit/cluster/api/payloads/test_services.py::test_top_level_networks_are_moved_into_the_task_template"
 _LIFE = "compat/test_swarm_commands.py::test_a_service_is_created_updated_and_removed"
-_UPDATE = "e2e/test_updates.py::test_an_update_replaces_two_tasks_at_a_time_with_a_delay"
-_ROLLBACK = "e2e/test_updates.py::test_a_failed_update_is_rolled_back_automatically"
-_JOB = "e2e/test_jobs.py::test_a_replicated_job_completes"
-_DELAY = "e2e/test_healing.py::test_an_exited_container_is_replaced_after_the_restart_delay"
-_ATTEMPTS = "e2e/test_healing.py::test_restarts_stop_after_the_maximum_number_of_attempts"
+_UPDATE = "e2e/services/test_updates.py::test_an_update_replaces_two_tasks_at_a_time_with_a_delay"
+_ROLLBACK = "e2e/services/test_updates.py::test_a_failed_update_is_rolled_back_automatically"
+_JOB = "e2e/services/test_jobs.py::test_a_replicated_job_completes"
+_DELAY = "e2e/nodes/test_healing.py::test_an_exited_container_is_replaced_after_the_restart_delay"
+_ATTEMPTS = "e2e/nodes/test_healing.py::test_restarts_stop_after_the_maximum_number_of_attempts"
 _PLATFORMS = "unit/cluster/scheduler/test_filters.py::test_the_platform_must_match"
 _GENERIC = "unit/cluster/scheduler/test_filters.py::test_generic_resources_are_counted_by_kind"
 _OTHER_SPECS = (
@@ -56,10 +56,10 @@ FIELDS: dict[str, Row] = {
     "Name": Row("yes", "", _LIFE),
     "Labels": Row("yes", "", _LIFE),
     "Mode.Replicated": Row("yes", "", _LIFE),
-    "Mode.Global": Row("yes", "", "e2e/test_nodes.py::test_a_global_service_runs_on_every_suitable_node"),
+    "Mode.Global": Row("yes", "", "e2e/nodes/test_nodes.py::test_a_global_service_runs_on_every_suitable_node"),
     "Mode.ReplicatedJob": Row("yes", "", _JOB),
     "Mode.GlobalJob": Row(
-        "yes", "", "e2e/test_jobs.py::test_a_global_job_runs_once_on_every_host"
+        "yes", "", "e2e/services/test_jobs.py::test_a_global_job_runs_once_on_every_host"
     ),
     "UpdateConfig": Row("yes", "", _UPDATE),
     "RollbackConfig": Row("yes", "", _ROLLBACK),
@@ -84,7 +84,7 @@ FIELDS: dict[str, Row] = {
     "TaskTemplate.LogDriver": Row("yes", "", _FIELDS),
     "TaskTemplate.Resources.Limits": Row("yes", "", _FIELDS),
     "TaskTemplate.Resources.Reservations": Row(
-        "yes", "", "e2e/test_nodes.py::test_tasks_wait_until_their_reservations_fit"
+        "yes", "", "e2e/nodes/test_nodes.py::test_tasks_wait_until_their_reservations_fit"
     ),
     "TaskTemplate.Resources.Reservations.GenericResources[]": Row("yes", "", _GENERIC),
     "TaskTemplate.RestartPolicy.Condition": Row("yes", "", _ATTEMPTS),
@@ -94,7 +94,7 @@ FIELDS: dict[str, Row] = {
         "yes", "", "unit/cluster/orchestrator/test_restart_policy.py::test_the_window_ends_with_the_task"
     ),
     "TaskTemplate.Placement.Constraints[]": Row(
-        "yes", "", "e2e/test_nodes.py::test_tasks_are_placed_by_labels_and_constraints"
+        "yes", "", "e2e/nodes/test_nodes.py::test_tasks_are_placed_by_labels_and_constraints"
     ),
     "TaskTemplate.Placement.Preferences[]": Row(
         "yes", "", "unit/cluster/scheduler/test_preferences.py::test_upper_levels_are_balanced_first"
@@ -128,11 +128,11 @@ FIELDS: dict[str, Row] = {
     f"{_MOUNT}.BindOptions.ReadOnlyNonRecursive": Row("yes", _ENGINE.format("1.44"), _NEWER),
     f"{_MOUNT}.VolumeOptions.Subpath": Row("yes", _ENGINE.format("1.45"), _NEWER),
     f"{_MOUNT}.TmpfsOptions.Options[][]": Row(
-        "yes", "", "unit/cluster/executor/test_extension_payload.py::test_options_of_a_tmpfs_go_where_all_engines_take_them"
+        "yes", "", "unit/cluster/executor/payloads/test_extension_payload.py::test_options_of_a_tmpfs_go_where_all_engines_take_them"
     ),
 }  # fmt: skip
 
-_RECORDED = "e2e/test_recorded_commands.py::test_recorded_commands_have_the_same_result"
+_RECORDED = "e2e/clients/test_recorded_commands.py::test_recorded_commands_have_the_same_result"
 _PASSED_ON = "compat/test_engine_passthrough.py::test_version_and_info_show_engine_and_cluster"
 _EVENTS = "compat/test_events.py::test_past_events_of_cluster_and_engine_are_sorted_by_time"
 _OF_FILES = (
@@ -142,13 +142,11 @@ _FILE_UPDATES = (
     "unit/cluster/api/test_requests.py::test_recorded_requests_for_secrets_and_configs_succeed"
 )
 _OF_NETWORKS = "compat/test_swarm_commands.py::test_cluster_networks_are_listed_beside_local_ones"
-_PLAIN = "e2e/network/test_plain_containers.py::test_running_containers_can_be_connected_and_disconnected"
+_PLAIN = "e2e/networks/test_plain_containers.py::test_running_containers_can_be_connected_and_disconnected"
 _OF_NODES = "compat/test_swarm_commands.py::test_nodes_are_listed_and_updated"
-_LOGS = "e2e/test_logs.py::test_lines_of_all_hosts_are_in_one_log"
-_LEAVE = (
-    "e2e/test_membership.py::test_a_manager_leaves_only_with_force_and_its_cluster_can_be_restored"
-)
-_JOIN = "e2e/test_membership.py::test_an_invalid_token_is_refused_and_changes_nothing"
+_LOGS = "e2e/monitoring/test_logs.py::test_lines_of_all_hosts_are_in_one_log"
+_LEAVE = "e2e/nodes/test_membership.py::test_a_manager_leaves_only_with_force_and_its_cluster_can_be_restored"
+_JOIN = "e2e/nodes/test_membership.py::test_an_invalid_token_is_refused_and_changes_nothing"
 
 OPERATIONS: dict[str, str] = {
     "GET /_ping": _PASSED_ON,
@@ -156,7 +154,7 @@ OPERATIONS: dict[str, str] = {
     "GET /version": _PASSED_ON,
     "GET /info": _PASSED_ON,
     "GET /events": _EVENTS,
-    "GET /distribution/{image}/json": "e2e/test_registry.py::test_nodes_pull_with_the_credentials_of_the_service",
+    "GET /distribution/{image}/json": "e2e/images/test_registry.py::test_nodes_pull_with_the_credentials_of_the_service",
     "GET /swarm": _RECORDED,
     "POST /swarm/init": "compat/test_swarm_commands.py::test_init_prints_the_join_command_and_is_refused_twice",
     "POST /swarm/join": _JOIN,
@@ -198,21 +196,19 @@ OPERATIONS: dict[str, str] = {
 }  # fmt: skip
 """The 43 operations of the swarm part of the API, each with a test that carries it out."""
 
-_REVISIONS = "e2e/test_stacks.py::test_each_deployment_is_a_revision_that_can_be_restored"
-_LEASES = "e2e/test_stacks.py::test_an_operator_can_break_the_lock_of_a_deployment"
+_REVISIONS = "e2e/stacks/test_stacks.py::test_each_deployment_is_a_revision_that_can_be_restored"
+_LEASES = "e2e/stacks/test_stacks.py::test_an_operator_can_break_the_lock_of_a_deployment"
 _ALERTS = "unit/cluster/features/alerts/test_routes.py::test_a_receiver_is_added_tested_and_removed_and_its_url_is_never_shown"
-_ELSEWHERE = "e2e/test_offsite_backups.py::test_a_destroyed_cluster_comes_back_on_other_hosts"
-_VOLUME_DATA = "e2e/test_volumes.py::test_a_database_keeps_its_rows_while_its_volume_moves"
+_ELSEWHERE = (
+    "e2e/backups/test_offsite_backups.py::test_a_destroyed_cluster_comes_back_on_other_hosts"
+)
+_VOLUME_DATA = "e2e/volumes/test_volumes.py::test_a_database_keeps_its_rows_while_its_volume_moves"
 _DATA_ROLLBACK = (
     "e2e/managers/test_data_rollback.py::test_one_command_brings_back_the_column_and_the_image"
 )
-_YESTERDAY = "e2e/test_backups.py::test_a_ruined_volume_goes_back_to_yesterday"
-_STAGING = (
-    "e2e/test_restore_to.py::test_staging_gets_files_and_dumps_and_production_notices_nothing"
-)
-_RECOVERY = (
-    "e2e/test_recovery.py::test_a_database_and_files_have_all_writes_from_before_their_backups"
-)
+_YESTERDAY = "e2e/backups/test_backups.py::test_a_ruined_volume_goes_back_to_yesterday"
+_STAGING = "e2e/backups/test_restore_to.py::test_staging_gets_files_and_dumps_and_production_notices_nothing"
+_RECOVERY = "e2e/backups/test_recovery.py::test_a_database_and_files_have_all_writes_from_before_their_backups"
 _PATHS = (
     "unit/cluster/features/volumes/test_routes.py"
     "::test_the_node_of_a_path_is_named_listed_for_its_stack_and_forgotten"
@@ -220,20 +216,22 @@ _PATHS = (
 _VOLUMES = (
     "unit/cluster/features/volumes/test_routes.py::test_volumes_are_listed_filtered_and_forgotten"
 )
-_TOKENS = "unit/cluster/api/test_token_access.py::test_an_invalid_or_removed_token_gets_status_401"
+_TOKENS = "unit/cluster/api/serving/test_token_access.py::test_an_invalid_or_removed_token_gets_status_401"
 _ACTIONS = "unit/cluster/api/test_viewers.py::test_scaling_and_restarting_from_the_dashboard_keep_variables"
 _TOKENS_SHOWN = (
-    "unit/cluster/api/test_token_access.py::test_a_token_is_shown_only_when_it_is_created"
+    "unit/cluster/api/serving/test_token_access.py::test_a_token_is_shown_only_when_it_is_created"
 )
-_CLUSTER_BACKUP = "e2e/test_identity.py::test_a_cluster_is_restored_from_its_backup_on_another_host"
+_CLUSTER_BACKUP = (
+    "e2e/nodes/test_identity.py::test_a_cluster_is_restored_from_its_backup_on_another_host"
+)
 
 _IMAGES = "unit/cluster/features/registry/test_routes.py::test_a_pushed_image_is_pinned_by_its_name"
 _BLOBS = "unit/cluster/features/registry/test_routes.py::test_an_interrupted_push_is_continued"
 
-_REACHED = (
-    "e2e/test_remote_containers.py::test_commands_have_equal_results_on_local_and_remote_tasks"
+_REACHED = "e2e/clients/test_remote_containers.py::test_commands_have_equal_results_on_local_and_remote_tasks"
+_ENTERED = (
+    "e2e/clients/test_remote_containers.py::test_a_terminal_behaves_as_on_the_host_of_the_task"
 )
-_ENTERED = "e2e/test_remote_containers.py::test_a_terminal_behaves_as_on_the_host_of_the_task"
 _NAMED = "unit/cluster/api/routes/test_task_containers.py::test_a_container_of_another_node_has_several_names"
 
 OWN_OPERATIONS: dict[str, str] = {
@@ -252,7 +250,7 @@ OWN_OPERATIONS: dict[str, str] = {
     "POST /containers/{id}/kill": _REACHED,
     "POST /containers/{id}/pause": _REACHED,
     "POST /containers/{id}/unpause": _REACHED,
-    "POST /containers/{id}/port-forward": "e2e/test_port_forward.py::test_psql_and_pg_dump_reach_a_private_database_over_ssh",
+    "POST /containers/{id}/port-forward": "e2e/clients/test_port_forward.py::test_psql_and_pg_dump_reach_a_private_database_over_ssh",
     "POST /containers/{id}/wait": _NAMED,
     "POST /containers/{id}/attach": _NAMED,
     "GET /containers/{id}/attach/ws": _NAMED,
@@ -264,8 +262,8 @@ OWN_OPERATIONS: dict[str, str] = {
     "POST /exec/{id}/resize": _ENTERED,
     "GET /exec/{id}/json": _ENTERED,
     "POST /volumes/prune": "compat/test_older_engine.py::test_named_volumes_are_pruned_only_with_all",
-    "GET /stacks": "unit/cluster/api/test_token_access.py::test_lists_show_only_the_stacks_of_the_token",
-    "GET /stacks/{name}": "e2e/test_stacks.py::test_two_deployments_do_not_interleave",
+    "GET /stacks": "unit/cluster/api/serving/test_token_access.py::test_lists_show_only_the_stacks_of_the_token",
+    "GET /stacks/{name}": "e2e/stacks/test_stacks.py::test_two_deployments_do_not_interleave",
     "GET /stacks/{name}/logs": "unit/cluster/api/test_log_stream.py::test_a_stack_has_one_log",
     "GET /stacks/{name}/revisions": _REVISIONS,
     "GET /stacks/{name}/revisions/{number}": _REVISIONS,
@@ -275,25 +273,25 @@ OWN_OPERATIONS: dict[str, str] = {
     "POST /stacks/{name}/remove": "unit/cluster/api/test_stack_removal.py::test_a_stack_goes_with_one_request_and_its_networks_with_another",
     "POST /stacks/{name}/lease": _LEASES,
     "DELETE /stacks/{name}/lease": _LEASES,
-    "POST /stacks/{name}/preview": "e2e/test_previews.py::test_nothing_remains_of_previews_that_expire_while_their_leader_is_off",
-    "DELETE /stacks/{name}/preview": "e2e/test_previews.py::test_nothing_remains_of_previews_that_expire_while_their_leader_is_off",
+    "POST /stacks/{name}/preview": "e2e/previews/test_previews.py::test_nothing_remains_of_previews_that_expire_while_their_leader_is_off",
+    "DELETE /stacks/{name}/preview": "e2e/previews/test_previews.py::test_nothing_remains_of_previews_that_expire_while_their_leader_is_off",
     "GET /stackyard/tokens": _TOKENS_SHOWN,
     "GET /stackyard/tokens/{id}": _TOKENS_SHOWN,
     "POST /stackyard/tokens/create": _TOKENS_SHOWN,
     "POST /stackyard/tokens/{id}/rotate": _TOKENS,
     "POST /stackyard/tokens/{id}/confirm": (
-        "unit/cluster/api/test_token_access.py"
+        "unit/cluster/api/serving/test_token_access.py"
         "::test_a_disabled_token_is_refused_until_it_is_confirmed"
     ),
     "DELETE /stackyard/tokens/{id}": _TOKENS,
     "GET /stackyard/volumes": _VOLUMES,
     "DELETE /stackyard/volumes/{name}": _VOLUMES,
     "DELETE /stackyard/volumes/{name}/copies": (
-        "e2e/test_backups.py::"
+        "e2e/backups/test_backups.py::"
         "test_backups_begin_with_a_deployment_survive_kills_and_stay_until_they_are_removed"
     ),
     "POST /stackyard/volumes/{name}/backup": (
-        "e2e/test_backups.py::"
+        "e2e/backups/test_backups.py::"
         "test_backups_begin_with_a_deployment_survive_kills_and_stay_until_they_are_removed"
     ),
     "POST /stacks/{name}/backups": _DATA_ROLLBACK,
@@ -307,16 +305,16 @@ OWN_OPERATIONS: dict[str, str] = {
     "GET /stackyard/volumes/{name}/restore-to/{target}": _STAGING,
     "POST /stackyard/volumes/{name}/restore-to/{target}": _STAGING,
     "POST /stacks/{name}/data-from/{source}/try": "unit/cluster/api/test_preview_data_trial.py::test_a_dry_run_checks_the_backups",
-    "POST /stacks/{name}/data-from/{source}": "e2e/test_previews.py::test_a_preview_begins_with_the_backups_of_staging",
+    "POST /stacks/{name}/data-from/{source}": "e2e/previews/test_previews.py::test_a_preview_begins_with_the_backups_of_staging",
     "POST /stackyard/volumes/{name}/use": _VOLUMES,
     "PUT /stackyard/project-paths/{name}": "unit/cluster/features/volumes/test_path_table.py::test_records_are_stored_listed_and_audited_once",
     "POST /stackyard/volumes/{name}/compare": "unit/cluster/features/volumes/test_comparisons.py::test_the_route_says_why_no_node_can_compare",
-    "POST /stackyard/volumes/{name}/take-over": "e2e/test_take_overs.py::test_a_directory_is_a_volume_like_any_other_and_is_never_changed_by_that",
+    "POST /stackyard/volumes/{name}/take-over": "e2e/project_files/test_take_overs.py::test_a_directory_is_a_volume_like_any_other_and_is_never_changed_by_that",
     "POST /stackyard/paths/use": _PATHS,
     "DELETE /stackyard/paths": _PATHS,
     "POST /stackyard/volumes/{name}/move": _VOLUME_DATA,
     "GET /stackyard/volumes/{name}/recovery": _RECOVERY,
-    "POST /stackyard/volumes/{name}/prove": "e2e/test_restore_tests.py::test_a_database_is_verified_on_a_clone_and_a_damaged_file_turns_it_red",
+    "POST /stackyard/volumes/{name}/prove": "e2e/backups/test_restore_tests.py::test_a_database_is_verified_on_a_clone_and_a_damaged_file_turns_it_red",
     "POST /stackyard/volumes/{name}/recover": _RECOVERY,
     "GET /stackyard/volumes/{name}/archive": _VOLUME_DATA,
     "POST /stackyard/volumes/{name}/fill": "unit/cluster/features/volumes/test_first_fills.py::test_the_route_needs_the_lease",
@@ -328,12 +326,12 @@ OWN_OPERATIONS: dict[str, str] = {
     "POST /stackyard/services/{id}/scale": _ACTIONS,
     "POST /stackyard/services/{id}/restart": _ACTIONS,
     "POST /stackyard/tasks/stop-timeout": "unit/cluster/api/test_stop_timeouts.py::test_the_time_reaches_the_node_only_with_the_order_to_stop",
-    "POST /stackyard/images/remove": "e2e/test_compose_options.py::test_pull_chooses_the_image_and_rmi_removes_it",
-    "POST /stackyard/runs": "e2e/test_run.py::test_input_output_options_and_exit_code_are_passed_on",
-    "POST /stackyard/runs/{id}": "e2e/test_run.py::test_input_output_options_and_exit_code_are_passed_on",
-    "DELETE /stackyard/runs/{id}": "e2e/test_run.py::test_input_output_options_and_exit_code_are_passed_on",
-    "POST /stackyard/services/{id}/pull": "e2e/test_registry.py::test_a_cron_job_outlasts_its_login_and_the_health_check_of_its_image",
-    "POST /stackyard/services/{id}/run": "e2e/test_cron_jobs.py::test_jobs_run_at_their_times_and_by_hand_but_never_by_a_deployment",
+    "POST /stackyard/images/remove": "e2e/compose/test_compose_options.py::test_pull_chooses_the_image_and_rmi_removes_it",
+    "POST /stackyard/runs": "e2e/compose/test_run.py::test_input_output_options_and_exit_code_are_passed_on",
+    "POST /stackyard/runs/{id}": "e2e/compose/test_run.py::test_input_output_options_and_exit_code_are_passed_on",
+    "DELETE /stackyard/runs/{id}": "e2e/compose/test_run.py::test_input_output_options_and_exit_code_are_passed_on",
+    "POST /stackyard/services/{id}/pull": "e2e/images/test_registry.py::test_a_cron_job_outlasts_its_login_and_the_health_check_of_its_image",
+    "POST /stackyard/services/{id}/run": "e2e/services/test_cron_jobs.py::test_jobs_run_at_their_times_and_by_hand_but_never_by_a_deployment",
     "POST /stackyard/services/{id}/redeploy": (
         "unit/cluster/api/test_viewers.py::test_a_redeployed_service_gets_the_current_digest_of_its_tag"
     ),
@@ -354,7 +352,7 @@ OWN_OPERATIONS: dict[str, str] = {
     "GET /stackyard/elsewhere/restore-cluster/{id}": _ELSEWHERE,
     "POST /stackyard/elsewhere/resume": _ELSEWHERE,
     "POST /stackyard/elsewhere/save": _ELSEWHERE,
-    "GET /stackyard/networks/{id}/counters": "e2e/network/test_doctor.py::test_counters_of_a_network_come_from_all_its_nodes",
+    "GET /stackyard/networks/{id}/counters": "e2e/networks/test_doctor.py::test_counters_of_a_network_come_from_all_its_nodes",
     "GET /stackyard/images": _IMAGES,
     "GET /stackyard/images/nodes": "unit/cluster/features/registry/test_routes.py::test_only_used_images_survive_a_prune",
     "POST /stackyard/images/push": _IMAGES,
@@ -364,12 +362,12 @@ OWN_OPERATIONS: dict[str, str] = {
     "GET /stackyard/changes": "unit/cluster/api/test_changes.py::test_the_first_response_is_complete_and_later_ones_are_differences",
     "GET /stackyard/usage": "unit/cluster/features/usage/test_routes.py::test_the_newest_samples_are_listed_by_node_and_task",
     "GET /stackyard/usage/history": "unit/cluster/features/usage/test_routes.py::test_a_history_has_a_value_or_null_for_each_time",
-    "GET /stackyard/entry": "e2e/test_proxy.py::test_domains_are_served_and_keep_their_certificates_when_the_proxys_node_is_lost",
+    "GET /stackyard/entry": "e2e/proxy/test_proxy.py::test_domains_are_served_and_keep_their_certificates_when_the_proxys_node_is_lost",
     "POST /stackyard/entry/renew": "integration/test_proxy_orders.py::test_renew_tries_again_at_once_and_replaces_the_key",
-    "GET /stackyard/logs": "e2e/test_kept_logs.py::test_the_first_crash_is_found_once_after_deployments_a_stop_and_a_power_cut",
+    "GET /stackyard/logs": "e2e/monitoring/test_kept_logs.py::test_the_first_crash_is_found_once_after_deployments_a_stop_and_a_power_cut",
     "GET /stackyard/logs/limits": "unit/cluster/features/logs/test_routes.py::test_limits_are_shown_changed_one_by_one_and_audited",
     "POST /stackyard/logs/limits": "unit/cluster/features/logs/test_routes.py::test_limits_are_shown_changed_one_by_one_and_audited",
-    "DELETE /stackyard/logs/stacks/{name}": "e2e/test_kept_logs.py::test_a_token_reads_only_its_present_stack_and_a_deletion_reaches_an_absent_node",
+    "DELETE /stackyard/logs/stacks/{name}": "e2e/monitoring/test_kept_logs.py::test_a_token_reads_only_its_present_stack_and_a_deletion_reaches_an_absent_node",
     "GET /stackyard/alerts": _ALERTS,
     "POST /stackyard/alerts": _ALERTS,
     "DELETE /stackyard/alerts/{name}": _ALERTS,
@@ -378,7 +376,7 @@ OWN_OPERATIONS: dict[str, str] = {
     "GET /stackyard/nodes/{id}/loss": "e2e/managers/test_dashboard.py::test_a_killed_leader_has_the_foretold_effects",
     "GET /stackyard/dependences": "e2e/managers/test_dashboard.py::test_a_killed_leader_has_the_foretold_effects",
     "POST /stackyard/volumes/{name}/offsite-backup": "e2e/managers/test_dashboard.py::test_backups_are_shown_with_their_age_and_taken_by_a_button",
-    "POST /stackyard/tokens/{id}/grant": "unit/cluster/api/test_token_port.py::test_a_token_gets_more_rights_and_keeps_its_text",
-    "POST /stackyard/diagnosis": "e2e/network/test_doctor.py::test_closed_ports_are_found_between_the_affected_nodes",
+    "POST /stackyard/tokens/{id}/grant": "unit/cluster/api/serving/test_token_port.py::test_a_token_gets_more_rights_and_keeps_its_text",
+    "POST /stackyard/diagnosis": "e2e/networks/test_doctor.py::test_closed_ports_are_found_between_the_affected_nodes",
 }  # fmt: skip
 """The other operations that are served here, the project's own among them."""

@@ -17,11 +17,11 @@ import pytest
 from cluster.api.serving.server import ApiServer
 from cluster.runtime.clock import SystemClock
 from tests.compat.memory_node import MemoryNode, counting_ids
-from tests.support.small_image import busybox_archive
 from tools.lab.boot import PRIVATE_DIRECTORIES
 from tools.lab.docker_release import releases, search_path, store_options
 from tools.lab.host import LabError
 from tools.lab.programs import missing_tool
+from tools.support.small_image import busybox_archive
 
 IMAGE = "busybox:latest"
 _START_S = 60

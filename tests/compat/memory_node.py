@@ -97,8 +97,8 @@ from cluster.rpc.messages import AttachRequest, ForwardPart, ForwardRequest, Man
 from cluster.runtime.clock import Clock, SystemClock
 from cluster.store.formats import FORMAT_FEATURES
 from cluster.store.transaction import ClusterStore
-from tests.support.identities import cluster_object
 from tests.support.memory_store import MemoryStore
+from tools.support.identities import cluster_object
 
 MANAGER_ID = NodeId("m" * 25)
 WORKER_ID = NodeId("w" * 25)

@@ -12,14 +12,14 @@ _ORCHESTRATOR = "unit/cluster/orchestrator"
 _SCHEDULER = "unit/cluster/scheduler"
 _COMMANDS = "unit/cluster/commands"
 _CLI = "unit/stack/cli"
-_UPDATES = "e2e/test_updates.py"
-_NODES = "e2e/test_nodes.py"
-_FIELDS = "e2e/test_service_fields.py::test_a_container_has_all_settings_of_its_service"
+_UPDATES = "e2e/services/test_updates.py"
+_NODES = "e2e/nodes/test_nodes.py"
+_FIELDS = "e2e/services/test_service_fields.py::test_a_container_has_all_settings_of_its_service"
 _FILTERS = f"{_SCHEDULER}/test_filters.py"
 _SCHEDULE = f"{_SCHEDULER}/test_schedule.py"
 _ROLES = "e2e/managers/test_manager_roles.py"
-_LOGS = "e2e/test_logs.py"
-_RECORDED = "e2e/test_recorded_commands.py::test_recorded_commands_have_the_same_result"
+_LOGS = "e2e/monitoring/test_logs.py"
+_RECORDED = "e2e/clients/test_recorded_commands.py::test_recorded_commands_have_the_same_result"
 _SERVICE_COMMANDS = f"{_CLI}/test_service_commands.py"
 _ALL_OPTIONS = "compat/test_service_options.py::test_both_clients_create_the_same_service"
 
@@ -31,16 +31,16 @@ def _yes(test: str, note: str = "") -> Row:
 SERVICES = {
     "replicated": _yes("compat/test_swarm_commands.py::test_a_service_is_created_updated_and_removed"),
     "global": _yes(f"{_NODES}::test_a_global_service_runs_on_every_suitable_node"),
-    "replicated-job": _yes("e2e/test_jobs.py::test_a_replicated_job_completes"),
-    "global-job": _yes("e2e/test_jobs.py::test_a_global_job_runs_once_on_every_host"),
+    "replicated-job": _yes("e2e/services/test_jobs.py::test_a_replicated_job_completes"),
+    "global-job": _yes("e2e/services/test_jobs.py::test_a_global_job_runs_once_on_every_host"),
     "environment, mounts, health checks, capabilities, sysctls, ulimits, init, hosts, DNS, log driver, "
     "stop signal and grace, privileges, groups, TTY": _yes(_FIELDS),
     "secrets and configs": _yes(
-        "e2e/test_secrets.py::test_files_have_owner_and_mode_and_are_only_on_nodes_that_need_them"
+        "e2e/services/test_secrets.py::test_files_have_owner_and_mode_and_are_only_on_nodes_that_need_them"
     ),
     "templates such as {{.Task.Slot}}": _yes(_FIELDS),
     "validation with the member's path": _yes(
-        "e2e/test_service_fields.py::test_an_invalid_member_is_rejected_with_its_place"
+        "e2e/services/test_service_fields.py::test_an_invalid_member_is_rejected_with_its_place"
     ),
     "plugins as services": Row(
         "no", "501", "unit/cluster/api/payloads/test_services.py::test_plugin_and_attachment_services_are_rejected"
@@ -93,10 +93,10 @@ HEALING = {
         f"{_ORCHESTRATOR}/test_restart_policy.py::test_the_restart_condition_is_applied"
     ),
     "delay": _yes(
-        "e2e/test_healing.py::test_an_exited_container_is_replaced_after_the_restart_delay"
+        "e2e/nodes/test_healing.py::test_an_exited_container_is_replaced_after_the_restart_delay"
     ),
     "attempts": _yes(
-        "e2e/test_healing.py::test_restarts_stop_after_the_maximum_number_of_attempts"
+        "e2e/nodes/test_healing.py::test_restarts_stop_after_the_maximum_number_of_attempts"
     ),
     "window": _yes(f"{_ORCHESTRATOR}/test_restart_policy.py::test_the_window_ends_with_the_task"),
     "a delay that grows in crash loops": _yes(
@@ -112,7 +112,7 @@ HEALING = {
         "Docker Swarm notices by heartbeats",
     ),
     "a daemon that is stopped as its machine shuts down says goodbye": _yes(
-        "e2e/test_healing.py::test_a_host_that_is_shut_down_is_marked_down_at_once",
+        "e2e/nodes/test_healing.py::test_a_host_that_is_shut_down_is_marked_down_at_once",
         "systemd knows; of a daemon that is stopped alone, as at an upgrade, the containers go on",
     ),
     "limit of the history": _yes(
@@ -135,7 +135,7 @@ SCHEDULER = {
     "plugins: drivers of volumes, networks and logs": _yes(f"{_FILTERS}::test_drivers_of_volumes_and_networks_must_be_installed"),
     "constraints": _yes(f"{_NODES}::test_tasks_are_placed_by_labels_and_constraints"),
     "platform": _yes(f"{_FILTERS}::test_the_platform_must_match"),
-    "ports in mode host": _yes("e2e/test_bad_input.py::test_a_host_port_in_use_is_reported_and_stays_with_its_service"),
+    "ports in mode host": _yes("e2e/ports/test_ports_in_use.py::test_a_host_port_in_use_is_reported_and_stays_with_its_service"),
     "max replicas per node": _yes(f"{_FILTERS}::test_max_replicas_counts_only_tasks_of_the_same_service"),
     "cluster volumes": Row(
         "no", "501", f"{_COMMANDS}/test_service_validation.py::test_an_unsupported_setting_is_rejected"
@@ -162,7 +162,7 @@ SCHEDULER = {
         f"{_SCHEDULER}/test_ranking.py::test_consecutive_groups_see_earlier_placements"
     ),
     "jobs follow drained nodes": _yes(
-        "e2e/test_jobs.py::test_a_job_moves_from_a_drained_node", "not in Docker Swarm"
+        "e2e/services/test_jobs.py::test_a_job_moves_from_a_drained_node", "not in Docker Swarm"
     ),
     "jobs follow new and lost nodes": _yes(_SCENARIO.format("jobs"), "not in Docker Swarm"),
     "rebalancing only when it is asked for": _yes(
@@ -185,7 +185,7 @@ NODES = {
     "drain --wait": _yes(f"{_NODES}::test_tasks_are_rebalanced_only_on_request"),
     "pause": _yes(f"{_NODES}::test_a_paused_node_keeps_its_tasks_and_gets_no_new_ones"),
     "labels": _yes("compat/test_swarm_commands.py::test_nodes_are_listed_and_updated"),
-    "rm": _yes("e2e/test_membership.py::test_a_ready_node_is_removed_only_with_force_and_then_refused"),
+    "rm": _yes("e2e/nodes/test_membership.py::test_a_ready_node_is_removed_only_with_force_and_then_refused"),
     "ps": _yes("compat/test_listing_filters.py::test_both_clients_list_the_same_objects"),
     "constraints hold when labels change": _yes(
         f"{_NODES}::test_tasks_are_placed_by_labels_and_constraints"
@@ -193,7 +193,7 @@ NODES = {
 }  # fmt: skip
 
 FILES = {
-    "stored encrypted": _yes("e2e/test_secrets.py::test_no_secret_is_on_any_disk"),
+    "stored encrypted": _yes("e2e/services/test_secrets.py::test_no_secret_is_on_any_disk"),
     "only on nodes with a task that needs them": _yes(
         "unit/cluster/dispatcher/test_assignments.py::test_a_node_gets_only_the_files_that_its_tasks_need"
     ),
@@ -204,7 +204,8 @@ FILES = {
         f"{_COMMANDS}/test_secrets_configs.py::test_secrets_and_configs_in_use_cannot_be_removed"
     ),
     "templating drivers": _yes(
-        "e2e/test_secrets.py::test_secrets_and_configs_of_a_compose_file_are_mounted", "golang"
+        "e2e/services/test_secrets.py::test_secrets_and_configs_of_a_compose_file_are_mounted",
+        "golang",
     ),
     "templates in the language of Go": Row(
         "partly",
@@ -245,9 +246,9 @@ API = {
     "only writes of specs move versions": _yes(
         "unit/cluster/store/test_transaction.py::test_observations_do_not_change_the_version_for_users"
     ),
-    "logins at registries": _yes("e2e/test_registry.py::test_nodes_pull_with_the_credentials_of_the_service"),
+    "logins at registries": _yes("e2e/images/test_registry.py::test_nodes_pull_with_the_credentials_of_the_service"),
     "digests": _yes(
-        "e2e/test_registry.py::test_a_stack_is_pinned_and_keeps_its_images_without_the_registry",
+        "e2e/images/test_registry.py::test_a_stack_is_pinned_and_keeps_its_images_without_the_registry",
         "asked for by clients; not by the server for those below API 1.30",
     ),
     "API versions 1.24 to 1.52": _yes(
@@ -255,7 +256,7 @@ API = {
     ),
     "TCP with mutual TLS": _yes("compat/test_tcp.py::test_dockers_client_works_over_tls"),
     "plain containers in attachable networks": _yes(
-        "e2e/network/test_plain_containers.py::test_plain_containers_and_services_resolve_each_others_names"
+        "e2e/networks/test_plain_containers.py::test_plain_containers_and_services_resolve_each_others_names"
     ),
     "followers answer like leaders": _yes(
         f"{_ROLES}::test_dockers_client_can_do_everything_through_a_follower"
@@ -271,9 +272,9 @@ COMMAND_LINE = {
     ),
     "service rm": _yes(f"{_SERVICE_COMMANDS}::test_nodes_are_drained_promoted_and_demoted"),
     "node inspect": _yes("compat/test_listing_templates.py::test_both_clients_print_the_same_text"),
-    "node promote and demote": _yes("e2e/test_typed_commands.py::test_the_commands_for_remote_access_roles_recovery_and_removal_of_nodes_work"),
+    "node promote and demote": _yes("e2e/manual/test_typed_commands.py::test_the_commands_for_remote_access_roles_recovery_and_removal_of_nodes_work"),
     "node ps": _yes("compat/test_listing_filters.py::test_both_clients_list_the_same_objects"),
-    "node rm": _yes("e2e/test_membership.py::test_a_ready_node_is_removed_only_with_force_and_then_refused"),
+    "node rm": _yes("e2e/nodes/test_membership.py::test_a_ready_node_is_removed_only_with_force_and_then_refused"),
     "node rebalance": _yes(f"{_SERVICE_COMMANDS}::test_tasks_are_rebalanced"),
     "secret ls, create, inspect, rm": _yes(
         f"{_CLI}/test_secrets_and_configs.py::test_secrets_and_configs_are_created_listed_and_removed"

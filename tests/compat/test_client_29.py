@@ -29,9 +29,9 @@ from cluster.model.ids import NodeId, TaskId
 from cluster.model.meta import Meta
 from tests.compat.conftest import DockerCli
 from tests.compat.memory_node import MemoryNode, counting_ids
-from tests.support.builders import make_network, make_node, make_service, make_state, make_task
 from tests.support.manual_clock import ManualClock
 from tests.unit.cluster.api.golden_files import golden
+from tools.support.builders import make_network, make_node, make_service, make_state, make_task
 
 Case = Mapping[str, Any]
 CASES: list[Case] = json.loads((Path(__file__).parent / "traces/client-29.json").read_text())

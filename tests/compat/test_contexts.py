@@ -19,9 +19,9 @@ from typing import Any
 
 import pytest
 
-from tests.support.certificates import TestAuthority
 from tests.support.docker_contexts import use_context, write_context
 from tools.lab.host import ROOT
+from tools.support.certificates import TestAuthority
 
 pytestmark = pytest.mark.integration
 

@@ -18,7 +18,7 @@ from cluster.orchestrator.rollout_outcome import service_facts
 from stack.deploy.progress import progress_of, update_id
 from stack.engine.payloads import Service as ShownService
 from stack.engine.payloads import Task as ShownTask
-from tests.support.builders import make_service, make_state, make_task, seconds
+from tools.support.builders import make_service, make_state, make_task, seconds
 
 ROLLOUT = Rollout(revision=2, former=1, began_at=seconds(10), timeout_ns=60, stable_ns=0)
 ONCE = RestartPolicy(condition="on-failure", max_attempts=2)

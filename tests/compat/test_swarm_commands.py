@@ -14,8 +14,8 @@ from cluster.model.task_state import TaskState
 from tests.compat.conftest import IMAGE, DockerCli
 from tests.compat.memory_node import MANAGER_ID, WORKER_ID, MemoryNode, node
 from tests.compat.running_tasks import run_tasks
-from tests.support.identities import root_ca
 from tests.support.memory_store import MemoryStore
+from tools.support.identities import root_ca
 
 pytestmark = pytest.mark.integration
 

@@ -19,9 +19,9 @@ from cluster.api.transport.tls_protocol import server_context
 from cluster.runtime.clock import SystemClock
 from tests.compat.conftest import IMAGE, DockerCli
 from tests.compat.memory_node import MemoryNode, counting_ids
-from tests.support.certificates import TestAuthority
 from tests.unit.cluster.api.documented_certificates import make_as_documented
 from tools.lab.host import ROOT
+from tools.support.certificates import TestAuthority
 
 pytestmark = pytest.mark.integration
 

@@ -1,4 +1,4 @@
-"""Three hosts with one cluster for all end-to-end tests of a run, reset before each test."""
+"""Three hosts with one cluster for all end-to-end tests of a part, reset before each test."""
 
 from __future__ import annotations
 
@@ -10,7 +10,7 @@ from pathlib import Path
 
 import pytest
 
-from tools.lab.cluster import HOSTS, Cluster, three_hosts
+from tools.lab.cluster import Cluster, three_hosts
 from tools.lab.warm_commands import WarmCommands
 
 Measure = Callable[[str], AbstractContextManager[None]]
@@ -59,14 +59,9 @@ def hosts() -> Iterator[Cluster]:
 
 @pytest.fixture
 def cluster(hosts: Cluster) -> Cluster:
-    """The cluster of the manager h1 and the workers h2 and h3, all ready, without services."""
+    """The cluster of the manager h1 and the workers h2 and h3, all ready, without services and data."""
     hosts.restore()
-    for host in HOSTS:  # services go where their volumes are
-        for found in hosts.lab.engine(host, "GET", "/volumes")["Volumes"] or ():
-            data = hosts.lab.path_in(host, found["Mountpoint"] or "/none")
-            if data.is_symlink():  # the engine removes no volume that has taken over a directory
-                data.unlink()
-            hosts.lab.engine(host, "DELETE", f"/volumes/{found['Name']}")
+    hosts.remove_data()
     return hosts
 
 

@@ -19,7 +19,7 @@ from cluster.model.ids import ClusterId
 from cluster.model.task import Task
 from cluster.rpc.messages import AssignmentsMessage
 from cluster.runtime.clock import SystemClock
-from tests.support.local_states import local_state
+from tools.support.local_states import local_state
 
 
 async def main(socket: Path, directory: Path, task: Task) -> None:

@@ -27,8 +27,8 @@ from cluster.model.task_state import TaskState
 from cluster.rpc.messages import AssignmentsMessage
 from cluster.runtime.clock import SystemClock
 from tests.integration.conftest import RealEngine
-from tests.support.fake_networks import no_networks
-from tests.support.local_states import local_state
+from tools.support.fake_networks import no_networks
+from tools.support.local_states import local_state
 
 MARKS = [
     pytest.mark.timeout(300),

@@ -21,16 +21,16 @@ from cluster.features.proxy.feature import PROXY
 from cluster.features.proxy.issuer import Issuer
 from cluster.features.proxy.node import WriteFiles, write_files
 from stack.engine_api.proxy import DIRECTORY, SERVICE
-from tests.support.builders import counting_ids
-from tests.support.free_port import free_port
 from tests.support.manual_clock import ManualClock
-from tests.support.proxy_lab import pebble_command, pebble_counts
 from tests.support.proxy_leader import allocate
 from tests.unit.cluster.features.proxy.proxied_projects import UP, add_nodes
 from tests.unit.cluster.rules.shop_project import DEPLOY, Shop
 from tools.lab.cluster import wait_for
 from tools.lab.host import run
 from tools.lab.programs import tool
+from tools.support.builders import counting_ids
+from tools.support.free_port import free_port
+from tools.workloads.proxy_lab import pebble_command, pebble_counts
 
 HERE, BALANCER = "127.0.0.1", "127.0.0.2"
 CERTIFICATE = ("-o/dev/null", "-w%{certs}")

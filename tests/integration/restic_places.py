@@ -13,11 +13,11 @@ import pytest
 from cluster.executor.fills.record_places import ATTRIBUTE
 from cluster.model.offsite import Destination, OffsiteSnapshot
 from cluster.model.units import SECOND_NS, Timestamp
-from tests.support.certificates import TestAuthority
-from tests.support.free_port import free_port
 from tests.support.restic_keys import create_repository
 from tools.lab.cluster import wait_for
 from tools.lab.programs import tool
+from tools.support.certificates import TestAuthority
+from tools.support.free_port import free_port
 
 PASSWORD = "a password of some length"
 

@@ -17,10 +17,10 @@ from cluster.api.transport.tcp_endpoint import TcpEndpoint
 from stack.engine.connection import Connection
 from stack.engine.dashboard_relay import DashboardRelay
 from stack.engine.endpoint import Endpoint
-from tests.support.browser import chromium
 from tests.support.remote_engine import remote_engine
 from tests.unit.cluster.api.callers.dashboard_browser import Browser
 from tests.unit.cluster.api.token_endpoint import accepting_tokens
+from tools.support.browser import chromium
 
 if TYPE_CHECKING:
     from playwright.sync_api import Response

@@ -28,8 +28,8 @@ from tests.integration.nodes import (
     ended,
     until,
 )
-from tests.support.local_states import local_state
 from tools.lab.host import ROOT
+from tools.support.local_states import local_state
 
 pytestmark = MARKS
 

@@ -11,12 +11,12 @@ from pathlib import Path
 
 import pytest
 
-from tests.support.browser import chromium, opened
-from tests.support.free_port import free_port
 from tools.lab.cluster import wait_for
 from tools.lab.host import CGROUPS, NETNS, ROOT, LabError, members, run, running, start_time
 from tools.lab.lab import Lab
 from tools.lab.switch import SUBNET6
+from tools.support.browser import chromium, opened
+from tools.support.free_port import free_port
 
 GET = "import sys, urllib.request as u; print(u.urlopen(sys.argv[1], timeout=5).read().decode())"
 

@@ -75,7 +75,7 @@ def test_a_host_keeps_its_engine_over_power_off_and_in_other_processes(lab: Lab)
     assert has_containerd_store(lab, 1)
 
 
-@pytest.mark.variant(of="test_tasks_return_after_an_upgrade_and_a_rollback_of_the_engine")
+@pytest.mark.variant(of="test_tasks_of_a_worker_whose_engine_was_killed_are_replaced")
 def test_an_engine_keeps_its_images_over_an_upgrade_and_a_rollback(lab: Lab) -> None:
     old = version(lab, 2)
     images = lab.engine(2, "GET", "/images/json")

@@ -9,6 +9,7 @@ import tomllib
 from importlib.metadata import version
 from pathlib import Path
 
+import pytest
 from packaging.requirements import Requirement
 from packaging.version import Version
 
@@ -44,6 +45,7 @@ def lowest_bounds() -> dict[str, Version]:
     }
 
 
+@pytest.mark.variant(of="test_the_archive_runs_in_any_directory_whatever_python_the_user_has")
 def test_the_lowest_allowed_releases_work(tmp_path: Path) -> None:
     bounds = lowest_bounds()
     environment = {**os.environ, "PYTHONPATH": str(tmp_path / "packages")}

@@ -40,9 +40,9 @@ from tests.integration.restic_places import (
     small_disk,
     snapshot,
 )
-from tests.support.free_port import free_port
 from tests.support.restic_keys import create_repository, encrypted
-from tests.support.ssh_server import ssh_server
+from tools.support.free_port import free_port
+from tools.support.ssh_server import ssh_server
 
 __all__ = ["bucket", "data", "restic_on_path", "small_disk"]
 

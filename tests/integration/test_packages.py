@@ -17,9 +17,9 @@ from cluster.store.formats import NEWEST_FORMAT
 from stack.hosts.building.interpreter import INTERPRETER_LOCK
 from stack.hosts.building.own_code import running_code
 from stack.version import package_version
-from tests.support.packages import WHOLE_PACKAGE, release_archive, release_deb
 from tools.lab.host import ROOT
 from tools.lab.systemd_host import SYSTEMD, SystemdHost
+from tools.support.packages import LAST_RELEASE, WHOLE_PACKAGE, release_archive, release_deb
 
 pytestmark = pytest.mark.timeout(1800)  # the first one builds the packages
 
@@ -121,7 +121,7 @@ def test_dpkg_sorts_versions_as_pip_does() -> None:
 
 @pytest.fixture
 def host() -> Iterator[SystemdHost]:
-    release_deb(), release_deb("f05db087")  # the host sees what is there when it starts
+    release_deb(), release_deb(LAST_RELEASE)  # the host sees what is there when it starts
     with (
         tempfile.TemporaryDirectory(prefix="sy-sd-", dir="/var/tmp") as directory,
         SystemdHost(Path(directory)) as started,
@@ -142,7 +142,7 @@ def test_the_deb_is_installed_upgraded_removed_and_purged(host: SystemdHost) -> 
         return host.run("stack", "node", "ls", "--quiet").stdout.split()
 
     before = host.run("sh", "-c", FILES).stdout
-    older = release_deb("f05db087")  # the length of the ID in its version depends on the clone
+    older = release_deb(LAST_RELEASE)
     assert f"stackd {older.name.split('_')[1]} is running" in dpkg("--install", older)
     host.run("stackd", "install", "--log-level", "debug")
     host.run("stack", "cluster", "init")

@@ -19,12 +19,12 @@ from tests.integration.proxy_site import (
     received,
     site,
 )
-from tests.support.builders import make_task_spec
-from tests.support.free_port import free_port
-from tests.support.proxy_lab import pebble_command
 from tests.unit.cluster.rules.shop_project import shop
 from tools.lab.host import run
 from tools.lab.programs import tool
+from tools.support.builders import make_task_spec
+from tools.support.free_port import free_port
+from tools.workloads.proxy_lab import pebble_command
 
 __all__ = ["shop", "site"]
 

@@ -19,11 +19,11 @@ from cluster.features.proxy.renewal_info import RenewalInfo
 from cluster.model.units import SECOND_NS
 from stack.features.proxy import probe
 from tests.integration.proxy_site import CERTIFICATE, HERE, HOUR_S, Site, site
-from tests.support.free_port import free_port
 from tests.support.manual_clock import ManualClock
 from tests.support.proxy_leader import leading, run_tasks
 from tests.unit.cluster.features.proxy.proxied_projects import UP, own_certificate
 from tests.unit.cluster.rules.shop_project import shop
+from tools.support.free_port import free_port
 
 __all__ = ["shop", "site"]
 

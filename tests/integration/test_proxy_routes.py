@@ -10,10 +10,10 @@ import pytest
 
 from cluster.features.proxy import storage
 from tests.integration.proxy_site import CERTIFICATE, HERE, Site, received, site
-from tests.support.free_port import free_port
 from tests.unit.cluster.features.proxy.proxied_projects import own_certificate
 from tests.unit.cluster.rules.shop_project import shop
 from tools.lab.cluster import wait_for
+from tools.support.free_port import free_port
 
 __all__ = ["shop", "site"]
 

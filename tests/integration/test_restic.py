@@ -25,11 +25,11 @@ from tests.integration.restic_places import (
     small_disk,
     snapshot,
 )
-from tests.support.certificates import TestAuthority
-from tests.support.free_port import free_port
 from tests.support.restic_keys import cheapen_key, create_repository
-from tests.support.ssh_server import ssh_server
 from tools.lab.programs import tool
+from tools.support.certificates import TestAuthority
+from tools.support.free_port import free_port
+from tools.support.ssh_server import ssh_server
 
 __all__ = ["bucket", "data", "restic_on_path", "small_disk"]
 

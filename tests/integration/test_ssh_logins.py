@@ -13,8 +13,8 @@ import pytest
 
 from stack.cli.main import run
 from stack.engine.client import EngineClient
-from tests.support.ssh_server import ssh_server
 from tests.unit.stack.engine_server import EngineServer, Json, serving
+from tools.support.ssh_server import ssh_server
 
 IMAGES = 8
 

@@ -81,10 +81,10 @@ from tests.simulation.data_hosts import Host
 from tests.simulation.data_ledger import Content, Ledger
 from tests.simulation.data_programs import Writer
 from tests.simulation.data_requests import HostRequests
-from tests.support.builders import make_node
-from tests.support.identities import cluster_object
 from tests.support.memory_store import MemoryStore
 from tests.support.virtual_time import VirtualClock
+from tools.support.builders import make_node
+from tools.support.identities import cluster_object
 
 DOWN_AFTER_S = 4.0
 PATIENCE_S = 900.0

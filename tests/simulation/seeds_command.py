@@ -28,18 +28,11 @@ from tests.simulation.data_simulation import DataSimulation, story_of
 from tests.simulation.raft_simulation import TICKS_IN_AN_HOUR, Simulation
 from tests.simulation.storage_simulation import StorageSimulation
 from tests.simulation.store_simulation import StoreSimulation
+from tools.support.random_cases import seed_range
 
 STEPS = 600
 FAMILIES = ("group", "members", "storage", "store", "data", "previews")
 SILENT = logging.CRITICAL
-
-
-def seeds(text: str) -> range:
-    first, dots, last = text.partition("..")
-    try:
-        return range(int(first), int(last if dots else first) + 1)
-    except ValueError:
-        raise argparse.ArgumentTypeError(f"{text!r}: a seed, or a range like 0..9999") from None
 
 
 def run(seed: int, family: str, steps: int, hours: float) -> tuple[str, Counter[str]]:
@@ -87,7 +80,9 @@ def main() -> int:
     parser = argparse.ArgumentParser(
         description=__doc__, formatter_class=argparse.RawTextHelpFormatter
     )
-    parser.add_argument("--seeds", type=seeds, required=True, metavar="A..B", help="both included")
+    parser.add_argument(
+        "--seeds", type=seed_range, required=True, metavar="A..B", help="both included"
+    )
     parser.add_argument(
         "--group", action="store_true", help="only groups whose members mostly stay"
     )

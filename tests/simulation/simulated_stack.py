@@ -22,8 +22,8 @@ from cluster.model.stack import Rollout
 from cluster.model.units import SECOND_NS
 from cluster.store.transaction import Transaction
 from stack.engine_api.well_known import NAMESPACE_LABEL
-from tests.support.builders import make_cluster, make_node, make_service
 from tests.support.cluster_model import Behaviour, ClusterModel
+from tools.support.builders import make_cluster, make_node, make_service
 
 LABELS = {NAMESPACE_LABEL: "shop"}
 TIMEOUT_S, STABLE_S = 60, 5

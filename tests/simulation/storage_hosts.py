@@ -16,9 +16,9 @@ from cluster.model.task import Task
 from cluster.model.task_state import TaskState
 from cluster.store.transaction import Transaction
 from stack.engine_api.well_known import EXTENSION_LABEL
-from tests.support.builders import make_cluster, make_task
 from tests.support.cluster_model import Behaviour, ClusterModel
 from tests.support.storage_cases import bind, host, volume
+from tools.support.builders import make_cluster, make_task
 
 S = TaskState
 START_FIRST = UpdateConfig(order="start-first")

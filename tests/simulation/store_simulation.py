@@ -45,9 +45,9 @@ from cluster.runtime.task_group import TaskGroup
 from cluster.store.codec import decode_snapshot, encode_snapshot
 from cluster.store.state import ClusterState
 from cluster.store.transaction import Transaction
-from tests.support.linearizability import Operation, Value, check
 from tests.support.simulated_disk import Died, SimulatedDisk, simulated_disks
 from tests.support.virtual_time import VirtualClock, VirtualLoop, jump
+from tools.support.linearizability import Operation, Value, check
 
 TICK_S = 0.1
 LABEL = "value"

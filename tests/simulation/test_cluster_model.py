@@ -12,13 +12,13 @@ from cluster.model.service import ReplicatedMode, RestartPolicy, ServiceMode, Up
 from cluster.model.task import Task
 from cluster.model.task_state import TaskState
 from cluster.model.units import SECOND_NS
-from tests.support.builders import make_cluster, make_node, make_service
 from tests.support.cluster_model import (
     Behaviour,
     ClusterModel,
     host_ports_are_used_once,
     one_task_runs_per_slot,
 )
+from tools.support.builders import make_cluster, make_node, make_service
 
 
 def three_nodes(*objects, **kwargs) -> ClusterModel:

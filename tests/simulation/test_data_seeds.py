@@ -36,7 +36,7 @@ from tests.simulation.data_ledger import (
 )
 from tests.simulation.data_scenarios import Scenario, Step, scenario_of
 from tests.simulation.data_simulation import DataSimulation, failure_of, story_of
-from tests.support.random_cases import cases, seeds, slow_after
+from tools.support.random_cases import cases, seeds, slow_after
 
 FEW_SEEDS = 10
 SEEDS = cases(1000)

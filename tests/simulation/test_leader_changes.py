@@ -17,9 +17,9 @@ from cluster.model.service import (
 )
 from cluster.model.task import Task
 from cluster.model.units import SECOND_NS
-from tests.support.builders import make_cluster, make_node, make_service
 from tests.support.cluster_model import Behaviour, ClusterModel, one_task_runs_per_slot
-from tests.support.random_cases import cases, seeds, slow_after
+from tools.support.builders import make_cluster, make_node, make_service
+from tools.support.random_cases import cases, seeds, slow_after
 
 BEHAVIOURS = {
     "bad": Behaviour(crash_after_s=0.3),

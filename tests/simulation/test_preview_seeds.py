@@ -15,7 +15,7 @@ from tests.simulation.data_ledger import Violation
 from tests.simulation.data_owners import EARLY_REMOVAL, HALF_FILLED, OTHERS_DATA, SHARED_DATA
 from tests.simulation.data_previews import PreviewSimulation, preview_scenario_of
 from tests.simulation.data_simulation import failure_of, story_of
-from tests.support.random_cases import cases, seeds, slow_after
+from tools.support.random_cases import cases, seeds, slow_after
 
 FEW_SEEDS = 3
 SEEDS = cases(30)

@@ -16,7 +16,7 @@ from cluster.raft.state import RaftState
 from tests.scenarios.raft.raft_world import RaftWorld
 from tests.simulation.raft_simulation import TICKS_IN_AN_HOUR, Simulation
 from tests.support.datadriven import run_file
-from tests.support.random_cases import cases, seeds
+from tools.support.random_cases import cases, seeds
 
 SEEDS = cases(150)
 STEPS = 1500

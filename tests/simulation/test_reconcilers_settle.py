@@ -32,7 +32,13 @@ from cluster.model.task_state import TaskState
 from cluster.store.change import StoredObject
 from cluster.store.state import ClusterState
 from cluster.store.transaction import Transaction
-from tests.support.builders import (
+from tests.support.cluster_model import (
+    Behaviour,
+    ClusterModel,
+    check_writes,
+    one_task_runs_per_slot,
+)
+from tools.support.builders import (
     CPU,
     counting_ids,
     make_cluster,
@@ -43,13 +49,7 @@ from tests.support.builders import (
     make_task_spec,
     seconds,
 )
-from tests.support.cluster_model import (
-    Behaviour,
-    ClusterModel,
-    check_writes,
-    one_task_runs_per_slot,
-)
-from tests.support.random_cases import cases
+from tools.support.random_cases import cases
 
 NOW = 1000
 NODES = ("a", "b", "c")

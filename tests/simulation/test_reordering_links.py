@@ -6,7 +6,7 @@ from collections import Counter
 from cluster.raft.messages import AppendEntries, Message
 from tests.simulation.raft_member import Node
 from tests.simulation.raft_simulation import Simulation
-from tests.support.random_cases import seeds
+from tools.support.random_cases import seeds
 
 BATCH = 20
 LARGEST_FACTOR = 5

@@ -19,8 +19,8 @@ from cluster.model.service import (
 )
 from cluster.model.task_state import TaskState
 from cluster.model.volume import VolumeHold, VolumeHome
-from tests.support.builders import make_cluster, make_node, make_service
 from tests.support.cluster_model import Behaviour, ClusterModel, one_task_runs_per_slot
+from tools.support.builders import make_cluster, make_node, make_service
 
 DAY_S = 24 * 3600
 ON_A = ["node.id==a"]

@@ -15,8 +15,8 @@ from cluster.model.network import NetworkSpec
 from cluster.model.secrets_configs import SecretSpec
 from stack.deploy.way_back import _before_failures
 from tests.simulation.simulated_stack import LABELS, Stack
-from tests.support.builders import make_network, make_service
-from tests.support.random_cases import seeds, slow_after
+from tools.support.builders import make_network, make_service
+from tools.support.random_cases import seeds, slow_after
 
 GOOD = ("good:1", "good:2", "good:3", "once")
 BAD = ("crashing", "missing", "slow", "unplaceable")

@@ -22,9 +22,9 @@ from cluster.model.units import SECOND_NS, Timestamp
 from cluster.store.formats import format_of
 from cluster.store.transaction import Transaction
 from stack.engine_api.well_known import EXTENSION_LABEL, INTERIM_STOP_LABEL, STOPPED_LABEL
-from tests.support.builders import make_cluster, make_node, make_service
 from tests.support.cluster_model import Behaviour, ClusterModel
-from tests.support.random_cases import cases, seeds, slow_after
+from tools.support.builders import make_cluster, make_node, make_service
+from tools.support.random_cases import cases, seeds, slow_after
 
 ONCE = RestartPolicy(condition="none")
 BEHAVIOURS = {

@@ -21,9 +21,9 @@ from cluster.model.units import SECOND_NS
 from cluster.orchestrator.affected_services import SlotKeys
 from stack.engine_api.extensions import PreStartStep
 from stack.engine_api.well_known import EXTENSION_LABEL
-from tests.support.builders import counting_ids, make_cluster, make_node, make_service
 from tests.support.cluster_model import Behaviour, ClusterModel
-from tests.support.random_cases import cases, seeds
+from tools.support.builders import counting_ids, make_cluster, make_node, make_service
+from tools.support.random_cases import cases, seeds
 
 SEEDS_OF_FORMER_BUGS = (223, 272, 356, 360, 423, 543, 546, 596, 634, 1088, 1792, 1888)
 BEHAVIOURS = {

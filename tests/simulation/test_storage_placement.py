@@ -23,9 +23,9 @@ from stack.engine_api.extensions import PreStartStep
 from stack.engine_api.host_paths import same_paths_labels
 from stack.engine_api.well_known import SCRATCH
 from tests.simulation.storage_hosts import DATA, START_FIRST, Hosts, after, one_writer
-from tests.support.builders import GIB, make_node
 from tests.support.cluster_model import ClusterModel
 from tests.support.storage_cases import NFS, bind, host, mounting, shared, tmpfs, volume
+from tools.support.builders import GIB, make_node
 
 
 def manager(node: Node) -> Node:

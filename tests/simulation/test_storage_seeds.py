@@ -11,7 +11,7 @@ from cluster.replication import storage, wal
 from cluster.replication.log_content import LogContent
 from cluster.replication.segment import SegmentReader
 from tests.simulation.storage_simulation import StorageSimulation
-from tests.support.random_cases import cases, seeds
+from tools.support.random_cases import cases, seeds
 
 SEEDS = cases(300)
 BUDGET = 400

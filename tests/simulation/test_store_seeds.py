@@ -12,7 +12,7 @@ from cluster.raft.ready import SoftState
 from cluster.replication.driver import Driver
 from cluster.replication.replicated_store import ReplicatedStore
 from tests.simulation.store_simulation import SimulatedStorage, StoreSimulation
-from tests.support.random_cases import cases, seeds
+from tools.support.random_cases import cases, seeds
 
 SEEDS = cases(60)
 

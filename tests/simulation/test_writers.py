@@ -12,9 +12,9 @@ from cluster.daemon.feature_list import FEATURES
 from cluster.daemon.roles.leader_duties import all_reconcilers
 from cluster.scheduler.schedule import Scheduler
 from cluster.store.change import ChangePlan, StoredObject
-from tests.support.builders import make_service, make_state, make_task
 from tests.support.cluster_model import check_writes
 from tests.support.shared_members import SHARED_MEMBERS
+from tools.support.builders import make_service, make_state, make_task
 
 
 @pytest.mark.with_features

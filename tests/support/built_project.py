@@ -5,8 +5,8 @@ from __future__ import annotations
 from pathlib import Path
 from subprocess import CompletedProcess
 
-from tests.support.small_image import SMALL
 from tools.lab.cluster import COMMAND_LIMIT_S, MANAGER, Cluster
+from tools.support.small_image import SMALL
 
 BROKEN = "broken"
 """The code with which the service exits at its start."""

@@ -35,7 +35,7 @@ from cluster.store.change import Change, ChangePlan, Created, Deleted, StoredObj
 from cluster.store.state import ClusterState
 from cluster.store.transaction import Transaction
 from stack.engine_api.well_known import REBALANCE_LABEL
-from tests.support.builders import counting_ids
+from tools.support.builders import counting_ids
 
 START = Timestamp(1_700_000_000 * SECOND_NS)
 

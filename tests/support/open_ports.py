@@ -37,10 +37,10 @@ from cluster.rpc.settings import HEARTBEAT_SERVER_NAME, JOIN_SERVER_NAME
 from cluster.runtime.clock import SystemClock
 from cluster.runtime.task_group import TaskGroup
 from tests.compat.memory_node import MemoryNode, counting_ids
-from tests.support.certificates import TestAuthority
-from tests.support.identities import cluster_object, credentials
 from tests.support.manual_clock import ManualClock
 from tests.support.memory_store import MemoryStore
+from tools.support.certificates import TestAuthority
+from tools.support.identities import cluster_object, credentials
 
 HOST = "127.0.0.1"
 SHARED_BYTES = 1 << 20

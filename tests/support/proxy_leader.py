@@ -17,7 +17,7 @@ from cluster.model.task import ContainerStatus
 from cluster.store.transaction import Transaction
 from stack.engine_api.proxy import SERVICE
 from tests.compat.memory_node import MemoryNode
-from tests.support.builders import counting_ids, make_network, make_task
+from tools.support.builders import counting_ids, make_network, make_task
 
 
 def start_replica(tx: Transaction) -> None:

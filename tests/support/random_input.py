@@ -66,9 +66,9 @@ from stack.engine_api.volume_archive import ArchiveReader, ArchiveWriter, Damage
 from stack.errors import StackError
 from tests.compat.memory_node import counting_ids
 from tests.support.all_routes import ROUTES
-from tests.support.builders import make_network, make_node
 from tests.support.growth import seconds_of
 from tests.support.memory_store import MemoryStore
+from tools.support.builders import make_network, make_node
 
 T = TypeVar("T")
 Json = dict[str, Any]

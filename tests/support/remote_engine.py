@@ -41,8 +41,8 @@ from cluster.runtime.clock import SystemClock
 from cluster.store.audit_log import record_container, record_refusal
 from stack.engine_api.well_known import NAMESPACE_LABEL, TASK_ID_LABEL
 from tests.compat.memory_node import MANAGER_ID, WORKER_ID, MemoryNode, counting_ids
-from tests.support.builders import make_node, make_service, make_task
-from tests.support.identities import CLUSTER_ID, credentials
+from tools.support.builders import make_node, make_service, make_task
+from tools.support.identities import CLUSTER_ID, credentials
 
 TASK_ID = "t" * 25
 CONTAINER_ID = "ab" * 32

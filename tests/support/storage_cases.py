@@ -11,7 +11,7 @@ from cluster.model.node import Node
 from cluster.model.service import Service
 from cluster.model.volume import FEATURE, NodeVolume
 from stack.engine_api.well_known import SHARED, VOLUME_LABEL
-from tests.support.builders import make_node, make_service
+from tools.support.builders import make_node, make_service
 
 NFS = {"type": "nfs", "device": ":/x"}
 

@@ -25,8 +25,8 @@ _BLOCK = re.compile(r"^(?:<!-- (\w+) -->\n)?```(\w+)\n(.*?)^```$", re.MULTILINE 
 
 _INSTALLS = "installs the package; scripts/bootstrap has done so for the tests"
 _SERVICES = "tests/integration/test_install.py does, on a host with systemd"
-_PAGE = "tests/e2e/test_dashboard_access.py does, with a browser's requests"
-_SSH = "tests/e2e/test_node_add.py does, on hosts with systemd and sshd"
+_PAGE = "tests/e2e/access/test_dashboard_access.py does, with a browser's requests"
+_SSH = "tests/e2e/hosts/test_node_add.py does, on hosts with systemd and sshd"
 _SYSTEMD = "a host of the lab has no systemd"
 
 NOT_TYPED: Final = {
@@ -47,7 +47,7 @@ NOT_TYPED: Final = {
     "uv tool install git+URL": "`scripts/soak install` does, with a mirror of PyPI in the lab",
     "stack node add root@h1 root@h2 root@h3": _SSH,
     "stack node uninstall h3": _SSH,
-    "stack migrate root@h1 shop": "tests/e2e/test_migrate.py does, on hosts with systemd and sshd",
+    "stack migrate root@h1 shop": "tests/e2e/migrate/test_migrate.py does, on hosts with systemd and sshd",
     "stack dashboard": "tests/e2e/managers/test_dashboard.py does, with a browser",
     "stack token create wallboard --read-only --expires 90d": _PAGE,
     **dict.fromkeys(
@@ -56,7 +56,7 @@ NOT_TYPED: Final = {
             "stack cluster upgrade",
             "stack cluster upgrade --package stackyard-OLDER-linux-x86_64.tar.gz",
         ),
-        "tests/e2e/test_cluster_upgrade.py does, on hosts with systemd and sshd",
+        "tests/e2e/upgrade/test_cluster_upgrade.py does, on hosts with systemd and sshd",
     ),
     **dict.fromkeys(
         (
@@ -67,9 +67,9 @@ NOT_TYPED: Final = {
             "stack backup cluster restore --from s3:https://s3.example.com/BUCKET/shop --advertise-addr ADDRESS",
             "stack backup offsite resume",
         ),
-        "tests/e2e/test_offsite_backups.py does, with a bucket in the lab",
+        "tests/e2e/backups/test_offsite_backups.py does, with a bucket in the lab",
     ),
-    "stack backup restore shop_data": "tests/e2e/test_recovery.py does, after the loss of a host",
+    "stack backup restore shop_data": "tests/e2e/backups/test_recovery.py does, after the loss of a host",
     "stack cluster doctor": "typed once, for the installation page",
     "stack cluster doctor --strict": "fails on the tests' cluster, which has one manager",
     **dict.fromkeys(

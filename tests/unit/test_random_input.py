@@ -4,8 +4,8 @@ from __future__ import annotations
 
 import pytest
 
-from tests.support.random_cases import cases, seeds
 from tests.support.random_input import TARGETS, run
+from tools.support.random_cases import cases, seeds
 
 
 @pytest.mark.parametrize("name", TARGETS)

@@ -18,8 +18,8 @@ from concurrent.futures import ThreadPoolExecutor
 from dataclasses import dataclass
 from pathlib import Path
 
-from tests.support.random_cases import ALL_CASES
 from tools.checks.seed_search import search
+from tools.support.random_cases import ALL_CASES
 
 ROOT = Path(__file__).parents[2]
 JAVASCRIPT = ("cluster", "tests")

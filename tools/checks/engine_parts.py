@@ -1,27 +1,23 @@
 """The parts in which the tests on real engines run side by side, and the engine of each.
 
-Each part is a pytest process with hosts of its own. A file that is new runs in the part that has no
-list, until it is named here. They start in this order, long ones first, so that all end at about
-the same time. `scripts/test` prints how long each took.
+Each directory of `tests/e2e` is the part of its name. A part is one pytest process, whose tests share
+a cluster. The parts start in the order below, long ones first, so that all end at about the same
+time. `cpu_seconds.txt` has the cost of each file.
 
 The part `slow` needs no engine. It has the tests that `scripts/check` leaves out to stay short.
 """
 
 from __future__ import annotations
 
-from collections.abc import Sequence
 from dataclasses import dataclass
-from pathlib import Path
 
 from tools.lab.host import ROOT
 
 DIRECTORIES = ("tests/e2e", "tests/integration", "tests/compat")
 
 NO_ENGINE = ""
-
-ONE_ENGINE = tuple(
-    str(path.relative_to(ROOT)) for path in sorted((ROOT / "tests/integration").glob("test_*.py"))
-)
+MIXED = "28,20.10"
+"""The hosts of one cluster take these releases in turn, so no test has to run twice."""
 
 
 @dataclass(frozen=True)
@@ -29,11 +25,11 @@ class Part:
     """Tests that share a run.
 
     Attributes:
-        name: of its log and its directory of hosts.
+        name: of its log, its directory of hosts and its directory in `tests/e2e`.
         engine: what STACKYARD_LAB_ENGINE gives to its hosts.
-        places: directories and files; none for everything that no other part has.
-        is_in_order: the tests of a class, or else of a file, build on each other. So a failed one
-            runs again with those before it.
+        places: its directories if it has none in `tests/e2e`; their subdirectories do not count.
+        is_in_order: the tests of a class, or else of a file, build on each other. So an unstable
+            one runs again with those before it.
         selection: if given, the directories or single tests that it runs in place of its files.
         marks: the expression with which pytest chooses among its tests.
         has_short_seccomp: its engines have the profile of `tools.lab.seccomp`.
@@ -48,148 +44,61 @@ class Part:
     has_short_seccomp: bool = False
 
 
+_WITHOUT_ENGINES = ("tests/architecture", "tests/scenarios", "tests/simulation", "tests/unit")
+
 PARTS = (
-    Part("one-engine", "28", ("tests/compat", *ONE_ENGINE)),
-    Part(
-        "both-engines",
-        "28,20.10",
-        (
-            "tests/e2e/test_build_engines.py",
-            "tests/e2e/test_client_tools.py",
-            "tests/e2e/test_compose_projects.py",
-            "tests/e2e/test_deploy.py",
-            "tests/e2e/test_documents.py",
-            "tests/e2e/test_hooks.py",
-            "tests/e2e/test_images.py",
-            "tests/e2e/test_ipv6_networks.py",
-            "tests/e2e/test_isolation.py",
-            "tests/e2e/test_kept_logs.py",
-            "tests/e2e/test_ports_matrix.py",
-            "tests/e2e/test_registry.py",
-            "tests/e2e/test_room.py",
-            "tests/e2e/test_updates.py",
-            "tests/e2e/test_volume_fills.py",
-        ),
-    ),
-    Part("migrate", "20.10", ("tests/e2e/test_migrate.py",), is_in_order=True),
-    Part("rest", "20.10"),
-    Part("networks", "20.10", ("tests/e2e/network",)),
-    Part("hosts", "20.10", ("tests/e2e/test_node_add.py",), is_in_order=True),
-    Part(
-        "storage",
-        "20.10",
-        (
-            "tests/e2e/test_anonymous_volumes.py",
-            "tests/e2e/test_bind_mounts_of_projects.py",
-            "tests/e2e/test_large_paths.py",
-            "tests/e2e/test_placement_by_paths.py",
-            "tests/e2e/test_returning_stacks.py",
-            "tests/e2e/test_take_overs.py",
-        ),
-    ),
-    Part("managers", "28", ("tests/e2e/managers",)),
-    Part(
-        "slow",
-        NO_ENGINE,
-        selection=("tests/architecture", "tests/scenarios", "tests/simulation", "tests/unit"),
-        marks="slow",
-    ),
-    Part(
-        "backups",
-        "20.10",
-        (
-            "tests/e2e/test_backups.py",
-            "tests/e2e/test_backups_on_xfs.py",
-            "tests/e2e/test_database_recipes.py",
-            "tests/e2e/test_offsite_backups.py",
-            "tests/e2e/test_postgres_upgrade.py",
-            "tests/e2e/test_restore_tests.py",
-            "tests/e2e/test_recovery.py",
-        ),
-    ),
-    Part("previews", "20.10", ("tests/e2e/test_previews.py",)),
-    Part("upgrade", "20.10", ("tests/e2e/test_cluster_upgrade.py",), is_in_order=True),
-    Part(
-        "recordings",
-        "20.10",
-        (
-            "tests/e2e/test_recorded_commands.py",
-            "tests/e2e/test_docker_py_suite.py",
-            "tests/e2e/test_metrics.py",
-            "tests/e2e/test_remote_containers.py",
-            "tests/e2e/test_typed_commands.py",
-        ),
-    ),
-    Part(
-        "nodes",
-        "28",
-        (
-            "tests/e2e/test_healing.py",
-            "tests/e2e/test_identity.py",
-            "tests/e2e/test_membership.py",
-            "tests/e2e/test_nodes.py",
-            "tests/e2e/test_rotation.py",
-        ),
-    ),
+    Part("one-engine", "28", ("tests/integration", "tests/compat")),
+    Part("migrate", "20.10", is_in_order=True),
+    Part("managers", "28"),
+    Part("hosts", "20.10", is_in_order=True),
+    Part("upgrade", "20.10", is_in_order=True),
+    Part("backups", "20.10"),
+    Part("databases", MIXED),
+    Part("clients", "20.10"),
+    Part("nodes", "28"),
+    Part("previews", "20.10"),
+    Part("proxy", "20.10"),
     Part("data-plane", "28", ("tests/integration/network",)),
-    Part(
-        "releases",
-        "20.10",
-        (
-            "tests/e2e/test_encryption_upgrade.py",
-            "tests/e2e/test_feature_upgrade.py",
-            "tests/e2e/test_project_upgrade.py",
-            "tests/e2e/test_upgrade.py",
-        ),
-    ),
-    Part(
-        "stacks",
-        "20.10",
-        (
-            "tests/e2e/test_alerts.py",
-            "tests/e2e/test_failing_releases.py",
-            "tests/e2e/test_interrupted_deployments.py",
-            "tests/e2e/test_deploy_exit_codes.py",
-            "tests/e2e/test_stack_changes.py",
-            "tests/e2e/test_stacks.py",
-        ),
-    ),
-    Part(
-        "proxy",
-        "20.10",
-        (
-            "tests/e2e/test_proxy.py",
-            "tests/e2e/test_label_proxies.py",
-            "tests/e2e/test_cron_jobs.py",
-        ),
-    ),
-    Part(
-        "project-data",
-        "28,20.10",
-        (
-            "tests/e2e/test_lost_project_files.py",
-            "tests/e2e/test_old_server.py",
-            "tests/e2e/test_project_data.py",
-        ),
-    ),
-    Part("engines", "28,20.10", ("tests/e2e/test_engines.py",)),
+    Part("stacks", "20.10"),
+    Part("project_files", MIXED),
+    Part("networks", MIXED),
+    Part("compose", MIXED),
+    Part("images", MIXED),
+    Part("manual", MIXED),
+    Part("services", MIXED),
+    Part("monitoring", MIXED),
+    Part("slow", NO_ENGINE, _WITHOUT_ENGINES, selection=_WITHOUT_ENGINES, marks="slow"),
+    Part("ports", "20.10"),
+    Part("access", "20.10"),
+    Part("volumes", "20.10"),
 )
 
+EARLIER_NAMES = {
+    "both-engines": (
+        *("clients", "compose", "images", "manual", "monitoring", "networks", "project_files"),
+        *("services", "stacks"),
+    ),
+    "copies": ("backups",),
+    "engines": ("nodes",),
+    "entry": ("proxy",),
+    "project-data": ("databases", "migrate", "project_files"),
+    "recordings": ("clients", "manual", "monitoring"),
+    "releases": ("upgrade",),
+    "rest": (
+        *("access", "backups", "clients", "compose", "images", "monitoring", "project_files"),
+        *("services", "stacks", "volumes"),
+    ),
+    "storage": ("databases", "project_files", "volumes"),
+}
+"""Names that `scripts/test` still accepts, each with the parts that have its tests now."""
 
-def files_of(part: Part, parts: Sequence[Part] = PARTS) -> list[str]:
+
+def files_of(part: Part) -> list[str]:
     """Return a part's test files, or its selection, relative to the project's root."""
     if part.selection:
         return list(part.selection)
-    everything = [
+    return [
         str(path.relative_to(ROOT))
-        for directory in DIRECTORIES
-        for path in sorted((ROOT / directory).rglob("test_*.py"))
+        for directory in part.places or (f"tests/e2e/{part.name}",)
+        for path in sorted((ROOT / directory).glob("test_*.py"))
     ]
-    if part.places:
-        return [file for file in everything if _is_in(file, part.places)]
-    named = [place for other in parts for place in other.places]
-    return [file for file in everything if not _is_in(file, named)]
-
-
-def _is_in(file: str, places: Sequence[str]) -> bool:
-    return any(Path(file).is_relative_to(place) for place in places)

@@ -1,20 +1,17 @@
 """The result of a part's runs: which tests to repeat, and which have failed or are unstable.
 
-A test counts as failed when it failed twice, and as unstable when it failed once and then passed.
+Each failure counts, unless the test is in `unstable_tests` and passes its second try.
 """
 
 from __future__ import annotations
 
-from collections.abc import Sequence
 from dataclasses import dataclass, field
 
 import pytest
 
 from tools.checks.engine_parts import Part
 from tools.checks.outcome_log import TestRecord
-
-RUNS = 3
-"""The third is only for tests that the first did not reach, as it broke off, and that fail then."""
+from tools.checks.unstable_tests import UNSTABLE
 
 WHOLE_RUN_CODES = (
     pytest.ExitCode.OK,
@@ -61,12 +58,13 @@ class PartResult:
 
     @property
     def settled(self) -> dict[str, TestRecord]:
-        """The tests that passed or were skipped, at the first or a later try."""
+        """The tests that passed or were skipped, and have no failure that counts."""
+        failed = {record.name for record in self.failed}
         return {
             name: record
             for run in self.runs
             for name, record in run.records.items()
-            if record.outcome in {"passed", "skipped"}
+            if record.outcome in {"passed", "skipped"} and name not in failed
         }
 
     @property
@@ -75,47 +73,38 @@ class PartResult:
         records = (record for run in self.runs for record in run.records.values())
         return list(dict.fromkeys(one.name for one in records if one.outcome == "left out"))
 
-    def failures(self, name: str) -> list[TestRecord]:
-        """The times that a test failed or did not end."""
-        records = [run.records[name] for run in self.runs if name in run.records]
-        return [record for record in records if record.outcome in {"failed", "unfinished"}]
-
-    @property
-    def _that_failed(self) -> dict[str, list[TestRecord]]:
-        names = dict.fromkeys(name for run in self.runs for name in run.records)
-        return {name: self.failures(name) for name in names if self.failures(name)}
-
     @property
     def failed(self) -> list[TestRecord]:
-        """The last failure of each test that never passed."""
-        return [f[-1] for name, f in self._that_failed.items() if name not in self.settled]
+        """The last failure of each test whose failure counts."""
+        return [record for record in self._failures() if not self._is_forgiven(record.name)]
 
     @property
     def unstable(self) -> list[TestRecord]:
-        """The failure of each test that passed at another try."""
-        return [f[-1] for name, f in self._that_failed.items() if name in self.settled]
+        """The failure of each listed test that passed its second try."""
+        return [record for record in self._failures() if self._is_forgiven(record.name)]
 
     @property
     def broke_off(self) -> bool:
         """Whether tests may be left that no run has reached."""
         return not self.runs[-1].is_whole
 
-    def to_run_again(self, files: Sequence[str]) -> list[str]:
-        """Arguments of pytest for what to run once more; none when all is known.
-
-        Args:
-            files: the part's test files.
-        """
-        if len(self.runs) >= RUNS:
+    def to_run_again(self) -> list[str]:
+        """Return the tests to run once more; none if that could not make the part pass."""
+        names = [record.name for record in self.failed]
+        if len(self.runs) > 1 or self.broke_off or not all(name in UNSTABLE for name in names):
             return []
-        given_up = [name for name, failures in self._that_failed.items() if len(failures) > 1]
-        if self.broke_off:
-            known = [*self.settled, *(name for name in given_up if name not in self.settled)]
-            return [*files, *(f"--deselect={name}" for name in known)]
-        names = [record.name for record in self.failed if record.name not in given_up]
         if self.part.is_in_order:
             return list(dict.fromkeys(one for name in names for one in self._leading_to(name)))
         return names
+
+    def _failures(self) -> list[TestRecord]:
+        records = (record for run in self.runs for record in run.records.values())
+        failures = (record for record in records if record.outcome in {"failed", "unfinished"})
+        return list({record.name: record for record in failures}.values())
+
+    def _is_forgiven(self, name: str) -> bool:
+        last = self.runs[-1].records.get(name)
+        return name in UNSTABLE and last is not None and last.outcome == "passed"
 
     def _leading_to(self, name: str) -> list[str]:
         """Return the tests of a class up to the named one; without a class, those of its file."""

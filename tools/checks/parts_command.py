@@ -1,8 +1,7 @@
 """The command behind `scripts/test`: the tests on real engines, in parts side by side.
 
-Real engines keep tests waiting most of the time, so several parts share the machine. What fails is run
-once more at the end, when a core is free. A test that passes then is named as unstable and does not
-fail the run.
+Real engines keep tests waiting most of the time, so several parts share the machine. A test that fails
+fails the run. Only those in `unstable_tests.py` run once more, at the end, when a core is free.
 `scripts/test quick` runs a selection that touches every feature in about ten minutes.
 """
 
@@ -17,15 +16,17 @@ import signal
 import subprocess
 import sys
 import time
+from collections import defaultdict
 from collections.abc import Iterable, Sequence
 from concurrent.futures import FIRST_COMPLETED, Future, ThreadPoolExecutor, wait
 from threading import Lock
 
-from tools.checks.engine_parts import NO_ENGINE, PARTS, Part, files_of
+from tools.checks.engine_parts import EARLIER_NAMES, NO_ENGINE, PARTS, Part, files_of
 from tools.checks.outcome_log import WITHOUT_VARIANTS, TestRecord, read_outcomes
 from tools.checks.part_results import PartResult, Run
 from tools.checks.quick_tests import QUICK, quick_parts
 from tools.checks.stray_files import watched_paths
+from tools.checks.unstable_tests import UNSTABLE
 from tools.lab import seccomp
 from tools.lab.host import ROOT, LabError
 from tools.lab.image_store import keep_images
@@ -34,11 +35,10 @@ from tools.lab.programs import REQUIRE_TOOLS
 
 RESULTS = ROOT / ".lab/results"
 CORES = os.cpu_count() or 1
-AT_ONCE = CORES + 4
+AT_ONCE = CORES + 3
 """Enough to keep the cores busy. More only cost CPU time, as clusters that wait are not idle."""
 NAMES = (QUICK, *(part.name for part in PARTS))
-EARLIER_NAMES = {"copies": "backups", "entry": "proxy"}
-WITH_DOCKERS_SECCOMP = ("one-engine", "engines", "data-plane", "hosts", "upgrade")
+WITH_DOCKERS_SECCOMP = ("one-engine", "data-plane", "hosts", "upgrade")
 """The parts whose engines keep Docker's own profile in a reduced run."""
 SLOWEST = 10
 FAILURE_LINES = 80
@@ -105,7 +105,7 @@ class Pytest:
 
 
 def main(arguments: Sequence[str] | None = None) -> int:
-    """Run the parts that are named, or all; the exit code says whether a test failed twice."""
+    """Run the parts that are named, or all; the exit code says whether a test has failed."""
     parser = argparse.ArgumentParser(prog="scripts/test", description=__doc__)
     parser.add_argument("parts", metavar="PART", nargs="*", help=", ".join(NAMES))
     parser.add_argument("--at-once", type=int, default=AT_ONCE, help="parts side by side")
@@ -131,6 +131,7 @@ def main(arguments: Sequence[str] | None = None) -> int:
     with contextlib.closing(Pytest()) as pytest:
         results = run_parts(pytest, parts, at_once=max(1, options.at_once))
     code = print_summary(results)
+    (RESULTS / "cpu_seconds.txt").write_text(cpu_table(results))
     stray = sorted(map(str, watched_paths() - before))
     print_list("Failed: the tests created these paths outside the checkout", stray)
     return 1 if stray else code
@@ -142,7 +143,7 @@ def parts_named(names: Sequence[str]) -> list[Part]:
     Raises:
         ValueError: a name is unknown, or `quick` has others beside it.
     """
-    wanted = {EARLIER_NAMES.get(name, name) for name in names}
+    wanted = {part for name in names for part in EARLIER_NAMES.get(name, (name,))}
     if unknown := wanted - set(NAMES):
         raise ValueError(
             f"no such part: {', '.join(sorted(unknown))}; there are {', '.join(NAMES)}"
@@ -189,7 +190,7 @@ def prepare_images(releases: Iterable[str]) -> None:
 def run_parts(
     pytest: Pytest, parts: Sequence[Part], *, at_once: int, cores: int = CORES
 ) -> list[PartResult]:
-    """Run parts side by side, and then what failed, as soon as fewer parts run than there are cores."""
+    """Run parts side by side, and repeat unstable tests when fewer parts run than there are cores."""
     results = [PartResult(part) for part in parts]
     waiting = [(result, files_of(result.part)) for result in results]
     running: dict[Future[None], PartResult] = {}
@@ -208,7 +209,7 @@ def run_parts(
                     result = running.pop(ended)
                     ended.result()
                     print_run(result)
-                    if what := result.to_run_again(files_of(result.part)):
+                    if what := result.to_run_again():
                         waiting.append((result, what))
         except BaseException:
             pytest.close()
@@ -254,7 +255,10 @@ def print_summary(results: Sequence[PartResult]) -> int:
     )
     skipped = [record for record in settled if record.outcome == "skipped"]
     print_list("Skipped", [f"{r.name}: {r.text}" for r in skipped])
-    print_list("Unstable: failed, and passed when run again", [r.name for r in unstable])
+    print_list(
+        "Unstable: failed, and passed when run again",
+        [f"{r.name}: {UNSTABLE[r.name]}" for r in unstable],
+    )
     print_list("Failed", [r.name for r in failed])
     if left_out := sum(len(result.left_out) for result in results):
         print(f"\n{left_out} costly variants were left out; `sudo scripts/test` runs them too")
@@ -270,6 +274,19 @@ def slowest_parts(results: Sequence[PartResult]) -> list[str]:
         f"{as_minutes(result.seconds)}, {as_minutes(result.cpu_seconds)} of CPU  {result.part.name}"
         for result in slowest
     ]
+
+
+def cpu_table(results: Sequence[PartResult]) -> str:
+    """Return the CPU seconds of each part, and below it those of its files, largest first."""
+    lines = ["# CPU seconds of each part and file, as scripts/test writes them to .lab/results."]
+    for result in sorted(results, key=lambda result: -result.cpu_seconds):
+        of_files: defaultdict[str, float] = defaultdict(float)
+        for record in result.settled.values():
+            of_files[record.name.partition("::")[0]] += record.cpu_seconds
+        lines += ["", f"{result.cpu_seconds:5.0f}  {result.part.name}"]
+        for file in sorted(of_files, key=lambda file: -of_files[file]):
+            lines.append(f"{of_files[file]:5.0f}    {file}")
+    return "\n".join(lines) + "\n"
 
 
 def as_minutes(duration_s: float) -> str:

@@ -19,7 +19,7 @@ from pathlib import Path
 
 import pytest
 
-from tests.support.random_cases import ALL_CASES, FIRST_SEED
+from tools.support.random_cases import ALL_CASES, FIRST_SEED
 
 ROOT = Path(__file__).parents[2]
 DIRECTORIES = ("tests/scenarios", "tests/simulation", "tests/unit")
@@ -63,7 +63,7 @@ def files_with_random_tests() -> list[str]:
 
 
 def _draws_cases(source: str) -> bool:
-    return "from hypothesis import" in source or "tests.support.random_cases" in source
+    return "from hypothesis import" in source or "tools.support.random_cases" in source
 
 
 def run_round(places: Sequence[str], seed: int, jobs: int) -> list[str] | None:

@@ -203,6 +203,30 @@ class Cluster:
             for one in self.api("GET", f"/{kind}"):
                 self.api("DELETE", f"/{kind}/{one['ID']}")
 
+    def remove_data(self) -> None:
+        """Remove all volumes and their backups, and the networks that Compose has left.
+
+        The cluster comes first. It would go on listing a volume that only an engine has removed.
+        """
+        listed = self.api("GET", "/stackyard/volumes")
+        removals = [f"{one['Name']}/copies" for one in listed.get("Copies") or ()]
+        removals += [f"{one['Name']}?node={one['NodeID']}" for one in listed["Volumes"]]
+        for removal in removals:
+            with contextlib.suppress(LabError):  # nodes remove some of these by themselves
+                self.api("DELETE", f"/stackyard/volumes/{removal}")
+        of_compose = quote(json.dumps({"label": ["com.docker.compose.project"]}))
+        for host in self.hosts:
+            self.lab.engine(host, "POST", f"/networks/prune?filters={of_compose}")
+            wait_for(f"the volumes of h{host} to go", partial(self._without_volumes, host))
+
+    def _without_volumes(self, host: int) -> bool:
+        for volume in self.lab.engine(host, "GET", "/volumes")["Volumes"] or ():
+            data = self.lab.path_in(host, volume["Mountpoint"] or "/none")
+            if data.is_symlink():  # the engine removes no volume that has taken over a directory
+                data.unlink()
+            self.lab.engine(host, "DELETE", f"/volumes/{volume['Name']}")
+        return True
+
     def _without(self, network: Mapping[str, Any]) -> bool:
         self.api("DELETE", f"/networks/{network['Id']}")
         return True

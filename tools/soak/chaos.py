@@ -13,11 +13,11 @@ import threading
 import time
 from pathlib import Path
 
-from tests.support.linearizability import Operation, Value
 from tools.lab.cluster import wait_for
 from tools.lab.engine import call
 from tools.lab.host import LabError
 from tools.lab.manager_group import MANAGERS, ManagerGroup
+from tools.support.linearizability import Operation, Value
 
 CLIENTS = 5
 KEYS = 2

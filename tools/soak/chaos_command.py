@@ -9,13 +9,13 @@ import time
 from collections import Counter
 from pathlib import Path
 
-from tests.simulation.seeds_command import seeds
-from tests.support.linearizability import check
 from tools.lab.ending import until_signal
 from tools.lab.host import LabError
 from tools.lab.lab import Lab
 from tools.lab.manager_group import HOSTS, ManagerGroup
 from tools.soak.chaos import Schedule
+from tools.support.linearizability import check
+from tools.support.random_cases import seed_range
 
 
 def main() -> int:
@@ -25,7 +25,9 @@ def main() -> int:
         description="Kill, freeze and cut off managers while clients compare and set, and say"
         " whether what the clients saw is linearizable. Needs root.",
     )
-    parser.add_argument("--seeds", type=seeds, required=True, metavar="A..B", help="both included")
+    parser.add_argument(
+        "--seeds", type=seed_range, required=True, metavar="A..B", help="both included"
+    )
     parser.add_argument("--name", default="chaos", help="of the lab")
     parser.add_argument("--subnet", default="10.82.0.0/24", help="of the lab")
     parser.add_argument("--keep", action="store_true", help="leave the lab up, for the next run")

@@ -24,7 +24,7 @@ from urllib.parse import quote
 
 from stack.engine_api.project_files import ARCHIVE_LABEL, MOST_ENTRIES, TARGETS, Entry, pack
 from stack.engine_api.well_known import EXTENSION_LABEL, TOKEN_PORT
-from tests.support.token_flood import LABELS, STACK, service
+from tools.workloads.token_flood import LABELS, STACK, service
 
 Json = dict[str, Any]
 

@@ -32,13 +32,13 @@ from packaging.utils import parse_wheel_filename
 from stack.hosts.building.conda_downloads import CHANNELS, download
 from stack.hosts.building.interpreter import pinned
 from stack.hosts.building.libraries import download_wheels, requirements_for
-from tests.support.proxy_lab import IMAGE, caddy_archive, pebble_command
-from tests.support.small_image import SMALL, busybox_archive
 from tools.lab.cluster import wait_for
 from tools.lab.ending import until_signal
 from tools.lab.host import ROOT, LabError, run
 from tools.lab.lab import Lab
 from tools.lab.ssh_hosts import SYSTEMS, SshHosts
+from tools.support.small_image import SMALL, busybox_archive
+from tools.workloads.proxy_lab import IMAGE, caddy_archive, pebble_command
 
 WAYS: Final = ("wheel-uv", "wheel-pipx", "git-uv", "git-pipx")
 HOSTS: Final = (1, 2, 3)

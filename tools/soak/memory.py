@@ -12,12 +12,12 @@ import threading
 import time
 from pathlib import Path
 
-from tests.support.certificates import TestAuthority
-from tests.support.token_flood import service
 from tools.lab.ending import until_signal
 from tools.lab.engine import call
 from tools.lab.host import ROOT, Host, LabError, environment, running
 from tools.lab.lab import Lab
+from tools.support.certificates import TestAuthority
+from tools.workloads.token_flood import service
 
 PORT = 2376
 PROBE = "probe"
@@ -136,7 +136,7 @@ def _try(lab: Lab, directory: Path, options: argparse.Namespace) -> int:
     assert pid is not None
     seconds = options.minutes * 60
     words = (host.address, PORT, server / "ca.pem", token, options.seed, seconds)
-    python = (str(ROOT / ".venv/bin/python"), "-m", "tests.support.token_flood")
+    python = (str(ROOT / ".venv/bin/python"), "-m", "tools.workloads.token_flood")
     with (
         Memory(pid) as memory,
         Administrator(host, options.answer) as administrator,

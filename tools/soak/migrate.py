@@ -1,7 +1,7 @@
 """Moves running Compose projects to a cluster and back with `stack migrate`, on each engine.
 
-"site" runs tests/e2e/test_migrate.py, for which scripts/test has only one engine. "projects" has
-Docker Compose start each project of tests/e2e/compose_projects.txt and run its checks, which write
+"site" runs tests/e2e/migrate/test_migrate.py, for which scripts/test has only one engine. "projects" has
+Docker Compose start each project of tools/workloads/compose_projects.txt and run its checks, which write
 data. After the migration, and again after `--undo`, each service must still have its variables and
 every line of the files that it mounts, including those that it wrote in the cluster.
 """
@@ -20,8 +20,11 @@ from concurrent.futures import ThreadPoolExecutor
 from functools import partial
 from pathlib import Path
 
-from tests.support.compose_projects import Project, projects
-from tests.support.compose_server import (
+from tools.lab.docker_release import VARIABLE
+from tools.lab.ending import until_signal
+from tools.lab.host import ROOT, LabError, run
+from tools.workloads.compose_projects import Project, projects
+from tools.workloads.compose_server import (
     COMPOSE_SERVICE,
     OLD_SERVER,
     ComposeProject,
@@ -29,10 +32,7 @@ from tests.support.compose_server import (
     Servers,
     compose_servers,
 )
-from tests.support.deploying_machines import IDLE, STAND_IN, stand_in_archive
-from tools.lab.docker_release import VARIABLE
-from tools.lab.ending import until_signal
-from tools.lab.host import ROOT, LabError, run
+from tools.workloads.deploying_machines import IDLE, STAND_IN, stand_in_archive
 
 PARTS = ("site", "projects")
 SIDE_BY_SIDE = 4  # a migration mostly waits
@@ -74,7 +74,7 @@ def main() -> int:
 
 
 def _site_passes(engine: str) -> bool:
-    command = (sys.executable, "-m", "pytest", "tests/e2e/test_migrate.py")
+    command = (sys.executable, "-m", "pytest", "tests/e2e/migrate/test_migrate.py")
     done = subprocess.run(command, cwd=ROOT, env={**os.environ, VARIABLE: engine}, check=False)
     return done.returncode == 0
 

@@ -22,9 +22,9 @@ import time
 from functools import partial
 from pathlib import Path
 
-from tests.support.packages import WHOLE_PACKAGE
 from tools.lab.host import ROOT, LabError
 from tools.lab.systemd_host import SystemdHost
+from tools.support.packages import WHOLE_PACKAGE
 
 DEBIAN = "http://deb.debian.org/debian"
 DEBIAN_NAMES = {"x86_64": "amd64", "aarch64": "arm64"}

@@ -1,4 +1,4 @@
-"""Deploys all projects of tests/e2e/compose_projects.txt, from each machine and on each engine."""
+"""Deploys all projects of tools/workloads/compose_projects.txt, from each machine and on each engine."""
 
 from __future__ import annotations
 
@@ -7,9 +7,9 @@ import sys
 from contextlib import AbstractContextManager
 from pathlib import Path
 
-from tests.support.compose_projects import Project, failures, projects
-from tests.support.deploying_machines import Machine, compose_host, laptop, manager, pipeline
 from tools.lab.cluster import Cluster, three_hosts
+from tools.workloads.compose_projects import Project, failures, projects
+from tools.workloads.deploying_machines import Machine, compose_host, laptop, manager, pipeline
 
 MACHINES = ("laptop", "manager", "pipeline")
 

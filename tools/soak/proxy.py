@@ -15,11 +15,11 @@ from pathlib import Path
 from typing import Any
 
 from stack.engine_api.proxy import SERVICE
-from tests.support.proxy_lab import Authority, import_caddy, set_names
 from tools.lab.cluster import HOSTS, Cluster, wait_for
 from tools.lab.ending import until_signal
 from tools.lab.host import ROOT, LabError
 from tools.lab.lab import Lab
+from tools.workloads.proxy_lab import Authority, import_caddy, set_names
 
 NAMES = ("shop.test", "chat.test", "new.test")
 ON_WORKERS = ("--constraint", "node.role==worker")

@@ -20,13 +20,13 @@ import time
 from collections import Counter
 from collections.abc import Sequence
 
-from tests.support.token_flood import STACK
 from tools.lab.ending import until_signal
 from tools.lab.engine import call
 from tools.lab.host import ROOT, Host, LabError, environment, running
 from tools.lab.lab import Lab
 from tools.soak.costly_requests import DOMAIN
 from tools.soak.memory import Memory
+from tools.workloads.token_flood import STACK
 
 MANAGERS = 3
 WRITE_EVERY_S = 1.0

@@ -21,17 +21,16 @@ from contextlib import contextmanager
 from itertools import cycle
 from pathlib import Path
 
-from tests.support.packages import release_archive
-from tests.support.proxy_lab import IMAGE, caddy_archive
-from tests.support.real_databases import ACCOUNT, PASSWORD, PGDATA, POSTGRES_IMAGE
 from tools.lab.cluster import wait_for
 from tools.lab.ending import until_signal
 from tools.lab.host import ROOT, LabError, environment, run
 from tools.lab.lab import Lab
 from tools.lab.programs import tool
 from tools.lab.ssh_hosts import SshHosts
+from tools.support.packages import LAST_RELEASE, release_archive
+from tools.workloads.proxy_lab import IMAGE, caddy_archive
+from tools.workloads.real_databases import ACCOUNT, PASSWORD, PGDATA, POSTGRES_IMAGE
 
-RELEASE = "2fae4e63"
 HOSTS = (1, 2, 3)
 DOMAIN = "shop.test"
 PAUSE_S = 0.1
@@ -83,8 +82,10 @@ class Site:
             "-subj", "/CN=shop", "-addext", f"subjectAltName=DNS:{DOMAIN}", "-keyout", "-",
         )  # fmt: skip
         (self.directory / "site.pem").write_text(made.stdout)
-        old = f"{tool(f'stackyard-{RELEASE}')}/.venv/bin/stack"
-        self.type(f"{old} node add --package {release_archive(RELEASE)} root@h1 root@h2 root@h3")
+        old = f"{tool(f'stackyard-{LAST_RELEASE}')}/.venv/bin/stack"
+        self.type(
+            f"{old} node add --package {release_archive(LAST_RELEASE)} root@h1 root@h2 root@h3"
+        )
         self.type(f"{old} proxy up --image {IMAGE} {NO_REGISTRY} --certificate site.pem")
         self.type(f"{old} deploy {NO_REGISTRY}")
         wait_for("the domain", lambda: all(self.get(one) == "hello" for one in self.addresses))

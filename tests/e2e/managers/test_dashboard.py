@@ -17,12 +17,12 @@ from typing import TYPE_CHECKING
 
 import pytest
 
-from tests.support.browser import WIDE, WatchedPage, chromium, opened
-from tests.support.certificates import TestAuthority
-from tests.support.dashboard_server import dashboard_address
 from tools.lab.client_host import ClientHost
 from tools.lab.cluster import idle, lean, wait_for
 from tools.lab.manager_group import MANAGERS, WORKERS, ManagerGroup, healed
+from tools.support.browser import WIDE, WatchedPage, chromium, opened
+from tools.support.certificates import TestAuthority
+from tools.support.dashboard_server import dashboard_address
 
 if TYPE_CHECKING:
     from playwright.sync_api import Browser, Locator
@@ -212,6 +212,7 @@ def test_every_view_shows_its_data_and_markup_stays_text(shop: Shop, view: View)
     view.watched.page.get_by_role("link", name="draft", exact=True).wait_for(state="detached")
 
 
+@pytest.mark.variant(of="test_every_view_shows_its_data_and_markup_stays_text")
 def test_nothing_is_clipped_on_a_phone(shop: Shop) -> None:
     with shop.dashboard_at(MANAGERS[0], PHONE) as view:
         visit_all(shop, view)
@@ -255,6 +256,7 @@ def visit_all(shop: Shop, view: View) -> None:
     view.go("doctor", "shop_broken")
 
 
+@pytest.mark.variant(of="test_every_view_shows_its_data_and_markup_stays_text")
 def test_a_failed_update_shows_its_reason_and_the_way_back(shop: Shop) -> None:
     def deploy(script: str, check: str) -> None:
         service = {
@@ -370,6 +372,7 @@ def test_a_cron_job_shows_its_runs_and_is_run_by_a_button(shop: Shop, view: View
     shop.group.stack("rm", "night")
 
 
+@pytest.mark.variant(of="test_buttons_change_services_and_nodes")
 def test_redeploy_gets_a_moved_tag_and_rollback_returns_to_the_old_image(
     shop: Shop, view: View
 ) -> None:
@@ -527,6 +530,7 @@ def test_other_answers_do_not_make_an_old_state_look_newer(shop: Shop, view: Vie
     page.get_by_text("Connection lost").wait_for(state="detached")
 
 
+@pytest.mark.variant(of="test_a_read_only_token_opens_the_dashboard_over_tcp")
 @pytest.mark.usefixtures("kept")
 def test_tokens_sign_in_with_their_permissions(shop: Shop) -> None:
     group = shop.group

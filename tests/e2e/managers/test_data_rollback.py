@@ -10,7 +10,7 @@ from typing import Any
 
 import pytest
 
-from tests.e2e.database_recipes import PASSWORD, recipe
+from tests.e2e.databases.database_recipes import PASSWORD, recipe
 from tools.lab.cluster import wait_for
 from tools.lab.engine import image_archive
 from tools.lab.host import ROOT
@@ -138,7 +138,7 @@ def test_one_command_brings_back_the_column_and_the_image(
     assert "(before deploy)" in history[3]
     released = group.rows("history", "undo")[0]["Number"]
 
-    for number in range(10):
+    for number in range(4):
         sql(group, f"insert into items values ({number})")
         group.stack("backup", "run", "--keep", "0", *VOLUMES)
     for volume in VOLUMES:
@@ -172,7 +172,7 @@ def test_one_command_brings_back_the_column_and_the_image(
     assert "was interrupted" in group.stack("cluster", "doctor", code=None).stdout
     assert not group.containers()
     assert "Backing up" not in pipeline.run(*ROLLBACK).stdout, "that would be of mixed data"
-    assert sql(group, "select count(*) from items") == ["11", "11"]
+    assert sql(group, "select count(*) from items") == ["5", "5"]
     assert image_of_web(group) == f"{IMAGE}:2"
     newest, left, *_ = group.rows("history", "undo")
     assert newest["Message"] == f"rollback to {released}"

@@ -6,10 +6,10 @@ from typing import Any
 
 import pytest
 
-from tests.support.proxy_lab import IMAGE, import_caddy
 from tools.lab.cluster import wait_for
 from tools.lab.manager_group import HOSTS, WORKERS, ManagerGroup, healed
 from tools.soak.proxy import echo, proxy_host
+from tools.workloads.proxy_lab import IMAGE, import_caddy
 
 pytestmark = pytest.mark.timeout(900)
 
@@ -29,6 +29,11 @@ def test_the_next_leader_brings_back_certificates_and_data(group: ManagerGroup) 
         found = group.api("GET", "/stackyard/volumes")[what]
         return [one for one in found if one["Name"].startswith("lost_data")]
 
+    def inside(script: str) -> str:
+        """Unlike `stack exec`, this also works while a backup pauses the container."""
+        [container] = group.wait_running("lost_web", 1)
+        return group.enter(container, "sh", "-c", script).stdout
+
     def deploy(*names: str) -> None:
         web = {**echo("web", list(names)), "volumes": ["data:/data"]}
         del web["deploy"]
@@ -42,12 +47,13 @@ def test_the_next_leader_brings_back_certificates_and_data(group: ManagerGroup) 
     try:
         deploy("first.test")
         group.stack("proxy", "up", "--ca", "local", "--image", IMAGE, "--resolve-image", "never")
-        group.stack("exec", "lost_web", "sh", "-c", "echo kept > /data/file")
+        inside("echo kept > /data/file")
     finally:
         for node in others:
             group.docker("node", "update", "--availability", "active", node)
     assert proxy_host(group) == lost
     wait_for("a backup", lambda: any(one["Kept"] for one in listed("Copies")), limit_s=180)
+    group.stack("backup", "run", "--keep", "0", "lost_data")  # the first may be older than the file
     wait_for("a stored certificate", lambda: group.api("GET", PROXY)["Routes"][0]["Certificate"])
     before = served("first.test").partition("Subject:")[2]
     assert "BEGIN CERTIFICATE" in before
@@ -59,7 +65,7 @@ def test_the_next_leader_brings_back_certificates_and_data(group: ManagerGroup) 
         group.stack("backup", "restore", "lost_data")
         wait_for("the service", lambda: served("first.test").startswith("web / "), limit_s=180)
         assert served("first.test").partition("Subject:")[2] == before
-        assert group.stack("exec", "lost_web", "cat", "/data/file").stdout == "kept\n"
+        assert inside("cat /data/file") == "kept\n"
         deploy("first.test", "second.test")
         wait_for("a new name", lambda: served("second.test").startswith("web / "))
     group.stack("proxy", "down", "--yes")

@@ -61,6 +61,7 @@ def test_a_cluster_survives_the_loss_of_its_leader(
         assert len(group.api("GET", "/services", host=host)) == 1
 
 
+@pytest.mark.variant(of="test_the_history_of_a_fault_schedule_is_linearizable")
 def test_a_cluster_survives_the_loss_of_a_follower(group: ManagerGroup) -> None:
     leader = group.asked = group.leader()
     lost, other = (host for host in MANAGERS if host != leader)

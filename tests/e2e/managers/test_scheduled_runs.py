@@ -9,7 +9,7 @@ from typing import Any
 
 from cluster.runtime.clock import SystemClock
 from stack.engine_api.timestamps import unix_time
-from tests.e2e.cron_services import job
+from tests.e2e.services.cron_services import job
 from tools.lab.cluster import wait_for
 from tools.lab.manager_group import HOSTS, MANAGERS, ManagerGroup
 

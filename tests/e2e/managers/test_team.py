@@ -9,11 +9,11 @@ from pathlib import Path
 
 import pytest
 
-from tests.support.small_image import SMALL, import_small
 from tests.support.typed_commands import blocks
 from tools.lab.cluster import wait_for
 from tools.lab.host import environment
 from tools.lab.manager_group import MANAGERS, WORKERS, ManagerGroup, healed
+from tools.support.small_image import SMALL, import_small
 
 pytestmark = pytest.mark.timeout(900)
 

@@ -10,7 +10,7 @@ import pytest
 
 from cluster.model.ids import ServiceId
 from cluster.model.network_view import PublishedPort, ServiceEndpoint
-from tests.support.data_plane import INGRESS, PORT, DataPlane, Net, data_plane
+from tools.workloads.data_plane import INGRESS, PORT, DataPlane, Net, data_plane
 
 TEST_LIMIT_S = 900  # against tests that hang; the first one waits for the hosts as well
 

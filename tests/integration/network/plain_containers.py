@@ -5,7 +5,7 @@ from __future__ import annotations
 import contextlib
 from collections.abc import Iterator
 
-from tests.support.data_plane import IMAGE, PORT, Container, DataPlane
+from tools.workloads.data_plane import IMAGE, PORT, Container, DataPlane
 
 PUBLISHED = 9100
 

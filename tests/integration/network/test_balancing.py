@@ -7,7 +7,7 @@ from collections import Counter
 import pytest
 
 from cluster.network.kernel.conntrack import SYN_SENT
-from tests.support.data_plane import PORT, DataPlane, eventually
+from tools.workloads.data_plane import PORT, DataPlane, eventually
 
 VIP = "10.50.1.200"
 BOTH = pytest.mark.parametrize("kind", ["tcp", "udp"])

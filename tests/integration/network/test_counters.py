@@ -4,7 +4,7 @@ from __future__ import annotations
 
 from typing import Any
 
-from tests.support.data_plane import PORT, DataPlane
+from tools.workloads.data_plane import PORT, DataPlane
 
 VIP = "10.50.1.200"
 

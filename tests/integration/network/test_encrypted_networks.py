@@ -15,7 +15,7 @@ from cluster.model.encryption import ENCRYPTED_VNI, USER_SPACE
 from cluster.model.network_view import NodeView
 from cluster.network.device_names import namespace_name, tunnel_address, tunnel_mac
 from tests.support.canary import Stream, echoing, listening, streaming
-from tests.support.data_plane import PYTHON, DataPlane, Net, eventually
+from tools.workloads.data_plane import PYTHON, DataPlane, Net, eventually
 
 SECRET, VNI = "secretnet0", 0x100001  # shop_front, which is plain, has the same
 ONE, TWO = "10.50.9.11", "10.50.9.12"

@@ -8,7 +8,7 @@ from collections.abc import Callable, Iterator
 import pytest
 
 from tests.integration.network.plain_containers import PUBLISHED, plain_container
-from tests.support.data_plane import PORT, DataPlane, eventually
+from tools.workloads.data_plane import PORT, DataPlane, eventually
 
 BRIDGE = "172.17.0.0/16"  # of the engine's plain containers
 

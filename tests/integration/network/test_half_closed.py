@@ -6,9 +6,9 @@ from contextlib import ExitStack
 from cluster.model.ids import ServiceId
 from cluster.model.network_view import PublishedPort
 from cluster.network.kernel import namespaces
-from tests.support.data_plane import PYTHON, DataPlane, eventually
-from tests.support.held_connection import holding
 from tools.lab.host import running
+from tools.workloads.data_plane import PYTHON, DataPlane, eventually
+from tools.workloads.held_connection import holding
 
 PORT = 8097
 CLIENT = f"""

@@ -4,7 +4,7 @@ from collections import Counter
 
 import pytest
 
-from tests.support.data_plane import DataPlane, Held
+from tools.workloads.data_plane import DataPlane, Held
 
 BOTH = pytest.mark.parametrize("kind", ["tcp", "udp"])
 NODES = pytest.mark.parametrize("node", [1, 2, 3])

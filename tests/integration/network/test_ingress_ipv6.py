@@ -10,8 +10,8 @@ import pytest
 
 from cluster.model.ids import ServiceId
 from cluster.model.network_view import PublishedPort
-from tests.support.data_plane import PORT, PROBE, PYTHON, DataPlane, eventually
-from tests.support.held_connection import holding
+from tools.workloads.data_plane import PORT, PROBE, PYTHON, DataPlane, eventually
+from tools.workloads.held_connection import holding
 
 KINDS = ("tcp", "udp")
 REFUSED = ["error ConnectionRefusedError"]

@@ -21,8 +21,8 @@ from cluster.model.ids import ServiceId
 from cluster.model.network_view import PublishedPort, ServiceEndpoint
 from cluster.network.kernel import namespaces
 from cluster.network.ports.port_relay import MAX_CONNECTIONS, MAX_CONNECTIONS_OF_CLIENT, MAX_FLOWS
-from tests.support.data_plane import INGRESS, PORT, DataPlane, Net, eventually
 from tools.lab.host import running
+from tools.workloads.data_plane import INGRESS, PORT, DataPlane, Net, eventually
 
 GREEDY, MODEST, SERVER = 10_000, 20_000, 9000  # ports
 CLIENTS = [f"fd00:47:{number}::1" for number in range(5)]

@@ -10,8 +10,8 @@ import pytest
 
 from cluster.model.ids import ServiceId
 from cluster.model.network_view import PublishedPort, ServiceEndpoint
-from tests.support.data_plane import INGRESS, PORT, PROBE, PYTHON, DataPlane, eventually
 from tools.lab.host import run
+from tools.workloads.data_plane import INGRESS, PORT, PROBE, PYTHON, DataPlane, eventually
 
 
 @contextlib.contextmanager

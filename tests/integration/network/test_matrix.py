@@ -12,7 +12,7 @@ from cluster.model.encryption import ENCRYPTED_VNI
 from cluster.model.ids import ServiceId
 from cluster.model.ipv6 import Ipv6Subnet
 from cluster.model.network_view import ServiceEndpoint
-from tests.support.data_plane import PORT, PROBE, PYTHON, DataPlane, Net, eventually
+from tools.workloads.data_plane import PORT, PROBE, PYTHON, DataPlane, Net, eventually
 
 KINDS = [f"{ip}-{way}" for ip in ("ipv4", "ipv6", "both") for way in ("plain", "encrypted")]
 VARIANTS = dict.fromkeys(

@@ -3,9 +3,9 @@
 import pytest
 from msgspec.structs import replace
 
-from tests.support.data_plane import DataPlane, eventually
 from tools.lab.host import ROOT
 from tools.lab.programs import tool
+from tools.workloads.data_plane import DataPlane, eventually
 
 NXDOMAIN, NOERROR, SERVFAIL = "3", "0", "2"
 

@@ -9,10 +9,10 @@ from pathlib import Path
 
 import pytest
 
-from tests.support.packages import release_archive
 from tools.lab.cluster import wait_for
 from tools.lab.host import ROOT
 from tools.lab.systemd_host import SYSTEMD, SystemdHost
+from tools.support.packages import LAST_RELEASE, release_archive
 
 pytestmark = pytest.mark.skipif(not SYSTEMD.exists(), reason="systemd is not installed")
 
@@ -36,6 +36,13 @@ ExecStartPre=/bin/sh -c "touch /run/held; while test -e /run/held; do sleep 0.2;
 ' >/etc/systemd/system/stack-netd.service.d/held.conf
 """
 
+WITHOUT_SHARED_ADDRESSES = pytest.param(
+    "f05db087",
+    marks=pytest.mark.variant(
+        of="test_names_are_answered_between_the_old_and_the_new_network_process"
+    ),
+)
+
 ASK = "docker exec $(docker ps -q) /busybox nc back 8000 2>&1"
 
 
@@ -48,13 +55,16 @@ def host() -> Iterator[SystemdHost]:
         yield started
 
 
-def test_names_are_answered_between_the_old_and_the_new_network_process(host: SystemdHost) -> None:
+@pytest.mark.parametrize("release", [LAST_RELEASE, WITHOUT_SHARED_ADDRESSES])
+def test_names_are_answered_between_the_old_and_the_new_network_process(
+    host: SystemdHost, release: str
+) -> None:
     def ask() -> str:
         return host.run("sh", "-c", ASK, check=False).stdout
 
-    host.run("sh", "-ec", DEPLOY + HOLD_BACK, str(release_archive("f05db087")))
+    host.run("sh", "-ec", DEPLOY + HOLD_BACK, str(release_archive(release)))
     wait_for("the first answer", lambda: ask() == "hello\n")
-    # First from the release, which does not share its addresses; then from this checkout.
+    # First from the release, then from this checkout.
     for options in ((), ("--log-level", "debug")):
         with ThreadPoolExecutor(1) as thread:
             installed = thread.submit(host.run, str(ROOT / ".venv/bin/stackd"), "install", *options)

@@ -2,7 +2,7 @@
 
 import pytest
 
-from tests.support.data_plane import DataPlane
+from tools.workloads.data_plane import DataPlane
 
 BOTH = pytest.mark.parametrize("kind", ["tcp", "udp"])
 

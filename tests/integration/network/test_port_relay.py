@@ -20,7 +20,7 @@ from cluster.network.ports.ingress_rules import PortRule
 from cluster.network.ports.port_guard_rules import GUARD_TABLE
 from cluster.network.ports.port_relay import PortRelay, Target
 from cluster.network.ports.port_reservations import PortReservations
-from tests.support.data_plane import eventually
+from tools.workloads.data_plane import eventually
 
 PORT = 8080
 CLIENTS = ("fd00:1::1", "fd00:1::2", "fd00:2::1", "fd00:3::1")

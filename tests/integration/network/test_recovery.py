@@ -10,7 +10,7 @@ from cluster.model.ids import ServiceId
 from cluster.model.network_view import NEIGHBOURS, PublishedPort
 from cluster.network.device_names import TABLE
 from tests.integration.network.plain_containers import plain_container
-from tests.support.data_plane import PORT, DataPlane, Net, eventually
+from tools.workloads.data_plane import PORT, DataPlane, Net, eventually
 
 VIP = "10.50.1.200"
 

@@ -7,8 +7,8 @@ import pytest
 from cluster.allocator.allocate import Allocator
 from cluster.model.task import Task
 from cluster.model.task_state import TaskState
-from tests.support.builders import counting_ids, make_service, make_state, make_task, seconds
 from tests.support.datadriven import Command, run_file
+from tools.support.builders import counting_ids, make_service, make_state, make_task, seconds
 
 FILES = sorted(Path(__file__).parent.glob("*.txt"))
 

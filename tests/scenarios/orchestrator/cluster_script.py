@@ -18,9 +18,9 @@ from cluster.model.units import SECOND_NS
 from cluster.orchestrator.dependencies import unmet_dependencies
 from stack.engine_api.extensions import PreStartStep
 from stack.engine_api.well_known import EXTENSION_LABEL
-from tests.support.builders import make_cluster, make_node, make_service
 from tests.support.cluster_model import START, Behaviour, ClusterModel, one_task_runs_per_slot
 from tests.support.datadriven import Command
+from tools.support.builders import make_cluster, make_node, make_service
 
 
 class ClusterScript:

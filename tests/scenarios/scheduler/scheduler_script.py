@@ -8,7 +8,8 @@ from cluster.model.task import Task
 from cluster.model.task_state import TaskState
 from cluster.scheduler.schedule import PENDING_TASKS, Scheduler
 from cluster.store.change import StoredObject
-from tests.support.builders import (
+from tests.support.datadriven import Command
+from tools.support.builders import (
     GIB,
     counting_ids,
     make_node,
@@ -17,7 +18,6 @@ from tests.support.builders import (
     make_task,
     seconds,
 )
-from tests.support.datadriven import Command
 
 
 class SchedulerScript:

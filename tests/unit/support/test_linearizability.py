@@ -10,8 +10,8 @@ import time
 
 import pytest
 
-from tests.support.linearizability import Operation, Value, check
-from tests.support.random_cases import seeds
+from tools.support.linearizability import Operation, Value, check
+from tools.support.random_cases import seeds
 
 
 def read(called: float, returned: float, value: Value) -> Operation:

@@ -6,13 +6,20 @@ import subprocess
 import sys
 from pathlib import Path
 
+import pytest
+
 from tools.checks.engine_parts import DIRECTORIES, NO_ENGINE, PARTS, Part, files_of
 from tools.checks.outcome_log import VARIANT, TestRecord, read_outcomes
 from tools.checks.part_results import PartResult, Run
-from tools.checks.parts_command import reduced
+from tools.checks.parts_command import print_summary, reduced
+from tools.checks.unstable_tests import UNSTABLE
 from tools.lab.host import ROOT
 
-FILES = ["tests/e2e/test_a.py"]
+
+@pytest.fixture(autouse=True)
+def listed(monkeypatch: pytest.MonkeyPatch) -> None:
+    for name in ("b", "x.py::a", "x.py::c", "x.py::TestB::b"):
+        monkeypatch.setitem(UNSTABLE, name, "a reason")
 
 
 def result(*runs: tuple[int, dict[str, str]]) -> PartResult:
@@ -31,45 +38,45 @@ def names(records: list[TestRecord]) -> list[str]:
 
 def test_nothing_is_repeated_if_all_passed() -> None:
     green = result((0, {"a": "passed", "b": "skipped"}))
-    assert green.to_run_again(FILES) == []
+    assert green.to_run_again() == []
     assert (green.failed, green.unstable) == ([], [])
 
 
-def test_only_a_failure_is_repeated_once() -> None:
+def test_the_failure_of_a_listed_test_is_repeated_once() -> None:
     red = result((1, {"a": "passed", "b": "failed"}))
-    assert red.to_run_again(FILES) == ["b"]
+    assert red.to_run_again() == ["b"]
     assert names(red.failed) == ["b"]
 
 
 def test_a_test_that_passes_when_repeated_is_unstable() -> None:
     shaky = result((1, {"a": "passed", "b": "failed"}), (0, {"b": "passed"}))
-    assert shaky.to_run_again(FILES) == []
+    assert shaky.to_run_again() == []
     assert (names(shaky.failed), names(shaky.unstable)) == ([], ["b"])
 
 
 def test_a_test_that_fails_twice_has_failed() -> None:
     red = result((1, {"a": "passed", "b": "failed"}), (1, {"b": "failed"}))
-    assert red.to_run_again(FILES) == []
+    assert red.to_run_again() == []
     assert (names(red.failed), names(red.unstable)) == (["b"], [])
 
 
-def test_an_aborted_run_continues_where_it_stopped() -> None:
-    broken = result((-9, {"a": "passed", "b": "unfinished"}))
-    assert broken.to_run_again(FILES) == [*FILES, "--deselect=a"]
-    done = result((-9, {"a": "passed", "b": "unfinished"}), (0, {"b": "passed", "c": "passed"}))
-    assert done.to_run_again(FILES) == []
-    assert (done.broke_off, names(done.failed), names(done.unstable)) == (False, [], ["b"])
+def test_the_failure_of_another_test_gets_no_second_try() -> None:
+    red = result((1, {"a": "failed", "b": "failed"}))
+    assert red.to_run_again() == []
+    assert print_summary([red]) == 1
 
 
-def test_a_test_that_was_reached_late_is_also_repeated() -> None:
-    late = result((-9, {"a": "passed"}), (1, {"c": "failed"}))
-    assert late.to_run_again(FILES) == ["c"]
+def test_a_test_that_fails_on_the_way_to_a_repeated_one_has_failed() -> None:
+    red = result((1, {"a": "passed", "b": "failed"}), (1, {"a": "failed", "b": "passed"}))
+    assert names(red.failed) == ["a"]
+    assert print_summary([red]) == 1
 
 
-def test_a_run_that_always_aborts_has_failed() -> None:
-    broken = result((3, {}), (3, {}), (3, {}))
-    assert broken.to_run_again(FILES) == []
-    assert broken.broke_off
+@pytest.mark.parametrize("last", ["passed", "unfinished"])
+def test_a_run_that_breaks_off_has_failed(last: str) -> None:
+    broken = result((-9, {"a": "passed", "b": last}))
+    assert broken.to_run_again() == []
+    assert print_summary([broken]) == 1
 
 
 def test_each_file_with_real_engines_is_in_one_part() -> None:
@@ -128,10 +135,10 @@ def in_order(tests: dict[str, str]) -> PartResult:
 def test_tests_that_build_on_each_other_are_repeated_up_to_the_last_failure() -> None:
     tests = {"x.py::a": "failed", "x.py::b[::1]": "passed", "x.py::c": "failed"}
     red = in_order({"w.py::a": "passed", **tests, "x.py::d": "passed"})
-    assert red.to_run_again(FILES) == list(tests)
+    assert red.to_run_again() == list(tests)
 
 
 def test_a_class_of_tests_that_build_on_each_other_is_repeated_without_the_others() -> None:
     tests = {"x.py::TestB::a": "passed", "x.py::TestB::b": "failed"}
     red = in_order({"x.py::TestB::c": "left out", "x.py::TestA::a": "passed", **tests})
-    assert red.to_run_again(FILES) == list(tests)
+    assert red.to_run_again() == list(tests)

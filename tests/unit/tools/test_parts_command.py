@@ -10,9 +10,37 @@ import pytest
 from tools.checks.engine_parts import DIRECTORIES, NO_ENGINE, PARTS, Part, files_of
 from tools.checks.outcome_log import TestRecord
 from tools.checks.part_results import PartResult, Run
-from tools.checks.parts_command import Pytest, parts_named, print_summary, releases_of, run_parts
+from tools.checks.parts_command import (
+    Pytest,
+    cpu_table,
+    parts_named,
+    print_summary,
+    releases_of,
+    run_parts,
+)
 from tools.checks.quick_tests import OF_FEATURES, QUICK_TESTS
+from tools.checks.unstable_tests import UNSTABLE
 from tools.lab.host import ROOT
+
+
+@pytest.fixture
+def listed(monkeypatch: pytest.MonkeyPatch) -> None:
+    monkeypatch.setitem(UNSTABLE, "a", "a reason")
+
+
+def test_each_unstable_test_exists_and_has_a_reason() -> None:
+    for test, reason in UNSTABLE.items():
+        file, *_, function = test.partition("[")[0].split("::")
+        assert f"def {function}(" in (ROOT / file).read_text(), test
+        assert reason, test
+
+
+def test_all_released_names_of_parts_are_accepted() -> None:
+    released = """one-engine both-engines migrate rest networks hosts storage managers slow backups
+        previews upgrade recordings nodes data-plane releases stacks proxy project-data engines
+        copies entry quick"""
+    for name in released.split():
+        assert parts_named([name]), name
 
 
 def test_without_names_all_parts_run() -> None:
@@ -61,7 +89,9 @@ def test_each_test_that_is_marked_as_slow_is_in_the_part_for_them() -> None:
             assert file.startswith(slow.selection), file
 
 
-def test_the_summary_names_the_slowest_parts_first(capsys: pytest.CaptureFixture[str]) -> None:
+def test_the_summary_names_the_slowest_parts_first(
+    listed: None, capsys: pytest.CaptureFixture[str]
+) -> None:
     def run(seconds: float, outcome: str) -> Run:
         return Run(0, seconds, {"a": TestRecord("a", outcome, seconds, cpu_seconds=seconds / 4)})
 
@@ -72,6 +102,13 @@ def test_the_summary_names_the_slowest_parts_first(capsys: pytest.CaptureFixture
         "Slowest parts:\n    2:04,   0:31 of CPU  repeated\n    1:40,   0:25 of CPU  short\n"
         in capsys.readouterr().out
     )
+
+
+def test_the_table_adds_up_the_cpu_time_of_each_file() -> None:
+    costs = {"a.py::x": 2, "b.py::x": 2, "b.py::y": 3}
+    records = {name: TestRecord(name, "passed", cpu_seconds=cost) for name, cost in costs.items()}
+    table = cpu_table([PartResult(Part("some", "28"), [Run(0, 1, records)])])
+    assert table.endswith("\n    7  some\n    5    b.py\n    2    a.py\n")
 
 
 def test_the_summary_counts_the_variants_that_were_left_out(
@@ -110,7 +147,7 @@ class UnstablePytest(Pytest):
     ("cores", "long_s", "last"), [(2, 60, "long"), (1, 0.1, "unstable")], ids=["free", "busy"]
 )
 def test_a_failure_is_repeated_once_all_parts_have_begun_and_a_core_is_free(
-    cores: int, long_s: float, last: str
+    listed: None, cores: int, long_s: float, last: str
 ) -> None:
     parts = [Part(name, "28", selection=("a",)) for name in ("unstable", "long", "short")]
     runner = UnstablePytest(long_s)

@@ -14,7 +14,7 @@ from tools.checks.seed_search import ROOT, files_with_random_tests, search
 
 TESTS = """
 from hypothesis import given, settings, Phase, strategies
-from tests.support.random_cases import seeds
+from tools.support.random_cases import seeds
 
 def test_with_seeds(only_seed):
     assert seeds(2, only_seed) == range(2), f"drew {seeds(2, only_seed)}."

@@ -5,7 +5,7 @@ import pytest
 from cluster.agent.first_start import with_advice
 from cluster.executor.observed_container import failed_check, without_secrets
 from cluster.model.task_state import TaskState
-from tests.support.builders import make_service, make_task
+from tools.support.builders import make_service, make_task
 
 
 @pytest.mark.parametrize(

@@ -16,8 +16,8 @@ from cluster.model.container import ContainerSpec
 from cluster.model.task import TaskStatus
 from cluster.model.task_state import TaskState
 from cluster.rpc.messages import TaskStatusUpdate
-from tests.support.local_states import file_key, local_state
 from tests.unit.cluster.agent.tasks import a_task
+from tools.support.local_states import file_key, local_state
 
 TASK = a_task("one")
 SAVED = SavedState(

@@ -18,10 +18,10 @@ from cluster.model.node_step import NodeStep
 from cluster.model.volume import FEATURE
 from cluster.rpc.messages import Empty, LineOrder, ResponsePart
 from cluster.runtime.task_group import TaskGroup
-from tests.support.builders import counting_ids, make_node
-from tests.support.identities import credentials
 from tests.support.memory_store import MemoryStore
 from tests.unit.cluster.features.volumes.volume_nodes import FakeNode, connected
+from tools.support.builders import counting_ids, make_node
+from tools.support.identities import credentials
 
 
 async def test_an_error_without_a_text_ends_the_step(tmp_path: Path) -> None:

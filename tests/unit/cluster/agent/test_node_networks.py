@@ -18,9 +18,9 @@ from cluster.model.network_view import NetworkView, NodeView, TaskEndpoint
 from cluster.model.network_view_change import difference
 from cluster.model.task import Task
 from cluster.rpc.messages import AssignmentsMessage
-from tests.support.builders import make_service, make_task
-from tests.support.fake_networks import FakeNetworkProcess, nothing_to_remove
 from tests.support.virtual_time import in_virtual_time
+from tools.support.builders import make_service, make_task
+from tools.support.fake_networks import FakeNetworkProcess, nothing_to_remove
 
 FRONT = NetworkView(
     id=NetworkId("front"), name="front", vni=1, subnet="10.0.1.0/24", gateway="10.0.1.1"

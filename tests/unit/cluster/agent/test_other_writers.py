@@ -10,8 +10,8 @@ from cluster.model.container import Mount
 from cluster.model.task import Task
 from cluster.model.task_state import TaskState
 from stack.engine_api.well_known import NAMESPACE_LABEL
-from tests.support.builders import make_task
 from tests.support.storage_cases import NFS, bind, mounting, shared, tmpfs, volume
+from tools.support.builders import make_task
 
 
 def task(service: str, mount: Mount, desired: TaskState = TaskState.RUNNING) -> Task:

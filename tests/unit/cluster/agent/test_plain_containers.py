@@ -13,8 +13,8 @@ from cluster.model.attachment import PlainEndpoint
 from cluster.model.ids import TaskId
 from cluster.model.network_view import NetworkView
 from cluster.rpc.messages import PlainContainersRequest, PlainContainersResponse
-from tests.support.fake_networks import no_networks
 from tests.support.virtual_time import in_virtual_time
+from tools.support.fake_networks import no_networks
 
 BOX = PlainEndpoint(id=TaskId("p1"), container_id="c1", name="box")
 

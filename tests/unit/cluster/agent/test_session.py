@@ -38,9 +38,9 @@ from cluster.rpc.methods import Method
 from cluster.runtime.clock import SystemClock
 from tests.support.captured_logs import captured_logs
 from tests.support.fake_executor import FakeExecutor
-from tests.support.fake_networks import no_networks
-from tests.support.local_states import local_state
 from tests.unit.cluster.agent.tasks import a_task
+from tools.support.fake_networks import no_networks
+from tools.support.local_states import local_state
 
 PERIOD_NS = 5 * MILLISECOND_NS
 

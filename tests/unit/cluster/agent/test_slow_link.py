@@ -28,13 +28,13 @@ from cluster.rpc.multiplexer import open_multiplexer
 from cluster.rpc.server import RpcServer
 from cluster.rpc.settings import SESSION_OPTIONS
 from cluster.runtime.clock import SystemClock
-from tests.support.fake_networks import no_networks
-from tests.support.identities import credentials
-from tests.support.idle_executor import IdleExecutor
-from tests.support.local_states import local_state
 from tests.support.memory_store import MemoryStore
 from tests.support.slow_link import SlowLink
 from tests.unit.cluster.dispatcher.peers import CLUSTER, new_dispatcher, node
+from tools.bench.idle_executor import IdleExecutor
+from tools.support.fake_networks import no_networks
+from tools.support.identities import credentials
+from tools.support.local_states import local_state
 
 FAR = 10e6 / 8, 0.1
 """10 Mbit/s, and 200 ms there and back."""

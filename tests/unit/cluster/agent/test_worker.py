@@ -15,9 +15,9 @@ from cluster.model.task_state import TaskState
 from cluster.rpc.messages import ManagerAddress
 from tests.support.captured_logs import captured_logs
 from tests.support.fake_executor import FakeContainer, FakeExecutor
-from tests.support.local_states import local_state
 from tests.unit.cluster.agent.running_worker import ONE, at_work, until
 from tests.unit.cluster.agent.tasks import a_task
+from tools.support.local_states import local_state
 
 S = TaskState
 TIMEOUT_S = 60.0  # with containers that end at once

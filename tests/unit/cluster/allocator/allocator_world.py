@@ -13,7 +13,7 @@ from cluster.model.task import Task
 from cluster.model.task_state import TaskState
 from cluster.store.change import Change, StoredObject
 from cluster.store.transaction import Transaction
-from tests.support.builders import (
+from tools.support.builders import (
     counting_ids,
     make_state,
     make_task,

@@ -8,7 +8,7 @@ from cluster.model.container import Driver
 from cluster.model.task import Task
 from cluster.model.task_state import TaskState
 from cluster.store.change import Created, Deleted
-from tests.support.builders import (
+from tools.support.builders import (
     counting_ids,
     make_cluster,
     make_service,

@@ -33,9 +33,9 @@ from cluster.scheduler.requirements import requirements_of
 from cluster.store.state import ClusterState
 from cluster.store.transaction import Transaction
 from stack.engine_api.well_known import EXTENSION_LABEL
-from tests.support.builders import make_network, make_node, make_service, make_state
 from tests.unit.cluster.allocator.allocator_world import World, new
 from tests.unit.cluster.dispatcher.attaching_manager import NOW, Manager, seen
+from tools.support.builders import make_network, make_node, make_service, make_state
 
 LATEST = ApiVersion(1, 52)
 

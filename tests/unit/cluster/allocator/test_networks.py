@@ -18,7 +18,8 @@ from cluster.model.network import Ipam, IpamConfig, Network
 from cluster.model.node import Node
 from cluster.model.service import Service, TaskExtensions
 from cluster.store.state import ClusterState
-from tests.support.builders import (
+from tests.unit.cluster.allocator.allocator_world import S, World, new
+from tools.support.builders import (
     counting_ids,
     make_cluster,
     make_network,
@@ -27,7 +28,6 @@ from tests.support.builders import (
     make_state,
     seconds,
 )
-from tests.unit.cluster.allocator.allocator_world import S, World, new
 
 FRONT = make_network("front", subnet="10.0.1.0/24")
 BACK = make_network("back", subnet="10.0.2.0/24", vni=0x100001)

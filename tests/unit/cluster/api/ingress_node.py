@@ -4,7 +4,7 @@ from __future__ import annotations
 
 from msgspec.structs import replace
 
-from tests.support.builders import make_network, make_node
+from tools.support.builders import make_network, make_node
 
 NODE = replace(make_node("a"), network_index=1, ingress_address="10.255.0.2")
 INGRESS = make_network("ingress", subnet="10.255.0.0/16", is_ingress=True)

@@ -11,8 +11,8 @@ from cluster.model.attachment import Attachment, PlainEndpoint
 from cluster.model.ids import NetworkId, TaskId
 from cluster.model.meta import Meta
 from tests.compat.memory_node import MANAGER_ID, WORKER_ID, MemoryNode, node
-from tests.support.builders import make_network, make_service, make_task
 from tests.unit.cluster.api.api_client import Client
+from tools.support.builders import make_network, make_service, make_task
 
 NETWORK = make_network("yard", subnet="10.0.1.0/24")
 

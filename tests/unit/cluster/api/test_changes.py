@@ -14,9 +14,9 @@ from cluster.model.task_state import TaskState
 from cluster.store.transaction import Transaction
 from stack.engine_api.well_known import EXTENSION_LABEL, NAMESPACE_LABEL
 from tests.compat.memory_node import MANAGER_ID, WORKER_ID, MemoryNode
-from tests.support.builders import make_node, make_task
 from tests.support.manual_clock import ManualClock
 from tests.unit.cluster.api.api_client import SERVICE, Client, HeaderClient, cluster_client
+from tools.support.builders import make_node, make_task
 
 PATH = "/stackyard/changes"
 

@@ -11,10 +11,10 @@ from cluster.errors import Unavailable
 from cluster.model.ids import NodeId
 from cluster.store.transaction import ClusterStore
 from tests.compat.memory_node import MemoryNode
-from tests.support.builders import make_node, make_service
 from tests.support.manual_clock import ManualClock
 from tests.support.memory_store import MemoryStore
 from tests.support.virtual_time import in_virtual_time
+from tools.support.builders import make_node, make_service
 
 
 class Node(MemoryNode):

@@ -19,9 +19,9 @@ from cluster.model.task import Task
 from cluster.model.units import Timestamp
 from stack.engine_api.well_known import NAMESPACE_LABEL, PAGE_HEADER
 from tests.compat.memory_node import MemoryNode, counting_ids
-from tests.support.builders import make_service, make_task
 from tests.support.manual_clock import ManualClock
 from tests.unit.cluster.api.golden_files import golden, parse_timestamp
+from tools.support.builders import make_service, make_task
 
 NODE = NodeId("lgj25nvj4zgetm62gdn8fgq5w")
 SERVICE = ServiceId("sro7kome2qhwb37nwhf4sgns7")

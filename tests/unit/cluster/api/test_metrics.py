@@ -19,13 +19,13 @@ from cluster.commands.access.tokens import create_token, remove_token
 from cluster.metrics.page import CONTENT_TYPE
 from cluster.model.units import Timestamp
 from tests.compat.memory_node import MemoryNode, counting_ids
-from tests.support.certificates import TestAuthority
-from tests.support.identities import cluster_object
 from tests.support.manual_clock import ManualClock
 from tests.support.memory_store import MemoryStore
 from tests.support.virtual_time import run_virtual
 from tests.unit.cluster.api.api_client import SERVICE, Client, client_of
 from tests.unit.cluster.api.golden_files import golden
+from tools.support.certificates import TestAuthority
+from tools.support.identities import cluster_object
 
 
 async def scrape(client: Client, encoding: str = "identity") -> list[str]:

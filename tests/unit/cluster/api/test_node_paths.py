@@ -20,9 +20,9 @@ from stack.engine.endpoint import Endpoint
 from stack.engine.own_node import OwnNode, own_node
 from stack.engine_api.path_identity import path_identity
 from tests.compat.memory_node import MemoryNode
-from tests.support.builders import make_node
 from tests.support.manual_clock import ManualClock
 from tests.unit.cluster.api.api_client import HeaderClient, cluster_client
+from tools.support.builders import make_node
 
 HERE = socket.gethostname()
 

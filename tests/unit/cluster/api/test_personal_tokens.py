@@ -26,11 +26,12 @@ from tests.unit.cluster.api.serving.token_shell import (
     OTHER,
     Shell,
     api,
+    port_alone,
     port_is,
     shell,
 )
 
-__all__ = ["api", "shell"]
+__all__ = ["api", "port_alone", "shell"]
 
 LOGIN = ("team", "login", "--plain-file")
 Laptop = Callable[..., Awaitable[str]]

@@ -18,9 +18,9 @@ from stack.engine.client import EngineClient
 from stack.engine_api.well_known import LEASE_HEADER, NAMESPACE_LABEL
 from stack.errors import EngineError
 from tests.compat.memory_node import MemoryNode
-from tests.support.idle_processes import empty_engine
 from tests.support.manual_clock import ManualClock
 from tests.unit.cluster.api.api_client import HeaderClient, cluster_client
+from tools.bench.idle_processes import empty_engine
 
 SERVICES = 40
 REMOVE = "/stacks/shop/remove"

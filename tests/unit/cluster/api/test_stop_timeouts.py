@@ -13,8 +13,8 @@ from cluster.orchestrator.slot_reconciler import stop_deadline
 from cluster.store.transaction import Transaction
 from stack.engine_api.stop_timeouts import LIFETIME_S, LONGEST_S
 from tests.compat.memory_node import MemoryNode
-from tests.support.builders import make_node, make_task
 from tests.unit.cluster.api.serving.token_api import Client, api, clock, engine_paths, node
+from tools.support.builders import make_node, make_task
 
 __all__ = ["api", "clock", "engine_paths", "node"]
 

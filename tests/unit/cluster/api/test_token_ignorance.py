@@ -25,12 +25,12 @@ from cluster.store.transaction import Transaction
 from stack.engine_api.well_known import NAMESPACE_LABEL
 from tests.compat.memory_node import MANAGER_ID, counting_ids
 from tests.support.all_routes import ROUTES
-from tests.support.builders import make_task
 from tests.support.manual_clock import ManualClock
 from tests.support.remote_engine import Containers, RemoteAccessNode
 from tests.unit.cluster.api.api_client import cluster_client
 from tests.unit.cluster.features.registry.images import digest_of
 from tests.unit.cluster.features.registry.registry_client import BLOBS, DIGEST, Client
+from tools.support.builders import make_task
 
 pytestmark = pytest.mark.slow
 

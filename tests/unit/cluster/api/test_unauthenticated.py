@@ -22,10 +22,10 @@ from cluster.store.transaction import Transaction
 from stack.engine_api.well_known import NAMESPACE_LABEL
 from tests.compat.memory_node import counting_ids
 from tests.support.all_routes import ROUTES
-from tests.support.certificates import TestAuthority
 from tests.support.growth import no_garbage_collection
 from tests.support.virtual_time import run_virtual
 from tests.unit.cluster.api.token_endpoint import ADDRESS, accepting_tokens
+from tools.support.certificates import TestAuthority
 
 NEEDS_TOKEN = "a client without a certificate needs a deploy token"
 

@@ -20,9 +20,9 @@ from cluster.store.transaction import Transaction
 from stack.engine_api.well_known import EXTENSION_LABEL, NAMESPACE_LABEL, PAGE_HEADER
 from tests.compat.memory_node import MemoryNode
 from tests.support.all_routes import ROUTES
-from tests.support.builders import make_task
 from tests.support.manual_clock import ManualClock
 from tests.unit.cluster.api.api_client import HeaderClient, cluster_client
+from tools.support.builders import make_task
 
 SECRET = "open-sesame"
 EXTENSIONS = {"container": {"annotations": {"api_key": SECRET}}}

@@ -10,10 +10,10 @@ from cluster.api.serving.server import ApiServer
 from cluster.api.transport.tcp_endpoint import TcpEndpoint
 from cluster.api.transport.tls_protocol import server_context
 from tests.compat.memory_node import MemoryNode, counting_ids
-from tests.support.certificates import TestAuthority
-from tests.support.identities import cluster_object
 from tests.support.manual_clock import ManualClock
 from tests.support.memory_store import MemoryStore
+from tools.support.certificates import TestAuthority
+from tools.support.identities import cluster_object
 
 ADDRESS = "127.0.0.1"
 

@@ -21,8 +21,8 @@ from cluster.ca.identity import identity_of
 from cluster.errors import InvalidArgument, Unauthenticated
 from cluster.model.ids import ClusterId, NodeId
 from cluster.model.units import SECOND_NS
-from tests.support.identities import root_ca
 from tests.support.manual_clock import START
+from tools.support.identities import root_ca
 
 HOUR = 3600 * SECOND_NS
 

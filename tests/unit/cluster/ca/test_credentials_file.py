@@ -8,7 +8,7 @@ import pytest
 
 from cluster.ca.credentials_file import FILE_NAME, CredentialsFile
 from cluster.errors import FatalStorageError
-from tests.support.identities import credentials
+from tools.support.identities import credentials
 
 ONE, TWO = credentials("n1", "worker"), credentials("n1", "manager")
 

@@ -16,7 +16,7 @@ from cluster.ca.chain import is_signed_by, leads_to
 from cluster.errors import InvalidArgument
 from cluster.model.units import SECOND_NS
 from cluster.runtime.clock import SystemClock
-from tests.support.identities import CLUSTER_ID, root_ca
+from tools.support.identities import CLUSTER_ID, root_ca
 
 NOW = SystemClock().now()
 DAY = datetime.timedelta(days=1)

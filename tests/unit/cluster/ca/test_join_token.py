@@ -10,7 +10,7 @@ from hypothesis import strategies as st
 
 from cluster.ca.join_token import is_root_of, new_join_token, parse_join_token, role_for
 from cluster.errors import InvalidArgument
-from tests.support.identities import root_ca
+from tools.support.identities import root_ca
 
 OURS, THEIRS = root_ca().cert_pem, root_ca("theirs").cert_pem
 

@@ -10,7 +10,7 @@ from cluster.ca.credentials_file import FILE_NAME as NODE_PEM
 from cluster.ca.credentials_file import CredentialsFile
 from cluster.ca.node_lock import FILE_NAME, NodeLock, new_unlock_key, parse_unlock_key
 from cluster.errors import FatalStorageError, InvalidArgument, Unauthenticated
-from tests.support.identities import credentials
+from tools.support.identities import credentials
 
 MINE = credentials("n1", "manager")
 

@@ -24,9 +24,9 @@ from cluster.model.units import SECOND_NS, Timestamp
 from cluster.runtime.clock import SystemClock
 from cluster.store.change import Created, Updated
 from cluster.store.state import ClusterState
-from tests.support.identities import CLUSTER_ID, cluster_object
 from tests.support.manual_clock import ManualClock
 from tests.support.memory_store import MemoryStore
+from tools.support.identities import CLUSTER_ID, cluster_object
 
 NOW = SystemClock().now()
 

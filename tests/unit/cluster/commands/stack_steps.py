@@ -20,8 +20,8 @@ from cluster.model.service import Service, ServiceSpec
 from cluster.store.state import ClusterState
 from cluster.store.transaction import Transaction
 from stack.engine_api.well_known import CONTENT_LABEL, NAMESPACE_LABEL
-from tests.support.builders import counting_ids, seconds
 from tests.unit.cluster.commands.transactions import spec
+from tools.support.builders import counting_ids, seconds
 
 LABELS = {NAMESPACE_LABEL: "shop"}
 

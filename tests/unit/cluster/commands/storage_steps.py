@@ -13,8 +13,8 @@ from cluster.model.service import ReplicatedMode, ServiceMode, ServiceSpec
 from cluster.model.task_state import TaskState
 from cluster.model.volume import NodeVolume
 from stack.engine_api.well_known import VOLUME_LABEL
-from tests.support.builders import make_node, make_task
 from tests.unit.cluster.commands.stack_steps import LABELS, Cluster, service
+from tools.support.builders import make_node, make_task
 
 
 def volume(name: str = "data", target: str = "/data", role: str = "", **more: Any) -> Mount:

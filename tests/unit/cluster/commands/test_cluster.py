@@ -14,8 +14,8 @@ from cluster.model.cluster import (
     OrchestrationConfig,
 )
 from cluster.model.units import SECOND_NS
-from tests.support.identities import cluster_object
 from tests.support.memory_store import MemoryStore
+from tools.support.identities import cluster_object
 
 HOUR_NS = 3600 * SECOND_NS
 

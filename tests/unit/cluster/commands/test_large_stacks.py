@@ -39,9 +39,9 @@ from stack.engine_api.well_known import EXTENSION_LABEL, NAMESPACE_LABEL
 from tests.compat.memory_node import counting_ids
 from tests.support.growth import no_garbage_collection
 from tests.support.memory_store import MemoryStore
-from tests.support.random_cases import slow_after
 from tests.unit.cluster.api.ingress_node import INGRESS, NODE
 from tests.unit.cluster.commands.access.scoped_token import TOKEN
+from tools.support.random_cases import slow_after
 
 pytestmark = pytest.mark.with_features
 

@@ -21,9 +21,9 @@ from stack.engine_api.extensions import (
 )
 from stack.engine_api.project_files import ARCHIVE_LABEL, MOST_BYTES, TARGETS, Entry, pack
 from stack.engine_api.well_known import EXTENSION_LABEL
-from tests.support.builders import make_cluster, make_node
 from tests.unit.cluster.commands.access.scoped_token import TOKEN
 from tests.unit.cluster.commands.stack_steps import LABELS, Cluster, secret, service
+from tools.support.builders import make_cluster, make_node
 
 SITE = ProjectFile(archive=f"{TARGETS}site", path="site", target="/www")
 FULL = MOST_BYTES - 100

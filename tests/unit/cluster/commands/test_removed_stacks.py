@@ -18,8 +18,8 @@ from cluster.model.stack import ARCHIVE_RETENTION_NS
 from cluster.model.units import SECOND_NS, Timestamp
 from cluster.store.codec import decode_snapshot, encode_snapshot
 from stack.engine_api.well_known import NAMESPACE_LABEL
-from tests.support.builders import counting_ids, seconds
 from tests.unit.cluster.commands.stack_steps import Cluster, new, secret, service
+from tools.support.builders import counting_ids, seconds
 
 HUSH = b"hush-hush"
 

@@ -27,8 +27,8 @@ from cluster.store.state import ClusterState
 from cluster.store.transaction import Transaction
 from stack.engine_api.content_digest import versioned_name
 from stack.engine_api.well_known import CONTENT_LABEL, NAMESPACE_LABEL, VERSION_LABEL
-from tests.support.builders import counting_ids, make_task, seconds
 from tests.unit.cluster.commands.transactions import spec
+from tools.support.builders import counting_ids, make_task, seconds
 
 LABELS = {NAMESPACE_LABEL: "shop"}
 

@@ -30,9 +30,9 @@ from cluster.orchestrator.slot_reconciler import new_task
 from stack.engine_api.extensions import ContainerExtensions
 from stack.engine_api.well_known import EXTENSION_LABEL
 from tests.compat.memory_node import counting_ids
-from tests.support.builders import make_network, make_node, make_state
 from tests.support.memory_store import MemoryStore
 from tests.unit.cluster.commands.transactions import spec
+from tools.support.builders import make_network, make_node, make_state
 
 NEW_ID = counting_ids()
 PORTS = EndpointSpec(ports=(PortConfig(target_port=80, published_port=8080, publish_mode="host"),))

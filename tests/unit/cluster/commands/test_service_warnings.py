@@ -23,9 +23,9 @@ from cluster.model.volume import NodeVolume
 from cluster.store.transaction import Transaction
 from stack.engine_api.backup_policy import BackupPolicy
 from stack.engine_api.well_known import EXTENSION_LABEL
-from tests.support.builders import counting_ids, make_cluster, make_node, make_state, seconds
 from tests.support.memory_store import MemoryStore
 from tests.unit.cluster.commands.transactions import spec
+from tools.support.builders import counting_ids, make_cluster, make_node, make_state, seconds
 
 
 def node(name: str, version: str) -> Node:

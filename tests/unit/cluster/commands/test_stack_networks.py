@@ -13,8 +13,8 @@ from cluster.model.ids import NetworkId
 from cluster.model.network import Ipam, IpamConfig, Network, NetworkAllocation, NetworkSpec
 from cluster.model.service import NetworkAttachmentConfig
 from stack.engine_api.well_known import EXTENSION_LABEL
-from tests.support.builders import make_network, make_node
 from tests.unit.cluster.commands.stack_steps import LABELS, Cluster, service
+from tools.support.builders import make_network, make_node
 
 
 def named(subnet: str) -> Ipam:

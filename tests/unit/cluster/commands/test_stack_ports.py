@@ -13,8 +13,8 @@ from cluster.model.ids import ServiceId
 from cluster.model.service import GlobalMode, Service, ServiceMode, ServiceSpec
 from cluster.model.units import Timestamp
 from cluster.store.change import Updated
-from tests.support.builders import make_network, make_service
 from tests.unit.cluster.commands.stack_steps import Cluster, publishing
+from tools.support.builders import make_network, make_service
 
 A, B = "shop_a", "shop_b"
 

@@ -13,8 +13,8 @@ from cluster.model.network import NetworkSpec
 from cluster.model.service import ReplicatedMode, ServiceMode
 from cluster.model.stack import Rollout
 from cluster.model.task_state import TaskState
-from tests.support.builders import counting_ids, make_task, seconds
 from tests.unit.cluster.commands.stack_steps import LABELS, Cluster, new, service
+from tools.support.builders import counting_ids, make_task, seconds
 
 A, B, NET = "shop_a", "shop_b", "shop_net"
 

@@ -16,7 +16,7 @@ from cluster.store.change import Change, Created, Deleted, StoredObject, Updated
 from cluster.store.state import ClusterState
 from cluster.store.transaction import Committed
 from stack.engine_api.rollout_rules import REJECTED_BY_ENFORCER, RolloutState
-from tests.support.builders import make_service, make_state, make_task, seconds
+from tools.support.builders import make_service, make_state, make_task, seconds
 
 WEB = make_service("web")
 STARTING = make_task("t1", WEB, state=TaskState.STARTING, made_at=10)

@@ -24,7 +24,10 @@ from cluster.store.change import Deleted, Updated
 from cluster.store.state import ClusterState
 from cluster.store.transaction import Transaction
 from stack.engine_api.well_known import EXTENSION_LABEL
-from tests.support.builders import (
+from tests.support.growth import lines_of
+from tests.support.storage_cases import bind, mounting
+from tests.unit.cluster.dispatcher.network_objects import INGRESS, WEB, task
+from tools.support.builders import (
     counting_ids,
     make_cluster,
     make_node,
@@ -34,9 +37,6 @@ from tests.support.builders import (
     make_task_spec,
     seconds,
 )
-from tests.support.growth import lines_of
-from tests.support.storage_cases import bind, mounting
-from tests.unit.cluster.dispatcher.network_objects import INGRESS, WEB, task
 
 S = TaskState
 NOW = seconds(100)

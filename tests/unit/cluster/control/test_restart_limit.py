@@ -16,10 +16,10 @@ from cluster.orchestrator.replicated_services import ReplicatedServices
 from cluster.orchestrator.task_reaper import TaskReaper
 from cluster.rpc.write_limit import BURST_S, BYTES_PER_SECOND
 from stack.engine_api.well_known import NAMESPACE_LABEL
-from tests.support.builders import make_node, make_service
 from tests.support.memory_store import MemoryStore
 from tests.unit.cluster.commands.access.scoped_token import TOKEN
 from tests.unit.cluster.control.running_controller import ids, running, settle
+from tools.support.builders import make_node, make_service
 
 SIZE = 1_000_000
 SECONDS = 100

@@ -7,8 +7,8 @@ from cluster.daemon.membership.membership_files import write_member
 from cluster.daemon.membership.state_dir import StateDir
 from cluster.daemon.process import NodeProcess
 from cluster.errors import ClusterError
-from tests.support.free_port import free_port
-from tests.support.new_cluster import new_cluster
+from tools.support.free_port import free_port
+from tools.support.new_cluster import new_cluster
 
 
 def initialize(state_dir: StateDir) -> None:

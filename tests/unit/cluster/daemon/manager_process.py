@@ -14,8 +14,8 @@ import aiohttp
 from cluster.ca.node_lock import NodeLock
 from cluster.daemon.membership.membership_files import write_member
 from cluster.daemon.membership.state_dir import StateDir
-from tests.support.certificates import TestAuthority
-from tests.support.new_cluster import new_cluster
+from tools.support.certificates import TestAuthority
+from tools.support.new_cluster import new_cluster
 
 HOST = "127.0.0.1"
 FILES = 200

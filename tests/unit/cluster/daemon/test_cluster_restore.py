@@ -45,8 +45,8 @@ from cluster.store.audit_log import record
 from cluster.store.change import Created
 from cluster.store.state import ClusterState
 from cluster.store.transaction import Transaction
-from tests.support.builders import make_service, make_task_spec
-from tests.support.identities import CLUSTER_ID, cluster_object, credentials, root_ca
+from tools.support.builders import make_service, make_task_spec
+from tools.support.identities import CLUSTER_ID, cluster_object, credentials, root_ca
 
 MANAGERS, WORKER = ("m1", "m2"), "w1"
 

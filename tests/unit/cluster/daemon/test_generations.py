@@ -46,8 +46,8 @@ from cluster.runtime.clock import SystemClock
 from cluster.store.change import Updated
 from cluster.store.state import ClusterState
 from cluster.store.transaction import Transaction
-from tests.support.free_port import free_port
-from tests.support.new_cluster import new_cluster
+from tools.support.free_port import free_port
+from tools.support.new_cluster import new_cluster
 
 
 class HostClock(SystemClock):

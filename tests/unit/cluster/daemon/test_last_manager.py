@@ -21,8 +21,8 @@ from cluster.model.ids import SecretId
 from cluster.model.meta import Meta
 from cluster.model.secrets_configs import Secret, SecretSpec
 from cluster.model.units import SECOND_NS
-from tests.support.free_port import free_port
 from tests.unit.cluster.daemon.first_manager import initialize, is_current
+from tools.support.free_port import free_port
 
 PASSWORD = Secret(id=SecretId("s1"), meta=Meta(), spec=SecretSpec(name="password", data=b"x"))
 

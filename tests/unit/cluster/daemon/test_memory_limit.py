@@ -8,9 +8,9 @@ from pathlib import Path
 import aiohttp
 import pytest
 
-from tests.support.free_port import free_port
-from tests.support.token_flood import Flood
 from tests.unit.cluster.daemon.manager_process import HOST, manager, status_of
+from tools.support.free_port import free_port
+from tools.workloads.token_flood import Flood
 
 MOST_MIB = 240
 """With the memory of its files, as the kernel counts the most that a process ever had."""

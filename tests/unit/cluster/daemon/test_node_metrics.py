@@ -19,10 +19,10 @@ from cluster.model.task import TaskStatus
 from cluster.model.task_state import TaskState
 from cluster.runtime.clock import SystemClock
 from cluster.store.transaction import Transaction
-from tests.support.builders import make_service, make_task
-from tests.support.free_port import free_port
-from tests.support.new_cluster import new_cluster
 from tests.unit.cluster.daemon.roles.members import member
+from tools.support.builders import make_service, make_task
+from tools.support.free_port import free_port
+from tools.support.new_cluster import new_cluster
 
 
 def values(page: MetricsPage) -> dict[str, float]:

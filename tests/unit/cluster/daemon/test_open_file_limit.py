@@ -15,8 +15,8 @@ import pytest
 
 from cluster.rpc.settings import MANAGER_SERVER_NAME
 from cluster.rpc.tls_context import unverified_client_context
-from tests.support.free_port import free_port
 from tests.unit.cluster.daemon.manager_process import HOST, manager, status_of
+from tools.support.free_port import free_port
 
 ANYBODY = unverified_client_context()
 CLIENTS = 200

@@ -14,7 +14,7 @@ from cluster.model.units import Timestamp
 from cluster.rpc.messages import AttachRequest, AttachResponse, PlainContainersRequest
 from cluster.store.state import ClusterState
 from cluster.store.transaction import Transaction
-from tests.support.builders import make_node, make_state
+from tools.support.builders import make_node, make_state
 
 A = NodeId("a")
 NOW = Timestamp(1)

@@ -11,7 +11,7 @@ from cluster.model.ids import NetworkId
 from cluster.model.node import Node
 from cluster.model.service import Service
 from cluster.model.task import Task
-from tests.support.builders import make_network, make_node, make_service, make_task
+from tools.support.builders import make_network, make_node, make_service, make_task
 
 FRONT = make_network("front", subnet="10.0.1.0/24")
 BACK = make_network("back", subnet="10.0.2.0/24", vni=0x100001, is_internal=True)

@@ -24,7 +24,6 @@ from cluster.model.task_state import TaskState
 from cluster.rpc.messages import (
     AssignmentsMessage,
 )
-from tests.support.builders import make_network, make_service
 from tests.support.growth import no_garbage_collection
 from tests.support.memory_store import MemoryStore
 from tests.unit.cluster.dispatcher.peers import (
@@ -33,6 +32,7 @@ from tests.unit.cluster.dispatcher.peers import (
     node,
     task,
 )
+from tools.support.builders import make_network, make_service
 
 
 async def next_message(stream) -> AssignmentsMessage:

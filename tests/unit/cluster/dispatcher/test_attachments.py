@@ -15,8 +15,8 @@ from cluster.model.ids import NetworkId, NodeId, TaskId
 from cluster.model.network import Network
 from cluster.store.change import Updated
 from cluster.store.transaction import Transaction
-from tests.support.builders import make_network
 from tests.unit.cluster.dispatcher.attaching_manager import NOW, A, Manager, seen
+from tools.support.builders import make_network
 
 
 def yard(**spec: Any) -> Network:

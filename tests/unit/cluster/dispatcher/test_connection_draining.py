@@ -16,7 +16,7 @@ from cluster.model.task import Task
 from cluster.model.task_state import TaskState
 from cluster.store.change import Change, Updated
 from cluster.store.state import ClusterState
-from tests.support.builders import make_network, make_node, make_service, make_state, make_task
+from tools.support.builders import make_network, make_node, make_service, make_state, make_task
 
 S = TaskState
 WEB = make_service("web", networks=("front",))

@@ -39,8 +39,6 @@ from cluster.rpc.messages import (
 from cluster.rpc.multiplexer import open_multiplexer
 from cluster.rpc.server import RpcServer
 from cluster.runtime.clock import SystemClock
-from tests.support.builders import make_service
-from tests.support.identities import credentials
 from tests.support.memory_store import MemoryStore
 from tests.support.virtual_time import VirtualClock, jump, run_virtual
 from tests.unit.cluster.dispatcher.peers import (
@@ -52,6 +50,8 @@ from tests.unit.cluster.dispatcher.peers import (
     status,
     task,
 )
+from tools.support.builders import make_service
+from tools.support.identities import credentials
 
 
 def make_attachment(name: str) -> Attachment:

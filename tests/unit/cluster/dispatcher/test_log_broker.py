@@ -19,9 +19,9 @@ from cluster.model.task_state import TaskState
 from cluster.model.units import Timestamp
 from cluster.rpc.messages import Empty, LogOrder, PublishLogsRequest
 from stack.engine_api.well_known import NAMESPACE_LABEL
-from tests.support.builders import counting_ids, make_node, make_service, make_task
 from tests.support.manual_clock import ManualClock
 from tests.support.memory_store import MemoryStore
+from tools.support.builders import counting_ids, make_node, make_service, make_task
 
 FOLLOW = LogOptions(is_followed=True)
 ABSENT = b"warning: node n2 is not available: its part of the log is missing\n"

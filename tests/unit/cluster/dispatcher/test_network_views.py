@@ -18,7 +18,6 @@ from cluster.model.task_state import TaskState
 from cluster.store.change import Change, Created, Deleted, StoredObject, Updated
 from cluster.store.state import ClusterState
 from stack.engine_api.well_known import EXTENSION_LABEL, NAMESPACE_LABEL
-from tests.support.builders import make_network, make_node, make_service, make_state, make_task
 from tests.unit.cluster.dispatcher.network_objects import (
     BACK,
     FRONT,
@@ -28,6 +27,7 @@ from tests.unit.cluster.dispatcher.network_objects import (
     service,
     task,
 )
+from tools.support.builders import make_network, make_node, make_service, make_state, make_task
 
 S = TaskState
 

@@ -17,7 +17,6 @@ from cluster.store.change import Change, Created, Deleted, Updated
 from cluster.store.state import ClusterState
 from stack.engine_api.extensions import PortExtensions
 from stack.engine_api.well_known import EXTENSION_LABEL
-from tests.support.builders import make_cluster, make_state
 from tests.unit.cluster.dispatcher.network_objects import (
     BACK,
     FRONT,
@@ -27,6 +26,7 @@ from tests.unit.cluster.dispatcher.network_objects import (
     service,
     task,
 )
+from tools.support.builders import make_cluster, make_state
 
 NODES = [node(f"n{index}", index) for index in range(1, 101)]
 AROUND_50 = set(range(34, 67))

@@ -18,11 +18,11 @@ from cluster.model.task_state import TaskState
 from cluster.model.units import Timestamp
 from cluster.rpc.messages import PlainContainersRequest, SessionRequest, TaskStatusUpdate
 from cluster.store.transaction import Transaction
-from tests.support.builders import make_state
-from tests.support.identities import credentials
 from tests.support.memory_store import MemoryStore
 from tests.unit.cluster.dispatcher.peers import leading, node
 from tests.unit.cluster.dispatcher.task_reports import task, written
+from tools.support.builders import make_state
+from tools.support.identities import credentials
 
 LONG = "x" * 1_000_000
 

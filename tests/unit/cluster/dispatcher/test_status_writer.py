@@ -14,11 +14,11 @@ from cluster.model.task import ContainerStatus, TaskStatus
 from cluster.model.task_state import TaskState
 from cluster.model.units import SECOND_NS, Timestamp
 from cluster.rpc.messages import TaskStatusUpdate
-from tests.support.builders import seconds
 from tests.support.manual_clock import ManualClock
 from tests.support.memory_store import MemoryStore
 from tests.support.virtual_time import run_virtual
 from tests.unit.cluster.dispatcher.task_reports import task, written
+from tools.support.builders import seconds
 
 S = TaskState
 

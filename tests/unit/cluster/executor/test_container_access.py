@@ -15,8 +15,8 @@ from cluster.executor.payloads.create_payload import CLUSTER_LABEL
 from cluster.model.container_request import ContainerRequest
 from cluster.network.kernel.namespaces import inside
 from stack.engine_api.well_known import TASK_ID_LABEL
-from tests.support.identities import CLUSTER_ID
 from tests.support.remote_engine import CONTAINER_ID, EXEC_ID, PLAIN_ID, SmallEngine
+from tools.support.identities import CLUSTER_ID
 
 FOREIGN_ID = "12" * 32
 

@@ -22,8 +22,8 @@ from cluster.model.service import TaskExtensions
 from cluster.model.task import Task
 from cluster.rpc.messages import AssignmentsMessage
 from stack.engine_api.extensions import PreStartStep
-from tests.support.fake_networks import no_networks
 from tests.unit.cluster.executor.tasks import a_task
+from tools.support.fake_networks import no_networks
 
 CLUSTER = ClusterId("c")
 

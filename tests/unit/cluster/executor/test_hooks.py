@@ -13,7 +13,7 @@ from cluster.model.hooks import step_task
 from cluster.model.node import NodeDescription
 from cluster.model.service import TaskExtensions
 from stack.engine_api.extensions import Hook, PreStartStep
-from tests.support.builders import make_service, make_task
+from tools.support.builders import make_service, make_task
 
 TASK = make_task(
     "t1",

@@ -14,8 +14,8 @@ from cluster.features.doctor.leader.queries import Doctor
 from cluster.features.volumes import routes
 from cluster.model.diagnosis import finding
 from cluster.runtime.clock import SystemClock
-from tests.support.builders import make_cluster
 from tests.support.memory_store import MemoryStore
+from tools.support.builders import make_cluster
 
 
 def threads_of(monkeypatch: pytest.MonkeyPatch, module, name: str) -> list[threading.Thread]:

@@ -6,8 +6,8 @@ import pytest
 
 from cluster.features.cron.findings import schedule_findings
 from cluster.store.formats import FORMAT_FEATURES
-from tests.support.builders import make_node, make_service
 from tests.unit.cluster.rules.shop_project import Shop, shop
+from tools.support.builders import make_node, make_service
 
 __all__ = ["shop"]
 

@@ -13,7 +13,7 @@ from cluster.model.service import Service
 from cluster.model.task import Task
 from cluster.model.task_state import TaskState
 from cluster.model.volume import NodeVolume, VolumeHome
-from tests.support.builders import (
+from tools.support.builders import (
     make_node,
     make_service,
     make_task,

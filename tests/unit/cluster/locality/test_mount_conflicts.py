@@ -16,8 +16,8 @@ from cluster.model.placement import Placement
 from cluster.model.service import ServiceSpec, TaskSpec
 from cluster.model.volume import NodeVolume
 from stack.engine_api.well_known import NAMESPACE_LABEL
-from tests.support.builders import counting_ids, make_node
 from tests.support.memory_store import MemoryStore
+from tools.support.builders import counting_ids, make_node
 
 SHOP = {NAMESPACE_LABEL: "shop"}
 

@@ -34,15 +34,6 @@ from cluster.store.change import StoredObject
 from cluster.store.transaction import Transaction
 from stack.engine_api.extensions import PreStartStep
 from stack.engine_api.well_known import SCRATCH, VOLUME_LABEL
-from tests.support.builders import (
-    counting_ids,
-    make_cluster,
-    make_node,
-    make_service,
-    make_state,
-    make_task,
-    seconds,
-)
 from tests.unit.cluster.locality.placed_objects import (
     NOW,
     S,
@@ -51,6 +42,15 @@ from tests.unit.cluster.locality.placed_objects import (
     node,
     waiting,
     with_volume,
+)
+from tools.support.builders import (
+    counting_ids,
+    make_cluster,
+    make_node,
+    make_service,
+    make_state,
+    make_task,
+    seconds,
 )
 
 

@@ -25,7 +25,10 @@ from cluster.orchestrator.restored_state import begin_restored
 from cluster.scheduler.schedule import PENDING_TASKS, Scheduler
 from cluster.store.change import StoredObject
 from cluster.store.transaction import Transaction
-from tests.support.builders import (
+from tests.support.storage_cases import mounting, volume
+from tests.unit.cluster.features.backups.recovery_world import World
+from tests.unit.cluster.locality.placed_objects import NOW, database, home, node, waiting
+from tools.support.builders import (
     counting_ids,
     make_cluster,
     make_service,
@@ -33,9 +36,6 @@ from tests.support.builders import (
     make_task,
     seconds,
 )
-from tests.support.storage_cases import mounting, volume
-from tests.unit.cluster.features.backups.recovery_world import World
-from tests.unit.cluster.locality.placed_objects import NOW, database, home, node, waiting
 
 DB = database()
 RUNS = make_task("old", DB, node="a", state=TaskState.RUNNING)

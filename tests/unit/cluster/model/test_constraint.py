@@ -4,7 +4,7 @@ import pytest
 
 from cluster.errors import InvalidArgument
 from cluster.model.constraint import Constraint, attribute, node_fits, parse
-from tests.support.builders import make_node
+from tools.support.builders import make_node
 
 NODE = make_node(
     "n1",

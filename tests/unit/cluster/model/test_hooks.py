@@ -13,7 +13,7 @@ from cluster.model.hooks import owner_of, step_name, step_spec, step_task
 from cluster.model.resources import Limits, ResourceRequirements
 from cluster.model.service import TaskExtensions, TaskSpec
 from stack.engine_api.extensions import ContainerExtensions, PreStartStep
-from tests.support.builders import make_service, make_state, make_task
+from tools.support.builders import make_service, make_state, make_task
 
 SECRETS = (SecretReference(secret_id="s", secret_name="key"),)
 SPEC = TaskSpec(

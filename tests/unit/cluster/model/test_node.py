@@ -2,7 +2,7 @@ from msgspec.structs import replace
 
 from cluster.model.constraint import parse
 from cluster.model.node import NodeStatus
-from tests.support.builders import make_node
+from tools.support.builders import make_node
 
 
 def test_a_node_has_the_address_that_it_advertises() -> None:

@@ -5,7 +5,7 @@ import pytest
 from cluster.model.service import GlobalJobMode, ReplicatedJobMode, Service
 from cluster.model.task import TaskStatus
 from cluster.model.task_state import TaskState
-from tests.support.builders import make_service, make_task, seconds
+from tools.support.builders import make_service, make_task, seconds
 
 S = TaskState
 

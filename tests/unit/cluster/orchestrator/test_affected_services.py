@@ -6,7 +6,7 @@ from cluster.model.task_state import TaskState
 from cluster.orchestrator.global_services import GlobalServices
 from cluster.orchestrator.replicated_services import ReplicatedServices
 from cluster.store.change import Change, Created, Deleted, Updated
-from tests.support.builders import make_cluster, make_node, make_service, make_state, make_task
+from tools.support.builders import make_cluster, make_node, make_service, make_state, make_task
 
 S = TaskState
 WEB, AGENT = make_service("web"), make_service("agent", is_global=True)

@@ -14,8 +14,8 @@ from cluster.model.task_state import TaskState
 from cluster.store.transaction import Transaction
 from stack.engine_api.rollout_rules import RESTART_LOOP, RESTART_LOOP_REMEDY
 from stack.engine_api.well_known import MAY_COMPLETE_LABEL
-from tests.support.builders import make_cluster, make_node, make_service
 from tests.support.cluster_model import ClusterModel
+from tools.support.builders import make_cluster, make_node, make_service
 
 LABELS = {MAY_COMPLETE_LABEL: "true"}
 

@@ -8,7 +8,7 @@ from cluster.model.task import Task
 from cluster.model.task_state import TaskState
 from cluster.orchestrator.constraint_enforcer import ConstraintEnforcer
 from cluster.store.change import Deleted, StoredObject, Updated
-from tests.support.builders import (
+from tools.support.builders import (
     GIB,
     counting_ids,
     make_node,

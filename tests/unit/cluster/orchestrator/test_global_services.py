@@ -7,7 +7,7 @@ from cluster.model.service import Service, UpdateStatus
 from cluster.model.task_state import TaskState
 from cluster.orchestrator.global_services import GlobalServices
 from cluster.store.change import ChangePlan, StoredObject
-from tests.support.builders import (
+from tools.support.builders import (
     counting_ids,
     make_node,
     make_service,

@@ -10,7 +10,7 @@ from cluster.model.task_state import TaskState
 from cluster.orchestrator.jobs import Jobs
 from cluster.orchestrator.replicated_services import MAX_NEW_SLOTS
 from cluster.store.change import ChangePlan, Created, Updated
-from tests.support.builders import (
+from tools.support.builders import (
     counting_ids,
     make_node,
     make_service,

@@ -7,8 +7,8 @@ from msgspec.structs import replace
 
 from cluster.model.service import UpdateConfig
 from cluster.model.units import SECOND_NS
-from tests.support.builders import make_node, make_service
 from tests.support.cluster_model import ClusterModel
+from tools.support.builders import make_node, make_service
 
 
 def updated(action: str = "rollback", **config: Any) -> ClusterModel:

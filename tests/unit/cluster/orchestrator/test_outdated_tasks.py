@@ -11,7 +11,7 @@ from cluster.model.placement import Placement
 from cluster.model.resources import ResourceRequirements
 from cluster.model.service import RestartPolicy, Service
 from cluster.orchestrator.outdated_tasks import OutdatedCheck
-from tests.support.builders import make_node, make_service, make_state, make_task
+from tools.support.builders import make_node, make_service, make_state, make_task
 
 NODE = make_node("a", labels={"zone": "x"})
 OLD = make_service("web", spec_version=1)

@@ -6,7 +6,7 @@ import pytest
 
 from cluster.model.ids import NodeId
 from cluster.orchestrator.pre_start import may_run_steps
-from tests.support.builders import make_node
+from tools.support.builders import make_node
 
 
 @pytest.mark.parametrize(

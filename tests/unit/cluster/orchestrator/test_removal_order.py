@@ -15,8 +15,8 @@ from cluster.model.service import Service
 from cluster.store.transaction import Transaction
 from stack.engine_api.extensions import Dependency, Extensions, label_text
 from stack.engine_api.well_known import EXTENSION_LABEL
-from tests.support.builders import make_cluster, make_network, make_node, make_service
 from tests.support.cluster_model import Behaviour, ClusterModel
+from tools.support.builders import make_cluster, make_network, make_node, make_service
 
 
 def service(name: str, *needs: str, **more: Any) -> Service:

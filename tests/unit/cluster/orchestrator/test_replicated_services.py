@@ -7,7 +7,7 @@ from cluster.model.task import Task
 from cluster.model.task_state import TaskState
 from cluster.orchestrator.replicated_services import MAX_NEW_SLOTS, ReplicatedServices
 from cluster.store.change import ChangePlan, StoredObject
-from tests.support.builders import (
+from tools.support.builders import (
     counting_ids,
     make_node,
     make_service,

@@ -15,7 +15,7 @@ from cluster.orchestrator.restart_policy import (
     restart_after_loss,
 )
 from stack.engine_api.rollout_rules import REJECTED_BY_ENFORCER
-from tests.support.builders import make_service, make_task, seconds
+from tools.support.builders import make_service, make_task, seconds
 
 S = TaskState
 

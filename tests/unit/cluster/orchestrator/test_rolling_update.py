@@ -11,7 +11,7 @@ from cluster.model.units import SECOND_NS
 from cluster.orchestrator.rolling_update import RollingUpdate
 from cluster.orchestrator.slot_reconciler import SlotReconciler
 from cluster.orchestrator.slots import group
-from tests.support.builders import (
+from tools.support.builders import (
     counting_ids,
     make_node,
     make_service,

@@ -9,8 +9,8 @@ from cluster.model.task_state import TaskState
 from cluster.model.units import Timestamp
 from cluster.orchestrator.slot_reconciler import SlotReconciler
 from cluster.orchestrator.slots import group
-from tests.support.builders import make_node, make_service, make_state, make_task
-from tests.support.random_cases import cases, seeds
+from tools.support.builders import make_node, make_service, make_state, make_task
+from tools.support.random_cases import cases, seeds
 
 WEB = make_service("web", replicas=9, spec_version=2)
 NODES = (

@@ -13,7 +13,7 @@ from cluster.model.units import SECOND_NS
 from cluster.orchestrator.slot_reconciler import SlotReconciler, new_task
 from cluster.orchestrator.slots import Slot
 from cluster.store.change import StoredObject
-from tests.support.builders import (
+from tools.support.builders import (
     counting_ids,
     make_node,
     make_service,

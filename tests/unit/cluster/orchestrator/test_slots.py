@@ -2,7 +2,7 @@ from __future__ import annotations
 
 from cluster.model.task_state import TaskState
 from cluster.orchestrator.slots import Slot, group, with_desired_state
-from tests.support.builders import make_service, make_task, seconds
+from tools.support.builders import make_service, make_task, seconds
 
 S = TaskState
 WEB = make_service("web")

@@ -9,7 +9,7 @@ from cluster.model.service import ReplicatedJobMode, RestartPolicy
 from cluster.model.task_state import TaskState
 from cluster.orchestrator.task_reaper import TaskReaper
 from cluster.store.change import ChangePlan, Created, Deleted, StoredObject, Updated
-from tests.support.builders import (
+from tools.support.builders import (
     counting_ids,
     make_cluster,
     make_node,

@@ -35,7 +35,7 @@ from cluster.orchestrator.update_failures import (
 from cluster.store.change import StoredObject
 from cluster.store.state import ClusterState
 from stack.engine_api.well_known import EXTENSION_LABEL, NAMESPACE_LABEL
-from tests.support.builders import make_service, make_state, make_task, seconds
+from tools.support.builders import make_service, make_state, make_task, seconds
 
 S = TaskState
 NOW, REVISION = 1000, 77

@@ -26,8 +26,8 @@ from cluster.rpc.settings import RAFT_OPTIONS
 from cluster.runtime.clock import SystemClock
 from cluster.store.codec import decode_snapshot, encode_snapshot
 from cluster.store.state import ClusterState
-from tests.support.identities import credentials
 from tests.support.slow_link import SlowLink
+from tools.support.identities import credentials
 
 
 class Book:

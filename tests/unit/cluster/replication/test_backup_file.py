@@ -14,7 +14,7 @@ from cluster.replication.backup_file import decrypt_backup, encrypt_backup
 from cluster.store import codec
 from cluster.store.change import Created
 from cluster.store.state import ClusterState
-from tests.support.identities import cluster_object
+from tools.support.identities import cluster_object
 
 PASSPHRASE = "correct horse battery"
 CANARY = b"canary-that-must-not-be-found"

@@ -12,7 +12,7 @@ from pathlib import Path
 
 import pytest
 
-from tests.support.random_cases import seeds
+from tools.support.random_cases import seeds
 
 ROOT = Path(__file__).parents[4]
 WRITER = Path(__file__).with_name("acknowledging_writer.py")

@@ -29,8 +29,8 @@ from cluster.rpc.messages import RaftBatch
 from cluster.rpc.multiplexer import open_multiplexer
 from cluster.rpc.server import RpcServer
 from cluster.runtime.clock import SystemClock
-from tests.support.identities import credentials
 from tests.support.virtual_time import in_virtual_time
+from tools.support.identities import credentials
 
 
 class Book:

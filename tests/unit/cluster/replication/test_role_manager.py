@@ -14,8 +14,8 @@ from cluster.raft.entry import ConfState
 from cluster.replication import role_manager
 from cluster.replication.role_manager import RoleManager
 from cluster.runtime.clock import SystemClock
-from tests.support.builders import make_cluster, make_node
 from tests.support.memory_store import MemoryStore
+from tools.support.builders import make_cluster, make_node
 
 NOW = SystemClock().now()
 

@@ -9,8 +9,8 @@ import pytest
 from cluster.errors import FatalStorageError
 from cluster.raft.entry import ConfState, Entry, HardState, Snapshot
 from cluster.replication.storage import RaftStorage, Recovered
-from tests.support.random_cases import seeds
 from tests.support.simulated_disk import Died, SimulatedDisk, simulated_disks
+from tools.support.random_cases import seeds
 
 CONF = ConfState((1,))
 START = Snapshot(1, 1, CONF)

@@ -17,7 +17,7 @@ from cluster.replication.encryption import DataKey
 from cluster.replication.log_content import LogContent
 from cluster.replication.segment import SECTOR_BYTES
 from cluster.replication.wal import WriteAheadLog
-from tests.support.random_cases import cases
+from tools.support.random_cases import cases
 
 KEY = DataKeys([DataKey(bytes(range(32)))])
 SMALL = 4096

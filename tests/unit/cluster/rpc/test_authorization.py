@@ -36,7 +36,7 @@ from cluster.rpc.tls_context import client_context, server_context, unverified_c
 from cluster.runtime.clock import SystemClock
 from cluster.store.change import Created, Updated
 from cluster.store.state import ClusterState
-from tests.support.identities import (
+from tools.support.identities import (
     CLUSTER_ID,
     cluster_object,
     credentials,

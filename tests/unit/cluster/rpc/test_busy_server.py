@@ -20,7 +20,7 @@ from cluster.rpc.multiplexer import open_multiplexer
 from cluster.rpc.server import RpcServer
 from cluster.rpc.settings import RAFT_OPTIONS, SESSION_OPTIONS, URGENT_SERVER_NAME, Options
 from cluster.runtime.clock import SystemClock
-from tests.support.identities import credentials
+from tools.support.identities import credentials
 
 COUNT = Method("Test/Count", Empty, Empty)
 LARGE = Method("Test/Large", Empty, BlobChunk, is_streaming=True)

@@ -10,7 +10,7 @@ import pytest
 from cluster.rpc import channel as channel_module
 from cluster.rpc.channel import NodeChannel
 from cluster.rpc.error_status import NotConnected
-from tests.support.identities import credentials
+from tools.support.identities import credentials
 
 
 @pytest.fixture

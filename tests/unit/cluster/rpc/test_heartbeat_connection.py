@@ -22,7 +22,7 @@ from cluster.rpc.heartbeat_connection import KEY_BYTES, HeartbeatServer
 from cluster.rpc.multiplexer import ConnectionHandler, open_multiplexer
 from cluster.rpc.settings import HEARTBEAT_SERVER_NAME
 from cluster.rpc.tls_context import client_context
-from tests.support.identities import credentials
+from tools.support.identities import credentials
 
 TCP_REPAIR = 19  # linux/tcp.h
 PERIODS = {"one": 1_000_000_000, "two": 2_000_000_000}

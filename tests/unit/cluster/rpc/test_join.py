@@ -32,8 +32,8 @@ from cluster.rpc.multiplexer import open_multiplexer
 from cluster.rpc.server import RpcServer
 from cluster.rpc.settings import JOIN_SERVER_NAME
 from cluster.runtime.clock import SystemClock
-from tests.support.identities import cluster_object, credentials, root_ca
 from tests.support.memory_store import MemoryStore
+from tools.support.identities import cluster_object, credentials, root_ca
 
 WORKER_TOKEN = cluster_object().worker_token
 MANAGER_TOKEN = cluster_object().manager_token

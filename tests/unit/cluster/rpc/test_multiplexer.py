@@ -13,8 +13,8 @@ from cluster.errors import FailedPrecondition
 from cluster.rpc.multiplexer import open_multiplexer
 from cluster.rpc.tls_context import server_context, unverified_client_context
 from cluster.rpc.unix_relay import relay_to_unix
-from tests.support.identities import credentials
 from tests.support.virtual_time import in_virtual_time
+from tools.support.identities import credentials
 
 
 def relayed_to(path: str):

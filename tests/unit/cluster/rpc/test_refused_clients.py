@@ -25,7 +25,7 @@ from cluster.rpc.server import HANDSHAKE_FAILED, RpcServer
 from cluster.rpc.settings import MANAGER_SERVER_NAME
 from cluster.rpc.tls_context import client_context, unverified_client_context
 from cluster.runtime.clock import SystemClock
-from tests.support.identities import credentials, expired_credentials, root_ca
+from tools.support.identities import credentials, expired_credentials, root_ca
 
 HTTP2_PREFACE = b"PRI * HTTP/2.0\r\n\r\nSM\r\n\r\n" + b"\0\0\0\4\0\0\0\0\0"
 MEMBER = credentials("w1", "worker")

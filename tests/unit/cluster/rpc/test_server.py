@@ -44,8 +44,8 @@ from cluster.rpc.multiplexer import open_multiplexer
 from cluster.rpc.server import RpcServer
 from cluster.rpc.settings import CHANNEL_OPTIONS, SESSION_OPTIONS
 from cluster.runtime.clock import SystemClock
-from tests.support.identities import credentials
 from tests.support.manual_clock import ManualClock
+from tools.support.identities import credentials
 
 META = Meta()
 ONLY_MANAGERS = Method("Test/OnlyManagers", GoodbyeRequest, Empty, roles=MANAGERS)

@@ -36,11 +36,11 @@ from stack.engine_api.well_known import NAMESPACE_LABEL
 from stack.translate.stack_spec import stack_spec
 from tests.compat.memory_node import MANAGER_ID
 from tests.support.all_routes import ROUTES
-from tests.support.builders import make_task
 from tests.support.growth import grows_too_fast, seconds_of
-from tests.support.random_cases import slow_after
 from tests.unit.cluster.rules.shop_project import DEPLOY, DRY_RUN, Shop, shop, wanted_by
 from tests.unit.cluster.rules.slips import FAILING, NOT_LOADED, REFUSED, Slip, deploy, network, web
+from tools.support.builders import make_task
+from tools.support.random_cases import slow_after
 
 __all__ = ["shop"]
 

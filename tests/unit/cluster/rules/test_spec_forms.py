@@ -31,7 +31,7 @@ from cluster.rules.spec_forms import MAX_ENTRIES
 from cluster.store.state import ClusterState
 from cluster.store.transaction import Transaction
 from stack.engine_api.well_known import EXTENSION_LABEL
-from tests.support.builders import counting_ids, make_state, seconds
+from tools.support.builders import counting_ids, make_state, seconds
 
 PLUGIN = VolumeOptions(driver_config=Driver(name="pxd"))
 

@@ -21,7 +21,7 @@ from cluster.store.change import Created
 from cluster.store.state import ClusterState
 from cluster.store.transaction import Transaction
 from stack.engine_api.project_files import ARCHIVE_LABEL
-from tests.support.builders import make_service
+from tools.support.builders import make_service
 
 
 class SmallBudget:

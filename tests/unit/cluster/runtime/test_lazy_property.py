@@ -4,7 +4,7 @@ import threading
 from concurrent.futures import ThreadPoolExecutor
 
 from cluster.locality.storage import StorageMap, elsewhere_in
-from tests.support.builders import make_state
+from tools.support.builders import make_state
 
 
 class SlowServices:

@@ -9,7 +9,7 @@ from cluster.model.task_state import TaskState
 from cluster.scheduler.schedule import PENDING_TASKS, Scheduler
 from cluster.store.change import StoredObject
 from cluster.store.state import ClusterState
-from tests.support.builders import (
+from tools.support.builders import (
     counting_ids,
     make_state,
     make_task,

@@ -21,7 +21,7 @@ from cluster.scheduler.node_load import NodeLoad
 from cluster.scheduler.requirements import requirements_of
 from cluster.store.state import ClusterState
 from stack.engine_api.extensions import ContainerExtensions, PreStartStep, VolumeFill
-from tests.support.builders import GIB, make_node, make_service, make_state, make_task
+from tools.support.builders import GIB, make_node, make_service, make_state, make_task
 
 
 def gpus(number: int) -> tuple[GenericResource, ...]:

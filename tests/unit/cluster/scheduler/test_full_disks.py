@@ -8,8 +8,8 @@ from cluster.model.container import ContainerSpec, Mount
 from cluster.model.node import Node
 from cluster.model.task_state import TaskState
 from cluster.model.volume import NodeVolume
-from tests.support.builders import make_cluster, make_node, make_service, make_task, make_task_spec
 from tests.unit.cluster.scheduler.scheduling import pending, schedule, where
+from tools.support.builders import make_cluster, make_node, make_service, make_task, make_task_spec
 
 WEB = make_service("web")
 REFUSAL = "no suitable node (disk nearly full on 1 node)"

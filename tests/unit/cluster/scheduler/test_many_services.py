@@ -13,9 +13,9 @@ from cluster.model.task_state import TaskState
 from cluster.scheduler.schedule import PENDING_TASKS, Scheduler
 from cluster.store.change import Updated
 from stack.engine_api.well_known import SCRATCH
-from tests.support.builders import counting_ids, make_cluster, make_state, make_task, seconds
 from tests.support.growth import grows_too_fast, lines_of, seconds_of
 from tests.support.storage_cases import bind, host, mounting, shared, volume
+from tools.support.builders import counting_ids, make_cluster, make_state, make_task, seconds
 
 
 @pytest.mark.slow

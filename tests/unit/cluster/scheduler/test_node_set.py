@@ -7,7 +7,7 @@ from cluster.model.task import Task
 from cluster.model.task_state import TaskState
 from cluster.scheduler.node_set import NodeSet
 from cluster.scheduler.requirements import host_ports
-from tests.support.builders import CPU, make_node, make_service, make_state, make_task
+from tools.support.builders import CPU, make_node, make_service, make_state, make_task
 
 S = TaskState
 WEB = make_service("web", cpus=1, host_ports=[80])

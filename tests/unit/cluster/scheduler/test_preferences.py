@@ -7,7 +7,7 @@ from cluster.model.ids import ServiceId
 from cluster.scheduler.node_load import NodeLoad
 from cluster.scheduler.preferences import GroupPicker, Tree
 from cluster.scheduler.ranking import Accepts, RankingCriteria
-from tests.support.builders import make_node
+from tools.support.builders import make_node
 
 WEB = ServiceId("web")
 ZONE = "node.labels.zone"

@@ -3,7 +3,7 @@ from __future__ import annotations
 from cluster.model.ids import ServiceId
 from cluster.scheduler.node_load import NodeLoad
 from cluster.scheduler.ranking import EmptiestFirst, NodePicker, Ranking, RankingCriteria
-from tests.support.builders import make_node
+from tools.support.builders import make_node
 
 WEB = ServiceId("web")
 

@@ -16,7 +16,8 @@ from cluster.scheduler.schedule import PENDING_TASKS, Scheduler
 from cluster.store.change import Created, Deleted, StoredObject, Updated
 from cluster.store.state import ClusterState
 from stack.engine_api.extensions import DeviceRequest
-from tests.support.builders import (
+from tests.unit.cluster.scheduler.scheduling import NOW, S, pending, schedule, schedule_in, where
+from tools.support.builders import (
     GIB,
     counting_ids,
     make_cluster,
@@ -26,8 +27,7 @@ from tests.support.builders import (
     make_task,
     seconds,
 )
-from tests.support.random_cases import cases
-from tests.unit.cluster.scheduler.scheduling import NOW, S, pending, schedule, schedule_in, where
+from tools.support.random_cases import cases
 
 
 def test_a_task_is_assigned() -> None:

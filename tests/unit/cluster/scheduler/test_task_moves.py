@@ -16,7 +16,7 @@ from cluster.scheduler.schedule import PENDING_TASKS, Scheduler
 from cluster.scheduler.task_moves import is_settled, task_to_move
 from cluster.store.change import StoredObject, Updated
 from cluster.store.state import ClusterState
-from tests.support.builders import (
+from tools.support.builders import (
     counting_ids,
     make_node,
     make_service,
@@ -24,7 +24,7 @@ from tests.support.builders import (
     make_task,
     seconds,
 )
-from tests.support.random_cases import cases
+from tools.support.random_cases import cases
 
 S = TaskState
 

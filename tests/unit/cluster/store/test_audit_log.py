@@ -28,8 +28,8 @@ from cluster.store.codec import decode_snapshot, encode_snapshot
 from cluster.store.state import ClusterState
 from cluster.store.transaction import Transaction
 from stack.engine_api.well_known import NAMESPACE_LABEL
-from tests.support.builders import make_cluster, make_node, make_task, seconds
 from tests.unit.cluster.commands.transactions import spec
+from tools.support.builders import make_cluster, make_node, make_task, seconds
 
 ADMIN = Author(name="user root", origin="unix uid 0")
 TOKEN = Author(name="token ci", origin="tcp 10.0.0.7", token_id=TokenId("t1"))

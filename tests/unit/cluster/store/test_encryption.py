@@ -22,9 +22,9 @@ from cluster.model.node import NETWORK_PLUGIN, EngineDescription, Node, NodeDesc
 from cluster.runtime.clock import SystemClock
 from cluster.store.encryption import encryption_warnings, refuse_tunnel_ports, with_own_key
 from stack.engine_api.well_known import ENCRYPT_LABEL, ENCRYPTION_PORT_LABEL
-from tests.support.builders import counting_ids, make_network, make_node, make_service, make_state
-from tests.support.identities import cluster_object
 from tests.support.memory_store import MemoryStore
+from tools.support.builders import counting_ids, make_network, make_node, make_service, make_state
+from tools.support.identities import cluster_object
 
 ALL = {ENCRYPT_LABEL: "true"}
 KEY = new_node_key("a").public_key

@@ -21,7 +21,8 @@ from cluster.store.codec import decode_snapshot, encode_entry, encode_snapshot
 from cluster.store.formats import can_use_format, format_of, needs_of, use_format
 from cluster.store.transaction import Transaction
 from stack.engine_api.path_records import PathRecord
-from tests.support.builders import (
+from tests.support.memory_store import MemoryStore
+from tools.support.builders import (
     counting_ids,
     make_cluster,
     make_network,
@@ -31,8 +32,7 @@ from tests.support.builders import (
     make_task_spec,
     seconds,
 )
-from tests.support.identities import cluster_object
-from tests.support.memory_store import MemoryStore
+from tools.support.identities import cluster_object
 
 NEW = make_node("new", role="manager")
 OLD = make_node("old", role="manager", features=())

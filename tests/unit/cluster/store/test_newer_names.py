@@ -6,7 +6,7 @@ from cluster.model.ids import SecretId
 from cluster.model.meta import Meta
 from cluster.model.secrets_configs import Secret, SecretSpec
 from cluster.store.added_members import additions_in
-from tests.support.builders import make_service
+from tools.support.builders import make_service
 
 
 @pytest.mark.parametrize(("name", "formats"), [("a" * 63, []), ("a" * 64, [3]), ("a.b", [3])])

@@ -15,7 +15,7 @@ from stack.check.rule import Finding
 from stack.check.rules import RULES
 from stack.compose.keys import ROOT
 from stack.compose.source import Source, SourceFile
-from tests.support.random_cases import cases
+from tools.support.random_cases import cases
 
 _WORDS = st.sampled_from(
     [

@@ -16,10 +16,10 @@ from cluster.features.doctor.findings.rollbacks import rollback_findings
 from cluster.model.units import SECOND_NS
 from stack.cli.main import run
 from tests.compat.memory_node import MemoryNode
-from tests.support.builders import make_task
 from tests.support.manual_clock import START, ManualClock
 from tests.unit.cluster.api.api_client import HeaderClient, cluster_client
 from tests.unit.stack.engine_server import EngineServer, serving
+from tools.support.builders import make_task
 
 NOW_S = START / SECOND_NS
 DEPLOY = ("deploy", "--resolve-image", "never", "--stable", "0")

@@ -1,4 +1,4 @@
-"""What `stack build` asks of Docker's client; tests/e2e/test_builds.py has real builders."""
+"""What `stack build` asks of Docker's client; tests/e2e/images/test_builds.py has real builders."""
 
 from __future__ import annotations
 

@@ -11,8 +11,8 @@ import pytest
 
 from cluster.api.transport.tcp_endpoint import TcpEndpoint
 from cluster.api.transport.tls_protocol import server_context
-from tests.support.certificates import TestAuthority
 from tests.support.remote_engine import remote_engine
+from tools.support.certificates import TestAuthority
 
 
 async def run(host: str, certificates: Path, typed: bytes) -> tuple[int | None, bytes, bytes]:

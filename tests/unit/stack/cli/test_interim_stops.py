@@ -14,8 +14,8 @@ from cluster.model.service import ServiceSpec
 from stack.cli import anonymous_data, lifecycle
 from stack.engine_api.anonymous_volumes import anonymous_labels, anonymous_name
 from stack.errors import StackError
-from tests.support.builders import make_node
 from tests.unit.stack.cli.released_shop import Shop, shop
+from tools.support.builders import make_node
 
 __all__ = ["shop"]
 

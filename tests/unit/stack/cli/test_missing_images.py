@@ -1,4 +1,4 @@
-"""Which images `stack deploy` builds without --build; tests/e2e/test_images.py builds real ones."""
+"""Which images `stack deploy` builds without --build; tests/e2e/images/test_images.py builds real ones."""
 
 from __future__ import annotations
 

@@ -27,11 +27,11 @@ from stack.cli.main import run
 from stack.compose.loader import load
 from stack.compose.source import Source, SourceFile
 from tests.compat.memory_node import MANAGER_ID, MemoryNode
-from tests.support.builders import make_node, make_task
 from tests.support.manual_clock import ManualClock
 from tests.unit.cluster.api.api_client import HeaderClient, cluster_client
 from tests.unit.stack.cli.command_line import DEPLOY, Cli
 from tests.unit.stack.engine_server import EngineServer, serving
+from tools.support.builders import make_node, make_task
 
 GPU = GenericResource(discrete_resource_spec=DiscreteResource(kind="gpu", value=1))
 HAS = {"h1": {"/all", "/one", "/two"}, "h2": {"/all", "/two"}, "h3": {"/all"}}

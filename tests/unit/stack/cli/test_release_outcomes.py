@@ -18,8 +18,8 @@ from cluster.model.task_state import TaskState
 from stack.deploy import lease
 from stack.engine.client import EngineClient
 from stack.engine_api.rollout_rules import COMPLETED_FOR_GOOD
-from tests.support.builders import make_node
 from tests.unit.stack.cli.released_shop import DEPLOY, NOW_S, Shop, shop
+from tools.support.builders import make_node
 
 __all__ = ["shop"]
 

@@ -1,8 +1,8 @@
 """`stack stop` names the nodes on which it could not stop a service."""
 
 from cluster.model.task_state import TaskState
-from tests.support.builders import make_node, make_task
 from tests.unit.cluster.rules.shop_project import DEPLOY, Shop, shop
+from tools.support.builders import make_node, make_task
 
 __all__ = ["shop"]
 

@@ -1,6 +1,6 @@
 """``stack ui``: errors when it cannot open the dashboard, and how it can be reached.
 
-`tests/unit/stack/engine/test_dashboard_relay.py` and `tests/e2e/test_dashboard_access.py` use what
+`tests/unit/stack/engine/test_dashboard_relay.py` and `tests/e2e/access/test_dashboard_access.py` use what
 it opens.
 """
 

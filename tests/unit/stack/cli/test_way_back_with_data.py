@@ -20,9 +20,9 @@ from cluster.model.task_state import TaskState
 from cluster.model.units import Timestamp
 from cluster.model.volume import VolumeBackup
 from cluster.store.backup_pins import data_rollback_of, pins_in
-from tests.support.builders import counting_ids, make_node
 from tests.support.manual_clock import START, ManualClock
 from tests.unit.stack.cli.released_shop import DEPLOY, Shop, shop
+from tools.support.builders import counting_ids, make_node
 
 __all__ = ["shop"]
 

@@ -14,7 +14,7 @@ from stack.compose.resolve import resolve
 from stack.compose.source import Source, SourceFile
 from stack.errors import ComposeError, ProjectTooLarge
 from tests.support.growth import lines_of
-from tests.support.random_cases import cases, seeds
+from tools.support.random_cases import cases, seeds
 
 Files = dict[str, str]
 

@@ -17,7 +17,7 @@ from stack.compose.render import as_written, escaped, render
 from stack.compose.resolve import Options, resolve
 from stack.compose.source import MAX_FILE_BYTES, Source, SourceFile
 from stack.errors import StackError
-from tests.support.random_cases import cases, slow_after
+from tools.support.random_cases import cases, slow_after
 
 CORPUS = sorted((Path(__file__).parents[3] / "compat" / "compose").rglob("*.yml"))
 WORDS = st.sampled_from(["a", "b-1", "x_y", "web", "$$x", "1", "true", "a b", "ü", "/p/q"])

@@ -21,7 +21,7 @@ from stack.compose.structure import check_required, check_structure
 from stack.compose.tree import DATE, RESET, Mapping, Node, Sequence, to_plain
 from stack.compose.yaml_reader import read_yaml
 from stack.errors import ComposeError
-from tests.support.random_cases import cases, slow_after
+from tools.support.random_cases import cases, slow_after
 
 CORPUS = Path(__file__).parents[3] / "compat" / "compose"
 SCHEMA: dict[str, Any] = json.loads(schema_text())

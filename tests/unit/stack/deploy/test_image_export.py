@@ -1,4 +1,4 @@
-"""Images from the archives that engines export; tests/e2e/test_build_engines.py has real ones."""
+"""Images from the archives that engines export; tests/e2e/images/test_build_engines.py has real ones."""
 
 import gzip
 import io

@@ -11,7 +11,7 @@ from msgspec.structs import replace
 from cluster.api.convert.nodes import node_json
 from cluster.model.node import NETWORK_PLUGIN, EngineDescription, ManagerStatus
 from stack.hosts.upgrade_order import Member, is_older, member_of, obstacle, steps
-from tests.support.builders import make_node
+from tools.support.builders import make_node
 
 
 def member(name: str, role: str = "manager", trouble: str = "") -> Member:

@@ -15,8 +15,8 @@ from cluster.model.secrets_configs import Config, ConfigSpec, Secret, SecretSpec
 from cluster.model.service import ReplicatedMode, Service, ServiceMode, UpdateStatus
 from cluster.model.units import Timestamp
 from cluster.store.change import Change, Created, Deleted, Updated
-from tests.support.builders import make_cluster, make_node, make_service, make_state, make_task
 from tests.unit.cluster.api.golden_files import golden
+from tools.support.builders import make_cluster, make_node, make_service, make_state, make_task
 
 NOW = Timestamp(1_795_425_013_072_675_474)
 DATED = Meta(version=7, updated_at=NOW)

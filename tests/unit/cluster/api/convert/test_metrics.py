@@ -13,7 +13,7 @@ from cluster.model.task_state import TaskState
 from cluster.model.volume import NodeVolume, VolumeHome
 from cluster.store.state import ClusterState
 from stack.engine_api.well_known import NAMESPACE_LABEL
-from tests.support.builders import make_cluster, make_node, make_service, make_state, make_task
+from tools.support.builders import make_cluster, make_node, make_service, make_state, make_task
 
 SHOP = {NAMESPACE_LABEL: "shop"}
 

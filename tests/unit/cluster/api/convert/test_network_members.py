@@ -6,7 +6,7 @@ from cluster.api.convert.network_members import is_in, peers_json, verbose_netwo
 from cluster.model.endpoint import NetworkAttachment, ServiceEndpoint, VirtualIp
 from cluster.model.ids import NetworkId
 from cluster.model.task_state import TaskState
-from tests.support.builders import make_network, make_node, make_service, make_state, make_task
+from tools.support.builders import make_network, make_node, make_service, make_state, make_task
 
 
 def test_services_are_shown_with_their_running_tasks_and_nodes() -> None:

@@ -28,8 +28,8 @@ from cluster.model.service import (
 from cluster.model.task import Task, TaskStatus
 from cluster.model.task_state import TaskState
 from cluster.model.units import Timestamp
-from tests.support.builders import make_network, make_state
 from tests.unit.cluster.api.golden_files import as_json, golden, meta, parse_timestamp
+from tools.support.builders import make_network, make_state
 
 
 def _stored(shown: dict[str, Any]) -> Service:

@@ -14,8 +14,8 @@ from cluster.model.resources import GenericResource, NamedResource
 from cluster.model.service import TaskSpec
 from cluster.model.task import ContainerStatus, Task, TaskStatus
 from cluster.model.task_state import TaskState
-from tests.support.builders import make_service, make_state, make_task
 from tests.unit.cluster.api.golden_files import as_json, golden, meta, parse_timestamp
+from tools.support.builders import make_service, make_state, make_task
 
 RECORDED = {
     pair: shown

@@ -22,7 +22,6 @@ from cluster.model.task import TaskStatus
 from cluster.model.task_state import TaskState
 from tests.compat.memory_node import MemoryNode
 from tests.support.all_routes import ROUTES
-from tests.support.builders import make_task
 from tests.support.manual_clock import ManualClock
 from tests.unit.cluster.api.serving.token_api import (
     SHOP,
@@ -33,6 +32,7 @@ from tests.unit.cluster.api.serving.token_api import (
     node,
     service,
 )
+from tools.support.builders import make_task
 
 __all__ = ["api", "clock", "engine_paths", "node"]
 

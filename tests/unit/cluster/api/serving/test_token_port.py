@@ -19,7 +19,6 @@ from stack.engine.raw_stream import open_stream
 from stack.engine_api.well_known import TOKEN_PORT
 from tests.compat.memory_node import MemoryNode
 from tests.support.all_routes import ROUTES
-from tests.support.certificates import TestAuthority
 from tests.unit.cluster.api.api_client import Client
 from tests.unit.cluster.api.serving.token_shell import (
     DEPLOY,
@@ -27,11 +26,13 @@ from tests.unit.cluster.api.serving.token_shell import (
     OTHER,
     Shell,
     api,
+    port_alone,
     port_is,
     shell,
 )
+from tools.support.certificates import TestAuthority
 
-__all__ = ["api", "shell"]
+__all__ = ["api", "port_alone", "shell"]
 PROJECT = """
 services:
   web:

@@ -1,8 +1,10 @@
 """A manager with its port for remote tokens, and a shell that uses it."""
 
 import asyncio
+import fcntl
 import os
 import socket
+from collections.abc import Iterator
 from dataclasses import dataclass
 from pathlib import Path
 
@@ -45,6 +47,14 @@ class Shell:
         (self.directory / "compose.yaml").write_text(text)
 
 
+@pytest.fixture(autouse=True)
+def port_alone() -> Iterator[None]:
+    """Take turns with the other processes of `scripts/check`, which have inherited `HOST`."""
+    with Path(__file__).open() as lock:
+        fcntl.flock(lock, fcntl.LOCK_EX)
+        yield
+
+
 @pytest.fixture
 def api(with_engine: Client) -> Client:
     return with_engine
@@ -52,6 +62,7 @@ def api(with_engine: Client) -> Client:
 
 @pytest.fixture
 def shell(
+    port_alone: None,
     manager: Client,
     tmp_path: Path,
     capsys: pytest.CaptureFixture[str],

@@ -132,7 +132,10 @@ async def test_unread_responses_take_a_limited_amount_of_memory(
         writer.write(head.encode())
         opened.append((reader, writer))
     heads = [asyncio.ensure_future(reader.readline()) for reader, _ in opened]
-    done, missing = await asyncio.wait(heads, timeout=2)
+    _, missing = await asyncio.wait(heads, return_when=asyncio.FIRST_COMPLETED)
+    if len(missing) == 2:
+        await asyncio.wait(missing, return_when=asyncio.FIRST_COMPLETED)
+    done, missing = await asyncio.wait(heads, timeout=1)
     assert (len(done), len(missing)) == (2, 1)
     for one in missing:
         one.cancel()

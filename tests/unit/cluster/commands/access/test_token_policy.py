@@ -42,7 +42,7 @@ from stack.engine_api.extensions import (
     PreStartStep,
 )
 from stack.engine_api.well_known import NAMESPACE_LABEL
-from tests.support.builders import make_state
+from tools.support.builders import make_state
 
 TOKEN = DeployToken(id=TokenId("t"), meta=Meta(), name="ci", digest="", stacks=("shop",))
 

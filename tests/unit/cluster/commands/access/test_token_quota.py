@@ -27,8 +27,8 @@ from cluster.store.state import ClusterState
 from cluster.store.transaction import Transaction
 from stack.engine_api.extensions import EXTENSION_LABEL
 from stack.engine_api.well_known import NAMESPACE_LABEL
-from tests.support.builders import make_node, make_task, seconds
 from tests.unit.cluster.commands.access.scoped_token import TOKEN, service
+from tools.support.builders import make_node, make_task, seconds
 
 COPIES = 3
 MOST_BYTES = MOST_MIB << 20

@@ -47,9 +47,9 @@ from cluster.model.volume import NodeVolume, PathHome
 from cluster.store.state import ClusterState
 from cluster.store.transaction import Transaction
 from stack.engine_api.well_known import EXTENSION_LABEL
-from tests.support.builders import counting_ids, make_node, make_state, make_task, seconds
-from tests.support.identities import cluster_object
 from tests.unit.cluster.commands.access.scoped_token import TOKEN, labels, service
+from tools.support.builders import counting_ids, make_node, make_state, make_task, seconds
+from tools.support.identities import cluster_object
 
 
 class Cluster:

@@ -23,7 +23,7 @@ from cluster.store.codec import encode_snapshot
 from cluster.store.state import ClusterState
 from cluster.store.transaction import Transaction
 from tests.compat.memory_node import counting_ids
-from tests.support.builders import seconds
+from tools.support.builders import seconds
 
 NEVER = Timestamp(0)
 

@@ -14,9 +14,9 @@ from cluster.errors import AlreadyExists, InvalidArgument, NotFound, OutOfSequen
 from cluster.model.network import NetworkSpec
 from cluster.model.service import GlobalMode, NetworkAttachmentConfig, ServiceMode
 from cluster.model.stack import KEPT_REVISIONS
-from tests.support.builders import counting_ids
 from tests.unit.cluster.commands.stack_steps import LABELS, Cluster, new, secret, service
 from tests.unit.cluster.commands.transactions import spec
+from tools.support.builders import counting_ids
 
 
 @pytest.fixture

@@ -28,8 +28,8 @@ from cluster.store.change import Created
 from cluster.store.state import ClusterState
 from stack.engine_api.extensions import PreStartStep
 from stack.engine_api.well_known import NAMESPACE_LABEL
-from tests.support.builders import make_service
 from tests.unit.cluster.commands.transactions import spec
+from tools.support.builders import make_service
 
 AMD64 = Platform(architecture="amd64", os="linux")
 

@@ -11,8 +11,8 @@ from cluster.model.placement import Placement
 from cluster.model.service import GlobalMode, ServiceMode, UpdateConfig
 from stack.engine_api.extensions import ContainerExtensions, Extensions, VolumeFill, label_text
 from stack.engine_api.well_known import EXTENSION_LABEL
-from tests.support.builders import counting_ids
 from tests.unit.cluster.commands.storage_steps import Shop, bind, mounting, volume
+from tools.support.builders import counting_ids
 
 START_FIRST = UpdateConfig(order="start-first")
 ANONYMOUS = Mount(type="volume", target="/data")

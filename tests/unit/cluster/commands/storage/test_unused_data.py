@@ -22,9 +22,9 @@ from stack.engine_api.extensions import ContainerExtensions, Extensions, VolumeF
 from stack.engine_api.host_paths import held_paths_labels
 from stack.engine_api.path_records import PathRecord
 from stack.engine_api.well_known import EXTENSION_LABEL
-from tests.support.builders import make_cluster
 from tests.unit.cluster.commands.stack_steps import LABELS
 from tests.unit.cluster.commands.storage_steps import Shop, bind, mounting, volume
+from tools.support.builders import make_cluster
 
 ANONYMOUS = anonymous_name("db", 1, "/data")
 

@@ -19,8 +19,8 @@ from cluster.replication.replicated_store import ReplicatedStore
 from cluster.runtime.clock import SystemClock
 from cluster.store.change import Created
 from cluster.store.state import ClusterState
-from tests.support.identities import cluster_object, credentials
 from tests.support.single_member import open_store
+from tools.support.identities import cluster_object, credentials
 
 CANARY = "canary-that-must-not-be-found"
 ME = credentials("n1", "manager")

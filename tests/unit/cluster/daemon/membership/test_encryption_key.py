@@ -10,7 +10,7 @@ from cluster.daemon.membership.encryption_key import EncryptionKey
 from cluster.model.encryption import KeyStatus, NodeKey, WireGuardInfo
 from cluster.model.node import NodeDescription
 from stack.engine_api.well_known import RETIRED_KEY_LABEL
-from tests.support.builders import make_node
+from tools.support.builders import make_node
 
 
 class KeyStore:

@@ -24,9 +24,9 @@ from cluster.model.generation import generation_of
 from cluster.model.ids import ClusterId, NodeId
 from cluster.replication.bootstrap import restart_alone
 from cluster.store.state import ClusterState
-from tests.support.identities import credentials
 from tests.support.manual_clock import ManualClock
-from tests.support.new_cluster import new_cluster
+from tools.support.identities import credentials
+from tools.support.new_cluster import new_cluster
 
 WORKER = Membership(
     node_id=NodeId("n"),

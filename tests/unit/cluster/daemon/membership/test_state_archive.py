@@ -16,7 +16,7 @@ from cluster.model.ids import NodeId
 from cluster.model.units import SECOND_NS, Timestamp
 from cluster.replication.storage import holds_member
 from cluster.runtime.clock import SystemClock
-from tests.support.new_cluster import new_cluster
+from tools.support.new_cluster import new_cluster
 
 DAY_NS = 86_400 * SECOND_NS
 

@@ -14,7 +14,7 @@ from cluster.errors import NotLeader
 from cluster.model.ids import ClusterId, NodeId
 from cluster.model.node import ManagerStatus, Node
 from cluster.rpc.error_status import NotConnected
-from tests.support.builders import make_node
+from tools.support.builders import make_node
 
 
 class Channel:

@@ -18,9 +18,9 @@ from cluster.raft.entry import ConfState
 from cluster.replication.role_changes import quorum_refusal
 from cluster.replication.role_manager import RoleManager, group_of
 from cluster.rpc.messages import Empty
-from tests.support.builders import make_cluster, make_node
-from tests.support.identities import credentials
 from tests.support.memory_store import MemoryStore
+from tools.support.builders import make_cluster, make_node
+from tools.support.identities import credentials
 
 LEADER, LEAVER = 1, 2
 

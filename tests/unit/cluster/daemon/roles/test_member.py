@@ -18,10 +18,10 @@ from cluster.model.ids import NodeId
 from cluster.model.units import SECOND_NS, Timestamp
 from cluster.runtime.clock import SystemClock
 from tests.support.captured_logs import captured_logs
-from tests.support.free_port import free_port
-from tests.support.identities import CLUSTER_ID, credentials
-from tests.support.new_cluster import new_cluster
 from tests.unit.cluster.daemon.roles.members import member
+from tools.support.free_port import free_port
+from tools.support.identities import CLUSTER_ID, credentials
+from tools.support.new_cluster import new_cluster
 
 DAY_NS = 86_400 * SECOND_NS
 

@@ -16,9 +16,9 @@ from cluster.model.audit import AuditedChange, Author
 from cluster.model.container_request import ContainerRequest
 from cluster.model.node import ManagerStatus
 from cluster.replication.replicated_store import ReplicatedStore
-from tests.support.builders import make_node
 from tests.support.memory_store import MemoryStore
 from tests.support.virtual_time import in_virtual_time
+from tools.support.builders import make_node
 
 
 @in_virtual_time

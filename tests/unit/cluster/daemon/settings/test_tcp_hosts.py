@@ -9,7 +9,7 @@ import pytest
 from cluster.api.transport.tcp_endpoint import TcpEndpoint
 from cluster.daemon.settings.tcp_hosts import tcp_endpoints
 from cluster.errors import InvalidArgument
-from tests.support.certificates import TestAuthority
+from tools.support.certificates import TestAuthority
 
 
 def endpoints(

@@ -18,11 +18,11 @@ from cluster.model.service import UpdateStatus
 from cluster.model.task_state import TaskState
 from cluster.model.volume import VolumeHold, VolumeHome
 from stack.engine_api.well_known import NAMESPACE_LABEL
-from tests.support.builders import make_node, make_service, make_state, make_task
 from tests.support.growth import lines_of
 from tests.support.memory_store import MemoryStore
 from tests.support.virtual_time import VirtualClock, in_virtual_time
 from tests.unit.cluster.dispatcher.peers import CLUSTER
+from tools.support.builders import make_node, make_service, make_state, make_task
 
 WEB = make_service("web")
 CHAT = AlertReceiver(url="chat")

@@ -11,7 +11,7 @@ from cluster.model.diagnosis import finding
 from cluster.model.meta import Meta
 from cluster.model.stack import Stack
 from stack.engine_api.well_known import EXTENSION_LABEL, NAMESPACE_LABEL
-from tests.support.builders import make_service, make_state
+from tools.support.builders import make_service, make_state
 
 
 @pytest.mark.parametrize(

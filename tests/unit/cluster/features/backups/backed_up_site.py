@@ -31,10 +31,10 @@ from stack.engine_api.extensions import ContainerExtensions, VolumeFill
 from stack.engine_api.project_files import FEATURE as FILES
 from stack.engine_api.project_files import FEATURE_2
 from stack.engine_api.well_known import NAMESPACE_LABEL
-from tests.support.builders import make_cluster, make_node, make_task
 from tests.support.manual_clock import ManualClock
 from tests.support.memory_store import MemoryStore
 from tests.support.storage_cases import mounting
+from tools.support.builders import make_cluster, make_node, make_task
 
 BELOW = "/data/rows"
 

@@ -21,8 +21,8 @@ from cluster.model.volume import RestoreTest
 from cluster.model.volume_recovery import FEATURE as RECOVERY
 from cluster.runtime.clock import SystemClock
 from cluster.store.formats import FORMAT_FEATURES
-from tests.support.builders import make_node
 from tests.unit.cluster.features.backups.backup_lab import NAMES, Lab
+from tools.support.builders import make_node
 
 HOUR_NS = DAY_NS // 24
 

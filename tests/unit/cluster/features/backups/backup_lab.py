@@ -42,11 +42,11 @@ from cluster.rpc.channel import NodeChannel
 from cluster.rpc.messages import LineOrder
 from cluster.runtime.clock import SystemClock
 from stack.engine_api.backup_policy import BackupPolicy
-from tests.support.builders import counting_ids, make_cluster, make_node, make_service
-from tests.support.identities import credentials
 from tests.support.memory_store import MemoryStore
 from tests.support.volume_trees import MIB, digest
 from tests.unit.cluster.features.volumes.volume_nodes import FakeNode
+from tools.support.builders import counting_ids, make_cluster, make_node, make_service
+from tools.support.identities import credentials
 
 NAMES = ("data", "logs")
 FEATURES = (CONTAINERS, FEATURE, BACKUPS_FEATURE, BLOCKS_FEATURE)

@@ -28,9 +28,9 @@ from cluster.scheduler.schedule import PENDING_TASKS, Scheduler
 from cluster.store.change import ChangePlan
 from cluster.store.formats import FORMAT_FEATURES
 from stack.engine_api.backup_policy import BackupPolicy
-from tests.support.builders import counting_ids, make_cluster, make_node, make_service, make_task
 from tests.support.manual_clock import ManualClock
 from tests.support.memory_store import MemoryStore
+from tools.support.builders import counting_ids, make_cluster, make_node, make_service, make_task
 
 
 def database(*volumes: str, version: int = 1, **policy: Any) -> Service:

@@ -38,9 +38,9 @@ from cluster.model.volume import BLOCKS_FEATURE, LINK_PORT, VolumeBackup
 from cluster.model.volume_recovery import FEATURE as RECOVERY
 from cluster.runtime.clock import SystemClock
 from cluster.store.formats import FORMAT_FEATURES
-from tests.support.builders import make_node
 from tests.support.volume_trees import MIB, access_list, digest, fill
 from tests.unit.cluster.features.backups.backup_lab import FEATURES, NAMES, Lab
+from tools.support.builders import make_node
 
 pytestmark = [
     pytest.mark.skipif(os.geteuid() != 0, reason="needs root: files of other owners"),

@@ -33,10 +33,10 @@ from cluster.store.backup_pins import data_rollback_of, pins_in
 from cluster.store.transaction import Transaction
 from stack.engine_api.well_known import INTERIM_STOP_LABEL, NAMESPACE_LABEL
 from tests.compat.memory_node import MemoryNode
-from tests.support.builders import counting_ids, make_cluster, make_node, make_service, make_state
-from tests.support.builders import make_task as task_of
 from tests.support.manual_clock import ManualClock
 from tests.unit.cluster.api.api_client import HeaderClient, cluster_client
+from tools.support.builders import counting_ids, make_cluster, make_node, make_service, make_state
+from tools.support.builders import make_task as task_of
 
 
 class Shop:

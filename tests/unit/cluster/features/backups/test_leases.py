@@ -15,7 +15,7 @@ from cluster.model.observed_container import ObservedContainer
 from cluster.model.task import Task
 from cluster.model.volume_recovery import LEASE_VOLUMES, Lease
 from stack.engine_api.backup_policy import BackupPolicy
-from tests.support.builders import make_service, make_task
+from tools.support.builders import make_service, make_task
 
 
 def task_with(name: str, volumes: int) -> Task:

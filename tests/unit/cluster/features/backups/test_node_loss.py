@@ -21,7 +21,6 @@ from cluster.model.volume import NodeVolume
 from stack.engine_api.proxy import FILES_FEATURE, SERVICE, STACK
 from stack.engine_api.well_known import EXTENSION_LABEL, NAMESPACE_LABEL, PAGE_HEADER
 from tests.compat.memory_node import MANAGER_ID
-from tests.support.builders import make_cluster, make_node, make_service, make_task
 from tests.support.cluster_model import ClusterModel
 from tests.support.storage_cases import bind, host, mounting
 from tests.support.storage_cases import volume as plain_volume
@@ -33,6 +32,7 @@ from tests.unit.cluster.features.backups.backed_up_site import (
     service,
     volume,
 )
+from tools.support.builders import make_cluster, make_node, make_service, make_task
 
 PINNED = "web:1@sha256:" + "0" * 64
 LEASED = volume("data", backups=1, failover_after_s=60)

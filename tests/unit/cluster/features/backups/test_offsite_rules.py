@@ -31,7 +31,7 @@ from cluster.orchestrator.restored_state import begin_restored
 from cluster.rules.storage import backup_problems
 from cluster.store.transaction import Transaction
 from stack.engine_api.backup_policy import BackupPolicy
-from tests.support.builders import (
+from tools.support.builders import (
     make_cluster,
     make_node,
     make_service,

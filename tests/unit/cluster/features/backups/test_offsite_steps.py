@@ -15,8 +15,8 @@ from cluster.features.backups.steps import SaveOffsite
 from cluster.features.volumes.node.handlers import plain
 from cluster.model.offsite import FEATURE, RELAY_FEATURE, Destination, Offsite
 from cluster.runtime.clock import SystemClock
-from tests.support.builders import seconds
 from tests.unit.cluster.features.backups.backup_lab import Lab
+from tools.support.builders import seconds
 
 pytestmark = pytest.mark.skipif(os.geteuid() != 0, reason="needs root: it mounts")
 

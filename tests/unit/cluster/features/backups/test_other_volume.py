@@ -26,9 +26,9 @@ from cluster.model.units import Timestamp
 from cluster.model.volume import VolumeHome
 from cluster.runtime.clock import SystemClock
 from stack.engine_api.well_known import NAMESPACE_LABEL, SCRATCH, VOLUME_LABEL
-from tests.support.builders import make_service, make_task
 from tests.support.volume_trees import digest
 from tests.unit.cluster.features.backups.backup_lab import Lab
+from tools.support.builders import make_service, make_task
 
 pytestmark = pytest.mark.skipif(os.geteuid() != 0, reason="needs root: files of other owners")
 

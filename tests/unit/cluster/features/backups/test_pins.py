@@ -23,9 +23,9 @@ from cluster.model.meta import Meta
 from cluster.model.stack import StackRevision
 from cluster.store.backup_pins import pins_in
 from stack.engine_api.backup_policy import BACKUPS_LABEL, BackupPolicy, policy_in
-from tests.support.builders import make_node
 from tests.unit.cluster.features.backups.backup_days import Days, days, names, size_bytes
 from tests.unit.cluster.features.backups.backup_lab import NAMES, Lab
+from tools.support.builders import make_node
 
 __all__ = ["days", "names", "size_bytes"]
 

@@ -20,9 +20,9 @@ from cluster.model.units import SECOND_NS
 from cluster.model.volume import NodeVolume
 from cluster.model.volume_recovery import Lease
 from cluster.orchestrator.outdated_tasks import OutdatedCheck
-from tests.support.builders import make_node
-from tests.support.identities import credentials
 from tests.unit.cluster.features.backups.recovery_world import World, database
+from tools.support.builders import make_node
+from tools.support.identities import credentials
 
 
 @pytest.fixture(autouse=True)

@@ -28,9 +28,9 @@ from stack.engine_api.anonymous_volumes import anonymous_labels, anonymous_name
 from stack.engine_api.backup_policy import BackupPolicy
 from stack.engine_api.host_paths import PATH_LABEL
 from stack.engine_api.well_known import NAMESPACE_LABEL, TASK_ID_LABEL
-from tests.support.builders import make_task
 from tests.support.storage_cases import mounting, volume
 from tests.support.volume_trees import digest, fill
+from tools.support.builders import make_task
 
 pytestmark = pytest.mark.skipif(os.geteuid() != 0, reason="needs root: files of other owners")
 

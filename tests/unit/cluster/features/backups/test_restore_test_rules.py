@@ -20,7 +20,7 @@ from cluster.model.volume import RestoreTest, VolumeBackup, VolumeHome
 from cluster.store.state import ClusterState
 from cluster.store.transaction import Transaction
 from stack.engine_api.backup_policy import BackupPolicy
-from tests.support.builders import make_cluster, make_node, make_service, make_state
+from tools.support.builders import make_cluster, make_node, make_service, make_state
 
 
 def at(hours: float) -> Timestamp:

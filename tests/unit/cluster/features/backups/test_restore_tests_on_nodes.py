@@ -13,7 +13,7 @@ from cluster.features.backups.node.restore_tests import _isolated, _within
 from cluster.model.container import ContainerSpec, Driver, Mount, VolumeOptions
 from cluster.model.service import NetworkAttachmentConfig, TaskExtensions, TaskSpec
 from stack.engine_api.extensions import ContainerExtensions, Device, Hook
-from tests.support.builders import make_service, make_task
+from tools.support.builders import make_service, make_task
 
 
 def test_a_restore_test_reaches_neither_networks_nor_the_node_nor_live_data(tmp_path: Path) -> None:

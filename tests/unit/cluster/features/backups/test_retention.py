@@ -38,7 +38,6 @@ from stack.engine_api.backup_policy import BACKUPS_LABEL, KEEP_LABEL, BackupPoli
 from stack.engine_api.extensions import ContainerExtensions, VolumeFill
 from stack.engine_api.project_files import FEATURE as FILES
 from stack.engine_api.well_known import NAMESPACE_LABEL, SHARED, VOLUME_LABEL
-from tests.support.builders import counting_ids, make_node, make_service, make_task
 from tests.support.volume_trees import MIB, fill
 from tests.unit.cluster.features.backups.backup_days import (
     Days,
@@ -48,6 +47,7 @@ from tests.unit.cluster.features.backups.backup_days import (
     size_bytes,
 )
 from tests.unit.cluster.features.backups.backup_lab import NAMES, Lab
+from tools.support.builders import counting_ids, make_node, make_service, make_task
 
 __all__ = ["days", "names", "size_bytes"]
 

@@ -56,9 +56,9 @@ from cluster.model.volume import (
 from cluster.rpc.bounded_stream import BoundedStream
 from cluster.runtime.clock import SystemClock
 from stack.engine_api.backup_policy import RATE_LABEL
-from tests.support.builders import counting_ids, make_node, make_task
 from tests.support.volume_trees import MIB, digest, fill
 from tests.unit.cluster.features.backups.backup_lab import NAMES, Lab
+from tools.support.builders import counting_ids, make_node, make_task
 
 pytestmark = pytest.mark.skipif(os.geteuid() != 0, reason="needs root: files of other owners")
 

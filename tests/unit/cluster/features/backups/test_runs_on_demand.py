@@ -28,8 +28,8 @@ from cluster.model.volume import (
     VolumeHold,
 )
 from cluster.runtime.clock import SystemClock
-from tests.support.builders import counting_ids
 from tests.unit.cluster.features.backups.backup_lab import Lab
+from tools.support.builders import counting_ids
 
 pytestmark = pytest.mark.skipif(os.geteuid() != 0, reason="needs root: files of other owners")
 

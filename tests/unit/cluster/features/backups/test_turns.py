@@ -35,9 +35,9 @@ from cluster.model.units import SECOND_NS, Timestamp
 from cluster.runtime.clock import SystemClock
 from stack.engine_api.backup_policy import BackupPolicy
 from stack.engine_api.well_known import NAMESPACE_LABEL
-from tests.support.builders import make_cluster, make_service
 from tests.support.memory_store import MemoryStore
 from tests.unit.cluster.features.backups.backup_lab import Lab
+from tools.support.builders import make_cluster, make_service
 
 needs_root = pytest.mark.skipif(os.geteuid() != 0, reason="needs root: files of other owners")
 

@@ -10,7 +10,7 @@ from cluster.dispatcher.node_queries import Response
 from cluster.model.diagnosis import NetworkDiagnosis, NodeDiagnosis, PeerReach
 from cluster.model.node import Node
 from cluster.model.units import SECOND_NS, Timestamp
-from tests.support.builders import make_node
+from tools.support.builders import make_node
 
 NOW = Timestamp(1_000_000 * SECOND_NS)
 

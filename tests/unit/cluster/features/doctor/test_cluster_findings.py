@@ -15,10 +15,10 @@ from cluster.model.ids import NodeId
 from cluster.model.manager_lag import ManagerLag
 from cluster.model.node import EngineDescription, IssuedCertificate, ManagerStatus, Node
 from cluster.model.units import SECOND_NS, Timestamp
-from tests.support.builders import make_network, make_node, make_state
 from tests.support.growth import lines_of
-from tests.support.identities import cluster_object
 from tests.unit.cluster.features.doctor.node_responses import NOW, A, B, node, response
+from tools.support.builders import make_network, make_node, make_state
+from tools.support.identities import cluster_object
 
 
 def reach(index: int, *, small: bool = True, large: bool = True) -> PeerReach:

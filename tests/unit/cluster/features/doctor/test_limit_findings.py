@@ -4,9 +4,9 @@ from msgspec.structs import replace
 
 from cluster.features.doctor.findings.cluster import findings
 from cluster.model.diagnosis import TaskLimits
-from tests.support.builders import make_service, make_state
-from tests.support.identities import cluster_object
 from tests.unit.cluster.features.doctor.node_responses import NOW, A, B, response
+from tools.support.builders import make_service, make_state
+from tools.support.identities import cluster_object
 
 
 def found(a: TaskLimits, b: TaskLimits) -> list[tuple[str, str]]:

@@ -40,7 +40,7 @@ from cluster.rpc.messages import (
     SessionMessage,
 )
 from cluster.runtime.clock import SystemClock
-from tests.support.builders import make_node
+from tools.support.builders import make_node
 
 ORDER = CountersOrder(id="o1", network_id=NetworkId("front"))
 

@@ -24,11 +24,11 @@ from cluster.model.units import SECOND_NS
 from cluster.store.transaction import Transaction
 from stack.engine_api.rollout_rules import AS_ROLLED_BACK, PRUNED
 from stack.engine_api.well_known import EXTENSION_LABEL
-from tests.support.builders import make_node
 from tests.support.cluster_model import Behaviour, ClusterModel
 from tests.unit.cluster.commands.access.scoped_token import TOKEN
 from tests.unit.cluster.commands.stack_steps import service
 from tests.unit.cluster.dispatcher.peers import CLUSTER
+from tools.support.builders import make_node
 
 ATOMIC = Watch(timeout=300 * SECOND_NS, stable=5 * SECOND_NS)
 BEHAVIOURS = {

@@ -9,7 +9,7 @@ from msgspec.structs import replace
 from cluster.features.doctor.findings.services import service_findings
 from cluster.model.service import Service, UpdateStatus
 from cluster.model.task_state import TaskState
-from tests.support.builders import make_node, make_service, make_state, make_task, seconds
+from tools.support.builders import make_node, make_service, make_state, make_task, seconds
 
 WEB = make_service("web")
 NOW = 3600

@@ -15,7 +15,7 @@ from cluster.model.service import Service
 from cluster.model.volume import NodeVolume, VolumeHome
 from stack.engine_api.host_paths import PATH_LABEL, same_paths_labels
 from stack.engine_api.well_known import NAMESPACE_LABEL, SCRATCH, VOLUME_LABEL
-from tests.support.builders import (
+from tools.support.builders import (
     make_cluster,
     make_node,
     make_service,

@@ -9,8 +9,8 @@ from cluster.features.logs.record import LogRecord
 from cluster.features.logs.rules import StoredLog
 from cluster.features.logs.steps import Scope, Wanted
 from cluster.model.log_retention import LogRetention
-from tests.support.builders import seconds
 from tests.unit.cluster.commands.stack_steps import Cluster, new
+from tools.support.builders import seconds
 
 
 def stored(name: str, size_bytes: int = 10, **members) -> StoredLog:

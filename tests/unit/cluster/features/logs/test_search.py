@@ -18,8 +18,8 @@ from cluster.features.logs.record import LogRecord
 from cluster.features.logs.steps import LineQuery, Scope, SearchLogs, Wanted
 from cluster.model.log_retention import LogRetention
 from stack.engine_api.log_search import FEATURE, SearchPart
-from tests.support.builders import make_node
 from tests.unit.cluster.features.logs.numbered_lines import numbered
+from tools.support.builders import make_node
 
 
 class Node:

@@ -23,7 +23,7 @@ from cluster.store.formats import FORMAT_FEATURES
 from cluster.store.transaction import Transaction
 from stack.engine_api.previews import FEATURE
 from stack.engine_api.well_known import NAMESPACE_LABEL
-from tests.support.builders import counting_ids, make_cluster, make_node, make_state
+from tools.support.builders import counting_ids, make_cluster, make_node, make_state
 
 LIFETIME_S = 100
 WANTED = WantedPreview(lifetime=LIFETIME_S * SECOND_NS)

@@ -32,8 +32,8 @@ from stack.engine_api.extensions import (
     label_text,
 )
 from stack.engine_api.well_known import EXTENSION_LABEL
-from tests.support.builders import make_node
 from tests.unit.cluster.features.previews.previews import WANTED, Model, labels, service, volume
+from tools.support.builders import make_node
 
 
 @pytest.fixture

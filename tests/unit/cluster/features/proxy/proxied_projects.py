@@ -8,9 +8,9 @@ from typing import Any
 
 from cluster.store.formats import FORMAT_FEATURES
 from stack.engine_api.proxy import FILES_FEATURE
-from tests.support.builders import make_node
 from tests.unit.cluster.rules.shop_project import Shop
 from tools.lab.host import run
+from tools.support.builders import make_node
 
 UP = ("proxy", "up", "--detach", "--resolve-image", "never")
 

@@ -18,7 +18,6 @@ from stack.engine_api.well_known import EXTENSION_LABEL
 from stack.hosts.adding import Addition
 from stack.hosts.fleet import Fleet
 from stack.hosts.host import Finished, Host
-from tests.support.builders import counting_ids, make_task_spec
 from tests.support.proxy_leader import allocate
 from tests.unit.cluster.features.proxy.proxied_projects import (
     UP,
@@ -28,6 +27,7 @@ from tests.unit.cluster.features.proxy.proxied_projects import (
     spec,
 )
 from tests.unit.cluster.rules.shop_project import DEPLOY, DRY_RUN, Shop, shop, wanted_by
+from tools.support.builders import counting_ids, make_task_spec
 
 __all__ = ["shop"]
 

@@ -10,9 +10,9 @@ from cluster.model.meta import Meta
 from cluster.model.secrets_configs import Secret, SecretSpec
 from cluster.model.units import SECOND_NS
 from cluster.store.proxy import SECRET_PREFIX
-from tests.support.builders import make_state
 from tests.unit.cluster.features.proxy.proxy_objects import CADDY, WEB
 from tools.lab.host import run
+from tools.support.builders import make_state
 
 
 @pytest.mark.parametrize(("day", "found"), [(47, []), (49, ["warning"]), (65, ["error"])])

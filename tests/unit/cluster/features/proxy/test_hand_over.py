@@ -15,9 +15,9 @@ from cluster.model.units import Timestamp
 from cluster.store.change import Updated
 from cluster.store.formats import format_of
 from stack.engine_api.proxy import HAND_OVER, SERVICE
-from tests.support.builders import counting_ids
 from tests.unit.cluster.features.proxy.proxied_projects import UP, add_nodes, project
 from tests.unit.cluster.rules.shop_project import DEPLOY, Shop, shop
+from tools.support.builders import counting_ids
 
 __all__ = ["shop"]
 

@@ -6,8 +6,8 @@ from cluster.features.proxy.rules import can_answer, supplied_tasks
 from cluster.model.container import ConfigReference
 from cluster.model.task import ContainerStatus
 from cluster.model.task_state import TaskState
-from tests.support.builders import make_state, make_task
 from tests.unit.cluster.features.proxy.proxy_objects import CADDY
+from tools.support.builders import make_state, make_task
 
 
 def test_a_node_that_does_not_end_its_task_gets_no_more_keys() -> None:

@@ -4,8 +4,8 @@ import pytest
 
 from cluster.features.proxy import storage
 from cluster.store.transaction import Transaction
-from tests.support.builders import counting_ids, make_state, seconds
 from tests.unit.cluster.features.proxy.proxy_objects import WEB
+from tools.support.builders import counting_ids, make_state, seconds
 
 
 def test_certificates_of_removed_domains_go_when_there_are_many(

@@ -17,8 +17,8 @@ from cluster.features.registry.storage.blob_files import BlobFiles
 from cluster.features.registry.storage.image_store import RECORDS_FILE, UNUSED_FOR_NS, ImageStore
 from cluster.model.pushed_image import PushedImage
 from tests.support.manual_clock import ManualClock
-from tests.support.random_cases import seeds
 from tests.unit.cluster.features.registry.images import digest_of, fill, image
+from tools.support.random_cases import seeds
 
 DATA = b"0123456789"
 DIGEST = digest_of(DATA)

@@ -42,12 +42,12 @@ from stack.project_files.content import LARGE, Packed
 from stack.project_files.disk import ProjectDisk
 from stack.project_files.packing import packed
 from tests.compat.memory_node import counting_ids
-from tests.support.identities import credentials
 from tests.support.manual_clock import ManualClock
 from tests.support.memory_store import MemoryStore
 from tests.support.remote_engine import Containers, RemoteAccessNode
 from tests.unit.cluster.api.api_client import HeaderClient, cluster_client
 from tests.unit.cluster.features.registry.registry_client import no_line
+from tools.support.identities import credentials
 
 NOBODY = "127.0.0.1:1"
 PASSWORD = b"PASSWORD=correct horse battery staple"

@@ -19,12 +19,12 @@ from cluster.rpc.messages import BlobRequest
 from cluster.store.transaction import Transaction
 from stack.engine_api.well_known import EXTENSION_LABEL, NAMESPACE_LABEL
 from tests.compat.memory_node import counting_ids
-from tests.support.identities import credentials
 from tests.support.manual_clock import ManualClock
 from tests.support.remote_engine import Containers, RemoteAccessNode
 from tests.unit.cluster.api.api_client import cluster_client
 from tests.unit.cluster.features.registry.images import digest_of, for_platforms, image, named
 from tests.unit.cluster.features.registry.registry_client import BLOBS, DIGEST, Client
+from tools.support.identities import credentials
 
 REFUSAL = "has not confirmed that"
 NEEDS_DIGEST = "write the image with its digest"

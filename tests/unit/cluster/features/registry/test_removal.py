@@ -10,8 +10,8 @@ from cluster.model.pushed_image import ImageBuild, PushedImage
 from cluster.model.service import ServiceSpec
 from cluster.model.stack import StackRevision
 from stack.engine_api.built_images import run_name
-from tests.support.builders import make_service, make_task_spec
 from tests.support.memory_store import MemoryStore
+from tools.support.builders import make_service, make_task_spec
 
 DIGEST = "sha256:" + "a" * 64
 PINNED = f"shop-web:latest@{DIGEST}"

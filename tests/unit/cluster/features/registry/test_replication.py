@@ -27,10 +27,10 @@ from cluster.rpc.messages import BlobChunk
 from cluster.rpc.multiplexer import open_multiplexer
 from cluster.rpc.server import RpcServer
 from cluster.runtime.clock import SystemClock
-from tests.support.identities import credentials
 from tests.support.manual_clock import ManualClock
 from tests.support.memory_store import MemoryStore
 from tests.unit.cluster.features.registry.images import digest_of, fill, for_platforms, image
+from tools.support.identities import credentials
 
 LAYER = bytes(range(256)) * (CHUNK_BYTES // 100)  # more than two chunks
 NOBODY = "127.0.0.1:1"

@@ -14,7 +14,6 @@ from cluster.model.task import ONE_OFF, RUN_OPTIONS
 from cluster.store.transaction import Transaction
 from stack.engine_api.well_known import NAMESPACE_LABEL
 from tests.compat.memory_node import MemoryNode
-from tests.support.builders import make_node
 from tests.support.manual_clock import ManualClock
 from tests.unit.cluster.api.serving.token_api import (
     SHOP,
@@ -25,6 +24,7 @@ from tests.unit.cluster.api.serving.token_api import (
     node,
     service,
 )
+from tools.support.builders import make_node
 
 __all__ = ["api", "clock", "engine_paths", "node"]
 

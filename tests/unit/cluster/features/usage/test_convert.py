@@ -14,7 +14,6 @@ from cluster.metrics.page import MetricsPage
 from cluster.model.ids import TaskId
 from cluster.model.usage import HostCounters, TaskCounters, UsageCounters
 from stack.engine_api.well_known import NAMESPACE_LABEL
-from tests.support.builders import make_service, make_task
 from tests.unit.cluster.features.usage.recorded_hosts import (
     CONTAINER,
     PID,
@@ -22,6 +21,7 @@ from tests.unit.cluster.features.usage.recorded_hosts import (
     VERSION_2,
     write_host,
 )
+from tools.support.builders import make_service, make_task
 
 
 def test_a_container_has_the_labels_that_dashboards_group_by() -> None:

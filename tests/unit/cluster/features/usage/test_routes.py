@@ -19,9 +19,9 @@ from cluster.model.usage import (
 )
 from stack.engine_api.well_known import NAMESPACE_LABEL
 from tests.compat.memory_node import MANAGER_ID, WORKER_ID, MemoryNode, named_node
-from tests.support.builders import make_task
 from tests.support.manual_clock import START, ManualClock
 from tests.unit.cluster.api.api_client import HeaderClient, cluster_client
+from tools.support.builders import make_task
 
 NOW_S = START // 10**9
 

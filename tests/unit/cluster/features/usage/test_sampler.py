@@ -19,8 +19,8 @@ from cluster.model.usage import (
     UsageOrder,
     UsageTimes,
 )
-from tests.support.builders import make_service, make_task
 from tests.support.manual_clock import ManualClock
+from tools.support.builders import make_service, make_task
 
 TASK = make_task("t", make_service("web"), node="n1")
 RUNNING = RunningContainer(TASK.id, "c", 7)

@@ -17,10 +17,10 @@ from cluster.store.transaction import Transaction
 from stack.engine_api.project_files import Entry, Stored, pack
 from stack.engine_api.well_known import NAMESPACE_LABEL
 from tests.compat.memory_node import WORKER_ID, MemoryNode
-from tests.support.builders import make_node
 from tests.unit.cluster.api.api_client import Client
 from tests.unit.cluster.features.volumes.token_requests import with_token
 from tests.unit.cluster.features.volumes.transfer_lab import Lab, lab  # noqa: F401
+from tools.support.builders import make_node
 
 
 @pytest.fixture

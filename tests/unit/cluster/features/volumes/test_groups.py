@@ -33,8 +33,8 @@ from cluster.store.formats import FORMAT_FEATURES
 from cluster.store.transaction import Transaction
 from stack.engine_api.spare_volumes import unused_volumes
 from stack.engine_api.well_known import NAMESPACE_LABEL, SCRATCH, SHARED, VOLUME_LABEL
-from tests.support.builders import make_cluster, make_node, make_service, make_state, make_task
 from tests.support.cluster_model import START, ClusterModel
+from tools.support.builders import make_cluster, make_node, make_service, make_state, make_task
 
 
 def service(name: str, *sources: str, stack: str = "shop", **settings: Any) -> Service:

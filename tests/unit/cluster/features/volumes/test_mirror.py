@@ -18,9 +18,9 @@ from cluster.features.volumes.node import mirror as volume_mirror
 from cluster.features.volumes.node.confinement import closed_directory
 from cluster.features.volumes.node.files import disk_usage
 from cluster.features.volumes.node.mirror import Mirror, Patch, apply_patches, can_clone
-from tests.support.random_cases import seeds
 from tests.support.volume_trees import MIB, access_list, digest, fill
 from tests.unit.cluster.features.volumes.rsync_pair import by_rsync
+from tools.support.random_cases import seeds
 
 pytestmark = pytest.mark.skipif(os.geteuid() != 0, reason="needs root: owners and mounts")
 

@@ -15,8 +15,8 @@ from cluster.features.volumes.node import extents, file_contents, files
 from cluster.features.volumes.node.blocks import joined
 from cluster.features.volumes.node.files import disk_usage
 from cluster.features.volumes.node.mirror import Mirror
-from tests.support.random_cases import seeds
 from tests.support.volume_trees import MIB
+from tools.support.random_cases import seeds
 
 pytestmark = pytest.mark.skipif(os.geteuid() != 0, reason="needs root: mounts")
 

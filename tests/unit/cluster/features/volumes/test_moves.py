@@ -30,10 +30,10 @@ from cluster.model.volume import (
     NodeVolume,
     VolumeHome,
 )
-from tests.support.builders import make_service, make_task
-from tests.support.random_cases import slow_after
 from tests.support.volume_trees import digest, fill
 from tests.unit.cluster.features.volumes.transfer_lab import Lab, is_left, lab
+from tools.support.builders import make_service, make_task
+from tools.support.random_cases import slow_after
 
 __all__ = ["lab"]
 

@@ -18,10 +18,10 @@ from cluster.store.transaction import Transaction
 from stack.engine_api.path_records import MOST_RECORDS, PathRecord
 from stack.engine_api.project_files import FEATURE_2
 from tests.compat.memory_node import MANAGER_ID, WORKER_ID, MemoryNode
-from tests.support.builders import counting_ids, make_cluster, make_node
 from tests.support.memory_store import MemoryStore
 from tests.unit.cluster.api.api_client import Client
 from tests.unit.cluster.features.volumes.token_requests import with_token
+from tools.support.builders import counting_ids, make_cluster, make_node
 
 ROUTE = "/stackyard/project-paths"
 DATA = {"Path": "data", "Kind": "volume", "Volume": "shop_dir-data", "Mounts": ["db:/data"]}

@@ -11,9 +11,9 @@ from cluster.store.transaction import Transaction
 from stack.engine_api.anonymous_volumes import anonymous_labels, anonymous_name
 from stack.engine_api.well_known import NAMESPACE_LABEL
 from tests.compat.memory_node import MANAGER_ID, WORKER_ID, MemoryNode
-from tests.support.builders import make_node
 from tests.unit.cluster.api.api_client import Client
 from tests.unit.cluster.features.volumes.token_requests import with_token
+from tools.support.builders import make_node
 
 
 async def test_volumes_are_listed_filtered_and_forgotten(

@@ -27,10 +27,10 @@ from cluster.model.volume import (
     SaveOptions,
     VolumeHold,
 )
-from tests.support.builders import make_node
 from tests.support.volume_trees import MIB, digest
 from tests.unit.cluster.features.volumes.transfer_lab import Lab, is_left, lab, running
 from tests.unit.cluster.features.volumes.volume_nodes import FakeNode
+from tools.support.builders import make_node
 
 __all__ = ["lab"]
 

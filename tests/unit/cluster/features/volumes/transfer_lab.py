@@ -29,9 +29,9 @@ from cluster.model.volume import (
 )
 from cluster.rpc.messages import LineOrder
 from cluster.runtime.clock import SystemClock
-from tests.support.builders import counting_ids, make_cluster, make_node, make_service
 from tests.support.memory_store import MemoryStore
 from tests.unit.cluster.features.volumes.volume_nodes import FakeNode, connected
+from tools.support.builders import counting_ids, make_cluster, make_node, make_service
 
 
 class Lab:

@@ -25,8 +25,8 @@ from cluster.rpc.channel import NodeChannel
 from cluster.rpc.multiplexer import open_multiplexer
 from cluster.rpc.server import RpcServer
 from cluster.runtime.clock import SystemClock
-from tests.support.identities import credentials
 from tests.support.memory_store import MemoryStore
+from tools.support.identities import credentials
 
 
 class FakeEngine:

@@ -12,7 +12,7 @@ from cluster.network.kernel.conntrack import Connection
 from cluster.network.ports.ingress import is_misdirected, is_unpublished
 from cluster.network.ports.ingress_rules import PortRule
 from cluster.network.ports.port_reservations import PortReservations
-from tests.support.free_port import free_port
+from tools.support.free_port import free_port
 
 HOST, TASK, OTHER = "192.0.2.1", "10.255.0.7", "10.255.0.8"
 

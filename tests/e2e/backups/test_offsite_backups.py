@@ -1,0 +1,375 @@
+"""A cluster with backups in an S3 bucket is destroyed, and comes back on other hosts."""
+
+from __future__ import annotations
+
+import contextlib
+import shlex
+import signal
+import subprocess
+import sys
+from collections.abc import Iterator
+from pathlib import Path
+from typing import Any
+
+import pytest
+
+from cluster.features.backups.node.segments import LARGE_BYTES
+from cluster.features.backups.rules.offsite import the_offsite
+from cluster.replication.backup_file import decrypt_backup
+from stack.hosts.destination import SSH_LABEL
+from tests.support.restic_keys import create_repository
+from tools.lab.cluster import Cluster, wait_for
+from tools.lab.host import ROOT, environment, kill, members
+from tools.lab.lab import Lab
+from tools.lab.programs import tool
+from tools.lab.warm_start import WarmStarts
+from tools.support.small_image import SMALL, import_small
+from tools.support.ssh_server import ssh_server
+
+pytestmark = pytest.mark.timeout(900)  # two clusters are set up
+
+OLD_MANAGER, OLD_WORKER, NEW_MANAGER, NEW_WORKER = 1, 2, 3, 4
+STORAGE = NEW_WORKER  # to spare a host
+SECRETS = {
+    "STACK_BACKUP_PASSPHRASE": "kept-outside-the-cluster",
+    "AWS_ACCESS_KEY_ID": "the-id-of-the-key",
+    "AWS_SECRET_ACCESS_KEY": "the-secret-of-the-key",
+}
+COMPOSE = """
+x-service: &service
+  image: stackyard/small:1
+  network_mode: host
+  stop_grace_period: 1s
+  command: [sh, -c, 'test -e /data/file || echo empty >> /data/starts; sleep 100000 & wait']
+services:
+  db:
+    <<: *service
+    volumes: [rows:/data, uploads:/uploads]
+    secrets: [word]
+    deploy: {placement: {constraints: [node.role == worker]}}
+  web:
+    <<: *service
+    volumes: [pages:/data]
+    deploy: {placement: {constraints: [node.role == manager]}}
+volumes:
+  rows: {x-stack: {offsite: true, backups: 1}}
+  uploads: {x-stack: {elsewhere: true}}  # the older spelling
+  pages:
+    x-stack:
+      offsite: true
+      dump: [sh, -c, 'cat /data/file || echo nothing']
+      restore: [sh, -c, 'cat > /data/file']
+secrets:
+  word: {environment: WORD}
+"""
+NO_BUCKET = (  # workers do without it
+    "table inet test { chain out { type filter hook output priority 0; tcp dport 9000 drop; }; }"
+)
+TIMEOUT_S = 6
+IMPATIENT_CLIENT = f"""
+import stack.engine.transport as transport
+transport.TIMEOUT_S = {TIMEOUT_S}
+import stack.cli.main as cli, stack.features.backups.offsite as offsite
+offsite._SLOW_S = {TIMEOUT_S}
+cli.main()
+"""
+
+
+@pytest.fixture
+def hosts_with_bucket(tmp_path: Path) -> Iterator[Cluster]:
+    """Four hosts in no cluster, with Debian's restic unless this machine has one."""
+    path = f"{environment()['PATH']}:{tool('restic')}/usr/bin"
+    keys = f"{SECRETS['AWS_ACCESS_KEY_ID']},{SECRETS['AWS_SECRET_ACCESS_KEY']}"
+    # rclone reads each directory once, when it is first asked for it
+    create_repository(tmp_path / "s3/bucket/shop/cluster", SECRETS["STACK_BACKUP_PASSPHRASE"])
+    (tmp_path / "s3/bucket/shop/volumes").mkdir()
+    serve = (f"{tool('rclone')}/bin/rclone", "serve", "s3", "--addr=:9000", f"--auth-key={keys}")
+    lab = Lab("away", subnet="10.76.37.0/24")
+    with WarmStarts() as starts, contextlib.ExitStack() as servers, lab:
+        lab.warm_starts = starts
+        lab.down()
+        lab.up(4, images=())
+        for host in lab.hosts():
+            lab.start_netd(host.index)
+            lab.start_stackd(host.index, variables={"PATH": path})
+        command = lab.argv_in(STORAGE, *serve, "--config=/dev/null", f"{tmp_path}/s3")
+        servers.enter_context(subprocess.Popen(command, stderr=subprocess.DEVNULL))
+        connect = "import socket; socket.create_connection(('127.0.0.1', 9000)).close()"
+        wait_for("the bucket", lambda: lab.enter(STORAGE, "python3", "-c", connect))
+        yield Cluster(lab, tmp_path, (OLD_MANAGER, OLD_WORKER))
+
+
+def create_cheap_repositories(cluster: Cluster, directory: Path, *names: str) -> None:
+    """Give volumes the repositories that the leader would create, with keys that open at once."""
+    password, file = SECRETS["STACK_BACKUP_PASSPHRASE"], directory.parents[2] / "cluster.backup"
+    cluster.stack("cluster", "backup", str(file), env=SECRETS)
+    offsite = the_offsite(decrypt_backup(file.read_bytes(), password))
+    for name in names:
+        create_repository(directory / "volumes" / name, password, offsite.for_node(name).password)
+
+
+def outlast_the_client(cluster: Cluster, *words: str) -> None:
+    """Stall the bucket until a command has waited longer than its timeout and has been killed."""
+
+    def is_bucket(pid: int) -> bool:
+        with contextlib.suppress(OSError):
+            return Path(f"/proc/{pid}/comm").read_text() == "rclone\n"
+        return False
+
+    [bucket] = filter(is_bucket, members(cluster.lab.host(STORAGE)))
+    socket = f"unix://{cluster.lab.host(cluster.asked).stackd_socket}"
+    command = [sys.executable, "-uc", IMPATIENT_CLIENT, "-H", socket, *words]
+    output: dict[str, Any] = {"stdout": subprocess.PIPE, "stderr": subprocess.STDOUT, "text": True}
+    with contextlib.ExitStack() as afterwards:
+        kill(bucket, signal.SIGSTOP)
+        afterwards.callback(kill, bucket, signal.SIGCONT)
+        client = subprocess.Popen(command, env={**environment(), **SECRETS}, **output)
+        afterwards.enter_context(client)
+        afterwards.callback(client.kill)
+        assert client.stdout
+        first_step = client.stdout.readline()
+        with contextlib.suppress(subprocess.TimeoutExpired):
+            client.wait(TIMEOUT_S + 2)
+        assert client.returncode is None, first_step + client.stdout.read()
+
+
+def test_a_destroyed_cluster_comes_back_on_other_hosts(
+    hosts_with_bucket: Cluster, tmp_path: Path
+) -> None:
+    cluster, lab = hosts_with_bucket, hosts_with_bucket.lab
+    url, said = f"s3:http://{cluster.address(STORAGE)}:9000/bucket/shop", list[str]()
+
+    def stack(*words: str, code: int | None = 0, host: int | None = None, **env: str) -> str:
+        done = cluster.stack(*words, code=code, host=host, env=env)
+        said.append(done.stdout + done.stderr)
+        return said[-1]
+
+    def inside(service: str, script: str) -> str:
+        return stack("exec", f"shop_{service}", "sh", "-c", script)
+
+    def listed(*words: str) -> list[dict[str, Any]]:
+        return cluster.rows("backup", "offsite", *words)
+
+    def join(host: int) -> None:
+        token = cluster.token(host=cluster.asked)
+        stack("cluster", "join", "--token", token, cluster.address(cluster.asked), host=host)
+        lab.enter(host, "nft", NO_BUCKET)
+
+    stack("cluster", "init", "--advertise-addr", cluster.address(OLD_MANAGER))
+    cluster.docker("swarm", "update", "--dispatcher-heartbeat", "5s")
+    join(OLD_WORKER)
+    import_small(lab, OLD_MANAGER)
+    lab.enter(
+        OLD_MANAGER, "stack", "-H", f"unix://{lab.host(1).stackd_socket}", "image", "push", SMALL
+    )
+    wrong_key = {**SECRETS, "AWS_SECRET_ACCESS_KEY": "x" * 20}
+    assert "signature" in stack("backup", "offsite", "set", url, code=1, **wrong_key)
+    stack("backup", "offsite", "set", url, "--keep", "last=2", **SECRETS)
+    # the leader itself creates the repository of shop_pages, and adds the key for nodes
+    create_cheap_repositories(cluster, tmp_path / "s3/bucket/shop", "shop_rows", "shop_uploads")
+    stack(
+        "deploy", "-c", cluster.compose_file(COMPOSE), "--stable", "0", "shop", WORD="open sesame"
+    )
+    inside("db", "echo first > /data/file; echo photo > /uploads/file")
+    inside("db", f"yes video | head -c {LARGE_BYTES} > /uploads/large")
+    inside("web", "echo page > /data/file")
+    wait_for(
+        "all to be saved",
+        lambda: [one["State"] for one in listed("ls")] == ["saved"] * 4,
+        pause_s=2,
+    )
+    assert "no service has a volume shop_row " in stack(
+        "backup", "offsite", "run", "shop_row", code=1
+    )
+    before = listed("snapshots", "shop_rows")
+    outlast_the_client(cluster, "backup", "offsite", "run", "shop_rows")
+    wait_for("the snapshot", lambda: listed("snapshots", "shop_rows")[-1] not in before, pause_s=2)
+    stack("backup", "offsite", "run", "shop_uploads")  # an earlier run may have come too soon
+    stack("backup", "restore", "--offsite", "shop_uploads", "--to", "copy_uploads", "--node", "h2")
+    large = (b"video\n" * LARGE_BYTES)[:LARGE_BYTES]
+    copied = lab.engine(OLD_WORKER, "GET", "/volumes/copy_uploads")
+    assert lab.path_in(OLD_WORKER, f"{copied['Mountpoint']}/file").read_text() == "photo\n"
+    assert lab.path_in(OLD_WORKER, f"{copied['Mountpoint']}/large").read_bytes() == large
+    stack("volume", "rm", "--yes", "copy_uploads")
+    inside("db", "echo second > /data/file")
+    stack("backup", "offsite", "run")
+    good = listed("snapshots", "shop_rows")
+    assert len(good) == 2, "the oldest of three is gone"
+    for name in ("shop_rows", "(cluster)"):
+        assert cluster.metric("stackyard_elsewhere_failing", name) == [0]
+        assert cluster.metric("stackyard_elsewhere_timestamp_seconds", name)[0] > 0
+        assert cluster.metric("stackyard_elsewhere_max_age_seconds", name)[0] > 3600
+
+    lab.poweroff(OLD_MANAGER)
+    lab.poweroff(OLD_WORKER)
+    cluster.asked, cluster.hosts = NEW_MANAGER, (NEW_MANAGER, NEW_WORKER)
+    restore = (
+        "cluster",
+        "restore",
+        "--from",
+        url,
+        "--advertise-addr",
+        cluster.address(NEW_MANAGER),
+    )
+    wrong_password = {**SECRETS, "STACK_BACKUP_PASSPHRASE": "not-the-one-of-before"}
+    assert "the password is wrong" in stack(*restore, code=1, **wrong_password)
+    outlast_the_client(cluster, *restore)
+    waiting = stack(*restore, code=1, **SECRETS)
+    assert "An earlier command has begun this restore." in waiting
+    assert "h1, h2" in waiting, "it lists the nodes that may have been removed since the backup"
+    assert "shop_pages: back as of" in waiting
+    assert "shop_rows: no node" in waiting
+    cluster.wait_running("shop_web", 1)
+    assert inside("web", "cat /data/file") == "page\n"
+    assert any("backup offsite ls" in task.error for task in cluster.tasks("shop_db"))
+    join(NEW_WORKER)
+    cluster.wait_running("shop_db", 1, limit_s=180)
+    found = inside("db", "cat /data/file /uploads/file /data/starts /run/secrets/word")
+    assert found == "second\nphoto\nempty\nopen sesame", "only the very first start was empty"
+
+    assert "paused" in stack("backup", "offsite", "run", code=1)
+    assert "backup offsite resume" in stack("cluster", "doctor", code=None)
+    assert cluster.metric("stackyard_elsewhere_failing", "shop_rows") == [1]
+    assert "volume shop_rows is not backed up off-site" in stack("volume", "ls")
+    stack("backup", "restore", "--offsite", "shop_rows", "--snapshot", good[0]["ID"])
+    wait_for(
+        "the older one",
+        lambda: (
+            cluster.stack("exec", "shop_db", "cat", "/data/file", code=None).stdout == "first\n"
+        ),
+    )
+    assert "has no volume shop_row" in stack("backup", "restore", "--offsite", "shop_row", code=1)
+    stack("backup", "offsite", "set", url, "--keep", "last=1", **SECRETS)
+    stack("backup", "offsite", "resume")
+    for _ in range(2):
+        stack("backup", "offsite", "run", "shop_rows")
+    assert listed("snapshots", "shop_rows")[:-1] == good, "those of before are never removed"
+
+    stack("backup", "offsite", "pause")
+    assert all("paused" in one["State"] for one in listed("ls"))
+    stack("backup", "offsite", "rm")
+    assert "there is no destination" in stack("volume", "ls")
+    assert "cluster elsewhere rm" in stack("audit")
+
+    said += [stack("audit"), stack("cluster", "inspect"), stack("volume", "inspect", "shop_rows")]
+    for secret in SECRETS.values():
+        assert secret not in "".join(said)
+        places = [f"{host.directory}/stackd" for host in lab.hosts()]
+        places += [*(str(host.log("stackd")) for host in lab.hosts()), f"{tmp_path}/s3"]
+        assert (
+            subprocess.run(["grep", "-rlF", "-Dskip", secret, *places], check=False).returncode == 1
+        )
+
+
+SURVIVING = """
+x-service: &service
+  image: stackyard/small:1
+  network_mode: host
+  stop_grace_period: 1s
+  command: [sh, -c, 'sleep 100000 & wait']
+  deploy: {placement: {constraints: [node.hostname != h1]}}
+services:
+  db: {<<: *service, volumes: [rows:/data]}
+  web:
+    <<: *service
+    volumes: [uploads:/data, pages:/pages]
+    deploy: {placement: {constraints: [node.labels.web == yes]}}
+  migrate:
+    <<: *service
+    deploy: {restart_policy: {condition: none}, placement: {constraints: [node.role == manager]}}
+volumes:
+  rows: {}
+  uploads: {x-stack: {offsite: true}}
+  pages: {x-stack: {offsite: true}}
+"""
+
+
+@pytest.mark.variant(of="test_a_destroyed_cluster_comes_back_on_other_hosts")
+def test_each_remedy_works_after_a_restore_on_a_surviving_worker(
+    hosts_with_bucket: Cluster, tmp_path: Path
+) -> None:
+    cluster, lab, survivor = hosts_with_bucket, hosts_with_bucket.lab, NEW_MANAGER
+    url = f"s3:http://{cluster.address(STORAGE)}:9000/bucket/shop"
+    cluster.hosts = (OLD_MANAGER, OLD_WORKER, survivor)
+
+    def stack(line: str, code: int | None = 0, host: int | None = None) -> str:
+        done = cluster.stack(*shlex.split(line), code=code, host=host, env=SECRETS)
+        return done.stdout + done.stderr
+
+    @contextlib.contextmanager
+    def ssh_to(host: int) -> Iterator[str]:
+        socket = f"unix://{lab.host(host).stackd_socket}"
+        remote = {"PATH": f"{ROOT}/.venv/bin:/usr/bin:/bin", "DOCKER_HOST": socket}
+        with ssh_server(tmp_path / f"ssh{host}", remote) as login:
+            yield login
+
+    def laptop(host: int, line: str, code: int = 0) -> str:
+        """Run a command without -H, with the key for a host."""
+        path = f"{tmp_path}/ssh{host}/bin:{ROOT}/.venv/bin:/usr/bin:/bin"
+        env = {"PATH": path, "DOCKER_CONFIG": str(tmp_path), **SECRETS}
+        words = ["stack", *shlex.split(line)]
+        done = subprocess.run(words, env=env, capture_output=True, text=True, check=False)
+        assert done.returncode == code, done.stdout + done.stderr
+        return done.stdout + done.stderr
+
+    def join(host: int) -> None:
+        token, manager = cluster.token(host=cluster.asked), cluster.address(cluster.asked)
+        stack(f"cluster join --token {token} {manager}", host=host)
+
+    def follow(remedy: str) -> str:
+        """Wait until the doctor advises a command, and run it; return all that it has said."""
+        said = wait_for(
+            remedy, lambda: remedy in (text := stack("cluster doctor", None)) and text, pause_s=2
+        )
+        stack(remedy.removeprefix("stack "))
+        return str(said)
+
+    stack(f"cluster init --advertise-addr {cluster.address(OLD_MANAGER)}")
+    cluster.docker("swarm", "update", "--dispatcher-heartbeat", "5s")
+    for host in cluster.hosts:
+        import_small(lab, host)
+    join(OLD_WORKER)
+    with ssh_to(OLD_MANAGER) as login:
+        laptop(OLD_MANAGER, f"cluster use {login}")
+        stack(f"node update --label-add {SSH_LABEL}={login} h1")  # as `node add` does
+    stack(f"backup offsite set {url}")
+    create_cheap_repositories(cluster, tmp_path / "s3/bucket/shop", "shop_uploads", "shop_pages")
+    stack(f"deploy -c {cluster.compose_file(SURVIVING)} --resolve-image never --detach shop")
+    cluster.wait_running("shop_db", 1)
+    join(survivor)
+    stack("node update --label-add web=yes h3")
+    cluster.wait_running("shop_web", 1)
+    stack("exec shop_web sh -c 'echo saved | tee /data/file /pages/file'")
+    assert "uploading the cluster's state" in stack("backup offsite run")
+    stack("backup offsite pause")
+    stack("volume move shop_rows h3")
+    cluster.wait_running("shop_db", 1)
+    stack("exec shop_db sh -c 'echo newer > /data/file'")
+    stack("exec shop_web sh -c 'echo newer | tee /data/file /pages/file'")
+
+    lab.poweroff(OLD_MANAGER)
+    cluster.asked = survivor
+    for host in (survivor, OLD_WORKER):
+        stack("cluster leave --force", host=host)
+    with ssh_to(survivor) as login:
+        assert "run `stack cluster use USER@HOST`" in laptop(survivor, "ls", 1)
+        restore = f"cluster restore --from {url} --advertise-addr {cluster.address(survivor)}"
+        said = laptop(survivor, f"-H {login} {restore}", 1)
+        assert "shop" in laptop(survivor, "ls")
+    assert "cluster: fetching the images" in said
+    assert "`stack volume use shop_pages h3`" in said
+    assert "a TCP port" in said
+    join(OLD_WORKER)
+    assert "was removed" not in follow("stack volume use shop_pages h3")
+    follow("stack backup restore --offsite shop_uploads --node h3")
+    cluster.wait_running("shop_web", 1)
+    assert stack("exec shop_web cat /pages/file /data/file") == "newer\nsaved\n"
+    assert "may have newer data on h1" in follow("stack node rm h1")
+    assert not cluster.containers("shop_db"), "h2 has the old copy"
+    follow("stack volume use shop_rows h3")
+    cluster.wait_running("shop_db", 1)
+    assert stack("exec shop_db cat /data/file") == "newer\n"
+    follow("stack service update --force shop_migrate")
+    follow("stack backup offsite resume")
+    assert sorted(one["Hostname"] for one in cluster.rows("node", "ls")) == ["h2", "h3"]
+    assert "backup recorded" not in stack("cluster doctor")

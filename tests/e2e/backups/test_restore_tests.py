@@ -1,0 +1,176 @@
+"""Restore tests read all files of a backup, and start its service on a clone."""
+
+from __future__ import annotations
+
+from collections.abc import Iterator, Mapping
+from pathlib import Path
+from typing import Any
+
+import pytest
+
+from tools.lab.cluster import HOSTS, MANAGER, WORKERS, Cluster, lean, wait_for
+
+HOME, KEEPER = WORKERS
+BACKED_UP = {"backups": 1, "every": "1h"}
+
+START = """cd /var/lib/postgresql; PATH=$PATH:$(echo /usr/lib/postgresql/*/bin)
+if test -d /live; then
+  set -e; initdb -N --wal-segsize=1 --locale=C -U postgres data
+  echo "create table a as select 'the-row'::text as b" | postgres --single -D data postgres
+fi
+exec start-postgres
+""".replace("$", "$$")
+
+# only the live service has /live; all else is what a restore test must have, and must not
+CHECK = """cd /var/lib/postgresql; grep -q ready data/postmaster.pid || exit 1
+grep -rq the-row data/base/5 && grep -q :1538 /proc/net/tcp || exit 1
+test -d /live && exit
+test "$(ls /sys/class/net | grep -v tunl0 | grep -v bonding)" = lo || exit 1
+test -s /run/secrets/own && test ! -e /run/secrets/other && test ! -e /cache/live || exit 1
+touch /var/lib/postgresql/from-the-test
+""".replace("$", "$$")
+
+
+@pytest.fixture
+def cluster(cluster: Cluster) -> Iterator[Cluster]:
+    """Leaves no backups."""
+    yield cluster
+    cluster.restore()
+    for host in HOSTS:
+        for name in cluster.lab.enter(
+            host, "ls", backups_dir(cluster, host), check=False
+        ).stdout.split():
+            cluster.stack("backup", "rm", name, code=None)
+
+
+def backups_dir(cluster: Cluster, host: int) -> str:
+    return f"{cluster.lab.engine(host, 'GET', '/info')['DockerRootDir']}/stackyard-copies"
+
+
+def deploy(cluster: Cluster, file: Mapping[str, Any]) -> None:
+    """Run the services on `HOME`, with their backups on `KEEPER`."""
+    for host in (MANAGER, KEEPER):
+        cluster.stack("node", "update", "--availability", "pause", f"h{host}")
+    path = cluster.compose_file(file)
+    cluster.stack("deploy", "-c", path, "--resolve-image", "never", "--stable", "0", "tested")
+    cluster.stack("node", "update", "--availability", "active", f"h{KEEPER}")
+
+
+def listed(cluster: Cluster) -> Any:
+    return cluster.api("GET", "/stackyard/volumes")
+
+
+def with_results(cluster: Cluster) -> set[str]:
+    """The volumes that have had a restore test, including those of earlier tests."""
+    return {one["Name"] for one in listed(cluster)["Volumes"] if "Proof" in one}
+
+
+def verified(cluster: Cluster, name: str) -> str:
+    return "".join(r.get("Proven", "") for r in cluster.rows("volume", "ls") if r["Name"] == name)
+
+
+def verify(cluster: Cluster, name: str) -> str:
+    done = cluster.stack("backup", "verify", name, code=None)
+    assert ("verified: " in done.stdout + done.stderr) == (done.returncode == 0)
+    return done.stdout + done.stderr
+
+
+def test_a_database_is_verified_on_a_clone_and_a_damaged_file_turns_it_red(
+    cluster: Cluster, tmp_path: Path
+) -> None:
+    def on_keeper(script: str) -> str:
+        return cluster.lab.enter(KEEPER, "sh", "-c", script).stdout
+
+    cluster.load_images("guestbook")
+    (tmp_path / "secret").write_text("only-for-the-test")
+    check = {"test": ["CMD", "sh", "-c", CHECK], "interval": "3s", "retries": 20}
+    db = {
+        **lean(),
+        "image": "stackyard/postgres:1",
+        "environment": {"POSTGRES_PASSWORD": "test"},
+        "command": ["sh", "-c", START],
+        "secrets": ["own"],
+        "volumes": ["data:/var/lib/postgresql", "cache:/cache", "/tmp:/live:ro"],
+        "healthcheck": check,
+    }
+    file = {
+        "services": {"db": db, "other": {**lean(), "secrets": ["other"]}},
+        "volumes": {"data": {"x-stack": BACKED_UP}, "cache": {}},
+        "secrets": {name: {"file": str(tmp_path / "secret")} for name in ("own", "other")},
+    }
+    deploy(cluster, file)
+    [live] = cluster.wait_running("tested_db", 1)
+    cluster.enter(live, "touch", "/cache/live")
+    files = f"{backups_dir(cluster, KEEPER)}/tested_data/*/files"
+    wait_for(
+        "a backup",
+        lambda: any(
+            one["Kept"] for one in listed(cluster)["Copies"] if one["Name"] == "tested_data"
+        ),
+    )
+    assert on_keeper(f"grep ready {files}/data/*.pid"), "it has waited for the database"
+
+    said = verify(cluster, "tested_data")
+    assert "verified: all checksums are right and its service is healthy on a clone" in said
+    assert verified(cluster, "tested_data").endswith(" ago")
+    assert not on_keeper(f"find {files} -name from-the-test")
+    assert cluster.container_ids("tested_db") == {live.id}
+    assert not cluster.lab.engine(KEEPER, "GET", "/volumes")["Volumes"]
+
+    # as a failing disk does it: size and time stay
+    on_keeper(
+        f"for f in {files}/data/base/1/PG_VERSION; do t=$(stat -c %y $f);"
+        ' printf X | dd of=$f conv=notrunc; touch -d "$t" $f; done'
+    )
+    assert "is damaged: data/base/1/PG_VERSION" in verify(cluster, "tested_data")
+    assert verified(cluster, "tested_data").startswith("FAILED ")
+    doctor = cluster.stack("cluster", "doctor", code=1).stdout
+    assert "volume tested_data: its restore test of" in doctor
+    assert cluster.metric("stackyard_volume_proof_failed", "tested_data") == [1]
+    assert cluster.metric("stackyard_volume_last_proof_timestamp_seconds", "tested_data")[0] > 0
+    assert cluster.metric("stackyard_volume_copy_max_age_seconds", "tested_data")[0] > 0
+    wait_for(
+        "a whole backup again", lambda: "verified: " in verify(cluster, "tested_data"), pause_s=3
+    )
+    assert "its restore test of" not in cluster.stack("cluster", "doctor", code=None).stdout
+
+
+@pytest.mark.variant(of="test_a_database_is_verified_on_a_clone_and_a_damaged_file_turns_it_red")
+def test_restore_tests_come_at_their_time_and_say_what_they_have_not_verified(
+    cluster: Cluster,
+) -> None:
+    def service(name: str, script: str = "true", **more: Any) -> dict[str, Any]:
+        command = ["sh", "-c", f"trap exit TERM; {script}; sleep 100000 & wait"]
+        return {**lean(), "command": command, "volumes": [f"{name}:/data"], **more}
+
+    soon = {**BACKED_UP, "verify_at": "@every 5s"}
+    write = "echo text > /data/file"
+    check = {"test": "! grep -qs wrong /data/restored", "interval": "2s"}
+    pinned = lean(placement={"constraints": [f"node.hostname==h{HOME}"]})["deploy"]
+    services = {
+        "plain": service("plain", write),
+        "fails": service("fails", f"test -e /data/file && echo no luck && exit 7; {write}"),
+        "pinned": service("pinned", write, deploy=pinned),
+        "good": service("good", healthcheck=check),
+        "bad": service("bad", healthcheck=check),
+    }
+    restore = ["sh", "-c", "cat > /data/restored"]
+    volumes = {name: {"x-stack": soon} for name in services}
+    for name, text in (("good", "right"), ("bad", "wrong")):
+        volumes[name] = {"x-stack": {**soon, "dump": f"echo {text}", "restore": restore}}
+    deploy(cluster, {"services": services, "volumes": volumes})
+    names = {f"tested_{name}" for name in volumes}
+    wait_for("a restore test of each volume", lambda: names <= with_results(cluster), limit_s=300)
+    found = {name: verified(cluster, f"tested_{name}") for name in ("plain", "pinned", "good")}
+    assert found["plain"].endswith("ago (no health check)")
+    assert found["pinned"].endswith("ago (files only)")
+    assert found["good"].endswith(" ago"), found
+    doctor = cluster.stack("cluster", "doctor", code=1).stdout
+    assert "it exited with 7: no luck" in doctor
+    assert "its health check failed after the restore" in doctor
+
+    volumes["good"]["x-stack"] |= {"dump": "no-such-program"}
+    path = cluster.compose_file({"services": services, "volumes": volumes})
+    cluster.stack("deploy", "-c", path, "--resolve-image", "never", "--stable", "0", "tested")
+    said = cluster.stack("backup", "run", "tested_good", code=1).stderr
+    assert "no-such-program cannot be run in the container: check that the image has it" in said

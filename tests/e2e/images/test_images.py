@@ -1,0 +1,235 @@
+"""Images that are built on one machine and run on all, without a registry."""
+
+from __future__ import annotations
+
+import re
+from pathlib import Path
+from subprocess import CompletedProcess
+
+import pytest
+
+from tests.e2e.images.base_image import BASE, import_base
+from tools.lab.cluster import HOSTS, Cluster
+from tools.lab.programs import tool
+from tools.support.small_image import SMALL, import_small
+
+REDIS = """
+version: "3.8"
+services:
+  db:
+    image: redis:8
+    stop_grace_period: 1s
+    deploy: {replicas: 3, placement: {max_replicas_per_node: 1}}
+"""
+LAPTOP = 2  # a host with an engine; the client there only reaches the manager's API
+
+COMPOSE = """
+services:
+  web:
+    build: ./web
+    stop_grace_period: 1s
+    deploy: {replicas: 3, placement: {max_replicas_per_node: 1}}
+  worker:
+    build: {context: ./worker, args: {NAME: ann}}
+    stop_grace_period: 1s
+  ready:
+    image: stackyard/small:1  # every node has it
+    stop_grace_period: 1s
+  db:
+    image: only-here  # no registry has it, nor another node
+    stop_grace_period: 1s
+    deploy: {placement: {constraints: [node.hostname != h2]}}
+"""
+
+
+def test_a_project_with_builds_runs_on_all_nodes(cluster: Cluster, tmp_path: Path) -> None:
+    for name, lines in (
+        ("web", [f"FROM {BASE}", "COPY page /srv/page"]),
+        ("worker", [f"FROM {BASE}", "ARG NAME", "ENV NAME=$NAME"]),
+    ):
+        (tmp_path / name).mkdir()
+        (tmp_path / name / "Dockerfile").write_text("\n".join([*lines, ""]))
+    page = tmp_path / "web" / "page"
+    (tmp_path / "compose.yaml").write_text(COMPOSE)
+    socket = cluster.lab.host(1).stackd_socket
+
+    def stack(*words: str, code: int = 0) -> CompletedProcess[str]:
+        command = ("stack", "-H", f"unix://{socket}", *words, "-c", str(tmp_path / "compose.yaml"))
+        done = cluster.lab.enter(LAPTOP, *command, "shop", check=False)
+        assert done.returncode == code, done.stderr
+        return done
+
+    def deploy(text: str) -> dict[str, float]:
+        """Deploy what a plan has shown; returns the kilobytes that were sent of each image."""
+        page.write_text(text)
+        plan = str(tmp_path / "plan.json")
+        stack("diff", "--build", "-o", plan, code=10)
+        said = stack("deploy", "--build", "--plan", plan, "--stable", "0").stderr
+        sent = re.findall(r"^shop-(\w+): pushed, ([0-9.]+) (B|kB|MB) sent$", said, re.MULTILINE)
+        return {
+            name: float(size) * {"B": 0.001, "kB": 1, "MB": 1000}[unit] for name, size, unit in sent
+        }
+
+    import_small(cluster.lab, *HOSTS)
+    import_base(cluster, LAPTOP, tmp_path)
+    cluster.lab.enter(LAPTOP, "docker", "tag", BASE, "only-here")
+    first = deploy("one")
+    cluster.wait_running("shop_db", 1)
+    assert first["web"] > 500  # the base as well: the plan has sent nothing
+    assert first["worker"] < 100  # whose base is there now
+    web = cluster.wait_running("shop_web", 3)
+    assert {container.host for container in web} == set(HOSTS)
+    (worker,) = cluster.wait_running("shop_worker", 1)
+    assert "NAME=ann" in cluster.inspect(worker)["Config"]["Env"]
+    cluster.wait_running("shop_ready", 1)
+    (row,) = (one for one in cluster.rows("services", "shop") if one["Name"] == "shop_web")
+    assert row["Image"] == "shop-web:latest"
+
+    others = cluster.container_ids("shop_worker") | cluster.container_ids("shop_ready")
+    second = deploy("two")
+    assert cluster.container_ids("shop_worker") | cluster.container_ids("shop_ready") == others
+    assert second["web"] < 100
+    assert second["worker"] == 0
+    for container in cluster.wait_running("shop_web", 3, without=[one.id for one in web]):
+        assert cluster.enter(container, "cat", "/srv/page").stdout == "two"
+
+
+UNBUILT = """
+services:
+  web:
+    build: {dockerfile_inline: "FROM stackyard/base:1"}
+    pull_policy: never
+    stop_grace_period: 1s
+    volumes: ["${SOURCE}:/in:ro"]
+    deploy: {placement: {constraints: ["${WHERE:-node.hostname != nobody}"]}}
+  left:  # as `docker compose up` on the manager has left it
+    build: ./no-longer-there
+    stop_grace_period: 1s
+    deploy: {placement: {constraints: [node.hostname == h2]}}
+"""
+
+
+@pytest.mark.variant(of="test_a_project_with_builds_runs_on_all_nodes")
+def test_missing_images_are_built_once_nodes_have_the_paths(
+    cluster: Cluster, tmp_path: Path
+) -> None:
+    (tmp_path / "compose.yaml").write_text(UNBUILT)
+    import_base(cluster, 1, tmp_path)
+    cluster.lab.enter(1, "docker", "tag", BASE, "fresh-left")
+    cluster.lab.enter(3, "mkdir", "-p", "/run/of-h3")
+
+    def stack(*words: str, code: int, source: str = "/run/of-h3", where: str = "") -> str:
+        manager = f"unix://{cluster.lab.host(1).stackd_socket}"
+        client = ("env", f"SOURCE={source}", f"WHERE={where}", "stack", "-H", manager, "deploy")
+        project = ("--stable", "0", "-c", str(tmp_path / "compose.yaml"), "fresh")
+        done = cluster.lab.enter(1, *client, *words, *project, check=False)
+        assert done.returncode == code, done.stderr
+        return done.stderr
+
+    said = stack(source="/run/of-none", code=1)
+    assert ":7: services.web.volumes[0]: /run/of-none does not exist on h1, h2, h3" in said
+    assert "building" not in said
+    assert "constraints: [node.hostname == h3]" in stack("--dry-run", code=10)
+    said = stack(where="node.hostname == h3", code=0)
+    assert "building fresh-web" in said
+    assert "warning" not in said
+    assert [one.host for one in cluster.wait_running("fresh_web", 1)] == [3]
+    assert [one.host for one in cluster.wait_running("fresh_left", 1)] == [2]
+    assert "building" not in stack(where="node.hostname == h3", code=0)
+
+
+LAYERED = """
+services:
+  app:
+    build:
+      dockerfile_inline: |
+        FROM lower
+        RUN --mount=type=secret,id=token cat /run/secrets/token >/token && echo ${WORD} >/word
+      additional_contexts: {lower: "service:base"}
+      secrets: [token]
+      network: none
+    stop_grace_period: 1s
+  base:
+    build: {dockerfile_inline: "FROM stackyard/base:1\\nENV BASE=built"}
+    scale: 0
+secrets: {token: {environment: TOKEN}}
+"""
+
+
+@pytest.mark.variant(of="test_a_project_with_builds_runs_on_all_nodes")
+def test_dry_runs_build_with_the_whole_project_and_push_nothing(
+    cluster: Cluster, tmp_path: Path
+) -> None:
+    import_base(cluster, 3, tmp_path)
+    (tmp_path / "compose.yaml").write_text(LAYERED)
+    (tmp_path / ".env").write_text("TOKEN=of-dot-env\nWORD=one\n")
+    (tmp_path / "docker").mkdir()
+    (tmp_path / "docker/cli-plugins").symlink_to(tool("buildx") / "cli-plugins")
+    plan, manager = str(tmp_path / "plan.json"), f"unix://{cluster.lab.host(1).stackd_socket}"
+
+    def stack(*words: str, code: int = 0, word: str = "one") -> str:
+        client = ("env", f"DOCKER_CONFIG={tmp_path}/docker", f"WORD={word}", "stack", "-H", manager)
+        project = ("-c", str(tmp_path / "compose.yaml"), "layered")
+        done = cluster.lab.enter(3, *client, *words, *project, check=False)
+        assert done.returncode == code, done.stderr
+        return done.stdout + done.stderr
+
+    def pushed() -> set[str]:
+        return {one["Digest"] for one in cluster.rows("image", "ls") if "layered" in one["Name"]}
+
+    assert "+ service layered_app: create" in stack("diff", code=10)
+    assert "+ service layered_app: create" in stack("deploy", "--build", "--dry-run", code=10)
+    assert pushed() == set()
+    stack("deploy", "--build", "--stable", "0")
+    (app,) = cluster.wait_running("layered_app", 1)
+    assert cluster.enter(app, "cat", "/token").stdout == "of-dot-env"
+    assert "BASE=built" in cluster.inspect(app)["Config"]["Env"]
+
+    before = pushed()
+    assert "stack layered: no changes" in stack("diff", "--build", "-o", plan)
+    refused = stack("deploy", "--build", "--plan", plan, word="two", code=1)
+    assert "create a new plan" in refused
+    assert pushed() == before
+
+
+def test_an_image_pushed_by_a_token_is_used_only_by_its_stacks(cluster: Cluster) -> None:
+    made = cluster.stack("token", "create", "ci", "--stack", "redis").stdout
+    token = next(word for word in made.split() if word.startswith("stk_"))
+    import_small(cluster.lab, LAPTOP)
+    cluster.lab.enter(LAPTOP, "docker", "tag", SMALL, "redis:8")
+    target = f"unix://{cluster.lab.host(1).stackd_socket}"
+    pipeline = ("env", f"STACK_TOKEN={token}", "stack", "-H", target)
+    pushed = cluster.lab.enter(LAPTOP, *pipeline, "image", "push", "redis:8").stdout.strip()
+    cluster.lab.enter(LAPTOP, "docker", "rmi", "redis:8")
+    file = cluster.compose_file(REDIS)
+
+    def image_of(service: str) -> str:
+        return str(cluster.service(service)["Spec"]["TaskTemplate"]["ContainerSpec"]["Image"])
+
+    for stack, image in (("redis", pushed), ("shop", "redis:8")):
+        cluster.docker("stack", "deploy", "-c", file, stack)
+        assert image_of(f"{stack}_db") == image
+    cluster.docker("service", "create", "--detach", "--name", "plain", "redis:8")
+    assert image_of("plain") == "redis:8"
+    assert {one.host for one in cluster.wait_running("redis_db", 3)} == set(HOSTS)
+    refused = cluster.stack("deploy", "-c", file, "blog", code=1).stderr
+    assert "image redis:8: its registry gave no digest" in refused
+
+    first = cluster.container_ids("redis_db")
+    for command in (pipeline, ("stack", "-H", target)):
+        cluster.lab.enter(LAPTOP, *command, "deploy", "--stable", "0", "-c", file, "redis")
+    assert cluster.container_ids("redis_db") == first
+    refused = cluster.lab.enter(LAPTOP, *pipeline, "image", "push", SMALL, check=False).stderr
+    assert "deploy token ci may only deploy redis" in refused
+    other = cluster.stack("token", "create", "other", "--stack", "blog").stdout
+    word = next(word for word in other.split() if word.startswith("stk_"))
+    of_blog = ("env", f"STACK_TOKEN={word}", "stack", "-H", target)
+    by_digest = cluster.compose_file(REDIS.replace("redis:8", pushed))
+    refused = cluster.lab.enter(LAPTOP, *of_blog, "deploy", "-c", by_digest, "blog", check=False)
+    assert refused.returncode == 1
+    assert f"may not give blog_db the image {pushed}" in refused.stderr
+    cluster.stack("token", "rm", "other")
+    cluster.stack("token", "rm", "ci")  # its stacks keep what it has pushed
+    cluster.stack("rm", "redis")
+    said = cluster.stack("deploy", "--detach", "-c", file, "redis").stderr
+    assert "db: image redis:8, pushed by token ci" in said

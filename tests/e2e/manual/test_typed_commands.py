@@ -1,0 +1,301 @@
+"""The commands of README.md, the first steps and the operations pages, typed in order."""
+
+from __future__ import annotations
+
+import json
+import os
+import shlex
+import subprocess
+from collections.abc import Iterator, Mapping
+from functools import partial
+from pathlib import Path
+
+import pytest
+
+from tests.e2e.manual.manual_commands import (
+    AUTHORITY,
+    COPY,
+    LOCK,
+    LOOKS,
+    MAINTENANCE,
+    MANAGER_LEAVES,
+    NO_MAJORITY,
+    NO_NETWORKS,
+    ONE_NODE,
+    OVER_TCP,
+    RESTORE,
+    ROLES,
+    SHUT_OUT,
+    STEP_DEATH,
+    STEP_DEPLOY,
+    STEP_FAILURE,
+    STEP_UPDATE,
+    THREE_NODES,
+    UNLOCK,
+    WORKER_LEAVES,
+)
+from tests.support.typed_commands import FIRST_STEPS, README, Typed, blocks, replaced
+from tools.lab.cluster import HOSTS, MANAGER, Cluster, idle, wait_for
+from tools.lab.host import ROOT, Host, environment, in_parallel
+from tools.support.certificates import TestAuthority
+
+IMAGES = {
+    "traefik/whoami:v1.10": "stackyard/hello:1",
+    "nginx:alpine": "stackyard/hello:1",
+    "redis:7": "stackyard/test:1",
+    "8080:80": "8080:8080",
+}
+"""What stands for images of the internet, and the port on which it listens."""
+
+
+class Desk:
+    """A directory with a document's file, and a shell on each host, where `stackd` has its usual places."""
+
+    def __init__(self, cluster: Cluster, directory: Path) -> None:
+        self.cluster = cluster
+        self.directory = directory
+        self.instead = {f"ADDRESS_OF_H{host}": cluster.address(host) for host in HOSTS}
+        self.instead["ADDRESS"] = cluster.address(MANAGER)
+        self.env: dict[str, str] = {}
+        for host in HOSTS:
+            self.furnish(host)
+
+    def furnish(self, host: int) -> None:
+        """Make the sockets of a host known by their usual paths there."""
+        found = self.cluster.lab.host(host)
+        places = {"stackd": found.stackd_socket, "netd": found.netd_socket}
+        links = (f"ln -sfn {path} /run/stackyard/{name}.sock" for name, path in places.items())
+        self.cluster.lab.enter(host, "sh", "-ec", "\n".join(["mkdir -p /run/stackyard", *links]))
+
+    def write(self, document: str) -> None:
+        """Write the document's compose file, with images that the lab has."""
+        [content] = blocks(document, "yaml")
+        (self.directory / "docker-compose.yml").write_text(replaced(content, IMAGES))
+
+    def type(self, *typed: Typed, **instead: str) -> str:
+        """Type commands one after the other, in one shell; gives what they print.
+
+        Args:
+            typed: all on one host; each must end well.
+            instead: what stands for which word of them.
+        """
+        [host] = {one.host for one in typed}
+        words = {**self.instead, **instead}
+        script = "\n".join(["set -eu", *(replaced(one.command, words) for one in typed)])
+        done = subprocess.run(
+            self.cluster.lab.argv_in(
+                host, "sh", "-c", 'cd "$1" && exec sh -c "$2"', "sh", str(self.directory), script
+            ),
+            env={**self._environment(), **self.env},
+            stdin=subprocess.DEVNULL, capture_output=True, text=True, timeout=200, check=False,
+        )  # fmt: skip
+        assert done.returncode == 0, f"h{host}: {script}\n{done.stdout}\n{done.stderr}"
+        return done.stdout + done.stderr
+
+    def type_each(self, *typed: Typed, **instead: str) -> str:
+        """Type commands, each in a shell of its host."""
+        return "".join(self.type(one, **instead) for one in typed)
+
+    def serve(self, typed: Typed) -> None:
+        """Start a host's stackd with the options that a document gives to its service."""
+        authority = TestAuthority()
+        address = self.cluster.address(typed.host)
+        server = authority.fill(self.directory / "server", address=address)
+        authority.fill(self.directory / "client")
+        made = {
+            "server-cert.pem": str(server / "cert.pem"),
+            "server-key.pem": str(server / "key.pem"),
+            " ca.pem": f" {server / 'ca.pem'}",
+        }
+        words = shlex.split(replaced(typed.command, {**self.instead, **made}))
+        assert words[:2] == ["stackd", "install"]  # a host of the lab has no services
+        options = words[2:]
+        self.cluster.lab.kill_stackd(typed.host)
+        self.cluster.lab.start_stackd(typed.host, *options)
+        self.wait_for_nodes()
+
+    def wait_for_nodes(self) -> None:
+        """Wait until all nodes that the manager has are ready."""
+        wait_for("ready nodes", lambda: all(
+            node["Status"]["State"] == "ready" for node in self.cluster.api("GET", "/nodes")
+        ))  # fmt: skip
+
+    def _environment(self) -> Mapping[str, str]:
+        path = f"{ROOT / '.venv/bin'}:{os.environ['PATH']}"
+        return {**environment(), "PATH": path, "DOCKER_CONFIG": str(self.directory)}
+
+
+@pytest.fixture
+def desk(hosts: Cluster, tmp_path: Path) -> Iterator[Desk]:
+    """Three hosts in no cluster; whatever becomes of them, they are in none afterwards."""
+    leave_all(hosts)
+    yield Desk(hosts, tmp_path)
+    hosts.lab.kill_stackd(MANAGER)  # it may have options of a document
+    leave_all(hosts)
+
+
+def is_settled(cluster: Cluster, host: int) -> bool:
+    """Whether a host knows if it is in a cluster."""
+    return bool(cluster.swarm_state(host)["LocalNodeState"] != "pending")
+
+
+def leave_all(cluster: Cluster) -> None:
+    """Switch all hosts on, and take them out of their cluster."""
+
+    def leave(host: Host) -> None:
+        cluster.lab.poweron(host.index)
+        cluster.lab.link(host.index, "up")
+        cluster.lab.start_stackd(host.index)
+        wait_for(f"{host.name} to know its place", partial(is_settled, cluster, host.index))
+        if cluster.swarm_state(host.index)["LocalNodeState"] != "inactive":
+            cluster.stack("cluster", "leave", "--force", host=host.index)
+
+    in_parallel(leave, [cluster.lab.host(host) for host in HOSTS])
+
+
+def form(desk: Desk) -> str:
+    """Type the commands that make a cluster of three nodes."""
+    initialise, ask, *joins, look, diagnose, look_with_docker = THREE_NODES
+    desk.type(initialise)
+    said = desk.type(ask)
+    token = next(word for word in said.split() if word.startswith("SWMTKN-"))
+    for one in joins:
+        desk.type(one, **{"SWMTKN-1-...": token})
+    desk.wait_for_nodes()
+    return desk.type(look, diagnose, look_with_docker)
+
+
+def test_the_commands_for_installing_inspecting_and_backups_work(desk: Desk) -> None:
+    cluster = desk.cluster
+    # The published port makes a table of nftables that the last commands delete.
+    web = {**idle(placement={"constraints": ["node.role==manager"]}), "ports": ["8080:8080"]}
+    (desk.directory / "docker-compose.yml").write_text(json.dumps({"services": {"web": web}}))
+    desk.type(Typed(README, 1, "stack cluster init"), *ONE_NODE)
+    cluster.stack("cluster", "leave", "--force")
+    assert form(desk).count("Ready") >= len(HOSTS)
+    cluster.deploy("shop", {"web": web})
+    [*looks, create, run] = LOOKS
+    [name] = cluster.lab.enter(
+        1, "sh", "-c", "ls /run/netns | grep ^stknet- | head -1"
+    ).stdout.split()
+    assert "10." in desk.type(*looks, **{"stknet-k2rfzqmk": name})
+    desk.type(create, run, IMAGE="stackyard/test:1 true")
+    key = "openssl req -x509 -newkey ec -pkeyopt ec_paramgen_curve:prime256v1 -nodes -days 99 "
+    cluster.lab.enter(
+        1, "sh", "-c", f"cd {desk.directory} && {key} -subj /CN=root -keyout root.key -out root.pem"
+    )
+    state = str(cluster.lab.host(1).directory / "stackd")
+    desk.type(*AUTHORITY, **{"/var/lib/stackyard": state})
+    desk.env["STACK_BACKUP_PASSPHRASE"] = "correct horse"
+    desk.type(*COPY, **{"/backup": str(desk.directory)})
+    [copy] = desk.directory.glob("cluster-*.backup")
+    cluster.stack("cluster", "leave", "--force", host=3)
+    address = cluster.address(3)
+    desk.type(*RESTORE, **{"/backup/cluster-2026-11-25.backup": str(copy), "ADDRESS": address})
+    running = partial(cluster.lab.engine, 3, "GET", "/containers/json")
+    wait_for("the stack to run on the restored host", running)
+    cluster.lab.kill_netd(3)
+    desk.type(*NO_NETWORKS)
+    cluster.lab.poweroff(3)  # a host that is switched on again has all that it needs
+
+
+def test_without_stackd_init_does_not_create_a_docker_swarm(desk: Desk) -> None:
+    lab = desk.cluster.lab
+    lab.enter(1, "rm", "/run/stackyard/stackd.sock")
+    environment = {key: text for key, text in os.environ.items() if key != "DOCKER_HOST"}
+    for command in ("init", "leave"):
+        done = subprocess.run(
+            lab.argv_in(1, str(ROOT / ".venv/bin/stack"), "cluster", command),
+            env=environment, capture_output=True, text=True, check=False,
+        )  # fmt: skip
+        assert (done.returncode, done.stdout) == (1, "")
+        assert "stackd is not running on this host" in done.stderr
+    assert lab.engine(1, "GET", "/info")["Swarm"]["LocalNodeState"] == "inactive"
+
+
+def test_the_commands_for_remote_access_roles_recovery_and_removal_of_nodes_work(
+    desk: Desk,
+) -> None:
+    cluster = desk.cluster
+    form(desk)
+    serve, ask = OVER_TCP
+    desk.serve(serve)
+    assert "h3" in desk.type(ask, **{"~/.docker": str(desk.directory / "client")})
+
+    def is_manager(host: int) -> bool:
+        shown = cluster.node(host).get("ManagerStatus") or {}
+        return bool(shown.get("Reachability") == "reachable")
+
+    promote, demote = ROLES[1:]
+    names = {"worker-1": "h2", "manager-2": "h2"}
+    desk.type(*ROLES[:2], **names)
+    wait_for("h2 to be a manager", lambda: is_manager(2))
+    desk.type(demote, **names)
+    wait_for("h2 to be a worker", lambda: not cluster.node(2).get("ManagerStatus"))
+    cluster.stack("node", "promote", "h3")
+    wait_for("h3 to be a manager", lambda: is_manager(3))
+    leave, forget = MANAGER_LEAVES
+    desk.type(leave)
+    wait_for("h3 to be away", lambda: cluster.node(3)["Status"]["State"] == "down")
+    desk.type(forget, **{"manager-2": "h3"})
+    cluster.join(3)
+
+    desk.type(promote, **names)
+    wait_for("h2 to be a manager", lambda: is_manager(2))
+    cluster.lab.kill_stackd(2)
+    desk.type(*NO_MAJORITY)
+    wait_for("the manager to lead", lambda: cluster.api("GET", "/swarm"))
+    desk.type(*SHUT_OUT, NODE="h2")
+    cluster.wait_for_node(3, "ready")
+    desk.type(*MAINTENANCE, **{"worker-2": "h3"})
+    leave, forget = WORKER_LEAVES
+    desk.type(leave)
+    cluster.wait_for_node(3, "down")
+    desk.type(forget, **{"worker-2": "h3"})
+    assert [n["Description"]["Hostname"] for n in cluster.api("GET", "/nodes")] == ["h1"]
+
+
+def test_the_commands_for_autolock_work(desk: Desk) -> None:
+    cluster = desk.cluster
+    said = desk.type(*LOCK)
+    desk.env["STACK_UNLOCK_KEY"] = next(w for w in said.split() if w.startswith("SWMKEY-"))
+    cluster.lab.kill_stackd(MANAGER)
+    cluster.lab.start_stackd(MANAGER)
+    desk.type(*UNLOCK)
+
+
+def test_the_first_steps_work(desk: Desk) -> None:
+    cluster = desk.cluster
+    desk.write(FIRST_STEPS)
+    form(desk)
+    cluster.stack("node", "promote", "h2", "h3")  # as `stack node add` does
+    assert "from container" in desk.type(*STEP_DEPLOY)
+    for container in cluster.wait_running("shop_web", 3):
+        found = "cat /run/secrets/api_key && nslookup store"
+        said = cluster.docker("exec", container.id, "sh", "-c", found, host=container.host).stdout
+        assert said.startswith("open sesame")
+
+    compose = desk.directory / "docker-compose.yml"
+    compose.write_text(replaced(compose.read_text(), {"WHOAMI_NAME: first": "GREETING: second"}))
+    assert "second from container" in desk.type(*STEP_UPDATE)
+    said = desk.type(*STEP_FAILURE)
+    assert "exit code 3" in said
+    assert "back to" in said
+    assert "second from container" in said
+
+    cluster.lab.poweroff(3)
+    cluster.wait_for_node(3, "down")
+    wait_for(
+        "three tasks on two hosts",
+        lambda: (
+            {task.node for task in cluster.running_tasks("shop_web")} == {"h1", "h2"}
+            and len(cluster.running_tasks("shop_web")) == 3
+        ),
+    )
+    # A container runs before the program in it listens; each request goes to another task.
+    wait_for("all tasks to answer", lambda: all(cluster.http(2, 8080) for _ in range(6)))
+    said = desk.type(*STEP_DEATH)
+    assert "Down" in said or "down" in said
+    assert "second from container" in said
+    cluster.lab.poweron(3)
+    cluster.wait_for_node(3, "ready")

@@ -1,0 +1,429 @@
+"""`stack migrate` takes over projects that the real Compose runs, while a customer places orders.
+
+The tests share two servers, and each begins where the one before has ended. The Django shop founds
+a cluster on h1 and leaves it for h2. Then h1 joins that cluster with the kiosk, which is small
+enough to be migrated many times. Each class also runs without the other one. `scripts/soak migrate`
+runs these tests on both engines.
+"""
+
+from __future__ import annotations
+
+import os
+import re
+import signal
+import time
+from collections.abc import Iterator
+from contextlib import contextmanager
+
+import pytest
+
+from stack.features.migrate import phases
+from stack.features.migrate.record import RUNS
+from tools.lab.cluster import wait_for
+from tools.lab.systemd_host import SYSTEMD
+from tools.workloads.compose_server import (
+    COMPOSE_SERVICE,
+    OLD_SERVER,
+    ComposeProject,
+    Json,
+    Servers,
+    compose_servers,
+)
+from tools.workloads.real_databases import POSTGRES_IMAGE, REDIS_IMAGE
+from tools.workloads.shops import (
+    DATABASE_PASSWORD,
+    KIOSK_FILES,
+    Customer,
+    Kiosk,
+    Shop,
+    Site,
+    ordering,
+)
+
+pytestmark = pytest.mark.skipif(not SYSTEMD.exists(), reason="systemd is not installed")
+
+NEW_SERVER = 2
+LOG_PAUSE_S = 0.005
+ORDER_PAUSE_S = 0.6  # orders take CPU time for as long as the tests last
+ANOTHER_PHASE = pytest.mark.variant(
+    of="test_after_a_kill_a_second_run_ends_with_one_side_serving[preparing-returning]"
+)
+BLOG = f"""
+services:
+  cache: {{image: "{REDIS_IMAGE}", networks: [shop]}}
+networks:
+  shop: {{name: shop_default, external: true}}
+"""
+
+
+@pytest.fixture(scope="module")
+def servers() -> Iterator[Servers]:
+    with compose_servers("migrate", 2) as made:
+        yield made
+
+
+def assert_compose_serves(site: Site, customer: Customer) -> None:
+    customer.check()
+    assert site.running_under_compose() == site.services
+    assert site.running_in_cluster() == set()
+
+
+def assert_cluster_serves(site: Site, customer: Customer) -> None:
+    customer.check()
+    assert site.running_in_cluster() == site.services
+    assert site.running_under_compose() == set()
+
+
+def restart_policies(site: Site) -> dict[str, Json]:
+    return {one["Id"]: one["HostConfig"]["RestartPolicy"] for one in site.old_containers().values()}
+
+
+def starts(site: Site) -> dict[str, str]:
+    """When each container of Compose was last started."""
+    return {one["Id"]: one["State"]["StartedAt"] for one in site.old_containers().values()}
+
+
+def image_contents(servers: Servers, host: int, container: Json) -> list[str]:
+    """The layers of a container's image, which unlike its ID are the same in each image store."""
+    return servers.engine("GET", f"/images/{container['Image']}/json", host=host)["RootFS"][
+        "Layers"
+    ]
+
+
+def images_in_cluster(site: Site) -> dict[str, list[str]]:
+    return {name: image_contents(site.servers, host, one) for name, host, one in site.tasks()}
+
+
+def nodes(servers: Servers) -> list[str]:
+    return sorted(servers.stack("node", "ls", "--format", "{{.Hostname}}").split())
+
+
+@contextmanager
+def nothing_changes(site: Site) -> Iterator[None]:
+    """Compare the old server's files, rules, units and Docker objects before and after."""
+    # Orders and health checks write all the time, and a new link gets its address a little late.
+    busy = (
+        f"file {site.directory}/data/",
+        "file /var/lib/containerd/",
+        "file /tmp/runc-process",
+        "mount /run/docker/runtime-runc/",
+        "route local fe80:",
+    )
+
+    def state() -> set[str]:
+        of_host = site.servers.hosts.state(OLD_SERVER)
+        objects = site.run("docker images -aq; docker volume ls -q; docker network ls -q")
+        tags = site.run("docker images --format {{.Repository}}:{{.Tag}}")
+        lines = {line for line in of_host if not line.startswith(busy)}
+        return {*lines, *objects.split(), *tags.split()}
+
+    before = state()
+    containers = (starts(site), restart_policies(site))
+    yield
+    changes = state() ^ before
+    assert not changes, "\n".join(sorted(changes))
+    assert (starts(site), restart_policies(site)) == containers
+    assert not (site.servers.hosts.home / ".docker/stackyard.json").exists()
+
+
+def kill_on_laptop(site: Site, phase: str, *options: str) -> None:
+    """Kill the command when it says that a phase begins. Its process on the server goes on."""
+    said = ""
+    with site.servers.started(*site.migration(*options)) as command:
+        assert command.stdout is not None
+        for line in command.stdout:
+            said += line
+            if phase in line:
+                os.killpg(command.pid, signal.SIGKILL)
+                break
+    assert phase in said, said
+
+
+@contextmanager
+def highest_priority() -> Iterator[None]:
+    """Keep a busy machine from delaying this thread for longer than a short phase lasts."""
+    usual = os.getpriority(os.PRIO_PROCESS, 0)
+    os.setpriority(os.PRIO_PROCESS, 0, -20)
+    try:
+        yield
+    finally:
+        os.setpriority(os.PRIO_PROCESS, 0, usual)
+
+
+def kill_on_both_sides(site: Site, phase: str, *options: str) -> None:
+    """Kill the process on the server when it begins a phase, and then the command on the laptop.
+
+    The log is read on the server, as a short phase has ended before the laptop shows it.
+    """
+    server = site.servers.hosts.path_in(OLD_SERVER, "/")
+    runs = server / RUNS.relative_to("/")
+    earlier = set(runs.glob("*/log"))
+    with site.servers.started(*site.migration(*options)) as command, highest_priority():
+        while not any(phase in log.read_text() for log in set(runs.glob("*/log")) - earlier):
+            assert command.poll() is None, command.communicate()[0]
+            time.sleep(LOG_PAUSE_S)
+        inner_pid = (runs / f"{site.name}.pid").read_text().strip()
+        process = os.open(server / "proc" / inner_pid, os.O_RDONLY)
+        signal.pidfd_send_signal(process, signal.SIGKILL)
+        os.close(process)
+        os.killpg(command.pid, signal.SIGKILL)
+
+
+class TestShop:
+    @pytest.fixture(scope="class")
+    @staticmethod
+    def shop(servers: Servers) -> Shop:
+        return Shop(servers)
+
+    @pytest.fixture(scope="class")
+    @staticmethod
+    def customer(shop: Shop) -> Iterator[Customer]:
+        with ordering(shop, ORDER_PAUSE_S) as one:
+            yield one
+
+    @pytest.fixture(scope="class")
+    @staticmethod
+    def images(shop: Shop) -> dict[str, list[str]]:
+        """What each service runs under Compose. Then two of the tags move to other images."""
+        found = {
+            one["Config"]["Labels"][COMPOSE_SERVICE]: image_contents(shop.servers, OLD_SERVER, one)
+            for one in shop.old_containers().values()
+        }
+        for tag in (POSTGRES_IMAGE, "shop-web"):
+            shop.run(f"printf 'FROM {tag}\\nRUN touch /newer\\n' | docker build -t {tag} -")
+        return found
+
+    def test_a_dry_run_says_what_will_happen_and_changes_nothing(
+        self, shop: Shop, customer: Customer
+    ) -> None:
+        with nothing_changes(shop):
+            said = shop.migrate("--dry-run")
+        print(said)
+        for name in ("postgres_data", "uploads", "./data", "./nginx.conf", *shop.services):
+            assert name in said
+        assert "Downtime" in said
+        assert DATABASE_PASSWORD not in said
+
+    @pytest.mark.variant(of="test_a_file_outside_the_volumes_stops_it_before_any_change")
+    def test_a_variable_from_a_shell_stops_it_before_any_change(self, shop: Shop) -> None:
+        shop.run("DATABASE_PASSWORD=typed-in-a-shell docker compose up -d --no-deps worker")
+        try:
+            with nothing_changes(shop):
+                said = shop.migrate(code=1)
+        finally:
+            shop.run("docker compose up -d --no-deps worker")
+        print(said)
+        assert "DATABASE_PASSWORD" in said
+        assert "typed-in-a-shell" not in said
+        assert DATABASE_PASSWORD not in said
+
+    def test_a_file_outside_the_volumes_stops_it_before_any_change(self, shop: Shop) -> None:
+        shop.run("docker exec shop-worker-1 sh -c 'echo 42 >/app/report.csv'")
+        try:
+            with nothing_changes(shop):
+                said = shop.migrate("--yes", code=1)
+        finally:
+            shop.run("docker exec shop-worker-1 rm /app/report.csv")
+        print(said)
+        assert "/app/report.csv" in said
+
+    @pytest.mark.variant(of="test_a_file_outside_the_volumes_stops_it_before_any_change")
+    def test_a_network_shared_with_another_project_stops_it_before_any_change(
+        self, shop: Shop
+    ) -> None:
+        blog = ComposeProject(shop.servers, "blog")
+        blog.write({"compose.yaml": BLOG})
+        blog.run("docker compose up -d")
+        try:
+            with nothing_changes(shop):
+                said = shop.migrate(code=1)
+        finally:
+            blog.run("docker compose down -v")
+        print(said)
+        assert "shop_default" in said
+        assert "blog" in said
+
+    def test_a_unit_that_starts_compose_stops_it(self, shop: Shop) -> None:
+        unit = shop.servers.hosts.path_in(OLD_SERVER, "/etc/systemd/system/site.service")
+        unit.write_text(
+            f"[Service]\nWorkingDirectory={shop.directory}\nExecStart=docker compose up\n"
+        )
+        try:
+            assert "site.service" in shop.migrate(code=1)
+        finally:
+            unit.unlink()
+
+    def test_a_migration_and_its_undo_keep_all_orders_and_the_images_whose_tags_have_moved(
+        self, shop: Shop, customer: Customer, images: dict[str, list[str]]
+    ) -> None:
+        policies = restart_policies(shop)
+        said = shop.migrate()
+        print(said)
+        assert DATABASE_PASSWORD not in said
+        assert_cluster_serves(shop, customer)
+        assert images_in_cluster(shop) == images
+        assert nodes(shop.servers) == ["h1"]
+
+        print(shop.migrate("--undo"))
+        assert_compose_serves(shop, customer)
+        assert restart_policies(shop) == policies
+
+    def test_after_a_second_migration_a_restarted_engine_starts_no_old_container(
+        self, shop: Shop, customer: Customer
+    ) -> None:
+        before = starts(shop)
+        shop.migrate()
+        assert_cluster_serves(shop, customer)
+        shop.run("systemctl restart docker")
+        wait_for("the tasks to return", lambda: shop.running_in_cluster() == shop.services)
+        assert_cluster_serves(shop, customer)
+        assert starts(shop) == before
+
+    def test_all_orders_and_the_same_images_are_on_the_new_server_when_the_old_one_has_left(
+        self, shop: Shop, customer: Customer, images: dict[str, list[str]]
+    ) -> None:
+        servers = shop.servers
+        servers.stack("node", "add", *servers.package, f"root@h{NEW_SERVER}")
+        print(shop.migrate("--leave"))
+        assert_cluster_serves(shop, customer)
+        assert {host for _, host, _ in shop.tasks()} == {NEW_SERVER}
+        assert images_in_cluster(shop) == images
+        assert shop.old_containers() == {}
+        assert nodes(servers) == ["h2"]
+        first = min(customer.acknowledged())
+        assert shop.get(f"/uploads/{first}") == str(first)
+        servers.stack("rm", shop.name)
+
+
+class TestKiosk:
+    @pytest.fixture(scope="class")
+    @staticmethod
+    def kiosk(servers: Servers) -> Kiosk:
+        servers.stack("node", "add", *servers.package, f"root@h{NEW_SERVER}")
+        return Kiosk(servers)
+
+    @pytest.fixture(scope="class")
+    @staticmethod
+    def customer(kiosk: Kiosk) -> Iterator[Customer]:
+        with ordering(kiosk, ORDER_PAUSE_S) as one:
+            yield one
+
+    def test_a_second_run_finishes_when_the_laptops_command_is_killed(
+        self, kiosk: Kiosk, customer: Customer
+    ) -> None:
+        kill_on_laptop(kiosk, phases.JOINING)
+        kill_on_laptop(kiosk, phases.STOPPING)
+        print(kiosk.migrate())
+        assert_cluster_serves(kiosk, customer)
+        assert nodes(kiosk.servers) == ["h1", "h2"]
+
+    def test_a_restarted_host_starts_no_old_container_and_the_undo_still_works(
+        self, kiosk: Kiosk, customer: Customer
+    ) -> None:
+        hosts = kiosk.servers.hosts
+        before = starts(kiosk)
+        kiosk.run("systemctl stop docker")
+        hosts.lab.poweroff(OLD_SERVER)
+        hosts.boot(hosts.lab.host(OLD_SERVER))
+        wait_for("the task to return", kiosk.running_in_cluster)
+        assert_cluster_serves(kiosk, customer)
+        assert starts(kiosk) == before
+        kiosk.migrate("--undo")
+        assert_compose_serves(kiosk, customer)
+
+    def test_a_failed_deployment_brings_the_old_containers_back(
+        self, kiosk: Kiosk, customer: Customer
+    ) -> None:
+        policies = restart_policies(kiosk)
+        kiosk.run("docker exec kiosk-web-1 busybox hostname >data/licence")
+        try:
+            said = kiosk.migrate(code=3)
+        finally:
+            kiosk.run("rm data/licence")
+        print(said)
+        assert "the licence is for another host" in said
+        assert_compose_serves(kiosk, customer)
+        assert restart_policies(kiosk) == policies
+
+    @pytest.mark.parametrize(
+        ("phase", "phase_of_undo"),
+        [
+            pytest.param(phases.STORING, phases.REMOVING_STACK, marks=ANOTHER_PHASE),
+            (phases.PREPARING, phases.RETURNING_DATA),
+            pytest.param(phases.STOPPING, phases.STARTING, marks=ANOTHER_PHASE),
+        ],
+        ids=["storing-removing", "preparing-returning", "stopping-starting"],
+    )
+    def test_after_a_kill_a_second_run_ends_with_one_side_serving(
+        self, kiosk: Kiosk, customer: Customer, phase: str, phase_of_undo: str
+    ) -> None:
+        policies = restart_policies(kiosk)
+        kill_on_both_sides(kiosk, phase)
+        print(kiosk.migrate())
+        assert_cluster_serves(kiosk, customer)
+
+        kill_on_both_sides(kiosk, phase_of_undo, "--undo")
+        print(kiosk.migrate("--undo"))
+        assert_compose_serves(kiosk, customer)
+        assert restart_policies(kiosk) == policies
+
+    def test_the_printed_lines_turn_backups_on_from_a_checkout_on_the_laptop(
+        self, kiosk: Kiosk, customer: Customer
+    ) -> None:
+        servers = kiosk.servers
+        said = kiosk.migrate()
+        [lines] = re.findall(r"^services:\n(?:[^#].*\n)+", said, re.MULTILINE)
+        checkout = servers.hosts.home / kiosk.name
+        checkout.mkdir()
+        for name, text in {**KIOSK_FILES, "backups.yaml": lines}.items():
+            (checkout / name).write_text(text)
+        files = ("-c", f"{checkout}/compose.yaml", "-c", f"{checkout}/backups.yaml")
+        print(servers.stack("deploy", "--stable", "0", *files))
+        assert_cluster_serves(kiosk, customer)
+        backups = servers.stack("backup", "ls")
+        assert "kiosk_orders" in backups
+        assert "kiosk_dir-data" in backups
+
+    def test_compose_starts_no_second_writer_after_a_migration(
+        self, kiosk: Kiosk, customer: Customer
+    ) -> None:
+        kiosk.run("if docker compose up -d; then exit 1; fi")
+        assert_cluster_serves(kiosk, customer)
+
+    def test_the_undo_brings_data_back_from_another_node(
+        self, kiosk: Kiosk, customer: Customer
+    ) -> None:
+        kiosk.servers.stack("volume", "move", "kiosk_orders", f"h{NEW_SERVER}")
+        assert_cluster_serves(kiosk, customer)
+        assert {host for _, host, _ in kiosk.tasks()} == {NEW_SERVER}
+        print(kiosk.migrate("--undo"))
+        assert_compose_serves(kiosk, customer)
+
+    @pytest.mark.variant(of="test_after_a_kill_a_second_run_ends_with_one_side_serving")
+    def test_a_second_run_finishes_a_deployment_that_was_killed(
+        self, kiosk: Kiosk, customer: Customer
+    ) -> None:
+        kill_on_both_sides(kiosk, phases.DEPLOYING)
+        print(kiosk.migrate())
+        assert_cluster_serves(kiosk, customer)
+
+    @pytest.mark.variant(of="test_after_a_kill_a_second_run_ends_with_one_side_serving")
+    def test_a_second_run_removes_the_old_containers_after_a_kill(
+        self, kiosk: Kiosk, customer: Customer
+    ) -> None:
+        kill_on_both_sides(kiosk, phases.FINISHING, "--finish")
+        print(kiosk.migrate("--finish"))
+        assert kiosk.old_containers() == {}
+        assert_cluster_serves(kiosk, customer)
+
+    @pytest.mark.variant(
+        of="test_all_orders_and_the_same_images_are_on_the_new_server_when_the_old_one_has_left"
+    )
+    def test_a_second_run_lets_the_old_server_leave_after_a_kill(
+        self, kiosk: Kiosk, customer: Customer
+    ) -> None:
+        kill_on_laptop(kiosk, phases.LEAVING, "--leave")
+        print(kiosk.migrate("--leave"))
+        assert_cluster_serves(kiosk, customer)
+        assert {host for _, host, _ in kiosk.tasks()} == {NEW_SERVER}
+        assert nodes(kiosk.servers) == ["h2"]

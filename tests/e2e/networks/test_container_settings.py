@@ -1,0 +1,117 @@
+"""Network settings of containers are applied, and leave the containers reachable."""
+
+from __future__ import annotations
+
+from collections.abc import Iterator
+from contextlib import contextmanager
+from functools import partial
+from typing import Any
+
+from tests.e2e.networks.name_lookups import ASK, eventually, python, resolve
+from tests.e2e.networks.plain_containers import address, create, run
+from tools.lab.cluster import MANAGER, WORKERS, Cluster, Container, idle
+
+IMAGE = "stackyard/hello:1"
+READ = "import sys; print(open(sys.argv[1]).read())"
+FIRST_WITH_SYSCTLS = 47  # minor version of the API of Docker Engine 27.4
+MAC = "02:42:ac:11:99:01"
+
+
+def resolv_conf(cluster: Cluster, container: Container) -> list[str]:
+    return python(cluster, container, READ, "/etc/resolv.conf").splitlines()
+
+
+def is_known(cluster: Cluster, client: Container, *names: str) -> bool:
+    return "unknown" not in resolve(cluster, client, *names)
+
+
+@contextmanager
+def line_in_resolv_conf(cluster: Cluster, host: int, line: str) -> Iterator[None]:
+    """Let a host's file have one more line."""
+    before = cluster.lab.enter(host, "cat", "/etc/resolv.conf").stdout
+    write = ("sh", "-c", 'printf %s "$0" >/etc/resolv.conf')
+    cluster.lab.enter(host, *write, f"{before}{line}\n")
+    try:
+        yield
+    finally:
+        cluster.lab.enter(host, *write, before)
+
+
+def test_names_resolve_with_any_ndots(cluster: Cluster) -> None:
+    def asking(ndots: int) -> dict[str, Any]:
+        return {**idle(), "dns_opt": [f"ndots:{ndots}"], "dns_search": ["far.example"]}
+
+    cluster.deploy("shop", {"none": asking(0), "two": asking(2)})
+    tasks = {name: cluster.wait_running(f"shop_{name}", 1)[0] for name in ("none", "two")}
+    for client, other in ((tasks["none"], "two"), (tasks["two"], "none")):
+        assert "search stackyard.internal far.example" in resolv_conf(cluster, client)
+        names = (other, f"shop_{other}", f"tasks.{other}", f"{other}.shop_default")
+        eventually(other, True, partial(is_known, cluster, client, *names, tasks[other].id[:12]))
+        assert not is_known(cluster, client, "nobody")
+
+
+def test_names_resolve_although_the_host_sets_ndots(cluster: Cluster) -> None:
+    create(cluster, "yard", "--attachable")
+    with line_in_resolv_conf(cluster, 1, "search far.example\noptions ndots:5"):
+        box = run(cluster, 1, "box", "--network", "yard")
+        cow = run(cluster, 1, "cow", "--network", "yard", "--dns-search", "near.example")
+    for container, own in ((box, "far.example"), (cow, "near.example")):
+        assert f"search stackyard.internal {own}" in resolv_conf(cluster, container)
+        for name in ("box", "cow", "cow.yard"):
+            eventually(name, True, partial(is_known, cluster, container, name))
+
+
+def test_containers_with_their_own_mac_address_are_reachable(cluster: Cluster) -> None:
+    create(cluster, "yard", "--attachable")
+    file = cluster.compose_file(
+        "networks: {yard: {external: true}}\n"
+        f"services: {{web: {{image: '{IMAGE}', networks: [yard], mac_address: '{MAC}'}}}}\n"
+    )
+    cluster.stack("deploy", "-c", file, "--stable", "0", "--resolve-image", "never", "shop")
+    [web] = cluster.wait_running("shop_web", 1)
+    box = run(cluster, 2, "box", "--network", "yard", "--mac-address", "02:42:ac:11:99:02")
+    for asking, name, asked in ((box, "web", web), (web, "box", box)):
+        eventually(name, True, partial(is_known, cluster, asking, name))
+        page = partial(python, cluster, asking, ASK, f"http://{name}:8080/", "1")
+        eventually(f"the answer of {name}", asked.id[:12], page)
+    for container, mac in ((web, MAC), (box, "02:42:ac:11:99:02")):
+        device = "/sys/class/net/eth0/address"
+        assert python(cluster, container, READ, device) == mac
+        assert address(cluster, container, "yard")
+
+
+def test_driver_options_of_a_network_endpoint_reach_the_engine(cluster: Cluster) -> None:
+    create(cluster, "yard", "--attachable")
+    option, sysctl = "com.docker.network.endpoint.sysctls", "net.ipv4.conf.IFNAME.log_martians=1"
+    compose = {
+        "networks": {"yard": {"external": True}},
+        "services": {"web": {**idle(), "networks": {"yard": {"driver_opts": {option: sysctl}}}}},
+    }
+    file = cluster.compose_file(compose)
+    cluster.stack("deploy", "-c", file, "--stable", "0", "--resolve-image", "never", "shop")
+    network = f"name=yard,driver-opt={option}={sysctl}"
+    here = ("--no-resolve-image", "--detach")
+    cluster.docker("service", "create", "--name", "far", *here, "--network", network, IMAGE)
+    made = [
+        run(cluster, host, f"box{host}", "--network", network) for host in (MANAGER, WORKERS[0])
+    ]
+    for service in ("shop_web", "far"):
+        made += cluster.wait_running(service, 1)
+    for container in made:
+        place = cluster.inspect(container)["NetworkSettings"]["Networks"]["yard"]
+        # Docker's client makes lower case of it
+        assert place["DriverOpts"][option].lower() == sysctl.lower()
+        minor = cluster.lab.engine(container.host, "GET", "/version")["ApiVersion"].split(".")[1]
+        if int(minor) >= FIRST_WITH_SYSCTLS:
+            file = "/proc/sys/net/ipv4/conf/eth0/log_martians"
+            assert python(cluster, container, READ, file) == "1"
+
+
+def test_additional_addresses_of_a_plain_container_are_applied_or_rejected(
+    cluster: Cluster,
+) -> None:
+    create(cluster, "yard", "--attachable")
+    box = run(cluster, 2, "box", "--network", "yard", "--link-local-ip", "169.254.7.7")
+    assert "169.254.7.7" in python(cluster, box, READ, "/proc/net/fib_trie")
+    wanted = ("create", "--network", "name=yard,ip6=fd00::7", IMAGE)
+    assert "network yard has no IPv6" in cluster.docker(*wanted, host=3, code=1).stderr

@@ -1,0 +1,174 @@
+"""`stack cluster doctor` finds real problems and nothing else; counters of networks are shown."""
+
+from __future__ import annotations
+
+import contextlib
+import json
+from collections.abc import Iterator
+from typing import Any
+
+from tools.lab.cluster import HOSTS, Cluster, wait_for
+from tools.workloads.probe_service import PORT, PROBE, probe, server
+
+CLOSED = "table inet closed { chain c { type filter hook %s priority 0; %s drop; }; }"
+
+STRICT_FIREWALLD = """
+table inet firewalld {
+  chain filter_FORWARD_dnat { }
+  chain filter_FORWARD {
+    type filter hook forward priority filter + 10; policy accept;
+    ct state { established, related } accept
+    ct status dnat jump filter_FORWARD_dnat
+  }
+}
+"""
+"""What firewalld 2.3 loads with StrictForwardPorts=yes, less what drops."""
+
+
+def findings(cluster: Cluster, *, code: int) -> set[tuple[str, str, str]]:
+    """Severity, check and node of everything that is found; the exit code is checked."""
+    return {(f["Severity"], f["Check"], f["Node"]) for f in cluster.problems(code=code)}
+
+
+@contextlib.contextmanager
+def closed(cluster: Cluster, host: int, hook: str, packets: str) -> Iterator[None]:
+    """Drop packets in a host as its firewall would."""
+    cluster.lab.enter(host, "nft", CLOSED % (hook, packets))
+    try:
+        yield
+    finally:
+        cluster.lab.enter(host, "nft", "delete table inet closed")
+
+
+@contextlib.contextmanager
+def mtu(cluster: Cluster, host: int, size: int) -> Iterator[None]:
+    cluster.lab.enter(host, "ip", "link", "set", "eth0", "mtu", str(size))
+    try:
+        yield
+    finally:
+        cluster.lab.enter(host, "ip", "link", "set", "eth0", "mtu", "1500")
+
+
+def test_a_healthy_cluster_lacks_only_managers_and_the_diagnosis_leaves_nothing_behind(
+    cluster: Cluster,
+) -> None:
+    [found] = json.loads(cluster.stack("cluster", "doctor", "--strict", "--json", code=1).stdout)
+    assert (found["Severity"], found["Remedy"]) == ("warning", "stack node promote h2 h3")
+    for host in HOSTS:
+        left = cluster.lab.enter(host, "sh", "-c", "ls /run/netns | grep stknet-doctor || true")
+        assert not left.stdout
+
+
+def test_closed_ports_are_found_between_the_affected_nodes(cluster: Cluster) -> None:
+    with closed(cluster, 3, "input", "udp dport 4789"):
+        assert findings(cluster, code=1) == {
+            ("error", "data port", "h1"),
+            ("error", "data port", "h2"),
+        }
+        shown = cluster.stack("cluster", "doctor", code=1)
+        assert "and h3 do not reach each other's networks" in shown.stdout
+        assert "open UDP 4789" in shown.stdout
+        assert "2 errors found" in shown.stderr
+    with closed(cluster, 3, "output", "tcp dport 2377 ct state new"):
+        assert findings(cluster, code=1) == {("error", "manager port", "h3")}
+    assert not findings(cluster, code=0)
+
+
+def test_a_small_mtu_is_found(cluster: Cluster) -> None:
+    with mtu(cluster, 2, 1400):
+        found = findings(cluster, code=1)
+    assert found == {("error", "mtu", "h1"), ("error", "mtu", "h2")}  # and h2, and h3
+
+
+def test_open_and_blocking_firewalls_are_found(cluster: Cluster) -> None:
+    cluster.lab.enter(2, "iptables", "-P", "FORWARD", "ACCEPT")
+    cluster.lab.enter(3, "nft", STRICT_FIREWALLD)
+    try:
+        found = findings(cluster, code=0)
+        assert found == {("warning", "firewall", "h2"), ("warning", "firewall", "h3")}
+        shown = cluster.stack("cluster", "doctor").stdout
+        assert "iptables -P FORWARD DROP" in shown
+        assert "StrictForwardPorts=no" in shown
+    finally:
+        cluster.lab.enter(2, "iptables", "-P", "FORWARD", "DROP")
+        cluster.lab.enter(3, "nft", "delete table inet firewalld")
+
+
+def test_nodes_without_network_process_or_engine_are_found(cluster: Cluster) -> None:
+    cluster.lab.kill_netd(2)
+    try:
+        assert findings(cluster, code=1) == {("error", "stack-netd", "h2")}
+    finally:
+        cluster.lab.start_netd(2)
+    cluster.lab.kill_engine(3)
+
+    def reason() -> str:
+        status = cluster.node(3)["Status"]
+        return str(status["State"] == "down" and status.get("Message", ""))
+
+    wait_for("the reason", lambda: "cannot reach the local Docker Engine" in reason())
+    shown = cluster.stack("cluster", "doctor", code=1).stdout
+    assert "start the Docker Engine there" in shown
+    cluster.lab.start_engine(3)
+    cluster.wait_for_node(3, "ready")
+    cluster.lab.kill_stackd(3)
+    cluster.wait_for_node(3, "down")
+    assert ("error", "nodes", "h3") in findings(cluster, code=1)
+
+
+def test_leftover_networks_are_only_a_warning(cluster: Cluster) -> None:
+    def find_stray() -> bool:
+        """Make it again each time: stack-netd removes it when the node's networks change."""
+        cluster.lab.enter(2, "ip", "netns", "add", "stknet-stray000", check=False)
+        return findings(cluster, code=0) == {("warning", "leftovers", "h2")}
+
+    try:
+        wait_for("the leftover to be found, and nothing else", find_stray)
+    finally:
+        cluster.lab.enter(2, "ip", "netns", "delete", "stknet-stray000", check=False)
+
+
+def test_counters_of_a_network_come_from_all_its_nodes(cluster: Cluster) -> None:
+    on_two = {"constraints": ["node.hostname != h3"], "max_replicas_per_node": 1}
+    cluster.deploy("shop", {"web": server(f"8080:{PORT}", placement=on_two)})
+    web = cluster.wait_running("shop_web", 2)
+
+    def counted(network: str) -> dict[str, dict[str, Any]]:
+        shown = cluster.stack("network", "inspect", "--counters", network)
+        assert not shown.stderr
+        [found] = json.loads(shown.stdout)
+        return {one["Node"]: one for one in found["Counters"]["Nodes"]}
+
+    before, entries = counted("shop_default"), counted("ingress")
+    assert before.keys() == {"h1", "h2"}
+    assert entries.keys() == {"h1", "h2", "h3"}
+    (on_h1,) = (container for container in web if container.host == 1)
+    script = ("python3", "-c", PROBE.read_text(), "ask", "tcp", "web", str(PORT), "6")
+    cluster.enter(on_h1, *script)
+    cluster.lab.enter(3, *probe("ask", "tcp", "127.0.0.1", 8080, 4))
+    after = counted("shop_default")
+    made = {node: one["Connections"]["shop_web"] for node, one in after.items()}
+    assert made == {node: one["Connections"]["shop_web"] for node, one in before.items()} | {
+        "h1": before["h1"]["Connections"]["shop_web"] + 6
+    }
+    assert after["h1"]["Names"]["Questions"] >= before["h1"]["Names"]["Questions"] + 6
+    assert after["h1"]["Traffic"]["SentBytes"] > before["h1"]["Traffic"]["SentBytes"]
+    assert after["h2"]["ForgedPackets"] == after["h2"]["RefusedTunnelPackets"] == 0
+    came_in = {node: one["Ports"]["8080/tcp"] for node, one in counted("ingress").items()}
+    assert came_in["h3"] - entries["h3"]["Ports"]["8080/tcp"] == 4
+    assert not after["h1"]["Ports"]
+
+
+def test_a_node_without_counters_is_named(cluster: Cluster) -> None:
+    cluster.deploy("shop", {"web": server(f"8080:{PORT}", replicas=1)})
+    cluster.wait_running("shop_web", 1)
+    cluster.lab.kill_netd(2)
+    try:
+        shown = cluster.stack("network", "inspect", "--counters", "ingress")
+    finally:
+        cluster.lab.start_netd(2)
+    warning = "warning: network ingress: no counters from node h2: stack-netd does not run"
+    assert shown.stderr.strip() == warning
+    [found] = json.loads(shown.stdout)
+    assert [one["Node"] for one in found["Counters"]["Nodes"]] == ["h1", "h3"]
+    assert [one["Node"] for one in found["Counters"]["Missing"]] == ["h2"]

@@ -1,0 +1,47 @@
+"""Tasks stay with the newest data of a project's path, also when they are scaled or rolled back."""
+
+from tools.lab.cluster import MANAGER, WORKERS, Cluster, lean, wait_for
+from tools.workloads.checkouts import Checkout, bind
+from tools.workloads.deploying_machines import laptop, manager
+
+
+def test_replicas_that_are_added_later_see_the_files_of_the_first(cluster: Cluster) -> None:
+    with laptop(cluster) as machine:
+        project = Checkout(machine, "scaled")
+        project.describe({"web": {**lean(), "volumes": ["./uploads:/uploads"]}})
+        project.deploy()
+        project.inside("web", "echo photo >/uploads/first")
+        assert "warning" not in project.type("stack service scale scaled_web=3")
+        replicas = cluster.wait_running("scaled_web", 3)
+        assert {cluster.enter(one, "cat", "/uploads/first").stdout for one in replicas} == {
+            "photo\n"
+        }
+
+
+def test_a_rollback_does_not_start_on_a_directory_that_the_data_has_left(cluster: Cluster) -> None:
+    def roll_back() -> None:
+        project.type("stack rollback --detach behind 1")
+        wait_for("the reason", lambda: "has old data" in str(cluster.api("GET", "/tasks")))
+
+    as_volume = {"db": {**lean(), "volumes": ["./data:/data"]}}
+    as_directory = {"db": {**lean(), "volumes": [bind("./data", "/data", host_path=True)]}}
+    with manager(cluster) as machine:
+        project = Checkout(machine, "behind")
+        project.write({"data/rows": "old"})
+        project.describe(as_directory)
+        project.deploy()
+        project.describe(as_volume)
+        project.deploy("--take-over")
+        project.type(f"stack volume move behind_dir-data h{WORKERS[0]}")
+        project.inside("db", "echo new >/data/rows")
+
+        roll_back()
+        project.deploy()
+        assert project.inside("db", "cat /data/rows") == "new"
+
+        project.describe(as_directory)
+        project.deploy()
+        assert (project.container("db").host, project.inside("db", "cat /data/rows")) == (
+            MANAGER,
+            "old",
+        )

@@ -1,0 +1,291 @@
+"""A directory of a node becomes a volume in place, and nothing done to the volume changes it."""
+
+from __future__ import annotations
+
+import json
+from pathlib import Path
+from typing import Any
+
+from stack.engine_api.host_paths import DIRECTORY_LABEL
+from tools.lab.cluster import MANAGER, Cluster, lean, wait_for
+from tools.lab.host import ROOT
+from tools.workloads.deploying_machines import Machine, laptop, manager
+
+VOLUME = "kept_dir-data"
+STEPS = ROOT / "stack/hosts/steps.sh"
+
+
+def make_project(machine: Machine, rows: str | None = "1\n", **services: Any) -> Path:
+    project = machine.directory / "kept"
+    project.mkdir(exist_ok=True)
+    if rows is not None:
+        (project / "data/logs").mkdir(parents=True)
+        (project / "data/rows").write_text(rows)
+    services = services or {"db": {**lean(), "volumes": ["./data:/data"]}}
+    (project / "compose.yaml").write_text(json.dumps({"services": services}))
+    return project
+
+
+def take_over_on_h2(cluster: Cluster, directory: Path) -> None:
+    wait_for("the report that earlier volumes are gone", lambda: VOLUME not in contents(cluster))
+    wanted = {"Stack": "kept", "Path": "data", "NodeID": cluster.node(2)["ID"]}
+    route = f"/stackyard/volumes/{VOLUME}/take-over"
+    cluster.api("POST", route, {**wanted, "Directory": str(directory)})
+
+
+def deploy_by_name(cluster: Cluster, target: str, **policy: int) -> None:
+    services = {"db": {**lean(), "volumes": [f"dir-data:{target}"]}}
+    file = cluster.compose_file(
+        {"services": services, "volumes": {"dir-data": {"x-stack": policy}}}
+    )
+    cluster.stack("deploy", "-c", file, "--stable", "0", "--resolve-image", "never", "kept")
+
+
+def run(cluster: Cluster, script: str, service: str = "kept_db") -> str:
+    [container] = cluster.wait_running(service, 1)
+    return cluster.enter(container, "/bin/sh", "-ec", script).stdout
+
+
+def record(cluster: Cluster, path: str = "data") -> dict[str, Any]:
+    records = cluster.api("GET", "/stackyard/volumes")["ProjectPaths"]["kept"]
+    return next(one for one in records if one["Path"] == path)
+
+
+def contents(cluster: Cluster) -> dict[str, str]:
+    listed = cluster.api("GET", "/stackyard/volumes")["Volumes"]
+    return {one["Name"]: one.get("Content", "") for one in listed}
+
+
+def wait_for_refusal(cluster: Cluster, text: str) -> None:
+    wait_for(text, lambda: any(text in task.error for task in cluster.tasks("kept_db")))
+    assert not cluster.containers("kept_db")
+
+
+def files(directory: Path) -> dict[str, str]:
+    found = (one for one in directory.rglob("*") if one.is_file())
+    return {str(one.relative_to(directory)): one.read_text() for one in found}
+
+
+def test_a_directory_is_a_volume_like_any_other_and_is_never_changed_by_that(
+    cluster: Cluster, tmp_path: Path
+) -> None:
+    data = {"type": "bind", "source": "./data", "target": "/data", "x-stack": {"backups": 1}}
+    db, log = {**lean(), "volumes": [data]}, {**lean(), "volumes": ["./data/logs:/logs"]}
+    with manager(cluster) as machine:
+        project = make_project(machine, db=db, log=log)
+        machine.deploy(project)
+        run(cluster, "echo 2 >> /data/rows")
+        run(cluster, "echo up > /logs/log", "kept_log")
+        before = {"rows": "1\n2\n", "logs/log": "up\n"}
+        assert files(project / "data") == before
+        labels = cluster.lab.engine(MANAGER, "GET", f"/volumes/{VOLUME}")["Labels"]
+        assert labels[DIRECTORY_LABEL] == record(cluster)["Directory"] == str(project / "data")
+        assert f"./data in {project}/data" in cluster.stack("volume", "ls").stdout
+
+        cluster.stack("backup", "run", VOLUME)
+        cluster.stack("backup", "verify", VOLUME)
+        cluster.stack("volume", "save", VOLUME, "-o", str(tmp_path / "data.tar"))
+        assert "LeftAt" not in record(cluster)
+
+        moved = cluster.stack("volume", "move", VOLUME, "h2").stdout
+        assert f"{project}/data on h1 stays as it is" in moved
+        assert run(cluster, "echo 3 >> /data/rows; cat /data/rows") == "1\n2\n3\n"
+        assert DIRECTORY_LABEL not in cluster.lab.engine(2, "GET", f"/volumes/{VOLUME}")["Labels"]
+        assert record(cluster)["LeftAt"]
+        cluster.stack("volume", "move", VOLUME, "h1")
+        assert run(cluster, "echo 4 >> /data/rows; cat /data/rows") == "1\n2\n3\n4\n"
+        assert files(project / "data") == before
+        machine.remove(project, "kept")
+        cluster.stack("backup", "rm", "--yes", VOLUME)
+
+
+def test_a_load_and_a_removal_leave_the_directory_and_a_missing_one_starts_nothing(
+    cluster: Cluster, tmp_path: Path
+) -> None:
+    with manager(cluster) as machine:
+        project = make_project(machine)
+        machine.deploy(project)
+        cluster.stack("volume", "save", VOLUME, "-o", str(tmp_path / "data.tar"))
+        run(cluster, "echo 2 >> /data/rows")
+        loaded = cluster.stack("volume", "load", VOLUME, "-i", str(tmp_path / "data.tar")).stdout
+        assert f"{project}/data on h1 stays as it is" in loaded
+        assert run(cluster, "echo 9 >> /data/rows; cat /data/rows") == "1\n9\n"
+        wait_for("the record to follow", lambda: "LeftAt" in record(cluster))
+
+        machine.remove(project, "kept")
+        cluster.stack("volume", "rm", VOLUME)
+        wait_for("the record to give it up", lambda: "Directory" not in record(cluster))
+        machine.deploy(project)
+        assert run(cluster, "cat /data/rows") == "1\n2\n"
+
+        cluster.stack("service", "scale", "kept_db=0")
+        cluster.wait_running("kept_db", 0)
+        (machine.directory / "new").mkdir()
+        project = project.rename(machine.directory / "new/kept")
+        cluster.stack("service", "update", "--replicas", "1", "--detach", "kept_db")
+        wait_for_refusal(cluster, "which is missing")
+        machine.deploy(project)
+        assert run(cluster, "echo 3 >> /data/rows; cat /data/rows") == "1\n2\n3\n"
+
+        machine.remove(project, "kept")
+        assert "outside of the local" in cluster.docker("volume", "rm", VOLUME, code=1).stderr
+        cluster.docker("volume", "prune", "--force")
+        assert f"{project}/data stays as it is" in cluster.stack("volume", "rm", VOLUME).stdout
+        assert files(project / "data") == {"rows": "1\n2\n3\n"}
+        assert not machine.objects("kept")
+
+
+def test_data_on_another_node_is_set_aside_only_when_the_user_chooses_the_directory(
+    cluster: Cluster,
+) -> None:
+    with laptop(cluster) as trial, manager(cluster) as server:
+        elsewhere = {"placement": {"constraints": ["node.hostname == h2"]}}
+        db = {**lean(**elsewhere), "volumes": ["./data:/data"]}
+        trial.deploy(make_project(trial, None, db=db))
+        run(cluster, "echo trial > /data/rows")
+        wait_for("the report", lambda: contents(cluster).get(VOLUME) == "written")
+
+        project = make_project(server)
+        assert "--use-directory ./data" in server.deploy(project, is_refused=True)
+        said = server.deploy(project, "--use-directory", "./data")
+        assert run(cluster, "cat /data/rows") == "1\n"
+
+        def asides() -> list[dict[str, Any]]:
+            volumes = cluster.lab.engine(2, "GET", "/volumes")["Volumes"]
+            return [] if any(one["Name"] == VOLUME for one in volumes) else volumes
+
+        wait_for("the trial's data to be set aside", asides)
+        [aside] = asides()
+        assert aside["Name"] in said
+        assert files(cluster.lab.path_in(2, aside["Mountpoint"])) == {"rows": "trial\n"}
+        server.remove(project, "kept")
+
+
+def test_an_empty_volume_makes_way_under_its_task_and_an_anonymous_one_moves_along(
+    cluster: Cluster,
+) -> None:
+    away = {"placement": {"constraints": ["node.hostname != h3"]}}
+    db = {**lean(**away), "volumes": ["./data:/data", "/state"]}
+    with manager(cluster) as server:
+        cluster.stack("node", "update", "--availability", "pause", "h2")
+        server.deploy(make_project(server, None, db=db))
+        cluster.stack("node", "update", "--availability", "active", "h2")
+        run(cluster, "echo kept > /state/file")
+        wait_for("the report", lambda: sorted(contents(cluster).values()) == ["empty", "written"])
+        before = cluster.container_ids("kept_db")
+
+        project = make_project(server, db=db)
+        server.deploy(project)
+        cluster.wait_running("kept_db", 1, without=before)
+        assert run(cluster, "cat /data/rows /state/file") == "1\nkept\n"
+        wait_for("the new content", lambda: contents(cluster)[VOLUME] == "written")
+        cluster.stack("volume", "move", VOLUME, "h2")
+        assert run(cluster, "cat /data/rows /state/file") == "1\nkept\n"
+        assert cluster.wait_running("kept_db", 1)[0].host == 2
+        server.remove(project, "kept")
+
+
+def test_bind_mounts_are_converted_with_the_last_writes_of_their_task(cluster: Cluster) -> None:
+    script = "trap 'sleep 1; echo last | tee -a /data/rows /app.db; exit' TERM;"
+    script += "cat /data/rows /app.db > /tmp/first; sleep 9999 & wait"
+    paths = {"data": "/data", "app.db": "/app.db", "app.conf": "/app.conf"}
+    plain = {"type": "bind", "x-stack": {"host_path": True}}
+    bound = [{**plain, "source": f"./{path}", "target": at} for path, at in paths.items()]
+    db = {**lean(update_config={"order": "start-first"}), "command": ["sh", "-c", script]}
+    with manager(cluster) as machine:
+        project = make_project(machine, db={**db, "volumes": bound})
+        (project / "app.db").write_text("a\n")
+        (project / "app.conf").write_text("port 80\n")
+        assert not machine.run(project, "sh", "-ec", "git init -q; git add app.conf").returncode
+        machine.deploy(project)
+        node_id = cluster.node(MANAGER)["ID"]
+        for path in paths:
+            kind = "dir" if path == "data" else "file"
+            wanted = {"Stack": "kept", "Path": path, "NodeID": node_id, "IsFile": kind == "file"}
+            wanted["Directory"] = str(project / path)
+            with cluster.unchanged("kept_db"):
+                cluster.api("POST", f"/stackyard/volumes/kept_{kind}-{path}/take-over", wanted)
+        refused = cluster.stack("volume", "move", VOLUME, "h2", code=1).stderr
+        assert "service kept_db still has a bind mount" in refused
+
+        make_project(
+            machine, None, db={**db, "volumes": [f"./{p}:{at}" for p, at in paths.items()]}
+        )
+        machine.deploy(project)
+        assert run(cluster, "cat /tmp/first") == "1\nlast\na\nlast\n"
+        wait_for("the copy to be final", lambda: "LeftAt" in record(cluster, "app.db"))
+        wait_for("the unchanged file", lambda: contents(cluster)["kept_file-app.conf"] == "given")
+        assert contents(cluster)["kept_file-app.db"] == "written"
+        cluster.stack("volume", "move", VOLUME, "h2")
+        assert cluster.wait_running("kept_db", 1)[0].host == 2
+        assert run(cluster, "cat /app.conf /app.db") == "port 80\na\nlast\nlast\n"
+        machine.remove(project, "kept")
+
+
+def test_a_directory_on_a_disk_of_its_own_is_waited_for_after_a_reboot(
+    cluster: Cluster, tmp_path: Path
+) -> None:
+    lab, data = cluster.lab, tmp_path / "kept/data"
+    data.mkdir(parents=True)
+    mount = ("sh", "-ec", f"mount -t tmpfs tmpfs {data}; echo 1 > {data}/rows")
+    lab.enter(2, *mount)
+    take_over_on_h2(cluster, data)
+    deploy_by_name(cluster, "/etc")  # the engine copies the image's files into an empty volume
+    assert run(cluster, "cat /etc/rows") == "1\n"
+
+    lab.poweroff(2)
+    lab.poweron(2)
+    wait_for_refusal(cluster, "which was replaced by an empty one")
+    assert not any(data.iterdir())
+    lab.enter(2, *mount)
+    assert run(cluster, "echo 2 >> /etc/rows; cat /etc/rows") == "1\n2\n"
+    cluster.stack("volume", "move", VOLUME, "h3")
+    assert run(cluster, "cat /etc/rows") == "1\n2\n"
+    uninstalling = f"{STEPS.read_text()}\ndocker container prune -f >&2; remove_volumes {VOLUME}"
+    assert lab.enter(2, "sh", "-ec", uninstalling).stdout == f"{data}\n"
+    assert not lab.engine(2, "GET", "/volumes")["Volumes"]
+    assert lab.enter(2, "cat", f"{data}/rows").stdout == "1\n2\n"
+    lab.enter(2, "umount", str(data))
+
+
+def test_a_restore_without_the_node_sets_the_directory_aside_as_it_is(
+    cluster: Cluster, tmp_path: Path
+) -> None:
+    (data := tmp_path / "data").mkdir()
+    (data / "rows").write_text("1\n")
+    take_over_on_h2(cluster, data)
+    plain = (
+        "run",
+        "-d",
+        "--name",
+        "compose",
+        "--network=none",
+        "-v",
+        f"{data}:/d",
+        "stackyard/test:1",
+    )
+    cluster.docker(*plain, host=2)
+    deploy_by_name(cluster, "/data", backups=1)
+    wait_for(
+        "the doctor", lambda: "compose" in cluster.stack("cluster", "doctor", code=None).stdout
+    )
+    cluster.docker("rm", "--force", "compose", host=2)
+    cluster.stack("backup", "run", VOLUME)
+    run(cluster, "echo 2 >> /data/rows")
+
+    cluster.lab.poweroff(2)
+    cluster.wait_for_node(2, "down")
+    cluster.stack("backup", "restore", "--yes", VOLUME)
+    assert run(cluster, "cat /data/rows") == "1\n"
+    assert record(cluster)["LeftAt"]
+    cluster.lab.poweron(2)
+
+    def asides() -> list[str]:
+        listed = cluster.api("GET", "/stackyard/volumes")["Volumes"]
+        return [one["Name"] for one in listed if one.get("Aside") == "set aside"]
+
+    [aside] = wait_for("the directory to be set aside", asides)
+    assert f"{data} stays as it is" in cluster.stack("volume", "rm", aside).stdout
+    assert files(data) == {"rows": "1\n2\n"}
+    cluster.stack("rm", "kept")
+    cluster.stack("backup", "rm", "--yes", VOLUME)

@@ -1,0 +1,1 @@
+"""Projects, servers and clients that tests, soak tests and benchmarks run in a lab."""
