@@ -1,4 +1,4 @@
-# Builds, signs and publishes the packages of a tag such as v0.2.0. See docs/contributing.md.
+# Tests, builds, signs and publishes the packages of a tag such as v0.2.0. See docs/contributing.md.
 name: release
 
 on:
@@ -9,6 +9,9 @@ permissions:
   contents: read
 
 jobs:
+  test:
+    uses: ./.github/workflows/all-tests.yml
+
   build:
     # twice, on machines of their own: nothing is published unless both have the same bytes
     strategy:
@@ -47,7 +50,7 @@ jobs:
           sudo apt-get purge -y stackyard
 
   publish:
-    needs: try
+    needs: [test, try]
     runs-on: ubuntu-24.04
     permissions:
       contents: write
