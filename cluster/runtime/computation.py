@@ -120,7 +120,7 @@ async def _run(work: Callable[[], T], threads: ThreadPoolExecutor) -> T:
 
 
 class _Job(Generic[T]):
-    """One computation. The event loop sets `flag`, and its thread writes all other members."""
+    """One computation. The event loop sets `flag`; its thread writes all else until the end."""
 
     def __init__(self, work: Callable[[], T]) -> None:
         self._work = work
@@ -152,6 +152,11 @@ class _Job(Generic[T]):
             raise self._errors.pop()  # kept here, it would be in a cycle with its traceback
         return self._results.pop()
 
+    def discard(self) -> None:
+        """Free the outcome. An error's traceback would keep the work's data until a collection."""
+        self._errors.clear()
+        self._results.clear()
+
     def used_s(self) -> float:
         """Return the CPU time that the running computation has used so far."""
         if self._cpu_clock is None:
@@ -175,3 +180,4 @@ async def _abort(job: _Job[T], running: asyncio.Future[None]) -> None:
             await asyncio.wait({running})
         except asyncio.CancelledError:
             continue  # the caller raises the first cancellation
+    job.discard()

@@ -108,9 +108,8 @@ def _in_own_namespace(make: Callable[[], int]) -> contextlib.AbstractContextMana
             raise FailedPrecondition(
                 f"stackd needs permission to mount to access volumes: {error.strerror}"
             ) from None
-        libc.mount(
-            None, Path("/"), libc.MS_REC | libc.MS_SLAVE
-        )  # the host does not see what follows
+        # The host does not see the mounts that follow.
+        libc.mount(None, Path("/"), libc.MS_REC | libc.MS_SLAVE)
         return make()
 
     with ThreadPoolExecutor(1) as thread:  # only this short-lived thread enters the namespace

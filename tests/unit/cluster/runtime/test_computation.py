@@ -2,8 +2,10 @@ from __future__ import annotations
 
 import asyncio
 import contextlib
+import gc
 import threading
 import time
+import weakref
 from collections.abc import Iterator
 
 import pytest
@@ -172,3 +174,33 @@ async def test_cancellations_wait_for_the_next_abort_point() -> None:
     await asyncio.wait({task})
     assert task.cancelled()
     assert steps == ["before"]
+
+
+@pytest.mark.parametrize("is_aborted", [True, False])
+async def test_a_cancelled_computation_frees_its_data_without_a_collection(
+    is_aborted: bool,
+) -> None:
+    has_begun = threading.Event()
+    may_go_on = threading.Event()
+    made = []
+
+    def work() -> set[str]:
+        response = {"large"}
+        made.append(weakref.ref(response))
+        has_begun.set()
+        may_go_on.wait(60)
+        if is_aborted:
+            abort_if_asked()
+        return response
+
+    gc.disable()
+    try:
+        task = asyncio.ensure_future(compute(work))
+        await asyncio.to_thread(has_begun.wait)
+        task.cancel()
+        await asyncio.sleep(0)
+        may_go_on.set()
+        await asyncio.wait({task})
+        assert made[0]() is None
+    finally:
+        gc.enable()
