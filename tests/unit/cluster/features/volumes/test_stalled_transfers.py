@@ -24,18 +24,24 @@ pytestmark = pytest.mark.skipif(os.geteuid() != 0, reason="needs root: mounts")
 LATE_POLL = """
 #define _GNU_SOURCE
 #include <poll.h>
+#include <sys/syscall.h>
 #include <unistd.h>
 
 static pid_t parent;
 __attribute__((constructor)) static void begin(void) { parent = getpid(); }
 
+int kill(pid_t process, int signal) {
+    usleep(100000);
+    return syscall(SYS_kill, process, signal);
+}
+
 int poll(struct pollfd *files, nfds_t count, int limit_ms) {
     struct timespec at_once = {0, 0};
-    if (getpid() != parent) usleep(100000);
+    if (getpid() != parent) usleep(300000);
     return ppoll(files, count, limit_ms ? NULL : &at_once, NULL);
 }
 """
-"""Delays a forked child before each poll, as a busy machine may, and lets no poll time out."""
+"""Lets a signal reach a forked child just before it polls, and lets no poll time out."""
 
 
 @pytest.mark.slow
