@@ -25,7 +25,7 @@ from cluster.features.backups.rules.other_volume import (
     choose_backups,
 )
 from cluster.features.volumes.leader.control import VolumeControl
-from cluster.features.volumes.leader.pipes import TRANSFER_TIMEOUT_S
+from cluster.features.volumes.leader.pipes import silence_limit_s
 from cluster.features.volumes.leader.transfers import Report
 from cluster.features.volumes.steps import TransferStep
 from cluster.model.cron import time_text
@@ -140,4 +140,4 @@ class OtherVolumeRestores:
         check = steps.CheckRestored(
             volume=into.volume, transfer_id=transfer_id, record=backup, service=service
         )
-        await self._requests.carry_out(node, check, timeout_s=TRANSFER_TIMEOUT_S)
+        await self._requests.carry_out(node, check, timeout_s=silence_limit_s(backup.size_bytes))

@@ -26,7 +26,7 @@ from cluster.features.backups import steps
 from cluster.features.backups.rules import failover, lost_volumes
 from cluster.features.backups.rules.groups import BackupSet, below_dumps, restoring_service
 from cluster.features.backups.rules.obstacles import lacking_with, shown_name
-from cluster.features.volumes.leader.pipes import TRANSFER_TIMEOUT_S
+from cluster.features.volumes.leader.pipes import silence_limit_s
 from cluster.features.volumes.leader.transfers import Report, VolumeTransfers
 from cluster.features.volumes.rules import why_not_on
 from cluster.features.volumes.steps import TransferStep
@@ -144,7 +144,9 @@ class VolumeRecovery:
                 service=service,
                 paths=paths,
             )
-            await self._requests.carry_out(chosen.node, step, timeout_s=TRANSFER_TIMEOUT_S)
+            await self._requests.carry_out(
+                chosen.node, step, timeout_s=silence_limit_s(backup.size_bytes)
+            )
 
         def leave(tx: Transaction) -> None:
             check(tx, chosen)

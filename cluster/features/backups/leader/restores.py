@@ -23,7 +23,10 @@ from cluster.features.backups.leader.runs import BackupRuns
 from cluster.features.backups.rules import groups
 from cluster.features.backups.rules.data_rollbacks import Target, parts_of
 from cluster.features.backups.rules.lost_volumes import lost_with, users_of
-from cluster.features.volumes.leader.pipes import NODE_TIMEOUT_S, TRANSFER_TIMEOUT_S, pipe
+from cluster.features.volumes.leader.pipes import (
+    pipe,
+    silence_limit_s,
+)
 from cluster.features.volumes.leader.transfers import Report, VolumeTransfers
 from cluster.features.volumes.steps import Stage, TransferStep
 from cluster.locality.homes import check_free, home_node, homes_of, set_home
@@ -165,7 +168,7 @@ class BackupRestores:
             await send_backup(self._requests, backup, chosen.node, home, into)
             kind = steps.CheckRestored
         step = kind(volume=volume, transfer_id=transfer_id, record=backup, service=service)
-        await self._requests.carry_out(home, step, timeout_s=TRANSFER_TIMEOUT_S)
+        await self._requests.carry_out(home, step, timeout_s=silence_limit_s(backup.size_bytes))
 
     async def until_read(self, name: str, home: Node, report: Report) -> None:
         """Wait until a task has read the restored dump, which it shows by running."""
@@ -198,13 +201,14 @@ async def send_backup(
             f"the backup of volume {name} cannot be sent to {node.shown_name} yet",
             f"upgrade stackd on {node.shown_name}",
         )
+    idle_s = silence_limit_s(backup.size_bytes)
     if backup.is_blockwise:
         large = steps.SendLargeFiles(volume=name, transfer_id=transfer_id, record=backup)
         stage_large = steps.StageLargeFiles(volume=into.volume, transfer_id=transfer_id)
-        await pipe(requests, (keeper, large), (node, stage_large), idle_s=NODE_TIMEOUT_S)
+        await pipe(requests, (keeper, large), (node, stage_large), idle_s=idle_s)
     send = steps.SendBackup(volume=name, transfer_id=transfer_id, record=backup)
     stage = Stage(volume=into.volume, transfer_id=transfer_id)
-    await pipe(requests, (keeper, send), (node, stage), idle_s=NODE_TIMEOUT_S)
+    await pipe(requests, (keeper, send), (node, stage), idle_s=idle_s)
 
 
 def node_with_data(state: ClusterState, name: str) -> Node | None:

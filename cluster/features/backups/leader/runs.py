@@ -35,7 +35,12 @@ from cluster.features.backups.rules.groups import (
 )
 from cluster.features.backups.rules.health import with_data
 from cluster.features.backups.rules.pauses import Pause, long_pause
-from cluster.features.volumes.leader.pipes import NODE_TIMEOUT_S, TRANSFER_TIMEOUT_S, pipe
+from cluster.features.volumes.leader.pipes import (
+    NODE_TIMEOUT_S,
+    TRANSFER_TIMEOUT_S,
+    pipe,
+    silence_limit_s,
+)
 from cluster.features.volumes.leader.transfers import Report
 from cluster.features.volumes.rules import common_source
 from cluster.features.volumes.steps import Freeze, KeepMirror, Measure, Push, TransferStep
@@ -543,12 +548,15 @@ class BackupRuns:
         """
         name = record.volume
         run_id = record.id
+        idle_s = silence_limit_s(record.size_bytes)  # a rollback waits with its services stopped
         if record.is_blockwise:
             offer = steps.SendBlocks(volume=name, transfer_id=run_id)
             store = steps.ReceiveBlocks(
                 volume=name, transfer_id=run_id, record=record, replaces=basis
             )
-            sent = await pipe(self._requests, (source, offer), (node, store), self._pace)
+            sent = await pipe(
+                self._requests, (source, offer), (node, store), self._pace, idle_s=idle_s
+            )
             log.info("blocks sent", volume=name, node=node.shown_name, **sent._asdict())
         for attempt in range(ATTEMPTS if basis else 1):
             is_last = attempt == ATTEMPTS - 1
@@ -557,12 +565,14 @@ class BackupRuns:
             receive = steps.ReceiveBackup(
                 volume=name, transfer_id=run_id, record=record, replaces=base, attempt=attempt
             )
-            sent = await pipe(self._requests, (source, push), (node, receive), self._pace)
+            sent = await pipe(
+                self._requests, (source, push), (node, receive), self._pace, idle_s=idle_s
+            )
             log.info("backup sent", volume=name, node=node.shown_name, **sent._asdict())
             sums = steps.SumBackup(
                 volume=name, transfer_id=run_id, record=record, replaces=base, attempt=attempt
             )
-            digest = await self._requests.ask(node, sums, str, timeout_s=TRANSFER_TIMEOUT_S)
+            digest = await self._requests.ask(node, sums, str, timeout_s=idle_s)
             if digest == record.digest:
                 return replace(record, is_relayed=sent.is_relayed)
         raise FailedPrecondition(f"the backup of {name} on {node.shown_name} differs")

@@ -27,6 +27,9 @@ TRANSFER_TIMEOUT_S: Final = 24 * 3600.0
 NODE_TIMEOUT_S: Final = 1800.0
 """How long a node may send nothing while it reads files. A lost node is noticed sooner."""
 
+_SLOWEST_DISK_BYTES_PER_S: Final = 1_000_000
+"""A node that reads or copies its own files more slowly than this is taken to hang."""
+
 _MOST_ASKED_BYTES: Final = 32 * 1024 * 1024
 _MOST_ASKED_DIGITS: Final = 9
 """Limits for one request of a node to send more, so that it cannot use up the cluster's rate."""
@@ -46,6 +49,11 @@ class Piped(NamedTuple):
 
     size_bytes: int
     is_relayed: bool
+
+
+def silence_limit_s(size_bytes: int) -> float:
+    """Return how long a node may send nothing while it works through so much data on its disk."""
+    return min(NODE_TIMEOUT_S + size_bytes / _SLOWEST_DISK_BYTES_PER_S, TRANSFER_TIMEOUT_S)
 
 
 async def pipe(
