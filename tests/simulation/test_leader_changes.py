@@ -19,7 +19,7 @@ from cluster.model.task import Task
 from cluster.model.units import SECOND_NS
 from tests.support.cluster_model import Behaviour, ClusterModel, one_task_runs_per_slot
 from tools.support.builders import make_cluster, make_node, make_service
-from tools.support.random_cases import cases, seeds, slow_after
+from tools.support.random_cases import cases, seeds, slow_after, variants_after
 
 BEHAVIOURS = {
     "bad": Behaviour(crash_after_s=0.3),
@@ -119,7 +119,7 @@ def test_a_new_leader_at_any_step_reaches_the_same_state(name: str, gap_s: float
 
 
 @pytest.mark.parametrize("name", COURSES)
-@pytest.mark.parametrize("seed", slow_after(1, seeds(3)))
+@pytest.mark.parametrize("seed", variants_after(1, seeds(3)))
 def test_repeated_changes_of_leaders_do_not_change_the_final_state(name: str, seed: int) -> None:
     rng = random.Random(f"{name} {seed}")
     losses = [(rng.uniform(0, COURSE_S / 2), rng.uniform(0, 2)) for _ in range(rng.randint(2, 6))]

@@ -16,7 +16,7 @@ from cluster.model.secrets_configs import SecretSpec
 from stack.deploy.way_back import _before_failures
 from tests.simulation.simulated_stack import LABELS, Stack
 from tools.support.builders import make_network, make_service
-from tools.support.random_cases import seeds, slow_after
+from tools.support.random_cases import seeds, variants_after
 
 GOOD = ("good:1", "good:2", "good:3", "once")
 BAD = ("crashing", "missing", "slow", "unplaceable")
@@ -24,7 +24,7 @@ NAMES = ("shop_a", "shop_b", "shop_c")
 INGRESS = make_network("ingress", subnet="10.255.0.0/16", is_ingress=True)
 
 
-@pytest.mark.parametrize("seed", slow_after(5, seeds(40)))
+@pytest.mark.parametrize("seed", variants_after(5, seeds(40)))
 def test_a_deployment_is_kept_or_rolled_back_completely(seed: int) -> None:
     rng = random.Random(seed)
     stack = Stack()
@@ -50,7 +50,7 @@ def test_a_deployment_is_kept_or_rolled_back_completely(seed: int) -> None:
         good = wanted
 
 
-@pytest.mark.parametrize("seed", slow_after(5, seeds(20)))
+@pytest.mark.parametrize("seed", variants_after(5, seeds(20)))
 def test_a_first_deployment_is_kept_or_removed_completely(seed: int) -> None:
     rng = random.Random(seed)
     stack = Stack()

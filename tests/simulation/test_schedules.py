@@ -24,7 +24,7 @@ from cluster.store.transaction import Transaction
 from stack.engine_api.well_known import EXTENSION_LABEL, INTERIM_STOP_LABEL, STOPPED_LABEL
 from tests.support.cluster_model import Behaviour, ClusterModel
 from tools.support.builders import make_cluster, make_node, make_service
-from tools.support.random_cases import cases, seeds, slow_after
+from tools.support.random_cases import cases, seeds, variants_after
 
 ONCE = RestartPolicy(condition="none")
 BEHAVIOURS = {
@@ -102,7 +102,7 @@ KINDS: dict[str, tuple[Callable[[str], Service], int]] = {
 }
 
 
-@pytest.mark.parametrize("seed", slow_after(2, seeds(cases(400))))
+@pytest.mark.parametrize("seed", variants_after(2, seeds(cases(400))))
 @pytest.mark.parametrize("kind", KINDS)
 def test_leaders_lost_at_the_moment_of_a_run_start_it_neither_twice_nor_never(
     kind: str, seed: int

@@ -50,3 +50,10 @@ def seed_range(text: str) -> range:
         return range(int(first), int(last if dots else first) + 1)
     except ValueError:
         raise argparse.ArgumentTypeError(f"{text!r}: a seed, or a range like 0..9999") from None
+
+
+def variants_after(count: int, all_seeds: Iterable[int]) -> list[object]:
+    """Do as `slow_after` for the seeds of a test, but leave the later ones out of `.ci/run` too."""
+    listed = list(all_seeds)
+    marks = [pytest.mark.slow, pytest.mark.variant(of="its first seeds")]
+    return [*listed[:count], *(pytest.param(seed, marks=marks) for seed in listed[count:])]

@@ -64,6 +64,7 @@ def pipeline(cluster: Cluster, tmp_path: Path) -> Iterator[Pipeline]:
         cluster.stack("token", "rm", token["Name"])
 
 
+@pytest.mark.variant(of="test_a_party_can_do_what_its_row_says")
 def test_everyday_commands_work_or_change_nothing(cluster: Cluster, pipeline: Pipeline) -> None:
     pipeline.use_token("--allow=workers-only", "--allow=exec")
     pipeline.works(UP)

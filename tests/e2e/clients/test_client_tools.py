@@ -154,7 +154,7 @@ def behind_traefik(cluster: Cluster) -> dict[str, Any]:
     }
 
 
-@pytest.mark.variant(of="test_the_example_with_traefik_serves_from_each_manager")
+@pytest.mark.variant(of="test_dockers_client_can_do_everything_through_a_follower")
 def test_traefik_finds_tasks_and_passes_the_clients_address(cluster: Cluster) -> None:
     """At any node, through the published port and Traefik, to tasks on all hosts in turn."""
     cluster.deploy("shop", behind_traefik(cluster))

@@ -80,6 +80,7 @@ class Visitor:
             assert self.get(f"/uploads/{one}") == one
 
 
+@pytest.mark.variant(of="test_the_site_returns_with_its_data_when_the_old_server_dies")
 def test_the_example_keeps_its_data_whatever_is_deployed_from_a_laptop(cluster: Cluster) -> None:
     visitor = Visitor(cluster)
     with laptop(cluster) as machine:

@@ -80,9 +80,7 @@ def type_printed(project: Checkout, said: str, word: str) -> None:
         project.type(command)
 
 
-@pytest.mark.variant(
-    of="test_files_and_dumps_are_verified_and_restored_also_after_the_loss_of_their_node"
-)
+@pytest.mark.variant(of="test_the_site_returns_with_its_data_when_the_old_server_dies")
 def test_a_rollback_after_down_names_the_restore_that_brings_the_rows_back(
     machine: Machine,
 ) -> None:
@@ -146,9 +144,7 @@ def test_a_container_that_has_the_engines_own_volume_is_not_green_until_it_is_re
     wait_for("the volume to go", lambda: project.type("stack volume rm -y earlier_data"))
 
 
-@pytest.mark.variant(
-    of="test_files_and_dumps_are_verified_and_restored_also_after_the_loss_of_their_node"
-)
+@pytest.mark.variant(of="test_the_site_returns_with_its_data_when_the_old_server_dies")
 def test_an_off_site_restore_of_the_named_volume_brings_the_rows_back(
     cluster: Cluster, machine: Machine, tmp_path: Path
 ) -> None:
@@ -163,6 +159,7 @@ def test_an_off_site_restore_of_the_named_volume_brings_the_rows_back(
     project.type("stack down -v -y; stack backup offsite rm")
 
 
+@pytest.mark.variant(of="test_the_site_returns_with_its_data_when_the_old_server_dies")
 def test_files_and_dumps_are_verified_and_restored_also_after_the_loss_of_their_node(
     cluster: Cluster,
     machine: Machine,

@@ -264,6 +264,7 @@ def test_the_commands_for_autolock_work(desk: Desk) -> None:
     desk.type(*UNLOCK)
 
 
+@pytest.mark.variant(of="test_the_commands_for_installing_inspecting_and_backups_work")
 def test_the_first_steps_work(desk: Desk) -> None:
     cluster = desk.cluster
     desk.write(FIRST_STEPS)

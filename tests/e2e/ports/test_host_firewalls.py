@@ -29,6 +29,7 @@ def outsider(cluster: Cluster) -> Iterator[ClientHost]:
         yield client
 
 
+@pytest.mark.variant(of="test_a_port_is_named_if_it_is_forwarded_and_certainly_closed_on_the_host")
 def test_the_doctor_names_exactly_the_ports_that_an_outsider_reaches_past_a_firewall(
     cluster: Cluster, outsider: ClientHost
 ) -> None:

@@ -74,6 +74,7 @@ def wait_for_answers(cluster: Cluster, name: str) -> None:
         wait_for(f"{name} through h{host}", partial(answers_at, host))
 
 
+@pytest.mark.variant(of="test_dockers_client_can_do_everything_through_a_follower")
 def test_the_example_with_traefik_serves_from_each_manager(two_managers: Cluster) -> None:
     cluster = two_managers
     proxy = {"entrypoint": ["/tools/bin/traefik"], "volumes": [f"{tool('traefik')}:/tools:ro"]}
@@ -91,7 +92,7 @@ def test_the_example_with_traefik_serves_from_each_manager(two_managers: Cluster
     wait_for_answers(cluster, "localhost")
 
 
-@pytest.mark.variant(of="test_the_example_with_traefik_serves_from_each_manager")
+@pytest.mark.variant(of="test_dockers_client_can_do_everything_through_a_follower")
 def test_the_requests_of_caddy_docker_proxy_find_its_example(two_managers: Cluster) -> None:
     cluster = two_managers
     proxy = {

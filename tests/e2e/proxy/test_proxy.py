@@ -259,6 +259,9 @@ def visited(cluster: Cluster, root: Path, directory: Path) -> Iterator[Callable[
             (directory / "done").touch()
 
 
+@pytest.mark.variant(
+    of="test_domains_are_served_and_keep_their_certificates_when_the_proxys_node_is_lost"
+)
 def test_a_site_on_port_80_moves_behind_the_proxy_and_gets_the_port_back_after_a_failure(
     cluster: Cluster,
     authority: Authority,

@@ -89,7 +89,7 @@ def test_a_removed_stack_is_gone_when_the_command_returns(
     cluster.deploy("hello", {"web": idle()})
 
 
-@pytest.mark.variant(of="test_the_example_keeps_its_data_whatever_is_deployed_from_a_laptop")
+@pytest.mark.variant(of="test_the_site_returns_with_its_data_when_the_old_server_dies")
 def test_the_guestbook_keeps_its_entries(cluster: Cluster, measure: Measure) -> None:
     cluster.load_images("guestbook")
     with measure("stack deploy of guestbook"):
