@@ -41,6 +41,7 @@ def ufw(lab: Lab, host: int, *allowed: str) -> Iterator[Shell]:
     finally:  # "ufw disable" would leave its chains, and open FORWARD
         for name, rules in saved.items():
             shell(f"{name}-restore <<'END'\n{rules}\nEND")
+        restart_engine(lab, host)  # the saved rules lack those of networks that it has made since
 
 
 @contextlib.contextmanager
