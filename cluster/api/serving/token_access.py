@@ -2,7 +2,7 @@
 
 `routing` says whether a token may send a request at all. Here the name in its path is checked, so
 that the error says what the token may not use. Two further checks are in
-`commands.token_scope`: what part of the state a handler sees, and which changes are committed.
+`token_scope`: what part of the state a handler sees, and which changes are committed.
 """
 
 import re

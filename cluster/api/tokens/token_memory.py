@@ -4,7 +4,7 @@ A token's holder could send large bodies and hold back their last bytes, or ask 
 not read them. So each token has a budget of memory, and all tokens share another one. A request
 first reserves room for its body in both. If there is none it waits, and is refused after some time.
 
-Requests of administrators are not counted. `commands.token_quota` limits what stays in the state.
+Requests of administrators are not counted. `token_quota` limits what stays in the state.
 """
 
 from __future__ import annotations
