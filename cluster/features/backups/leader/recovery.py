@@ -33,10 +33,11 @@ from cluster.features.volumes.steps import TransferStep
 from cluster.locality.homes import home_node, homes_of, left_volumes, set_home
 from cluster.locality.left_volumes import with_left
 from cluster.model.audit import CLUSTER_ITSELF
+from cluster.model.ids import NodeId
 from cluster.model.node import Node
 from cluster.model.task_state import TaskState
 from cluster.model.units import SECOND_NS, Timestamp
-from cluster.model.volume import VolumeHome
+from cluster.model.volume import VolumeBackup, VolumeHome
 from cluster.model.volume_recovery import Lease, LeftVolume
 from cluster.orchestrator.slots import with_desired_state
 from cluster.runtime.clock import Clock
@@ -115,6 +116,7 @@ class VolumeRecovery:
         Raises:
             ClusterError: their services wait as before.
         """
+        lost_homes: dict[str, VolumeHome] = {}
 
         def check(tx: Transaction, chosen: BackupSet) -> None:
             lost_volumes.check_lost(tx.state, name, chosen.names, chosen.node)
@@ -150,13 +152,15 @@ class VolumeRecovery:
 
         def leave(tx: Transaction) -> None:
             check(tx, chosen)
+            lost_homes.update(homes_of(tx.state))
             leave_behind(tx, chosen.names, chosen.node)
             follow_dumps(tx, chosen.dumps, chosen.node)
 
         def end(tx: Transaction) -> None:
             for backup in chosen.backups:
                 home = homes_of(tx.state)[backup.volume]
-                set_home(tx, backup.volume, replace(home, origin=backup))
+                old_copies = _old_copies(lost_homes[backup.volume], backup, chosen.node)
+                set_home(tx, backup.volume, replace(home, origin=backup, former_nodes=old_copies))
                 if is_automatic:
                     _record(tx, "volume recover", backup.volume, chosen.node)
 
@@ -223,6 +227,17 @@ class VolumeRecovery:
                 _record(tx, "volume set aside", left.aside, node)
 
         await self._store.update(end)
+
+
+def _old_copies(lost: VolumeHome, backup: VolumeBackup, target: Node) -> tuple[NodeId, ...]:
+    """Return the nodes whose old copies stay dispensable when a backup replaces a lost volume.
+
+    The next restore may overwrite those. If the backup is from before the last move, a copy may
+    have writes that it lacks, and so counts as other data from now on.
+    """
+    if (backup.source, backup.generation) != (lost.node_name, lost.generation):
+        return ()
+    return tuple(node_id for node_id in lost.former_nodes if node_id != target.id)
 
 
 def _consequences(state: ClusterState, chosen: BackupSet, now: Timestamp) -> list[str]:

@@ -61,6 +61,17 @@ async def test_volumes_of_a_service_are_recovered_together_and_the_old_task_ends
     assert homes_of(state)["data"].origin == world.node("b").backups[0]
 
 
+@pytest.mark.parametrize(("taken_on", "old_copies"), [("a", ("c",)), ("c", ())])
+async def test_what_a_move_left_stays_an_old_copy_unless_the_backup_is_older(taken_on, old_copies):
+    world = World()
+    world.keep("b", age_s=10, source=taken_on)
+    world.change("c", volumes=(NodeVolume(name="data"),))
+    moved = replace(homes_of(world.store.view())["data"], former_nodes=(NodeId("c"),))
+    await world.store.update(lambda tx: set_home(tx, "data", moved))
+    assert await world.recover() == {"b"}
+    assert homes_of(world.store.view())["data"].former_nodes == old_copies
+
+
 @pytest.mark.parametrize("why", ["which is down", "and is damaged", "which has other data"])
 async def test_an_older_backup_is_taken_only_when_its_node_is_named(why: str) -> None:
     world = World()
