@@ -21,7 +21,7 @@ import msgspec
 from stack.cli.log_selection import after, before, containing, of_replica
 from stack.console.command_context import pass_client, print_warnings
 from stack.console.compose_options import index_option, no_color_option
-from stack.console.option_groups import option_group, text_option
+from stack.console.option_groups import Decorator, option_group, repeated_option, text_option
 from stack.console.output.tables import short_id
 from stack.console.points_in_time import unix_time_of
 from stack.console.project_choice import project_here, root_option, stack_here
@@ -34,11 +34,14 @@ from stack.engine.log_lines import LogLine, in_order_of_time
 from stack.engine.payloads import Json, Service, node_name
 from stack.engine_api.log_search import MOST_TEXT_BYTES
 from stack.errors import NotDeployed, NotFound, StackError, UsageError
+from stack.features.logs.matches import Matching, last_of_each_task, with_context
 from stack.features.logs.search import LogSearch, can_search
 from stack.translate.object_names import stack_label
 
 _LAST_LINES_S: Final = 1
 """How long --follow waits after the time of --until for lines that are still on their way."""
+
+_MOST_CONTEXT: Final = 10_000
 
 _CLOCK_SKEW_S: Final = 3600
 """The clocks of nodes may differ by so much, so --follow begins this long before its search."""
@@ -50,12 +53,37 @@ class _Format(msgspec.Struct, frozen=True):
     follow: bool
     since: str
     until: str
-    grep: str
+    grep: tuple[str, ...]
+    ignore_case: bool
+    after_context: int
+    before_context: int
+    context: int
     first_failure: bool
     index: int
     tail: str
     timestamps: bool
     raw: bool
+    joins_streams: bool = False  # the containers' standard error goes to standard output
+
+    @property
+    def matching(self) -> Matching:
+        """What --grep and the options that go with it select."""
+        return Matching(
+            texts=tuple(filter(None, self.grep or ())),
+            ignores_case=self.ignore_case,
+            before=self.before_context or self.context,
+            after=self.after_context or self.context,
+        )
+
+
+def _context_option(flags: str, where: str) -> Decorator:
+    return click.option(
+        *flags.split(),
+        type=click.IntRange(0, _MOST_CONTEXT),
+        default=0,
+        metavar="N",
+        help=f"With --grep, also show N lines {where} each match.",
+    )
 
 
 _options = option_group(
@@ -68,7 +96,16 @@ _options = option_group(
         "2026-01-31T19:00:00 (local time, unless it ends with Z or +01:00), or a Unix time.",
     ),
     text_option("--until TIME", "Show only lines up to then; TIME is as for --since."),
-    text_option("--grep TEXT", "Show only lines that contain this text; it is no pattern."),
+    repeated_option(
+        "--grep TEXT",
+        "Show only lines that contain this text; it is no pattern. Repeatable, for any of them.",
+    ),
+    click.option(
+        "-i", "--ignore-case", is_flag=True, help="Let --grep ignore the case of letters."
+    ),
+    _context_option("-A --after-context", "after"),
+    _context_option("-B --before-context", "before"),
+    _context_option("-C --context", "around"),
     click.option(
         "--first-failure",
         is_flag=True,
@@ -117,9 +154,10 @@ def stack_logs(client: EngineClient, names: tuple[str, ...], *, shown: _Format) 
     """Show the logs of a stack, service or task; by default of the project in this directory.
 
     Lines are sorted by time, or printed as they arrive with --follow. What a container wrote to
-    standard error is printed to standard error. Nodes keep the logs of removed containers, by
+    standard error is printed to standard output too. Nodes keep the logs of removed containers, by
     default for a week; --follow shows these only with --since or --grep.
     """
+    shown = msgspec.structs.replace(shown, joins_streams=True)
     targets = []
     for name in dict.fromkeys(names) or [stack_here()]:
         services = client.services({"label": stack_label(name)})
@@ -168,7 +206,7 @@ def _show(client: EngineClient, targets: list[_Target], shown: _Format) -> None:
     since = unix_time_of("--since", shown.since, client.now_s)
     until = unix_time_of("--until", shown.until, client.now_s)
     shown = msgspec.structs.replace(shown, since=since, until=until)
-    _check_text(shown.grep)
+    _check_matching(shown.matching)
     if shown.first_failure and shown.follow:
         raise UsageError("--first-failure shows containers that have ended: leave out --follow")
     left_s = float(until) - client.now_s() + _LAST_LINES_S if until else None
@@ -176,7 +214,7 @@ def _show(client: EngineClient, targets: list[_Target], shown: _Format) -> None:
     sources = [source for target in targets for source in target.sources]
     if shown.index and sources and (len(sources) > 1 or sources[0].place.startswith("tasks/")):
         raise UsageError("--index: name exactly one service")
-    wants_kept = not follows or bool(since or shown.grep)
+    wants_kept = not follows or bool(since or shown.matching.texts)
     if wants_kept and can_search(client):
         searched_s = client.now_s() if follows else 0
         printed = _search(client, targets, shown)
@@ -199,6 +237,13 @@ def _show(client: EngineClient, targets: list[_Target], shown: _Format) -> None:
     _read_sources(client, sources, shown, {}, follows=follows, left_s=left_s)
 
 
+def _check_matching(matching: Matching) -> None:
+    if not (matching.texts or matching.is_plain):
+        raise UsageError("--ignore-case and lines of context need a text: add --grep TEXT")
+    for text in matching.texts:
+        _check_text(text)
+
+
 def _check_text(text: str) -> None:
     encoded = text.encode(errors="replace")
     if "\n" in text or len(encoded) > MOST_TEXT_BYTES or encoded.decode() != text:
@@ -211,16 +256,18 @@ def _search(client: EngineClient, targets: list[_Target], shown: _Format) -> Map
     Returns:
         The time of the newest line that was printed, by the ID of the task.
     """
+    matching = shown.matching
+    cuts_here = not matching.is_plain and shown.tail.isdecimal()  # the tail counts found lines
     query = {
         "since": shown.since or None,
         "until": shown.until or None,
-        "grep": shown.grep or None,
+        "grep": matching.texts[0] if matching.texts and matching.is_plain else None,
         "slot": shown.index or None,
-        "tail": shown.tail,
-        "all": int(bool(shown.since or shown.until or shown.grep)),
+        "tail": "all" if cuts_here else shown.tail,
+        "all": int(bool(shown.since or shown.until or matching.texts)),
         "first-failure": int(shown.first_failure),
     }
-    search = LogSearch(client, query, has_ends=not shown.raw)
+    search = LogSearch(client, query, has_ends=matching.is_plain and not shown.raw)
 
     def read(target: _Target) -> Iterator[list[LogLine]]:
         searched_before = search.searched
@@ -234,8 +281,12 @@ def _search(client: EngineClient, targets: list[_Target], shown: _Format) -> Map
             _check_replica(client, target.sources[0], shown.index)
 
     try:
-        lines = in_order_of_time(chain.from_iterable(map(read, targets)))
-        _print(client, lines, shown, search.names)
+        log: Iterable[list[LogLine]] = chain.from_iterable(map(read, targets))
+        if not matching.is_plain:
+            log = with_context(log, matching)
+        if cuts_here:
+            log = last_of_each_task(log, min(int(shown.tail), sys.maxsize))
+        _print(client, in_order_of_time(log), shown, search.names)
         if shown.first_failure and not search.searched:
             raise StackError(
                 "no log of a first failure was found: run 'stack logs' without --first-failure"
@@ -277,8 +328,10 @@ def _read_sources(
                 log = after(log, printed)
             if shown.index:
                 log = of_replica(client, log, shown.index)
-            if shown.grep:
-                log = containing(log, shown.grep)
+            if not shown.matching.is_plain:
+                log = with_context(log, shown.matching)
+            elif shown.matching.texts:
+                log = containing(log, shown.matching.texts[0])
             yield from before(log, float(shown.until)) if shown.until else log
 
     if not follows:
@@ -310,17 +363,19 @@ def _print(
     shown: _Format,
     names: Mapping[str, str] | None = None,
 ) -> None:
-    """Print batches of lines, each line to the stream that its container wrote it to.
+    """Print batches of lines, by default each to the stream that its container wrote it to.
 
     Long lines arrive in parts, of which only the first gets the task's name and the timestamp.
     Without `names`, the tasks are looked up in the cluster.
     """
     prefixes: dict[str, bytes] = {}  # by the ID of the task
     unfinished: tuple[str, bool] | None = None  # the task and stream whose last line has no end yet
+    origin_of = attrgetter("task_id", "is_error", "is_remark")
     for batch in log:
-        for (task_id, is_error), lines in groupby(batch, key=attrgetter("task_id", "is_error")):
-            parts = []
+        for (task_id, is_error, is_remark), lines in groupby(batch, key=origin_of):
+            is_joined = shown.joins_streams and not is_remark
             is_line_start = unfinished != (task_id, is_error)
+            parts = [b"\n"] if is_joined and unfinished and is_line_start else []
             for line in lines:
                 if is_line_start:
                     if not shown.raw and task_id not in prefixes:
@@ -332,7 +387,7 @@ def _print(
                 parts.append(line.text)
                 is_line_start = line.text.endswith(b"\n")
             unfinished = None if is_line_start else (task_id, is_error)
-            out = sys.stderr if is_error else sys.stdout
+            out = sys.stderr if is_error and not is_joined else sys.stdout
             out.buffer.write(bytes_without_hidden(b"".join(parts)))  # for `stack up`
             out.flush()
 

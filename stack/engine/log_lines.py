@@ -44,6 +44,7 @@ class LogLine(msgspec.Struct, frozen=True, gc=False):
     timestamp: str
     text: bytes
     is_error: bool
+    is_remark: bool = False  # of ``stack`` itself, such as how the container has ended
 
 
 def log_lines(

@@ -79,7 +79,9 @@ class LogSearch:
             if key in self._unfinished:
                 lines.append(LogLine(*ids, part.end.time, b"\n", is_error=True))
             remark = f"{one_line(_remark(source, part.end))}\n"
-            lines.append(LogLine(*ids, part.end.time, remark.encode(), is_error=True))
+            lines.append(
+                LogLine(*ids, part.end.time, remark.encode(), is_error=True, is_remark=True)
+            )
         return lines
 
 

@@ -164,3 +164,22 @@ def test_a_token_reads_only_its_present_stack_and_a_deletion_reaches_an_absent_n
         wait_for("the expiry", lambda: not any(kept.iterdir()))
     finally:
         cluster.stack("cluster", "logs", "limit", "--max-age", "7d")
+
+
+def test_standard_error_can_be_piped_and_searched_with_context_in_any_case(
+    cluster: Cluster,
+) -> None:
+    lines = "start ERROR trace1 trace2 quiet Warning end"
+    cluster.deploy("errors", {"web": on_host(2, f"printf '%s\\n' {lines} >&2; {STAY}")})
+
+    def logs(*options: str) -> str:
+        return " ".join(cluster.stack("logs", "--raw", *options, "errors").stdout.split())
+
+    wait_for("all lines", lambda: logs() == lines)
+    assert not cluster.stack("service", "logs", "errors_web").stdout
+    assert logs("--grep", "error") == ""
+    assert logs("--grep", "error", "-i", "-A", "2") == "ERROR trace1 trace2"
+    assert logs("--grep", "ERROR", "--grep", "Warning", "-B1") == "start ERROR quiet Warning"
+    assert logs("--grep", "trace", "-C1") == "ERROR trace1 trace2 quiet"
+    assert logs("--grep", "TRACE", "-i", "--tail", "1") == "trace2"
+    assert "add --grep" in cluster.stack("logs", "-i", "errors", code=2).stderr
