@@ -12,7 +12,7 @@ from cluster.model.hooks import HookResult
 from cluster.model.ids import TaskId
 from cluster.model.logs import LogLine, LogOptions
 from cluster.model.observed_container import ObservedContainer
-from cluster.model.task import Task
+from cluster.model.task import Task, UnsafeDatabase
 from stack.engine_api.extensions import Hook
 
 
@@ -95,6 +95,23 @@ class TaskController(Protocol):
 
     async def is_initialising(self) -> bool:
         """Whether only the temporary server of a database has passed the health check."""
+
+    async def look_at_ports(self) -> None:
+        """Add to `warnings` the published ports on which the container listens elsewhere."""
+
+    async def unsafe_databases(self) -> tuple[UnsafeDatabase, ...] | None:
+        """Return the mounted SQLite files whose logs are not kept; None if there will be none.
+
+        Raises:
+            ClusterError: the container cannot be inspected.
+        """
+
+    async def rescue_databases(self) -> None:
+        """Move what the ended container has of mounted SQLite files to their volumes.
+
+        Raises:
+            Unavailable: retry.
+        """
 
     async def take_back(self) -> None:
         """Undo what was put into volumes for a task that never came to run, or ran only once."""

@@ -63,6 +63,19 @@ class TaskHooks:
             await _run(name, self._controller.run_step(number))
             report(position + 1, "")
 
+    async def restore_dumps(self, task: Task, done: int, report: OnProgress) -> None:
+        """Fill the task's volumes from the dumps that wait for it; this precedes `run_post_start`.
+
+        Raises:
+            HookFailed: that has failed.
+            Unavailable: retry.
+        """
+        if not _may_restore(task):
+            return
+        restore = self._controller.restore(lambda: report(done, f"{_RESTORE}{STEP_IS_RUNNING}"))
+        await _run(_RESTORE, restore)
+        report(done if extensions_of(task.spec).post_start else len(task.steps) + 1, "")
+
     async def run_post_start(self, task: Task, done: int, report: OnProgress) -> None:
         """Run the `post_start` hooks that are left; return early if the container ends.
 
@@ -71,10 +84,6 @@ class TaskHooks:
             Unavailable: retry.
         """
         hooks = extensions_of(task.spec).post_start
-        if _may_restore(task):
-            restore = self._controller.restore(lambda: report(done, f"{_RESTORE}{STEP_IS_RUNNING}"))
-            await _run(_RESTORE, restore)
-            report(done if hooks else len(task.steps) + 1, "")
         for position, hook in enumerate(hooks):
             if len(task.steps) + position < done:
                 continue

@@ -33,10 +33,16 @@ from cluster.model.task_state import TaskState
 from cluster.runtime.clock import Clock
 from cluster.runtime.log import log
 from cluster.runtime.task_group import TaskGroup, run_beside, wait_at_most
+from stack.engine_api.anonymous_volumes import keeps_anonymous
 from stack.engine_api.phrases import NOT_HEALTHY_YET
 from stack.engine_api.rollout_rules import LOST_WITH_ENGINE
 
 RETRY_PAUSE_S = 1.0  # before a failed step is repeated
+
+DATABASES_PAUSE_S = 10.0
+"""A mounted file that is or may become a SQLite database is looked at so often."""
+
+_ENDING = frozenset({Step.REPORT_END, Step.REPORT_SHUTDOWN, Step.STOP_UNHEALTHY})
 
 OnStatus = Callable[[TaskId, TaskStatus], None]
 
@@ -178,10 +184,14 @@ class TaskRunner:
             output = await self._controller.check_output()  # the stop makes later checks fail
             output = with_advice(output, self.task, self.status)
         if step is Step.AWAIT_HEALTH:
+            self._report_reachable()
             await run_beside(self._await_health(), self._check_early())
             return
         if step is Step.REPORT_RUNNING and await self._controller.is_initialising():
             await asyncio.sleep(RETRY_PAUSE_S)
+            return
+        if step is Step.WATCH and await self._look_at_databases():
+            await wait_at_most(DATABASES_PAUSE_S, self._wake.wait())
             return
         if is_waiting(step):
             await self._wake.wait()
@@ -234,10 +244,22 @@ class TaskRunner:
     async def _check_early(self) -> None:
         """Report the task as running if its check passes before the engine has noticed."""
         passes = self.status.state is TaskState.STARTING and await self._controller.passes_early()
+        if passes:
+            await self._controller.look_at_ports()
         if passes and self._next_step() is Step.AWAIT_HEALTH:
             self.status = msgspec.structs.replace(self.status, is_unconfirmed=True)
             self._report(Report(TaskState.RUNNING, "started", ""))
             self._wake.set()
+
+    async def _look_at_databases(self) -> bool:
+        """Report the SQLite files whose logs are not kept; return whether to look again later."""
+        try:
+            found = await self._controller.unsafe_databases()
+        except ClusterError:
+            return True
+        if (found or ()) != self.status.unsafe_databases:
+            self._amend(unsafe_databases=found or ())
+        return found is not None
 
     def _confirm_early_check(self) -> None:
         """Report that the engine's health check has passed, if only an early check had so far.
@@ -260,12 +282,11 @@ class TaskRunner:
                 case Step.START:
                     self._check_start(self.task)
                     await self._controller.start()
+                    await self._look_at_databases()
                 case Step.POST_START:
-                    return await self._run_interruptibly(
-                        self._hooks.run_post_start(
-                            self.task, self.status.hooks_done, self._report_hook
-                        )
-                    )
+                    return await self._run_interruptibly(self._post_start())
+                case Step.REPORT_RUNNING if self.status.awaits_health:
+                    await self._controller.look_at_ports()
                 case Step.STOP | Step.STOP_UNHEALTHY:
                     if self.status.state is TaskState.RUNNING:
                         await self._wait_drained(self.task)
@@ -276,6 +297,8 @@ class TaskRunner:
                     await self._controller.stop_steps()
                 case Step.REMOVE:
                     await self._controller.remove()
+            if step in _ENDING:  # a move or a restore takes the volume once the end is reported
+                await self._controller.rescue_databases()
         except ClusterError as error:
             return error
         return None
@@ -288,6 +311,11 @@ class TaskRunner:
     async def _prepare(self) -> None:
         await self._controller.prepare()
         await self._hooks.run_steps(self.task, self.status.hooks_done, self._report_hook)
+
+    async def _post_start(self) -> None:
+        await self._hooks.restore_dumps(self.task, self.status.hooks_done, self._report_restore)
+        self._report_reachable()
+        await self._hooks.run_post_start(self.task, self.status.hooks_done, self._report_hook)
 
     async def _run_interruptibly(self, work: Coroutine[Any, Any, None]) -> ClusterError | None:
         """Do some work that a newer assignment can cancel, as a pull can take minutes."""
@@ -325,6 +353,17 @@ class TaskRunner:
         if text != self.status.error:
             self._amend(error=text)
 
+    def _report_restore(self, done: int, text: str) -> None:
+        """Report that a dump is being read, or without a text that this is over."""
+        self.status = msgspec.structs.replace(self.status, awaits_dump=bool(text))
+        self._report_hook(done, text)
+
+    def _report_reachable(self) -> None:
+        """Report that a starting container runs with all its data, so others may connect to it."""
+        is_new = self.status.state is TaskState.STARTING and not self.status.awaits_health
+        if is_new and keeps_anonymous(self.task.service_labels):
+            self._amend(awaits_health=True, container=self._container_status())
+
     def _report_hook(self, done: int, text: str) -> None:
         """Report how many hooks have succeeded, and what runs now."""
         self._amend(hooks_done=done, error=text, container=self._container_status())
@@ -358,6 +397,7 @@ class TaskRunner:
             head_start_ns=self.status.head_start_ns,
             hooks_done=hooks_done,
             warnings=tuple(warnings) or self.status.warnings,
+            unsafe_databases=() if report.state.is_terminal else self.status.unsafe_databases,
         )
         if report.error:
             log.info("task failed", task=self.task.id, error=report.error)

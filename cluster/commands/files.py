@@ -100,7 +100,11 @@ def is_name_of(spec: FileSpec, name: str) -> bool:
     if name == spec.name:
         return True
     digest = (spec.labels or {}).get(CONTENT_LABEL)
-    return digest is not None and name in {base_of(spec), versioned_name(base_of(spec), digest)}
+    if digest is None:
+        return False
+    base = base_of(spec)
+    with_prefix = versioned_name(base, digest, stack_of(spec.labels))
+    return name in {base, versioned_name(base, digest), with_prefix}
 
 
 def with_digest(spec: FileSpec) -> FileSpec:

@@ -4,13 +4,13 @@ Clients print the warnings after they have created or updated a service (`servic
 `service_validation` rejects what is invalid.
 """
 
-from collections.abc import Iterator
+from collections.abc import Iterable, Iterator
 from typing import Final
 
 from msgspec.structs import replace
 
 from cluster.commands.ipv6 import unused_addresses
-from cluster.commands.storage.storage_warnings import spec_warnings, unshared_volumes
+from cluster.commands.storage.storage_warnings import spec_warnings
 from cluster.locality.mount_conflicts import other_writers
 from cluster.model.constraint import node_fits
 from cluster.model.container import Mount
@@ -41,16 +41,33 @@ def service_warnings(state: ClusterState, spec: ServiceSpec) -> tuple[str, ...]:
         *_ports_on_older_nodes(state, spec),
         *_open_beside_restricted(spec),
         *_unencrypted_ingress(state, spec),
-        *_missing_volumes(state, spec),
         *spec_warnings(state, spec),
         *(text for one in state.admission for text in one.warnings(state, spec)),
         *(f"{text}: {remedy}" for _, text, remedy in other_writers(state, spec)),
     )
 
 
-def data_warnings(state: ClusterState, spec: ServiceSpec) -> tuple[str, ...]:
-    """Return those of `service_warnings` that say that a task starts without its data."""
-    return (*_missing_volumes(state, spec), *unshared_volumes(state, spec))
+def missing_volume_warnings(state: ClusterState, specs: Iterable[ServiceSpec]) -> tuple[str, ...]:
+    """Return one sentence about all external volumes with which services would start empty."""
+    missing = {spec.name: list(_missing_volumes(state, spec)) for spec in specs}
+    services = [name for name, of_service in missing.items() if of_service]
+    volumes = sorted({volume for of_service in missing.values() for volume in of_service})
+    if not volumes:
+        return ()
+    users = f"service {services[0]}"
+    if len(services) > 1:
+        users = f"services {name_some(services, _MAX_NAMED)}"
+    if len(volumes) > 1:
+        text = (
+            f"external volumes {', '.join(volumes)} do not exist on any node for their tasks: the"
+            " engine creates empty ones, which 'stack rm' keeps. To create one yourself:"
+        )
+    else:
+        text = (
+            f"external volume {volumes[0]} does not exist on any node for its tasks: the engine"
+            " creates an empty one, which 'stack rm' keeps. To create it yourself:"
+        )
+    return (f"{users}: {text} 'docker volume create {volumes[0]}' on the node",)
 
 
 def unapplied_warnings(state: ClusterState, spec: ServiceSpec) -> tuple[str, ...]:
@@ -142,13 +159,7 @@ def _missing_volumes(state: ClusterState, spec: ServiceSpec) -> Iterator[str]:
     if any(node.volumes is None for node in nodes if node.status.state == "ready"):
         return  # a node has not reported its volumes
     known = {volume.name for node in nodes for volume in node.volumes or ()}
-    for name in external:
-        if name not in known:
-            yield (
-                f"service {spec.name}: external volume {name} does not exist on any node for its "
-                f"tasks: the engine creates an empty one, which 'stack rm' keeps. To create it "
-                f"yourself: 'docker volume create {name}' on the node"
-            )
+    yield from (name for name in external if name not in known)
 
 
 def _is_external(mount: Mount) -> bool:

@@ -16,10 +16,16 @@ from cluster.commands.files import with_references
 from cluster.commands.lookup import find_service
 from cluster.commands.service_names import name_from_id
 from cluster.commands.service_validation import check_references, validate_service_spec
-from cluster.commands.service_warnings import failure_warnings, service_warnings, unapplied_warnings
+from cluster.commands.service_warnings import (
+    failure_warnings,
+    missing_volume_warnings,
+    service_warnings,
+    unapplied_warnings,
+)
 from cluster.commands.stack_revisions import archive_if_empty
 from cluster.commands.storage.storage_warnings import anonymous_warnings, change_warnings
 from cluster.errors import ClusterError, FailedPrecondition, Unimplemented
+from cluster.locality.anonymous import forget_lost_replicas
 from cluster.locality.claims import remember_paths
 from cluster.locality.mount_conflicts import asked_by, other_options
 from cluster.model.ids import NewId, ServiceId
@@ -236,10 +242,11 @@ def with_spec(tx: Transaction, service: Service, spec: ServiceSpec) -> Service:
     """Return the service with another valid spec; an update in progress ends.
 
     The service itself is not stored. But `remember_paths` may write to `tx`, to record the nodes of
-    the paths that the service has used.
+    the paths that the service has used. So may `forget_lost_replicas`.
     """
     if spec != service.spec:
         remember_paths(tx, service, spec)
+        forget_lost_replicas(tx, service, spec.replicas)
     changed = replace(
         service,
         spec=spec,
@@ -284,6 +291,7 @@ def _accepted(
         anonymous = anonymous_warnings(before, state, spec.name)
         unapplied = unapplied_warnings(state, spec)
         warnings = (*failure_warnings(spec), *unapplied, *warnings, *anonymous, *changed)
+        warnings = (*warnings, *missing_volume_warnings(state, [spec]))
         warnings = (*warnings, *_skipped_backups(before, spec))
     return Accepted(service_id=service.id, warnings=warnings)
 

@@ -14,6 +14,7 @@ from typing import Final, Generic, TypeVar
 import msgspec
 from msgspec.structs import replace
 
+from cluster.locality.host_names import naming_of
 from cluster.model.ids import ConfigId, NodeId, SecretId, ServiceId, TaskId
 from cluster.model.meta import Meta
 from cluster.model.network_view import NodeView
@@ -217,8 +218,8 @@ def _for_node(state: ClusterState, task: Task) -> Task:
     """Return a task as its node gets it.
 
     A one-off task loses its login. A service that ``stack`` has deployed gets `KEEPS_LABEL`, with
-    which the node keeps the data of its anonymous volumes. A stop timeout is sent only together
-    with the order to stop.
+    which the node keeps the data of its anonymous volumes and the host names of its replicas. A
+    stop timeout is sent only together with the order to stop.
     """
     if task.one_off:  # nodes store tasks, which must not hold a login
         one_off = OneOff(is_sole_writer=task.one_off.is_sole_writer, name=task.one_off.name)
@@ -227,6 +228,7 @@ def _for_node(state: ClusterState, task: Task) -> Task:
         task = replace(task, stop_timeout=task.valid_stop_timeout)
     if is_deployed_by_stack(state, task.service_name, task.service_labels):
         task = replace(task, service_labels={**task.service_labels, KEEPS_LABEL: "true"})
+        task = replace(task, naming=naming_of(state, task))
     return task
 
 

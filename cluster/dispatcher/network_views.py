@@ -21,6 +21,7 @@ from typing import Final, Literal, NamedTuple, TypeVar
 from msgspec.structs import replace
 
 from cluster.allocator.service_networks import ingress_network, is_in_ipv6_network
+from cluster.dispatcher.compose_names import as_under_compose
 from cluster.model.attachment import Attachment
 from cluster.model.encryption import encryption_port
 from cluster.model.endpoint import NetworkAttachment
@@ -49,6 +50,7 @@ from cluster.model.stack import stack_of
 from cluster.model.task import Stay, Task
 from cluster.model.task_state import TaskState
 from cluster.store.change import Change
+from cluster.store.deployed_services import changed_owners, is_deployed_by_stack
 from cluster.store.proxy import proxy_service
 from cluster.store.state import ClusterState, carried_key
 from stack.engine_api.extensions import (
@@ -149,6 +151,8 @@ class NetworkViews:
                     changed_nodes.add(node.id)
                 case _:
                     pass
+        for owned in filter(None, map(state.service_by_name, changed_owners(before, state))):
+            tasks.update((task.id, task.node_id) for task in state.tasks_of_service(owned.id))
         changed_tasks = (state.task(task_id) or before.task(task_id) for task_id in tasks)
         networks |= self._update_removed(changed_tasks)
         for task_id, node_id in tasks.items():
@@ -477,11 +481,21 @@ def _endpoints_of(state: ClusterState, task: Task) -> dict[NetworkId, TaskEndpoi
     endpoints = {}
     for attachment in task.networks:
         endpoint = _endpoint(state, task, attachment, index) if index else None
+        if endpoint is not None and _is_of_compose(state, task, attachment.network_id):
+            endpoint = as_under_compose(endpoint, task)
         if has_ports:
             endpoint = _with_ipv6(state, task, attachment.network_id, endpoint)
             endpoint = _standing_in(state, task, attachment.network_id, endpoint)
         endpoints[attachment.network_id] = endpoint
     return endpoints
+
+
+def _is_of_compose(state: ClusterState, task: Task, network_id: NetworkId) -> bool:
+    """Whether a task belongs to a deployed compose file, and a network is one of its own."""
+    if task.one_off or not is_deployed_by_stack(state, task.service_name, task.service_labels):
+        return False
+    network = state.network(network_id)
+    return network is not None and not network.spec.ingress
 
 
 def _endpoint(
@@ -502,7 +516,7 @@ def _endpoint(
         address6=named_by(task.spec, network.spec.name) if network is not None else "",
         node_index=node_index,
         service_id=task.service_id,
-        hostnames=_hostnames(task) if shown != "starting" else (),
+        hostnames=_hostnames(task) if shown != "starting" or task.status.awaits_health else (),
         state=shown,
         has_resolvers=_has_resolvers(task),
     )

@@ -11,7 +11,7 @@ from msgspec.structs import replace
 
 from cluster.errors import InvalidArgument
 from cluster.model.attachment import PlainEndpoint
-from cluster.model.task import Task, TaskStatus
+from cluster.model.task import Task, TaskStatus, UnsafeDatabase
 from cluster.rpc.messages import SessionRequest
 
 LARGEST_DESCRIPTION_BYTES: Final = 256 * 1024
@@ -53,8 +53,17 @@ def truncated_status(status: TaskStatus, task: Task) -> TaskStatus:
         message=status.message[:_LONGEST_TEXT],
         error=status.error[:_LONGEST_TEXT],
         warnings=tuple(one[:_LONGEST_WARNING] for one in status.warnings[:_MOST_WARNINGS]),
+        unsafe_databases=tuple(map(_truncated_database, status.unsafe_databases[:_MOST_WARNINGS])),
         container=container,
         ports=tuple(replace(port, name="") for port in status.ports[: len(published)]),
+    )
+
+
+def _truncated_database(database: UnsafeDatabase) -> UnsafeDatabase:
+    return UnsafeDatabase(
+        volume=database.volume[:_LONGEST_NAME],
+        problem=database.problem[:_LONGEST_WARNING],
+        remedy=database.remedy[:_LONGEST_WARNING],
     )
 
 

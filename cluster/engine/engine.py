@@ -12,7 +12,7 @@ import io
 import posixpath
 import tarfile
 from collections.abc import AsyncGenerator, AsyncIterator, Awaitable, Callable, Mapping, Sequence
-from contextlib import AsyncExitStack, asynccontextmanager
+from contextlib import AbstractAsyncContextManager, AsyncExitStack, asynccontextmanager
 from datetime import datetime
 from http import HTTPStatus
 from pathlib import Path
@@ -246,6 +246,22 @@ class Engine:
                 return first, data[first.offset_data : first.offset_data + first.size]
             path = posixpath.join(posixpath.dirname(path), first.linkname)
         return None
+
+    async def add_to_layer(self, container_id: str, entry: tarfile.TarInfo) -> None:
+        """Create a link or an empty file in a container's own layer."""
+        packed = io.BytesIO()
+        with tarfile.open(fileobj=packed, mode="w") as archive:
+            archive.addfile(entry)
+        await self._sdk.call(lambda sdk: sdk.put_archive(container_id, "/", packed.getvalue()))
+
+    async def changed_paths(self, container_id: str) -> set[str]:
+        """Return the paths at which a container's own layer differs from its image."""
+        changes = await self._sdk.call(lambda sdk: sdk.diff(container_id))
+        return {change["Path"] for change in changes or ()}
+
+    def export(self, container_id: str) -> AbstractAsyncContextManager[AsyncIterator[bytes]]:
+        """Open a tar archive of a container's files, without those of its mounts."""
+        return self._client.chunks("GET", f"/containers/{container_id}/export")
 
     async def remove(self, container: str) -> None:
         """Remove a container, running or not, and its anonymous volumes."""

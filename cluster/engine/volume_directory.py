@@ -21,6 +21,7 @@ from typing import Any, Final
 
 from cluster.errors import FailedPrecondition
 from cluster.system.durable_files import closing_descriptor
+from stack.engine_api.sqlite_files import LOG_SUFFIXES
 
 _ORIGINAL: Final = ".stackyard-original"
 """Beside the data: a directory with one link, which has the copy's name and leads to the file."""
@@ -151,11 +152,23 @@ def _locked_original(top: Path) -> Iterator[Path | None]:
 
 
 def _copy(link: Path, top: Path) -> None:
-    """Copy the original with owner, mode and times; if it is gone, the last copy stays."""
+    """Copy the original, with its logs if it is a database; if it is gone, the last copy stays."""
     if not link.is_file():
         return
+    _copy_one(link, top, link.name)
+    for suffix in LOG_SUFFIXES:
+        log = Path(f"{link.resolve()}{suffix}")
+        if log.is_file() and not log.is_symlink():
+            _copy_one(log, top, link.name + suffix)
+        else:
+            (top / (link.name + suffix)).unlink(missing_ok=True)
+    _write_out(top)
+
+
+def _copy_one(source: Path, top: Path, name: str) -> None:
+    """Copy a file into a volume with its owner, mode and times."""
     new = top.with_name(_COPY)
-    with link.open("rb") as original, new.open("wb") as copy:
+    with source.open("rb") as original, new.open("wb") as copy:
         status = os.fstat(original.fileno())
         shutil.copyfileobj(original, copy)
         copy.flush()
@@ -163,8 +176,7 @@ def _copy(link: Path, top: Path) -> None:
         os.fchmod(copy.fileno(), stat.S_IMODE(status.st_mode))
         os.utime(copy.fileno(), ns=(status.st_atime_ns, status.st_mtime_ns))
         os.fsync(copy.fileno())
-    new.rename(top / link.name)
-    _write_out(top)
+    new.rename(top / name)
 
 
 def _forget(link: Path) -> None:

@@ -22,7 +22,8 @@ what this node forbids (`node_policy`) and the volumes that it has (`node_volume
 configs are written to memory (`task_files`), and the image is pulled if necessary (`task_images`).
 Then it waits for containers whose volumes the task takes over (`former_writers`).
 `start` first makes the volumes ready that stand for paths of the project (`volume_fills`), and
-those that keep the slot's anonymous data (`slot_volumes`).
+those that keep the slot's anonymous data (`slot_volumes`). It records the container's host name
+with the data (`replica_names`), and links SQLite files (`mounted_databases`).
 
 This module matches text of the Docker Engine.
 """
@@ -31,6 +32,7 @@ from __future__ import annotations
 
 import asyncio
 import contextlib
+import functools
 from collections.abc import Awaitable, Callable
 from typing import Any
 
@@ -49,8 +51,10 @@ from cluster.executor.hooks import (
     last_lines,
     shown_lines,
 )
+from cluster.executor.host_names.replica_names import keep_host_name, with_host_name
 from cluster.executor.images.task_images import Images, has_same_registry, image_user
 from cluster.executor.initialisation import has_empty_storage, runs_init_scripts
+from cluster.executor.listening_sockets import unreached_ports
 from cluster.executor.log_files import EngineLogging, limit_log
 from cluster.executor.mounts.mounted_files import TaskSource, mounted_files
 from cluster.executor.mounts.read_only_paths import give_private_files, write_files
@@ -69,6 +73,7 @@ from cluster.executor.payloads.network_payload import JoinedNetwork, further_end
 from cluster.executor.payloads.node_policy import check_policy
 from cluster.executor.payloads.template_context import TemplateContext
 from cluster.executor.slots.slot_volumes import SlotVolumes
+from cluster.executor.sqlite.mounted_databases import MountedDatabases
 from cluster.executor.task_computations import TaskComputations
 from cluster.executor.volumes.former_writers import check_former_writers
 from cluster.executor.volumes.node_volumes import check_volumes
@@ -82,11 +87,11 @@ from cluster.model.observed_container import ObservedContainer
 from cluster.model.port_guard import ContainerGuards
 from cluster.model.registry_login import RegistryAuth
 from cluster.model.stack import stack_of
-from cluster.model.task import StopTimeout, Task
+from cluster.model.task import StopTimeout, Task, UnsafeDatabase
 from cluster.model.units import SECOND_NS
 from cluster.runtime.extension_point import ExtensionPoint
 from cluster.runtime.log import log
-from cluster.runtime.task_group import wait_at_most
+from cluster.runtime.task_group import unavailable_after, wait_at_most
 from cluster.system.engine_files import read_engine_resolver
 from stack.engine_api.anonymous_volumes import keeps_anonymous
 from stack.engine_api.docker_phrases import NO_BIND_SOURCE, NO_SUCH_IMAGE
@@ -100,6 +105,9 @@ _WITHOUT_FILES = frozenset({"ended", "removed"})  # phases in which files have n
 _STARTED = frozenset({"running", "ended"})
 KILL_GRACE_S = 10.0  # from SIGKILL until the engine must have reported the end
 
+MOUNTS_TIMEOUT_S = 60.0
+"""A mounted path may be on a file server that is gone, which must not keep a task from stopping."""
+
 
 class NodeParts(msgspec.Struct, kw_only=True):
     """What the containers of tasks need of their node; a feature may provide `hooks`."""
@@ -112,6 +120,7 @@ class NodeParts(msgspec.Struct, kw_only=True):
     files: TaskFiles
     fills: VolumeFills
     slots: SlotVolumes
+    databases: MountedDatabases
     forbidden: frozenset[str]
     compared_since_s: float  # see `node_volumes`
     networks: NetworkSource
@@ -144,13 +153,16 @@ class ContainerController:
         self._monitor = node.monitor
         self._files = node.files
         self._container_changed = asyncio.Event()
-        self.unapplied: dict[str, str] = {}  # see `VolumeFills.make_ready`
+        self.unapplied: dict[str, str] = {}  # the advice for each warning
         self._steps: dict[int, ContainerController] = {}
         self._stop_timeout = task.stop_timeout
         self._grace_limit: asyncio.Timeout | None = None  # while the container has time to stop
+        self._may_have_databases = True
         self._checks_early = False  # needs a look at the storage before the container starts
         # Whether the container may have the slot's newest data in the engine's anonymous volumes.
         self._may_hand_over = self.task.is_wanted or not self.task.status.state.is_terminal
+        if self._may_hand_over:
+            node.databases.follow(task)
         self._monitor.listen(self.task.id, self._on_container_change)
 
     @property
@@ -197,6 +209,14 @@ class ContainerController:
             self._discard_files()
         elif self._runs():
             self._node.fills.follow(self.task, self._node.source)
+            if self.task.is_wanted:
+                await self._keep_running_name()
+
+    async def _keep_running_name(self) -> None:
+        with log.warning_on(ClusterError, event="cannot record a host name", task=self.task.id):
+            async with unavailable_after(MOUNTS_TIMEOUT_S, "its storage does not respond"):
+                node = await self._node.describe()
+                await keep_host_name(self._engine, self.task, node, self._id())
 
     async def prepare(self) -> None:
         if not self._exists():
@@ -279,7 +299,7 @@ class ContainerController:
             version = self.task.spec_version
             await self._node.images.refresh(image, self._login(), user, version)
         try:
-            container_id = await self._create(payload, api_version)
+            await self._create(payload, api_version)
         except NotFound as error:
             if "image" not in str(error).lower():
                 raise
@@ -289,8 +309,7 @@ class ContainerController:
                     "allow pulling)"
                 ) from error
             payload["Image"] = await self._node.images.pull(image, self._login())
-            container_id = await self._create(payload, api_version)
-        self._monitor.record_created(self.task.id, container_id)
+            await self._create(payload, api_version)
 
     async def _is_on_managers(self, image: str) -> bool:
         """Whether the image was pushed to the managers; ``pull_policy`` allows fetching those."""
@@ -378,6 +397,14 @@ class ContainerController:
                 return has_ended or await asyncio.to_thread(runs_init_scripts, inspected)
         return False
 
+    async def look_at_ports(self) -> None:
+        pid = self.container.pid if self.container is not None else 0
+        for attachment in self.task.networks:
+            if pid and self._node.networks.is_ingress(attachment.network_id):
+                look = functools.partial(unreached_ports, self.task, pid, attachment.address)
+                with contextlib.suppress(OSError):  # it has just ended
+                    self.unapplied |= await asyncio.to_thread(look)
+
     async def wait_end(self) -> None:
         """Wait until the container does not run."""
         while self._runs():
@@ -413,9 +440,12 @@ class ContainerController:
         if self._checks_early and self.task.spec.container.mounts:
             inspected = await self._engine.inspect(container_id)
             self._checks_early = not await asyncio.to_thread(has_empty_storage, inspected)
+        await self.rescue_databases()
         self.unapplied = await self._node.fills.make_ready(
             self.task, TemplateContext(self.task, node), container_id, self._node.source
         )
+        await self._node.databases.link(self.task, container_id)
+        await keep_host_name(self._engine, self.task, node, container_id)
         await self._node.hooks.value.arm(self.task, container_id)
         try:
             await self._engine.start(container_id)
@@ -426,6 +456,19 @@ class ContainerController:
             with contextlib.suppress(ClusterError):  # the engine may have set an exit code
                 await self._monitor.refresh(self.task.id, container_id)
             raise
+
+    async def unsafe_databases(self) -> tuple[UnsafeDatabase, ...] | None:
+        if not self._may_have_databases:
+            return None
+        found = None
+        with contextlib.suppress(TimeoutError):  # each further look would block another thread
+            async with asyncio.timeout(MOUNTS_TIMEOUT_S):
+                found = await self._node.databases.unsafe(self.task, self._id())
+        self._may_have_databases = found is not None
+        return found
+
+    async def rescue_databases(self) -> None:
+        await self._node.databases.rescue(self.task)
 
     async def take_back(self) -> None:
         with log.warning_on(ClusterError, event="cannot take files back", task=self.task.id):
@@ -440,6 +483,8 @@ class ContainerController:
         container = self.container
         if container is None or container.phase != "running":
             return
+        with contextlib.suppress(ClusterError):  # only a running container shows what to rescue
+            await self.unsafe_databases()
         await self._signal(container.stop_signal or DEFAULT_STOP_SIGNAL)
         await self._wait_for_grace_period()
         if self._runs():
@@ -477,6 +522,7 @@ class ContainerController:
         for number in self.task.steps:
             await self._step(number).remove()
         await self._node.slots.release(self.task)
+        await self.rescue_databases()
         if self._exists():
             await remove_container(self._engine, self._id())
         self._monitor.record_removed(self.task.id)
@@ -488,6 +534,7 @@ class ContainerController:
             step.close()
         self._discard_files()
         self._node.hooks.value.forget(lambda one: one == self.task.id)
+        self._node.databases.forget(self.task)
         self._monitor.forget(self.task.id, self._on_container_change)
 
     def _step(self, number: int) -> ContainerController:
@@ -537,11 +584,14 @@ class ContainerController:
             raise NotFound("the container is gone")
         return container.container_id
 
-    async def _create(self, payload: dict[str, Any], api_version: ApiVersion) -> str:
+    async def _create(self, payload: dict[str, Any], api_version: ApiVersion) -> None:
+        node = await self._node.describe()
         payload = await self._node.slots.mounted(self.task, payload)
+        payload = await self._node.databases.mounted(self.task, self._node.source, payload)
+        payload = await with_host_name(self._engine, self.task, node, payload)
         container_id = await self._create_named(payload, api_version)
         await self._node.slots.note_made(self.task, payload)
-        return container_id
+        self._monitor.record_created(self.task.id, container_id, payload.get("Hostname", ""))
 
     async def _create_named(self, payload: dict[str, Any], api_version: ApiVersion) -> str:
         """Create the container. If the task already has one of that name, return its ID."""

@@ -85,11 +85,12 @@ class ContainerMonitor:
         """Tasks that have a container on this engine."""
         return tuple(key for key, found in self._containers.items() if found.phase != "removed")
 
-    def record_created(self, task_id: TaskId, container_id: str) -> None:
-        """Add a container that this node has just created."""
+    def record_created(self, task_id: TaskId, container_id: str, hostname: str = "") -> None:
+        """Add a container that this node has just created, with the host name that it was given."""
         known = self._containers.get(task_id)
         if known is None or known.container_id != container_id:
-            self._put(task_id, ObservedContainer(container_id=container_id))
+            known = ObservedContainer(container_id=container_id)
+        self._put(task_id, replace(known, hostname=known.hostname or hostname))
 
     def record_removed(self, task_id: TaskId) -> None:
         """Drop a container that this node has just removed."""

@@ -32,6 +32,7 @@ from cluster.executor.mounts.volume_fills import VolumeFills
 from cluster.executor.node_description import node_description
 from cluster.executor.payloads.create_payload import CLUSTER_LABEL
 from cluster.executor.slots.slot_volumes import SlotVolumes
+from cluster.executor.sqlite.mounted_databases import MountedDatabases
 from cluster.executor.volumes.node_volumes import compared_since_s
 from cluster.executor.volumes.volume_hooks import VolumeHooks
 from cluster.model.container_request import FEATURE as CONTAINERS
@@ -98,6 +99,7 @@ class DockerExecutor:
         self._files = TaskFiles(files_dir)
         self._monitor = ContainerMonitor(engine, cluster_id)
         self._pulled = PulledImages(state_dir)
+        fills = VolumeFills(engine, self._files, cluster_id)
         self.parts = NodeParts(
             cluster_id=cluster_id,
             engine=engine,
@@ -105,7 +107,8 @@ class DockerExecutor:
             images=Images(engine, self._pulled, directories=lambda: self.directories),
             source=source,
             files=self._files,
-            fills=VolumeFills(engine, self._files, cluster_id),
+            fills=fills,
+            databases=MountedDatabases(engine, fills),
             slots=SlotVolumes(engine, cluster_id),
             forbidden=forbidden,
             compared_since_s=compared_since_s(state_dir),

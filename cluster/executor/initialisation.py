@@ -7,19 +7,15 @@ loopback. So a container that exposes a TCP port is ready when it listens on ano
 All functions block.
 """
 
-import ipaddress
 import os
 import re
-import struct
-from collections.abc import Iterator
 from datetime import datetime
 from pathlib import Path
 from typing import Final
 
+from cluster.executor.listening_sockets import listening_sockets
 from cluster.model.spec_struct import Json
 
-_LISTENING: Final = "0A"  # the state of a socket in /proc/net/tcp
-_WORD_DIGITS: Final = 8  # addresses there consist of 32-bit words in this host's byte order
 _NOT_FOR_DATA: Final = re.compile(r"(/var)?/(tmp|run|log|cache|dev)(/|$)")
 _SCRIPTS: Final = "root/docker-entrypoint-initdb.d"
 _ENTRYPOINT: Final = re.compile(rb"(/usr)?(/bin/)?(ba)?sh\0[^\0]{0,99}-entrypoint")
@@ -52,9 +48,10 @@ def is_not_listening(inspected: Json) -> bool:
     if not exposed or not inspected["State"]["Running"]:
         return False
     try:
-        listening = set(_open_ports(Path(f"/proc/{inspected['State']['Pid']}/net")))
+        sockets = listening_sockets(inspected["State"]["Pid"])
     except OSError:  # it has just ended
         return False
+    listening = {str(one.port) for one in sockets if not one.address.is_loopback}
     is_on_host = inspected["HostConfig"].get("NetworkMode") == "host"
     return not (listening & exposed if is_on_host else listening)
 
@@ -76,25 +73,3 @@ def _is_empty(mount: Json, created_s: float) -> bool:
             return all(one.name.startswith((".", "lost+found")) for one in entries)
     except OSError as error:
         return not isinstance(error, NotADirectoryError)
-
-
-def _open_ports(tables: Path) -> Iterator[str]:
-    """Yield the TCP ports of a network namespace that listen beyond loopback; see proc_net(5)."""
-    names = ("tcp", "tcp6") if (tables / "tcp6").exists() else ("tcp",)
-    for name in names:
-        for line in (tables / name).read_text().splitlines():
-            _, local, _, state, *_ = line.split()
-            if state == _LISTENING:
-                address, port = local.split(":")
-                if not _is_loopback(address):
-                    yield str(int(port, 16))
-
-
-def _is_loopback(digits: str) -> bool:
-    """Whether an address in the hexadecimal form of ``/proc/net/tcp`` is one of loopback."""
-    starts = range(0, len(digits), _WORD_DIGITS)
-    words = (int(digits[start : start + _WORD_DIGITS], 16) for start in starts)
-    address = ipaddress.ip_address(b"".join(struct.pack("=I", word) for word in words))
-    if isinstance(address, ipaddress.IPv6Address) and address.ipv4_mapped is not None:
-        return address.ipv4_mapped.is_loopback
-    return address.is_loopback

@@ -16,10 +16,12 @@ from msgspec.structs import replace
 from cluster.locality.left_volumes import LEFT_FORMAT, is_left_on, with_left
 from cluster.locality.paths import has_run
 from cluster.locality.restored import doubt_about, unreported_nodes
+from cluster.locality.storage import storage_map
 from cluster.model.anonymous_volumes import as_anonymous, with_anonymous
 from cluster.model.cluster import Cluster
 from cluster.model.ids import NodeId
 from cluster.model.node import Node
+from cluster.model.service import Service
 from cluster.model.task import Task
 from cluster.model.task_state import TaskState
 from cluster.model.volume import UNWRITTEN, AnonymousVolume, HomeDoubt, NodeVolume, VolumeHome
@@ -60,6 +62,30 @@ def hand_down(tx: Transaction, before: ClusterState) -> None:
             targets = service.anonymous_targets.get(task.slot, ())
             if task.anonymous_targets != targets and not task.status.state.is_terminal:
                 tx.update(replace(task, anonymous_targets=targets))
+
+
+def forget_lost_replicas(tx: Transaction, service: Service, replicas: int) -> None:
+    """Let the replicas that a service gains start empty, if their former volumes' node is gone.
+
+    Those replicas were removed before, so no user expects their data. The service itself is not
+    written: the caller stores its next spec, which renews its `anonymous_targets`.
+    """
+    cluster = tx.state.cluster
+    is_growing = 0 < service.spec.replicas_when_started < replicas
+    if cluster is None or not (is_growing and service.anonymous_targets):
+        return
+    in_use = storage_map(tx.state).slots_of(service)
+    homes = dict(cluster.volume_homes)
+    recorded = dict(cluster.anonymous_volumes)
+    for name, volume in cluster.anonymous_volumes.items():
+        home = homes.get(name)
+        if volume.service != service.spec.name or volume.slot in in_use or home is None:
+            continue
+        if tx.state.node(home.node_id) is None and not home.is_awaited and home.hold is None:
+            del homes[name]
+            del recorded[name]
+    if recorded != cluster.anonymous_volumes:
+        tx.update(replace(cluster, volume_homes=homes, anonymous_volumes=recorded))
 
 
 def has_anonymous(state: ClusterState, service: str) -> bool:

@@ -14,6 +14,7 @@ from typing import Final
 from msgspec.structs import replace
 
 from cluster.locality.homes import has_homes, homes_of
+from cluster.locality.host_names import remember_host_name
 from cluster.locality.paths import (
     has_run,
     has_used,
@@ -87,6 +88,8 @@ def observe(tx: Transaction, task: Task, status: TaskStatus) -> None:
     """Store the status that a node reports of a task, and confirm or take back its claims."""
     observed = task.observed(status)
     tx.update(observed)
+    if status.state.is_terminal:
+        remember_host_name(tx, observed)
     state = tx.state
     cluster = tx.state.cluster
     if cluster is None or has_run(task) or not (has_run(observed) or status.state.is_terminal):

@@ -21,7 +21,7 @@ from typing import NamedTuple
 from cluster.errors import InvalidArgument
 from cluster.locality.place import AllowedNodes, common_place, condition_of
 from cluster.locality.restored import doubt_about
-from cluster.locality.storage import elsewhere_in, uses_of
+from cluster.locality.storage import Use, elsewhere_in, uses_of
 from cluster.model.constraint import node_fits
 from cluster.model.hooks import extensions_of, step_task
 from cluster.model.ids import NodeId, ServiceId
@@ -67,12 +67,17 @@ class VolumePlaces:
 
     def has_one_writer(self, service: Service, slot: int = 1) -> bool:
         """Whether a slot has storage that its old and new tasks must not use at one time."""
-        return any(
-            use.storage.kind == "volume" or (use.is_written and service.follows_storage)
+        return bool(self.exclusive_uses(service, slot))
+
+    def exclusive_uses(self, service: Service, slot: int = 1) -> list[Use]:
+        """Return the mounts because of which a slot `has_one_writer`."""
+        return [
+            use
             for use in uses_of(service, slot)
+            if use.storage.kind == "volume" or (use.is_written and service.follows_storage)
             if use.is_binding and use.storage.kind != "temporary" and not use.is_of_step
             if not use.is_shared and not elsewhere_in(self._state).has(use.storage)
-        )
+        ]
 
     def note(self, task: Task) -> None:
         """Bind the volumes of a task that was just placed to its node."""

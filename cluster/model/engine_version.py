@@ -16,6 +16,9 @@ _KEEPS_INTERNAL_NAMES: Final = (
     ((26, 0, 0), (26, 1, 3)),
 )
 
+_FIRST_THAT_MAPS: Final = (28, 0, 0)
+_FIRST_THAT_MAPS_NO_MORE: Final = (29, 1, 0)
+
 _FIRST_THAT_CRASHES: Final = (29, 0, 0)
 _LAST_THAT_CRASHES: Final = (29, 0, 2)
 
@@ -39,6 +42,12 @@ def keeps_internal_names(version: str) -> bool:
     return parsed is not None and any(
         first <= parsed < after for first, after in _KEEPS_INTERNAL_NAMES
     )
+
+
+def maps_own_address(version: str) -> bool:
+    """Whether ``/etc/hosts`` has an IPv4 address from a plugin as ``::ffff:10.0.1.5``."""
+    parsed = release(version)
+    return parsed is not None and _FIRST_THAT_MAPS <= parsed < _FIRST_THAT_MAPS_NO_MORE
 
 
 def crashes_with_plugins(version: str) -> bool:

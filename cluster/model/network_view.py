@@ -60,8 +60,11 @@ NEIGHBOURS: Final = 16
 """A node always knows this many nodes before it and after it, in the ring of their indexes."""
 
 EndpointState = Literal["starting", "serving", "draining"]
-"""`starting`: has an address, does not resolve yet; `serving`: running and healthy;
+"""`starting`: has an address, and is not healthy yet; `serving`: running and healthy;
 `draining`: will end soon, keeps its connections and gets no new ones."""
+
+SelfLookup = Literal["never", "if alone", "always"]
+"""When a task that looks up its own service gets its own address; alone is the only replica."""
 
 
 class PeerNode(ObjectStruct, frozen=True, kw_only=True, gc=False):
@@ -93,6 +96,9 @@ class TaskEndpoint(ObjectStruct, frozen=True, kw_only=True, gc=False):
     resolve if no service or alias has the name. With `has_resolvers` the container has its own
     resolvers for external names. `address6` is set only if the user has named the IPv6 address,
     and in the ingress network for the tasks that have one.
+
+    With `is_named_early`, a starting task has its own names unless a serving one has them. With
+    `is_fallback`, it gets the connections to its service while no task is serving.
     """
 
     task_id: TaskId
@@ -105,13 +111,16 @@ class TaskEndpoint(ObjectStruct, frozen=True, kw_only=True, gc=False):
     state: EndpointState = "starting"
     has_resolvers: bool = False
     address6: str = ""
+    is_named_early: bool = False
+    is_fallback: bool = False
+    finds_itself: SelfLookup = "never"
 
 
 class ServiceEndpoint(ObjectStruct, frozen=True, kw_only=True, gc=False):
     """A service in a network.
 
     `name` and `aliases` resolve to `vip`. If that is empty (endpoint mode dnsrr), they resolve to
-    the addresses of the serving tasks in turn, as ``tasks.<name>`` always does.
+    the addresses from `backends_in` in turn, as ``tasks.<name>`` always does.
     """
 
     service_id: ServiceId
@@ -148,6 +157,18 @@ class NetworkView(ObjectStruct, frozen=True, kw_only=True, gc=False):
     def has_ipv4(self) -> bool:
         """Whether the network carries IPv4; its members have IPv4 addresses in any case."""
         return self.ipv6 is None or not self.ipv6.is_alone
+
+
+def backends_in(network: NetworkView) -> dict[str, list[str]]:
+    """Return the addresses of the tasks that get new connections, by service ID."""
+    serving: dict[str, list[str]] = {}
+    starting: dict[str, list[str]] = {}
+    for task in network.tasks:
+        if task.state == "serving" and task.service_id:
+            serving.setdefault(task.service_id, []).append(task.address)
+        elif task.is_fallback:
+            starting.setdefault(task.service_id, []).append(task.address)
+    return starting | serving
 
 
 def as_ipv6(network: NetworkView) -> NetworkView:

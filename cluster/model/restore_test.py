@@ -12,6 +12,9 @@ from cluster.model.spec_struct import ObjectStruct
 from cluster.model.task import Task
 from cluster.model.units import Timestamp
 
+CLONE_LABEL: Final = "com.stackyard.clone-of"
+"""On an anonymous volume that takes the place of a named one in a restore test."""
+
 START_TIMEOUT_S: Final = 1800.0
 """How long a container may take to become healthy."""
 

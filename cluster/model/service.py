@@ -302,7 +302,7 @@ class Service(ObjectStruct, frozen=True, kw_only=True, gc=False, tag="service", 
     the commands and the reconciler of schedules, which also counts the iterations of such a
     service; `follows_storage` and `shares_paths` the transaction that stores a spec;
     `anonymous_targets` that transaction and `cluster.locality.anonymous`; `nodes_with_paths` a
-    deployment.
+    deployment; `host_names` that transaction and `cluster.locality.host_names`.
     """
 
     id: ServiceId
@@ -321,6 +321,7 @@ class Service(ObjectStruct, frozen=True, kw_only=True, gc=False, tag="service", 
     shares_paths: bool = False  # its replicas use one volume for each path of the project
     anonymous_targets: Mapping[int, tuple[str, ...]] = {}  # of the volumes with data, by slot
     nodes_with_paths: tuple[NodeId, ...] = ()  # that had its absolute paths, if not all nodes did
+    host_names: Mapping[str, str] = {}  # that replicas have inherited, by `Task.place`
 
     @property
     def lasting_spec(self) -> ServiceSpec:

@@ -41,6 +41,17 @@ class ContainerStatus(ObjectStruct, frozen=True, kw_only=True, gc=False):
     hostname: str = ""
 
 
+class UnsafeDatabase(ObjectStruct, frozen=True, kw_only=True, gc=False):
+    """A mounted SQLite file whose log is not kept with it; `volume` is "" for a host's file."""
+
+    volume: str = ""
+    problem: str = ""
+    remedy: str = ""
+
+    def __str__(self) -> str:
+        return f"{self.problem}: {self.remedy}"
+
+
 class TaskStatus(ObjectStruct, frozen=True, kw_only=True, gc=False):
     """The last observed status of a task; `task_state.TRANSITIONS` names the writers."""
 
@@ -53,8 +64,11 @@ class TaskStatus(ObjectStruct, frozen=True, kw_only=True, gc=False):
     is_unhealthy: bool = False  # its health check failed; it is being stopped
     is_unconfirmed: bool = False  # an early health check has passed, but none of the engine's
     head_start_ns: int = 0  # from the early check until the engine's passed
+    awaits_dump: bool = False  # it is starting, and its data is still to be read from a dump
+    awaits_health: bool = False  # it is starting, and its container runs with all its data
     hooks_done: int = 0  # of `Task.steps` and then `post_start`, those that have succeeded
     warnings: tuple[str, ...] = ()  # of its node, such as an edited file that was not applied
+    unsafe_databases: tuple[UnsafeDatabase, ...] = ()  # while its container runs
 
 
 class Stay(ObjectStruct, frozen=True, kw_only=True, gc=False):
@@ -87,6 +101,14 @@ class OneOff(ObjectStruct, frozen=True, kw_only=True, gc=False):
     has_service: bool = False  # that service was deployed when the task was created
     name: str = ""  # of the task and its container, if the user has chosen one
     stands_in_for: ServiceId = ServiceId("")  # the stopped service whose published ports it serves
+
+
+class Naming(ObjectStruct, frozen=True, kw_only=True, gc=False):
+    """What the leader knows about a replica's host name; see `cluster.locality.host_names`."""
+
+    last_name: str = ""
+    own_targets: tuple[str, ...] = ()  # of the mounts for data that no other service has
+    is_only_replica: bool = False
 
 
 class Task(ObjectStruct, frozen=True, kw_only=True, gc=False, tag="task", tag_field="kind"):
@@ -127,6 +149,7 @@ class Task(ObjectStruct, frozen=True, kw_only=True, gc=False, tag="task", tag_fi
     one_off: OneOff | None = None
     anonymous_targets: tuple[str, ...] = ()  # where its slot has data in anonymous volumes
     stop_timeout: StopTimeout | None = None
+    naming: Naming | None = None  # only in a task that is sent to its node
 
     @property
     def is_of_job(self) -> bool:

@@ -131,6 +131,8 @@ def _is_under_way(state: ClusterState, task: Task) -> bool:
     service = state.service(task.service_id) if task.status.state is TaskState.NEW else None
     if service and dependencies_of(service.spec.labels):
         return False  # with its first task a service no longer waits
+    if task.status.awaits_health and _dependents(state, task.service_name):
+        return False
     return task.status.state in _TRANSIENT and not (task.status.error or is_to_go)
 
 

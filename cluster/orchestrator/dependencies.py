@@ -3,7 +3,8 @@
 The conditions are those of the Compose Specification, which defines neither updates nor several
 tasks:
 
-    service_started                 a task of the dependency's current spec runs, or has run
+    service_started                 a task of the dependency's current spec runs, or has run; if it
+                                    may need the dependent, it need not be healthy yet
     service_healthy                 all its tasks run (with a health check: are healthy) with its
                                     current spec, and no update of it is in progress
     service_completed_successfully  all its tasks of the current spec have completed; for a job,
@@ -23,6 +24,7 @@ from graphlib import CycleError, TopologicalSorter
 from msgspec.structs import replace
 
 from cluster.model.ids import NewId, ServiceId, TaskId
+from cluster.model.named_hosts import hosts_with_ports, names_of
 from cluster.model.service import ReplicatedMode, Service, ServiceMode
 from cluster.model.task import Task
 from cluster.model.task_state import TaskState
@@ -53,7 +55,7 @@ def unmet_dependencies(state: ClusterState, service: Service) -> list[str]:
     return [
         f"{name} {_PHRASES[dependency.condition]}"
         for name, dependency in dependencies.items()
-        if not _is_satisfied(state, name, dependency)
+        if not _is_satisfied(state, service, name, dependency)
     ]
 
 
@@ -153,7 +155,9 @@ def _has_started(state: ClusterState, service: Service) -> bool:
     return any(task.is_active or task.spec_version == service.spec_version for task in present)
 
 
-def _is_satisfied(state: ClusterState, name: str, dependency: Dependency) -> bool:
+def _is_satisfied(
+    state: ClusterState, dependent: Service, name: str, dependency: Dependency
+) -> bool:
     service = state.service_by_name(name)
     if service is None:
         return not dependency.required
@@ -162,7 +166,25 @@ def _is_satisfied(state: ClusterState, name: str, dependency: Dependency) -> boo
     tasks = present_tasks(state, service)
     if _is_met(service, tasks, dependency.condition):
         return True
+    if dependency.condition == "service_started" and _may_need(service, tasks, dependent):
+        return True
     return not dependency.required and bool(tasks) and not any(t.is_active for t in tasks)
+
+
+def _may_need(service: Service, tasks: list[Task], dependent: Service) -> bool:
+    """Whether a service has started, and may not become healthy without one that depends on it.
+
+    That is so for the members of a replicated database. They name each other, or run the same
+    command of the same image.
+    """
+    if not any(task.is_wanted and task.status.awaits_health for task in tasks):
+        return False
+    own = service.spec.task_template.container
+    other = dependent.spec.task_template.container
+    if (own.image, own.command, own.args) == (other.image, other.command, other.args) and own.args:
+        return True
+    names = names_of(dependent.spec.name, dependent.spec.task_template)
+    return not hosts_with_ports(service.spec.task_template).isdisjoint(names)
 
 
 def _is_met(service: Service, tasks: list[Task], condition: Condition) -> bool:

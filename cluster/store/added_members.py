@@ -94,14 +94,19 @@ PASSED_OVER: Final = frozenset(
         "Saved.shrunk_at",
         "Service.anonymous_targets",
         "Service.follows_storage",  # without it, a service is placed as that manager would
-        "Service.nodes_with_paths",  # the same
+        "Service.host_names",  # the replica's data and its next task have the name too
+        "Service.nodes_with_paths",  # as `follows_storage`
         "Service.shares_paths",  # the same
         "Task.anonymous_targets",
+        "Task.naming",  # managers never store it
         "Task.one_off",  # without it, the task is stopped like that of a removed service
         "Task.stay",  # without it, a task of a removed service is stopped at once
         "Task.stop_timeout",  # it is refused while a manager would drop it
+        "TaskStatus.awaits_dump",
+        "TaskStatus.awaits_health",
         "TaskStatus.head_start_ns",
         "TaskStatus.is_unconfirmed",
+        "TaskStatus.unsafe_databases",
         "TaskStatus.warnings",
         "UpdateStatus.unreported_error",  # without it, the doctor does not warn of the rollback
         "VolumeHome.content",

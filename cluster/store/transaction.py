@@ -42,6 +42,7 @@ from cluster.model.anonymous_volumes import with_anonymous
 from cluster.model.attachment import Attachment
 from cluster.model.audit import AuditEntry
 from cluster.model.cluster import Cluster
+from cluster.model.host_names import with_migrated_names
 from cluster.model.meta import Meta
 from cluster.model.network import Network
 from cluster.model.secrets_configs import Config, Secret
@@ -161,7 +162,7 @@ class Transaction:
         if (cluster := self.state.cluster) is not None:
             service = with_anonymous(service, cluster.anonymous_volumes)
         return replace(
-            service,
+            with_migrated_names(service),
             follows_storage=bool(all_mounts(service.spec.task_template)),
             shares_paths=may_share_paths(service.spec, self.state.service(service.id)),
         )

@@ -71,7 +71,7 @@ def _image_latest(project: Project) -> Found:
     Severity.WARNING,
     "Images that are not pulled",
     "A new node has no images.",
-    "remove pull_policy, or use always",
+    "use pull_policy: missing",
 )
 def _pull_policy(service: ServicePart) -> FoundInService:
     policy = service.text("pull_policy")
@@ -79,8 +79,6 @@ def _pull_policy(service: ServicePart) -> FoundInService:
         return
     if policy == "never":
         yield "pull_policy", "the image must be loaded on every node manually"
-    elif policy not in {"", "always", "missing", "if_not_present"}:
-        yield "pull_policy", f"{policy} is treated as missing"
 
 
 @RULES.add(
@@ -167,7 +165,7 @@ def _endless_run(service: ServicePart) -> FoundInService:
     Severity.WARNING,
     "Same host name for several tasks",
     "Programs that look up their peers by host name find only themselves.",
-    "use a template: hostname: 'web-{{.Task.Slot}}'",
+    "unless the program files its data under that name, use hostname: 'web-{{.Task.Slot}}'",
 )
 def _hostname(service: ServicePart) -> FoundInService:
     name = service.text("hostname")
@@ -182,12 +180,13 @@ def _hostname(service: ServicePart) -> FoundInService:
     "Docker Engine resolves the host names of its own containers before the cluster does. "
     "Containers on the same node get the address of one task instead of the service's, and "
     "keep it after the next update.",
-    "remove hostname: the service's name resolves in its networks anyway",
-    in_deploy=lambda service: service.is_many,  # with one task it works as in Compose
+    "unless the program files its data under that name, use hostname: 'web-{{.Task.Slot}}'",
+    in_deploy=True,
 )
 def _hostname_of_service(service: ServicePart) -> FoundInService:
     name = service.text("hostname")
-    if name.lower() == service.name.lower():
+    # With one task it works as in Compose, and it is how users protect the data of RabbitMQ.
+    if service.is_many and name.lower() == service.name.lower():
         text = f"on nodes with a task of {service.name} this name resolves to that task only"
         yield "hostname", text
 

@@ -4,6 +4,7 @@ Compose has one container for each replica, and no history. So a task that has b
 state here, and a service that ``stack stop`` has stopped counts as exited.
 """
 
+import re
 from collections.abc import Collection, Iterable, Iterator
 from typing import Final
 
@@ -17,6 +18,10 @@ STATES: Final = ("created", "dead", "exited", "paused", "removing", "restarting"
 ALIVE: Final = ("restarting", "running")
 """The states that Compose lists without --all."""
 
+_COMPOSE_FIELD: Final = re.compile(r"\.(Project|Service|State|Health|ExitCode)\b")
+_HEALTH: Final = {"starting": "starting", "running": "healthy"}
+"""By the state of a task. One that is unhealthy is replaced, and one without a check is healthy."""
+
 
 def checked_states(states: Collection[str]) -> Collection[str]:
     """Return the values of ``--filter status=`` if all are states of containers."""
@@ -29,6 +34,28 @@ def checked_states(states: Collection[str]) -> Collection[str]:
 def tasks_in(states: Collection[str], tasks: Iterable[Task]) -> list[Task]:
     """Return the tasks that have one of the states and have not been replaced."""
     return [task for task, state in _with_states(tasks) if state in states]
+
+
+def wants_compose_fields(form: str) -> bool:
+    """Whether the template of ``--format`` has a field of `compose_fields`."""
+    return _COMPOSE_FIELD.search(form) is not None
+
+
+def compose_fields(
+    stack: str, services: Iterable[Service], tasks: Iterable[Task]
+) -> dict[str, dict[str, str]]:
+    """Return the fields that Compose has of a container, by the IDs of tasks not yet replaced."""
+    names = {one["ID"]: one["Spec"]["Name"].removeprefix(f"{stack}_") for one in services}
+    return {
+        task["ID"]: {
+            "Project": stack,
+            "Service": names.get(task["ServiceID"], ""),
+            "State": state,
+            "Health": _HEALTH.get(task["Status"]["State"], "") if state == "running" else "",
+            "ExitCode": str((task["Status"].get("ContainerStatus") or {}).get("ExitCode", 0)),
+        }
+        for task, state in _with_states(tasks)
+    }
 
 
 def services_in(

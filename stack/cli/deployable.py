@@ -100,6 +100,7 @@ def _selected(whole: StackSpec, loaded: Loaded) -> StackSpec:
         configs=tuple(one for one in whole.configs if one["Name"] in used),
         first_fills=tuple(one for one in whole.first_fills if one.volume in used),
         take_overs=tuple(one for one in whole.take_overs if one.volume in used),
+        withheld={name: paths for name, paths in whole.withheld.items() if name in used},
         path_table=_table_of_selected(whole, used),
     )
 

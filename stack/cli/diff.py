@@ -18,7 +18,7 @@ from stack.console.preview_options import PreviewChoice, check_named, compared_p
 from stack.console.project import ProjectOptions, load_project, project_options
 from stack.console.stack_or_services import check_new_stack
 from stack.console.terminal import one_line, say, say_json
-from stack.deploy.differences import changes_of, text_lines
+from stack.deploy.differences import changes_of, text_lines, withheld_changes
 from stack.deploy.path_table import check_take_overs
 from stack.deploy.plan import make_plan
 from stack.deploy.plan_file import plan_file
@@ -130,14 +130,18 @@ def show_differences(
         try_steps(client, wanted, steps, prune=prune, logins=images.logins(wanted.services))
     has_changes = bool(wanted.take_overs) or any(change.is_carried_out for change in changes)
     if form == "json":
-        say_json([msgspec.to_builtins(change) for change in changes], indent=2)
+        say_json(msgspec.to_builtins([*changes, *withheld_changes(wanted.withheld)]), indent=2)
     else:
         for change in changes:
             for line in text_lines(change):
                 say(line)
         for one in wanted.take_overs:
             say(f"+ volume {one.volume}: takes over {one.directory}")
-        if not (has_changes or unchangeable):
+        for volume, paths in wanted.withheld.items():
+            say(f"! volume {volume}: these edits are withheld")
+            for path in paths:
+                say(f"    {one_line(path)}")
+        if not (has_changes or unchangeable or wanted.withheld):
             say(f"stack {wanted.name}: no changes")
     if out:
         plan = plan_file(pinned, observed, changes, prune=prune, salt=os.urandom(_SALT_BYTES).hex())

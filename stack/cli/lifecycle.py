@@ -122,7 +122,7 @@ def restart(
         if renew:
             full_names = [one["Name"] for one in specs]
             discard_anonymous(client, full_names, _say, Poller(), waiting.timeout_s)
-        _update_and_wait(client, specs, restart_spec, waiting)
+        _update_and_wait(client, specs, restart_spec, waiting, followers)
 
 
 def _services_of(client: EngineClient, specs: list[Json]) -> list[Service]:
@@ -131,15 +131,17 @@ def _services_of(client: EngineClient, specs: list[Json]) -> list[Service]:
 
 
 def _restarted_with(client: EngineClient, services: list[Service]) -> list[Service]:
-    """Return the other services that the managers restart when one of these has restarted."""
-    names = {one["Spec"]["Name"] for one in services}
-    followers = []
-    for service in client.services():
-        needed = dependencies_of(service["Spec"].get("Labels") or {})
-        follows = any(how.restart for name, how in needed.items() if name in names)
-        if follows and service["Spec"]["Name"] not in names:
-            followers.append(service)
-    return followers
+    """Return the other services that the managers restart after these, or after each other."""
+    restarted = list(services)
+    others = {one["ID"]: one for one in client.services()}
+    for service in services:
+        others.pop(service["ID"], None)
+    for service in restarted:  # the loop also visits the followers that it appends
+        for other in list(others.values()):
+            how = dependencies_of(other["Spec"].get("Labels") or {}).get(service["Spec"]["Name"])
+            if how is not None and how.restart:
+                restarted.append(others.pop(other["ID"]))
+    return restarted[len(services) :]
 
 
 def _chosen(client: EngineClient, names: Sequence[str], *, keeps_data: bool = False) -> list[Json]:
@@ -158,15 +160,29 @@ def _chosen(client: EngineClient, names: Sequence[str], *, keeps_data: bool = Fa
 
 
 def _update_and_wait(
-    client: EngineClient, specs: list[Json], change: Callable[[Json], None], waiting: WaitOptions
+    client: EngineClient,
+    specs: list[Json],
+    change: Callable[[Json], None],
+    waiting: WaitOptions,
+    followers: Sequence[Service] = (),
 ) -> None:
-    """Apply `change` to the spec of each service in turn, and wait until the new tasks run."""
+    """Apply `change` to the spec of each service in turn, and wait for them and their followers."""
     ids = [client.service(one["Name"])["ID"] for one in specs]
-    earlier_failures = list_ended(client, "", ids)
+    awaited = [*ids, *(one["ID"] for one in followers)]
+    earlier_failures = list_ended(client, "", awaited)
     for service_id in ids:
         print_warnings(change_service(client, service_id, change))
-    converge(client, "", ids, earlier_failures, waiting, output_of().show)
+    converge(client, "", awaited, earlier_failures, waiting, output_of().show)
     wait_for_routes(client, specs, waiting.timeout_s, Poller())
+    if any(map(_has_files, specs)):
+        from stack.cli.edited_files import warn_of_edits  # other services do not need it
+
+        warn_of_edits(client, specs)
+
+
+def _has_files(spec: Json) -> bool:
+    container = spec["TaskTemplate"].get("ContainerSpec") or {}
+    return any(container.get(member) for member in ("Secrets", "Configs", "Mounts"))
 
 
 def _say_stopped(name: str) -> None:

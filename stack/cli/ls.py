@@ -5,7 +5,15 @@ from collections import defaultdict
 
 import click
 
-from stack.cli.container_states import ALIVE, STATES, checked_states, services_in, tasks_in
+from stack.cli.container_states import (
+    ALIVE,
+    STATES,
+    checked_states,
+    compose_fields,
+    services_in,
+    tasks_in,
+    wants_compose_fields,
+)
 from stack.cli.filters import SERVICE_KEYS, TASK_KEYS, Wanted, filter_option, of_tasks, within
 from stack.console.command_context import pass_client
 from stack.console.option_groups import default_flag
@@ -160,7 +168,7 @@ def services(client: EngineClient, stack: str, *, wanted: Wanted, listing: Listi
     "--all",
     "with_stopped",
     is_flag=True,
-    help="With --services, also list those that do not run. Tasks are always listed in full.",
+    help="Also list what does not run, with --services, -q SERVICE, or a field such as .Health.",
 )
 @click.option(
     "--services",
@@ -207,6 +215,15 @@ def ps(
         for name in sorted(one["Spec"]["Name"].removeprefix(f"{stack}_") for one in listed):
             say(name)
         return
+    if wants_compose_fields(listing.form):
+        all_services = client.services()
+        present = tasks_in(states or (STATES if with_stopped else ALIVE), tasks)
+        show_tasks(
+            client, present, listing, all_services, compose_fields(stack, all_services, tasks)
+        )
+        return
+    if named and listing.quiet and not (states or with_stopped or "desired-state" in wanted):
+        states = ("running",)  # as scripts for Compose expect of `ps -q SERVICE`
     if states:
         show_tasks(client, tasks_in(states, tasks), listing)
         return

@@ -13,7 +13,7 @@ import functools
 import os
 import time
 import zlib
-from collections.abc import Mapping, Sequence
+from collections.abc import Collection, Mapping, Sequence
 
 import msgspec
 from msgspec.structs import replace
@@ -21,6 +21,7 @@ from msgspec.structs import replace
 from stack.check.refusals import translated
 from stack.compose.loader import Loaded
 from stack.compose.path_choices import PathChoices
+from stack.compose.types import Compose
 from stack.console.project import report
 from stack.console.terminal import one_line, say
 from stack.engine.client import EngineClient
@@ -35,11 +36,11 @@ from stack.project_files.content import Packed
 from stack.project_files.decision import decide
 from stack.project_files.disk import ProjectDisk
 from stack.project_files.facts import Facts, Node, facts_of
-from stack.project_files.layout import Layout
+from stack.project_files.layout import Layout, in_few_lines
 from stack.project_files.mounting import mounted
 from stack.project_files.records import new_records
 from stack.project_files.uses import uses_in
-from stack.translate.object_names import stack_label
+from stack.translate.object_names import scoped, stack_label
 from stack.translate.stack_spec import PathTable, StackSpec, TakeOver
 
 _FORBIDDEN = 403
@@ -73,6 +74,7 @@ def stack_with_paths(
         path_table=_table(layout),
         send_packs=send_packs if layout.packs else None,
         seen_storage=layout.facts.mounted,
+        withheld=layout.withheld,
     )
 
 
@@ -86,7 +88,7 @@ def laid_out(loaded: Loaded, client: EngineClient, *, is_remote: bool = False) -
     if loaded.choices.overwrite and facts.archive_format < 2:
         raise UsageError("--overwrite needs this release on all nodes: run `stack cluster upgrade`")
     disk = ProjectDisk(loaded.directory, loaded.root.mark.file)
-    cluster = _Cluster(client, facts, is_remote=is_remote)
+    cluster = _Cluster(client, loaded.compose, facts, is_remote=is_remote)
     layout = Layout(loaded.compose, loaded.directory, disk, cluster, facts, loaded.choices)
     decide(layout)
     for local, held in layout.volumes():
@@ -118,7 +120,7 @@ def _report(layout: Layout, *, strict: bool) -> None:
     if errors := [str(one) for one in notes if one.level == "error"]:
         raise ComposeError("\n".join(errors))
     report((one.notice for one in notes if one.level == "warning"), strict=strict)
-    for note in (one for one in notes if one.level == "note"):
+    for note in in_few_lines([one for one in notes if one.level == "note"]):
         say(f"note: {one_line(str(note))}", err=True)
 
 
@@ -204,8 +206,11 @@ def _lacks_packs(client: EngineClient, labels: Mapping[str, str]) -> bool:
 class _Cluster:
     """Asks the managers; the methods are described in `stack.project_files.cluster.Cluster`."""
 
-    def __init__(self, client: EngineClient, facts: Facts, *, is_remote: bool) -> None:
+    def __init__(
+        self, client: EngineClient, compose: Compose, facts: Facts, *, is_remote: bool
+    ) -> None:
         self._client = client
+        self._compose = compose
         self._facts = facts
         self._is_not_a_node = is_remote  # a machine that is no node asks only once
         self._own_nodes: dict[str, Node | str] = {}
@@ -239,6 +244,23 @@ class _Cluster:
         if not suits(constraints, inspected):
             return f"constraints keep its services away from {node.name}"
         return ""
+
+    def sent_files(self, path: str) -> Collection[str]:
+        return {name for files in self._archived_files for name in files.get(path, ())}
+
+    @functools.cached_property
+    def _archived_files(self) -> list[Mapping[str, list[str]]]:
+        """The names in each archive of the services that this deployment describes."""
+        stack = self._compose.name
+        described = {scoped(stack, service.name) for service in self._compose.services}
+        specs = (one["Spec"] for one in self._client.services({"label": stack_label(stack)}))
+        containers = (
+            one["TaskTemplate"]["ContainerSpec"] for one in specs if one["Name"] in described
+        )
+        used = {secret["SecretID"] for one in containers for secret in one.get("Secrets") or ()}
+        query = {"filters": {"label": {stack_label(stack): True}}, "files": 1}
+        secrets = self._client.request("GET", "/secrets", query)
+        return [one.get("Files") or {} for one in secrets if one["ID"] in used]
 
     def compare(self, volume: str, path: str, archive: Archive) -> Comparison | None:
         if not self._facts.has_table:

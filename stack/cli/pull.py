@@ -11,6 +11,7 @@ from stack.console.option_groups import choice_option
 from stack.console.project import ProjectOptions, load_project
 from stack.console.terminal import say
 from stack.deploy.image_digests import ResolveImage, image_of
+from stack.deploy.pull_policy import policies_in
 from stack.deploy.stack_reader import read_stack
 from stack.engine.client import EngineClient
 from stack.errors import EngineError, EngineUnreachable, StackError
@@ -55,3 +56,5 @@ def pull(
     for spec in pinned.services:
         say(f"{spec['Name']}: {image_of(spec)}", err=True)
     say("The nodes pull these images when 'stack up -d' deploys them.", err=True)
+    if "missing" in policies_in(wanted).values():
+        say("With pull_policy: missing, 'stack up -d --pull always' takes a newer image.", err=True)

@@ -16,8 +16,9 @@ from stack.console.option_groups import option_group
 from stack.console.project import report
 from stack.console.terminal import say
 from stack.deploy import image_digests
+from stack.deploy.moved_tags import moved_tag_warning
 from stack.deploy.plan import ObservedStack
-from stack.deploy.pull_policy import SPARING, Pull, SparingLookup
+from stack.deploy.pull_policy import SPARING, Pull, SparingLookup, policies_in
 from stack.deploy.step_images import observed_steps, step_specs, with_step_images
 from stack.engine.client import EngineClient
 from stack.engine.payloads import Json
@@ -107,7 +108,7 @@ class StackPinning:
 
     def refresh(self) -> None:
         """Clear the cached digests, as tags may have moved."""
-        self._lookup: image_digests.Lookup | None = None
+        self._lookups: SparingLookup | None = None
         self._local = image_digests.engine_lookup(self._client)
 
     def pinned(self, wanted: StackSpec, observed: ObservedStack) -> StackSpec:
@@ -130,16 +131,22 @@ class StackPinning:
         specs = (*wanted.services, *steps)
         known = {**observed.services, **observed_steps(observed.services.values())}
         with_steps = msgspec.structs.replace(observed, services=known)
-        if self._lookup is None:
-            self._lookup = cache(self._new_lookup(wanted.name, built, with_steps))
+        if self._lookups is None:
+            self._lookups = self._new_lookups(wanted.name, built, with_steps)
+        lookups = self._lookups
+        policies = policies_in(wanted) if choice.pull == "policy" else {}
+        asking = (
+            one for one in specs if image_digests.needs_lookup(one, with_steps, choice.resolve)
+        )
         resolved = image_digests.resolve_images(
             specs,
             with_steps,
             choice.resolve,
             choice.logins(specs),
-            self._lookup,
+            lookups.find if choice.pull in SPARING else lookups.anywhere,
             self._local,
             built,
+            lookups.by_policy(asking, policies, self._client.now_s),
         )
         if resolved.unbuilt and self._supply is not None and not resolved.refused:
             self._supplied = self._supply(resolved.unbuilt)
@@ -158,21 +165,24 @@ class StackPinning:
         number = len(wanted.services)
         services = resolved.services[:number]
         steps = resolved.services[number:]
-        return msgspec.structs.replace(
+        pinned = msgspec.structs.replace(
             wanted, services=tuple(with_step_images(spec, steps) for spec in services)
         )
+        if choice.pull == "policy" and not choice.is_for_run:
+            warning = moved_tag_warning(self._client, wanted, pinned, observed, self._pusher_of)
+            print_warnings({warning} - {"", *self._printed})
+            self._printed.add(warning)
+        return pinned
 
-    def _new_lookup(
+    def _new_lookups(
         self, stack: str, built: Collection[str], observed: ObservedStack
-    ) -> image_digests.Lookup:
+    ) -> SparingLookup:
         choice = self._choice
         lookup = partial(
             image_digests.registry_lookup, self._client, stack, built, is_for_run=choice.is_for_run
         )
-        if choice.pull not in SPARING:
-            return lookup()
-        pushed = lookup(is_pushed=True)
-        return SparingLookup(choice.pull, pushed, lookup(), observed, self._local).find
+        pushed = cache(lookup(is_pushed=True))
+        return SparingLookup(choice.pull, pushed, cache(lookup()), observed, self._local)
 
     def _announce(self, unbuilt: Mapping[str, image_digests.Unbuilt]) -> None:
         """Say which images a deployment would build, or why it could not."""

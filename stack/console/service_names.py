@@ -11,6 +11,7 @@ from typing import Final
 from stack.console.project_choice import command_here, declared_services, project_here
 from stack.engine.client import EngineClient
 from stack.engine.payloads import Service
+from stack.engine_api.docker_phrases import AMBIGUOUS
 from stack.engine_api.well_known import NAMESPACE_LABEL
 from stack.errors import EngineError, NoComposeFile, NotDeployed, NotFound, StackError, UsageError
 
@@ -111,6 +112,8 @@ def _exact_service(client: EngineClient, name: str) -> Service | None:
     except EngineError as error:
         # A deploy token is refused a name without its stack's prefix, and so each short name.
         if error.status in (HTTPStatus.NOT_FOUND, HTTPStatus.FORBIDDEN):
+            return None
+        if AMBIGUOUS in str(error):  # a short name such as "b" begins several IDs
             return None
         raise
     is_exact = name == found["ID"] or (name == found["Spec"]["Name"] and _stack_of(found))

@@ -53,7 +53,7 @@ class ObjectChange(msgspec.Struct, frozen=True, kw_only=True):
     """The change of one object.
 
     `restarts` names the tasks that are replaced and `because` the members that make it necessary.
-    `is_carried_out` is false for what only pruning would remove.
+    `is_carried_out` is false for what only pruning would remove, and for withheld edits.
     """
 
     action: Action
@@ -116,6 +116,15 @@ def changes_of(
             restarts=tuple(_running(step, tasks, node_names)) if because else (),
             because=because,
             is_carried_out=prune or step.action != "remove",
+        )
+
+
+def withheld_changes(withheld: Mapping[str, Iterable[str]]) -> Iterator[ObjectChange]:
+    """Yield a change that is not carried out for each volume with withheld edits."""
+    for volume, paths in withheld.items():
+        fields = tuple(FieldChange(path, None, "withheld") for path in paths)
+        yield ObjectChange(
+            action="keep", kind="volume", name=volume, fields=fields, is_carried_out=False
         )
 
 

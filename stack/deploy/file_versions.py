@@ -53,8 +53,8 @@ def with_versions(wanted: StackSpec, secrets: Files, configs: Files) -> StackSpe
 
     `secrets` and `configs` are those of the cluster that belong to the stack or have a name of it.
     """
-    new_secrets = [_version(request, secrets) for request in wanted.secrets]
-    new_configs = [_version(request, configs) for request in wanted.configs]
+    new_secrets = [_version(request, secrets, wanted) for request in wanted.secrets]
+    new_configs = [_version(request, configs, wanted) for request in wanted.configs]
     names = {
         "Secret": _renamed(wanted.secrets, new_secrets),
         "Config": _renamed(wanted.configs, new_configs),
@@ -106,7 +106,7 @@ def _known_digest(request: Json, files: Files) -> str:
     return ""
 
 
-def _version(request: Json, files: Files) -> Json:
+def _version(request: Json, files: Files, wanted: StackSpec) -> Json:
     """Return a request with the name and labels of the version that has its content.
 
     That is an existing version if `files` has one. Otherwise it is a new one, whose name gets a
@@ -123,7 +123,8 @@ def _version(request: Json, files: Files) -> Json:
         # Prefer the name without a suffix, then the lowest, so that the choice is always the same.
         name = min((item["Spec"]["Name"] for item in same), key=lambda one: (one != base, one))
     elif base in files:
-        name = versioned_name(base, digest)
+        is_for_stackd = bool(wanted.preview_lifetime_s or archived_paths(labels))
+        name = versioned_name(base, digest, wanted.name if is_for_stackd else "")
     else:
         name = base
     if name != base:

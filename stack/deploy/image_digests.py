@@ -105,6 +105,7 @@ def resolve_images(
     lookup: Lookup,
     local: Local,
     built: Mapping[str, Buildable] = {},
+    spared: Mapping[str, LookupResult | None] = {},
 ) -> Resolved:
     """Pin the images of services.
 
@@ -117,12 +118,14 @@ def resolve_images(
         lookup: queries a registry; called in threads.
         local: looks in the manager's engine; called if the registry returns no digest.
         built: the images that the project can build, by their full names.
+        spared: by service name, what takes the place of a lookup. With None, the tag is sent, and
+            a running service keeps its digest.
     """
     services = tuple(services)
     queries = {
         spec["Name"]: (image_of(spec), logins.get(spec["Name"], ""))
         for spec in services
-        if _needs_lookup(spec, observed, resolve)
+        if needs_lookup(spec, observed, resolve) and spec["Name"] not in spared
     }
     distinct = tuple(dict.fromkeys(queries.values()))
     with ThreadPoolExecutor(_PARALLEL_LOOKUPS) as pool:
@@ -134,7 +137,7 @@ def resolve_images(
     pinned = []
     for spec in services:
         query = queries.get(spec["Name"])
-        result = results[query] if query else None
+        result = results[query] if query else spared.get(spec["Name"])
         build = built.get(full_image(image_of(spec))) if built else None
         is_of_registry = isinstance(result, Distribution) and not result.is_pushed
         if is_of_registry and build is not None and build.policy == "never":
@@ -328,7 +331,8 @@ def _always_built(services: Iterable[Json], built: Mapping[str, Buildable]) -> d
     }
 
 
-def _needs_lookup(spec: Json, observed: ObservedStack, resolve: ResolveImage) -> bool:
+def needs_lookup(spec: Json, observed: ObservedStack, resolve: ResolveImage) -> bool:
+    """Whether ``--resolve-image`` asks for the digest of a service's image."""
     if resolve == "never" or "@" in image_of(spec):
         return False
     if resolve == "always":

@@ -215,8 +215,8 @@ def replaced_writers(steps: Iterable[Step], observed: ObservedStack) -> Iterator
         if name in named:
             continue
         for new in named.values():
-            gained = _written(new.request) - _written(new.current.get("Spec", {}))
-            if both := gained & _written(old["Spec"]):
+            gained = written_storage(new.request) - written_storage(new.current.get("Spec", {}))
+            if both := gained & written_storage(old["Spec"]):
                 text = f"services {name} and {new.name} both write to {min(both)}"
                 yield Step("remove", "service", name, current=old), text
                 break
@@ -231,10 +231,10 @@ def _exclude_each_other(old: Json, new: Json) -> bool:
 def _exclusive(spec: Json) -> set[str]:
     """Return the volumes and paths that a service writes to, and its fixed addresses."""
     label = (spec.get("Labels") or {}).get(EXTENSION_LABEL, "")
-    return _written(spec) | set(re.findall(r'"ipv[46]_address": ?"([^"]+)"', label))
+    return written_storage(spec) | set(re.findall(r'"ipv[46]_address": ?"([^"]+)"', label))
 
 
-def _written(spec: Json) -> set[str]:
+def written_storage(spec: Json) -> set[str]:
     """Return the volumes that a service writes to, and those host paths that may hold data."""
     mounts = ((spec.get("TaskTemplate") or {}).get("ContainerSpec") or {}).get("Mounts") or ()
     sources = (one["Source"] for one in mounts if one.get("Source") and not one.get("ReadOnly"))

@@ -1,9 +1,11 @@
-"""Applies ``--pull missing`` and ``--pull never`` to the lookups of `image_digests`.
+"""Applies ``--pull`` and the ``pull_policy`` of services to the lookups of `image_digests`.
 
 Compose pulls to one engine. Here a deployment chooses one digest for all nodes, so to pull means to
 ask the registry for a newer digest. A node that lacks the chosen image fetches it in any case.
 """
 
+import re
+from collections.abc import Callable, Iterable, Mapping
 from http import HTTPStatus
 from typing import Final, Literal, NamedTuple
 
@@ -17,13 +19,20 @@ from stack.deploy.image_digests import (
     short_name,
 )
 from stack.deploy.plan import ObservedStack
+from stack.deploy.step_images import step_specs
+from stack.engine.payloads import Json, Service
+from stack.engine_api.timestamps import unix_time
 from stack.errors import EngineError, StackError
 from stack.translate.object_names import full_image
+from stack.translate.stack_spec import StackSpec
 
 Pull = Literal["always", "missing", "never", "policy"]
 
 SPARING: Final[tuple[Pull, ...]] = ("missing", "never")
 """The policies that prefer an image that the cluster has to the newest one of the registry."""
+
+_NAMED_PERIODS: Final = {"daily": "every_1d", "weekly": "every_1w"}
+_UNITS_S: Final = {"w": 7 * 86400, "d": 86400, "h": 3600, "m": 60, "s": 1}
 
 
 class SparingLookup(NamedTuple):
@@ -37,15 +46,39 @@ class SparingLookup(NamedTuple):
 
     def find(self, image: str, login: str) -> LookupResult:
         """Return the pushed image, else the one that runs, else the one in the manager's engine."""
-        found = self.pushed(image, "")
-        is_denied = isinstance(found, EngineError) and found.status == HTTPStatus.FORBIDDEN
-        if is_denied or (isinstance(found, Distribution) and found.is_pushed):
+        if found := self._of_cluster(image):
             return found
         if known := self._running(image) or self._of_engine(image):
             return known
         if self.pull == "missing" and not self._is_loaded(image):
             return self.anywhere(image, login)
         return StackError(f"it was not asked because of --pull {self.pull}")
+
+    def by_policy(
+        self, specs: Iterable[Json], policies: Mapping[str, str], now_s: Callable[[], float]
+    ) -> dict[str, LookupResult | None]:
+        """Return `spared` for `resolve_images`: the services whose policy asks no registry now."""
+        spared: dict[str, LookupResult | None] = {}
+        for spec in specs:
+            name = spec["Name"]
+            image = image_of(spec)
+            policy = policies.get(name, "")
+            current = self.observed.services.get(name)
+            is_running = current is not None and _runs(current, image)
+            if policy not in SPARING and not (is_running and _is_fresh(current, policy, now_s)):
+                continue
+            found = self._of_cluster(image)
+            if found is None and not is_running:
+                found = self._running(image) or self._of_engine(image)
+            if found is not None or is_running or policy == "never":
+                spared[name] = found
+        return spared
+
+    def _of_cluster(self, image: str) -> LookupResult | None:
+        """Return the image that was pushed under a name, or the refusal to use it."""
+        found = self.pushed(image, "")
+        is_denied = isinstance(found, EngineError) and found.status == HTTPStatus.FORBIDDEN
+        return found if is_denied or (isinstance(found, Distribution) and found.is_pushed) else None
 
     def _running(self, image: str) -> Distribution | None:
         for service in self.observed.services.values():
@@ -64,3 +97,33 @@ class SparingLookup(NamedTuple):
         """Whether a service runs the image without a digest, or the manager's engine has it so."""
         running = (image_of(service["Spec"]) for service in self.observed.services.values())
         return full_image(image) in map(full_image, running) or self.local(image) is not None
+
+
+def policies_in(wanted: StackSpec) -> dict[str, str]:
+    """Return the ``pull_policy`` of the services that have one, and of their steps, by name.
+
+    With a ``build``, ``never`` is left to `image_digests`, which has a missing image built.
+    """
+    services = wanted.tree.map_at("services") if wanted.tree is not None else None
+    policies: dict[str, str] = {}
+    for spec in wanted.services:
+        key = spec["Name"].removeprefix(f"{wanted.name}_")
+        service = services.map_at(key) if services is not None else None
+        policy = service.text_at("pull_policy") if service is not None else ""
+        if service is None or not policy or (policy == "never" and service.map_at("build")):
+            continue
+        policies |= {one["Name"]: policy for one in (spec, *step_specs(spec))}
+    return policies
+
+
+def _runs(service: Service, image: str) -> bool:
+    return full_image(image_of(service["Spec"]).partition("@")[0]) == full_image(image)
+
+
+def _is_fresh(service: Service | None, policy: str, now_s: Callable[[], float]) -> bool:
+    """Whether a policy such as ``daily`` has a period, and the service was updated in this one."""
+    parts = re.findall(r"([0-9]{1,9})([wdhms])", _NAMED_PERIODS.get(policy, policy))
+    period_s = sum(int(number) * _UNITS_S[unit] for number, unit in parts)
+    if service is None or not period_s:
+        return False
+    return unix_time(service["UpdatedAt"]) // period_s >= now_s() // period_s

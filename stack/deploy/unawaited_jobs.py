@@ -19,14 +19,15 @@ _LONGEST_JOB_S: Final = 3600
 def unawaited_job_warnings(
     services: Iterable[Progress], now_s: Callable[[], float]
 ) -> Iterator[WarningEvent]:
-    """Yield a warning for each such service; `now_s` returns the server's time."""
-    for service in services:
-        if not service.may_be_running_job or not service.running_since:
-            continue
-        if now_s() - unix_time(service.running_since) < _LONGEST_JOB_S:
-            yield WarningEvent(
-                message=f"{service.name} is still running, and the deployment has not waited for"
-                " its end: if it is a job, give it 'x-stack: {pre_deploy: true}' or"
-                " 'deploy: {mode: replicated-job}'; a server needs 'restart: always' or a health"
-                " check"
-            )
+    """Yield one warning about all such services; `now_s` returns the server's time."""
+    running = (one for one in services if one.may_be_running_job and one.running_since)
+    names = [one.name for one in running if now_s() - unix_time(one.running_since) < _LONGEST_JOB_S]
+    if not names:
+        return
+    text = "is still running, and the deployment has not waited for its end: if it is a job"
+    if len(names) > 1:
+        text = "are still running, and the deployment has not waited for their end: if one is a job"
+    yield WarningEvent(
+        message=f"{', '.join(names)} {text}, give it 'x-stack: {{pre_deploy: true}}' or"
+        " 'deploy: {mode: replicated-job}'; a server needs 'restart: always' or a health check"
+    )

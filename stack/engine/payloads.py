@@ -43,6 +43,7 @@ class Service(TypedDict, total=False):
 
     ID: str
     Version: Version
+    UpdatedAt: str
     Spec: Json
     PreviousSpec: Json
     Endpoint: Json

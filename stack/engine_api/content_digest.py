@@ -34,6 +34,10 @@ def content_digest(content: bytes, name: str, templating: str) -> str:
     return digest.hex()
 
 
-def versioned_name(name: str, digest: str) -> str:
-    """Return the name of a version that cannot have the plain one."""
-    return f"{name[: _MAX_NAME_LENGTH - _SUFFIX_LENGTH - 1]}-{digest[:_SUFFIX_LENGTH]}"
+def versioned_name(name: str, digest: str, stack: str = "") -> str:
+    """Return the name of a version that cannot have the plain one.
+
+    It keeps the prefix of `stack`, which previews and tokens need, even beyond Docker's limit.
+    """
+    length = max(_MAX_NAME_LENGTH - _SUFFIX_LENGTH - 1, len(f"{stack}_"))
+    return f"{name[:length]}-{digest[:_SUFFIX_LENGTH]}"

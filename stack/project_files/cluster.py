@@ -5,7 +5,7 @@
 A delivery brings the project's files into the volume that holds a writable path.
 """
 
-from collections.abc import Sequence
+from collections.abc import Collection, Sequence
 from typing import Protocol
 
 from stack.engine_api.file_comparison import Comparison
@@ -50,6 +50,10 @@ class Cluster(Protocol):
         """
         ...
 
+    def sent_files(self, path: str, /) -> Collection[str]:
+        """Return the files that running services have in a read-only directory, relative to it."""
+        ...
+
 
 class NoCluster:
     """Answers as an empty cluster does to a machine that is none of its nodes."""
@@ -69,3 +73,7 @@ class NoCluster:
     def compare(self, _volume: str, _path: str, _archive: Archive, /) -> Comparison | None:
         """Return None, as no node has the volume."""
         return None
+
+    def sent_files(self, _path: str, /) -> Collection[str]:
+        """Return that no service has any."""
+        return ()

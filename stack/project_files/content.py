@@ -134,3 +134,7 @@ class Disk(Protocol):
         Python's caches do not count.
         """
         ...
+
+    def ignore_rules(self, path: str, names: Collection[str]) -> Mapping[str, str]:
+        """Return the rule by which git ignores each of some names in a directory, if it does."""
+        ...

@@ -31,6 +31,7 @@ from stack.project_files import own_node
 from stack.project_files.content import LARGE_READ_ONLY, READ_ONLY, WRITABLE
 from stack.project_files.deliveries import plan_deliveries
 from stack.project_files.facts import Node
+from stack.project_files.ignored_files import check_read_only
 from stack.project_files.layout import IF_ON_HOSTS, Layout, OnHost, in_format_1, some
 from stack.project_files.line_ends import say_broken_scripts
 from stack.project_files.recorded import keep_recorded
@@ -223,6 +224,11 @@ def _place_read_only(layout: Layout, use: Use) -> None:
         text = f"{layout.shown(local)} does not exist, so containers get an empty directory"
         is_file = _is_named_like_file(local)  # which no directory can replace
         layout.say("warning", use, text, f"create it; {IF_ON_HOSTS}", in_deploy=is_file)
+    elif layout.disk.kind(local) == "directory" and layout.had_files(local):
+        running = layout.cluster.sent_files(layout.relative(local))
+        lacking = (one for one in running if layout.disk.kind(f"{local}/{one}") == "missing")
+        removed = [one for one in lacking if not layout.holder_of(f"{local}/{one}")]
+        check_read_only(layout, use, local, removed, content.entries)
     layout.say_left_out(use, content)
     say_broken_scripts(layout, use, content)
     entries = content.entries or (Entry(layout.relative(local), "", "directory"),)
@@ -263,9 +269,12 @@ def _check_choices(layout: Layout) -> None:
                 f"--use-directory {path}: no directory of a node has data for it: run this in the"
                 " project's directory on that node, or send the files here with --overwrite"
             )
+    copies = (local for local, held in layout.volumes() if held.is_copy)
+    read_only = [one for one in (*layout.sent, *copies) if layout.disk.kind(one) == "directory"]
     for path in choices.overwrite:
         local = layout.local(path)
-        if layout.holder_of(local) not in volumes:
+        is_in_read_only = any(is_within(local, one) for one in read_only)
+        if layout.holder_of(local) not in volumes and not is_in_read_only:
             raise UsageError(f"--overwrite {path}: it is in no writable mount; they have {known}")
         if layout.disk.kind(local) == "missing" and local in volumes:
             raise UsageError(f"--overwrite {path}: {local} does not exist")

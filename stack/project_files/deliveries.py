@@ -11,6 +11,7 @@ means the files that are not known to be untracked by git: only these may arrive
 have written to the volume.
 """
 
+import contextlib
 import hashlib
 import posixpath
 from collections.abc import Iterable, Sequence
@@ -27,6 +28,7 @@ from stack.engine_api.project_files import Archive, Entry, Overwrite, pack_archi
 from stack.project_files.cluster import CannotCompare, NodeAway
 from stack.project_files.content import LARGE, LARGE_READ_ONLY, WRITABLE, Content, Limits
 from stack.project_files.facts import Fill
+from stack.project_files.ignored_files import check_read_only, check_removed
 from stack.project_files.layout import (
     Delivery,
     InVolume,
@@ -51,6 +53,8 @@ _OVERWRITE_NS: Final = 3600 * 10**9
 
 _MOST_OPTIONS: Final = 5
 """If more files than this are withheld, the advice names their common directory instead."""
+
+_KEPT_IN_VOLUME: Final = "are kept in volumes"
 
 _Parts = tuple[str, ...]
 
@@ -258,7 +262,7 @@ class _Plan:
         paths = [
             _path_in(self._local, one) for one in typed if layout.holder_of(one) == self._local
         ]
-        if not paths:
+        if not paths or self._held.is_copy:
             return None
         now_ns = layout.cluster.now_ns()
         return Overwrite(paths=tuple(paths), id=f"{now_ns:x}", until=now_ns + _OVERWRITE_NS)
@@ -324,7 +328,16 @@ class _Plan:
                 return running, None
             if not running and self._is_needless(archive, comparison):
                 return [], None
+        if self._held.is_copy and running:
+            self._check_copy(archive)
         return [], self._packed(key, archive, labels)
+
+    def _check_copy(self, archive: Archive) -> None:
+        """Ask a node with a copy of a large read-only path which ignored files it would lose."""
+        listed = replace(archive, entries=tuple(map(without_content, archive.entries)))
+        with contextlib.suppress(CannotCompare, NodeAway):
+            if found := self._layout.cluster.compare(self._held.name, self._path, listed):
+                check_read_only(self._layout, self._use, self._local, found.removed, self._entries)
 
     def _is_as_good(self, fill: Fill, labels: dict[str, str], comparison: Comparison) -> bool:
         """Whether a running archive gives containers what one with these labels would."""
@@ -407,21 +420,31 @@ class _Plan:
                 use,
                 self._describe_volume(),
                 news=self._held.name not in layout.facts.mounted,
+                kind=_KEPT_IN_VOLUME,
             )
         found = self._comparisons
         if self._known and self._known.has_data and not found:
             self._say_unanswered()
-        if removed := self._shown(path for one in found for path in one.removed):
+        gone = [path for one in found for path in one.removed]
+        check_removed(layout, use, self._local, gone, self._entries)
+        if removed := self._shown(gone):
             layout.say("note", use, f"{some(removed)}: removed, as the project no longer has that")
         for path in self._shown(path for one in found for path in one.overwritten):
             layout.say("note", use, f"{path}: --overwrite discards what containers have written")
         if source := self._shown(path for one in found for path in one.withheld):
             in_the_way = self._shown(path for one in found for path in one.in_the_way)
-            why = f"containers have written {some(in_the_way) or 'there'}"
+            have = "may have" if self._was_on_node() else "have"
+            why = f"containers {have} written {some(in_the_way) or 'there'}"
+            layout.withheld[self._held.name] = tuple(source)
             self._say_withheld(source, why, harmless=False)
         if untracked := self._shown(path for one in found for path in one.untracked):
             why = "git does not track that, and containers have written to the volume"
             self._say_withheld(untracked, why, harmless=True)
+
+    def _was_on_node(self) -> bool:
+        """Whether the volume began with a node's files, of which nobody knows who wrote them."""
+        record = self._layout.records.get(self._local)
+        return record is not None and bool(record.directory)
 
     def _say_unanswered(self) -> None:
         """Say that the node of a volume with data has not told what a delivery would do."""
@@ -460,6 +483,8 @@ class _Plan:
             f"if the files here are to replace what it has, run `stack deploy {' '.join(options)}`;"
             " with --dry-run it lists what is lost"
         )
+        if self._was_on_node():
+            instead += "; if containers only read the path, add :ro to its mount"
         self._layout.say("warning", self._use, text, instead, harmless=harmless)
 
     def _say_only_source(self, content: Content, *, has_data: bool) -> None:
@@ -481,6 +506,7 @@ class _Plan:
             " older release, which would mix them with what containers have written"
         )
         self._layout.say("warning", self._use, text, "run `stack cluster upgrade`")
+        self._layout.withheld[self._held.name] = (self._layout.shown(self._local),)
 
     def _shown(self, paths: Iterable[str]) -> list[str]:
         """Return paths in the volume as users write them."""

@@ -24,7 +24,7 @@ from stack.project_files.access import Checkout
 from stack.project_files.content import PLACEHOLDERS, Content, Kind, Limits
 from stack.project_files.names import relative_path
 from stack.project_files.packing import packed
-from stack.project_files.tracked import Tracked, repository_of, tracked_in
+from stack.project_files.tracked import Tracked, ignore_rules, repository_of, tracked_in
 
 _OF_DATABASES: Final = frozenset({"PG_VERSION", "ibdata1", "WiredTiger", "aria_log_control"})
 _DEEPEST: Final = 100
@@ -88,6 +88,17 @@ class ProjectDisk:
             return any(tracked.origin(one) != "tracked" or tracked.is_changed(one) for one in newer)
         except OSError:
             return True
+
+    def ignore_rules(self, path: str, names: Collection[str]) -> dict[str, str]:
+        """Return the rule by which git ignores each of some names in a directory, if it does."""
+        real = self._real_path(path)
+        tracked = self._tracked_at(real)
+        places = {os.path.join(real, name): name for name in names}
+        # Git fails for a path in a submodule, which counts as tracked, and for one beyond a link.
+        new = (one for one in places if tracked.origin(one) == "untracked")
+        asked = (one for one in new if self._real(os.path.dirname(one)) == os.path.dirname(one))
+        rules = ignore_rules(repository_of(real), asked)
+        return {name: rules[place] for place, name in places.items() if place in rules}
 
     def _real_path(self, path: str) -> str:
         parent, name = os.path.split(path)

@@ -119,7 +119,7 @@ def facts_of(
         spec = with_changed_values(service["Spec"], as_written)
         name = spec["Name"].removeprefix(f"{stack}_")
         for mounts, settings in _containers(spec):
-            mounted |= {one.get("Source", "") for one in mounts}
+            mounted |= {one["Source"] for one in mounts if one.get("Source")}
             found = _binds(name, spec, mounts)
             binds += (one for one in found if (service["ID"], one.source) not in never_had)
             fills += _fills(name, spec, mounts, settings)

@@ -42,7 +42,7 @@ class Note(NamedTuple):
     """An error, warning or note about a mount; `instead` tells the user what to do.
 
     A deployment passes over it unless it `is_news`. A warning becomes a `Notice`, which explains
-    `is_harmless` and `in_deploy`.
+    `is_harmless` and `in_deploy`. `kind` says the same of several paths, after their names.
     """
 
     level: Level
@@ -53,6 +53,8 @@ class Note(NamedTuple):
     is_news: bool
     is_harmless: bool
     in_deploy: bool = True
+    kind: str = ""
+    shown: str = ""  # the mounted path
 
     @property
     def notice(self) -> Notice:
@@ -130,6 +132,7 @@ class Layout:
             now on. They are added to `PathRecord.passed_over`.
         undecided: the paths for which the user has to choose between two places.
         created: the directories of bind mounts that are to be created on this node.
+        withheld: by volume, the edited source files that do not arrive there.
         notes: what is to be said; with an error among them the rest must not be deployed.
     """
 
@@ -158,6 +161,7 @@ class Layout:
         self.passed_over: dict[str, dict[str, int]] = {}
         self.undecided: list[str] = []
         self.created: set[str] = set()
+        self.withheld: dict[str, tuple[str, ...]] = {}
         self.notes: list[Note] = []
         self._contents: dict[tuple[str, tuple[str, ...], Limits], Content] = {}
         self._in_home = [one.local for one in self.uses if one.path.home]
@@ -289,11 +293,12 @@ class Layout:
         news: bool = True,
         harmless: bool = False,
         in_deploy: bool = True,
+        kind: str = "",
     ) -> None:
         """Add a note at the line of a mount."""
         path = use.path
         note = Note(level, path.mark, path.key, text, instead, news, harmless, in_deploy)
-        self.notes.append(note)
+        self.notes.append(note._replace(kind=kind, shown=self.shown(use.local)))
 
     def say_data_left(self, use: Use, name: str) -> None:
         """Warn that a mount no longer shows the data of a path on a host, or of a volume."""
@@ -315,6 +320,20 @@ class Layout:
         if len(content.left_out) > 1:
             text += f" (nor are {len(content.left_out) - 1} more)"
         self.say("warning", use, text, "remove it, or put a copy in its place")
+
+
+def in_few_lines(notes: Sequence[Note]) -> list[Note]:
+    """Merge the notes of each kind into one, at the place of the first."""
+    merged = []
+    for note in notes:
+        alike = [other for other in notes if other.kind == note.kind] if note.kind else [note]
+        if len(alike) == 1:
+            merged.append(note)
+        elif note is alike[0]:
+            paths = some(other.shown for other in alike)
+            text = f"{paths} {note.kind}, which `stack status` lists with their owners"
+            merged.append(note._replace(text=text))
+    return merged
 
 
 def in_format_1(entry: Entry) -> Entry:

@@ -47,7 +47,8 @@ def secret_name(stack: str, key: str) -> str:
     name = f"{stack}_{key}"
     if len(name) <= _LONGEST_SECRET:
         return ""
-    return f"{name[: _LONGEST_SECRET - _DIGITS]}{_digest(name)}"
+    length = max(_LONGEST_SECRET - _DIGITS, len(f"{stack}_"))  # previews and tokens need the prefix
+    return f"{name[:length]}{_digest(name)}"
 
 
 def _readable(path: str) -> str:

@@ -92,7 +92,8 @@ def place_new_volume(layout: Layout, local: str, held: InVolume) -> InVolume:
         f" the volume {held.name}, and belongs to the cluster"
     )
     instead = "if it has only files of the project, add :ro, or x-stack: {host_path: false}"
-    layout.say("note", use, text, instead)
+    kind = f"may have containers' data, so they are {how} on {node.name} as volumes"
+    layout.say("note", use, text, instead, kind=kind)
     taken = replace(held, taken=Taken(node.id, local))
     return _mark_copied(layout, local, taken, node) if held.is_file else taken
 

@@ -1,15 +1,15 @@
-"""Asks git which files it tracks, for `stack.project_files.disk`.
+"""Asks git which files it tracks or ignores, for `stack.project_files.disk`.
 
-Only the index is read, and no program that a repository's configuration names is run. So it is safe
-for root to do this in another user's checkout. Git refuses such a checkout unless it is told where
-the repository is, hence ``--git-dir``.
+Only the index and the ignore files are read, and no program that a repository's configuration names
+is run. So it is safe for root to do this in another user's checkout. Git refuses such a checkout
+unless it is told where the repository is, hence ``--git-dir``.
 """
 
 import hashlib
 import os
 import posixpath
 import subprocess
-from collections.abc import Mapping
+from collections.abc import Iterable, Mapping
 from typing import Final
 
 import msgspec
@@ -20,6 +20,7 @@ from stack.project_files.use_index import upwards
 
 _TIMEOUT_S: Final = 60
 _SHA1_DIGITS: Final = 40
+_FIELDS_OF_A_MATCH: Final = 4
 _MODE_OF_SUBMODULES: Final = "160000"
 _WITHOUT_PROGRAMS: Final = ("-c", "core.fsmonitor=", "-c", f"core.hooksPath={os.devnull}")
 _WITHOUT_FETCHING: Final = {"GIT_NO_LAZY_FETCH": "1", "GIT_ALLOW_PROTOCOL": ""}
@@ -83,6 +84,23 @@ def tracked_in(repository: str, project: str) -> Tracked:
 
 def index_of(repository: str) -> list[str]:
     """Return the lines of a checkout's index; none if git is missing or cannot read it."""
+    return _ask_git(repository, "ls-files", "--stage", "-z")
+
+
+def ignore_rules(repository: str, places: Iterable[str]) -> dict[str, str]:
+    """Return the rule by which a checkout ignores each of some real paths, which may be missing."""
+    listed = b"".join(os.fsencode(place) + b"\0" for place in places)
+    fields = _ask_git(repository, "check-ignore", "--verbose", "--stdin", "-z", given=listed)
+    rules = {}
+    for start in range(0, len(fields), _FIELDS_OF_A_MATCH):
+        file, line, pattern, place = fields[start : start + _FIELDS_OF_A_MATCH]
+        if not pattern.startswith("!"):
+            rules[place] = f"{file}:{line}"
+    return rules
+
+
+def _ask_git(repository: str, *arguments: str, given: bytes = b"") -> list[str]:
+    """Return the fields that a command prints with ``-z``; none if it fails."""
     if not repository:
         return []
     places = (f"--git-dir={posixpath.join(repository, '.git')}", f"--work-tree={repository}")
@@ -90,10 +108,10 @@ def index_of(repository: str) -> list[str]:
     inherited = {key: value for key, value in os.environ.items() if not key.startswith("GIT_")}
     try:
         listed = subprocess.run(
-            ["git", *places, *_WITHOUT_PROGRAMS, "ls-files", "--stage", "-z"],
+            ["git", *places, *_WITHOUT_PROGRAMS, *arguments],
             cwd=repository,
             env=inherited | _WITHOUT_FETCHING,
-            stdin=subprocess.DEVNULL,
+            input=given,
             capture_output=True,
             timeout=_TIMEOUT_S,
             check=True,

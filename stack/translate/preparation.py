@@ -116,15 +116,14 @@ def _refuse_shared_namespaces(service: Service) -> None:
 
 
 _NETWORK_MODES = ("", "bridge", "default", "host", "none")
-_PULL_POLICIES = ("", "always", "never", "missing", "if_not_present")
 
 
 def _not_applied(service: Service, *, is_built: bool) -> Iterator[Notice]:
     """Yield a notice, without file and line, for each value of a service that has no effect."""
     notice = partial(_notice, service)
     policy = service.pull_policy
-    if policy not in _PULL_POLICIES and not (policy == "build" and is_built):
-        text = f"{policy} is not applied: a node pulls the image when it has none"
+    if policy == "refresh" or (policy == "build" and not is_built):
+        text = f"{policy} is not applied: each deployment asks the registry for a newer image"
         yield notice("pull_policy", text, in_deploy=False)
     if service.container_name and not is_one(service):
         yield notice("container_name", "not applied: the service may have several tasks")

@@ -81,6 +81,7 @@ class StackSpec(msgspec.Struct, frozen=True):
     send_packs: Callable[[], None] | None = None  # stores the files of large paths on the managers
     created_paths: frozenset[str] = frozenset()  # sources of bind mounts to create on this node
     seen_storage: frozenset[str] | None = None  # what was mounted when its paths were decided
+    withheld: Mapping[str, tuple[str, ...]] = {}  # by volume, edited files that do not arrive
     former: FormerReading | None = None
     preview_lifetime_s: float = 0  # as in `Compose`
     has_preview_begun: bool = False  # so a deployment must not begin another

@@ -25,8 +25,10 @@ OWN_MEANING = {
     "down --timeout": _WAITS,
     "ls --format": _OWN_FIELDS.format("ls"),
     "ps": "Lists tasks, including those that have ended.",
-    "ps --format": _OWN_FIELDS.format("ps"),
-    "ps --quiet": "Prints the IDs of tasks, not of containers.",
+    "ps --format": _OWN_FIELDS.format("ps")
+    + " Templates also have `.Service`, `.Project`, `.State`, `.Health` and `.ExitCode`; a running"
+    " task without a check is `healthy`.",
+    "ps --quiet": "Prints the IDs of tasks, not of containers; of named services, only those that run.",
     "pull": "Only looks the images up. The nodes pull them when they are deployed.",
     "restart --timeout": _WAITS,
     "rm": "Given a stack, removes that stack. Without a name, it needs `-f`, `-s` or `-v`.",

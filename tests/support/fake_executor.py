@@ -183,6 +183,15 @@ class FakeController:
     async def is_lost(self) -> bool:
         return False
 
+    async def unsafe_databases(self) -> None:
+        return None
+
+    async def look_at_ports(self) -> None:
+        pass
+
+    async def rescue_databases(self) -> None:
+        pass
+
     async def passes_early(self) -> bool:
         return self._executor.passes_early
 

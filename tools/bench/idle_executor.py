@@ -111,6 +111,15 @@ class IdleController:
     async def take_back(self) -> None:
         pass
 
+    async def unsafe_databases(self) -> None:
+        return None
+
+    async def look_at_ports(self) -> None:
+        pass
+
+    async def rescue_databases(self) -> None:
+        pass
+
     async def passes_early(self) -> bool:
         return False
 

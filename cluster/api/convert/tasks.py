@@ -110,7 +110,8 @@ def attachment_desired_state(place: Attachment) -> TaskState:
 
 def _status(status: TaskStatus) -> dict[str, Any]:
     shown: dict[str, Any] = {"Timestamp": rfc3339(status.timestamp), "State": status.state.spelled}
-    shown |= kept(Message=status.message, Err=status.error, Warnings=list(status.warnings))
+    warnings = [*status.warnings, *map(str, status.unsafe_databases)]
+    shown |= kept(Message=status.message, Err=status.error, Warnings=warnings)
     if status.container is not None:
         shown["ContainerStatus"] = {
             "ContainerID": status.container.container_id,

@@ -1,5 +1,6 @@
 """Handles requests for secrets and configs; the code calls both of them files."""
 
+import contextlib
 import hashlib
 from collections.abc import Mapping
 from http import HTTPStatus
@@ -24,7 +25,7 @@ from cluster.model.secrets_configs import ConfigSpec, Secret, SecretSpec
 from cluster.model.stack import stack_of
 from cluster.model.token import DeployToken
 from cluster.store.state import ClusterState
-from stack.engine_api.project_files import archived_paths
+from stack.engine_api.project_files import archived_paths, unpack
 
 ROUTES = Routes()
 _SPECS: Final[Mapping[FileKind, type[FileSpec]]] = {"secret": SecretSpec, "config": ConfigSpec}
@@ -39,11 +40,12 @@ def list_files(api: RequestContext, request: ApiRequest) -> web.StreamResponse:
 
     With ``checksums`` the archives of project files that are in use have their SHA-256, for callers
     who could read them through a service anyway. The checksum is not stored in a label, as it is
-    quick to compute.
+    quick to compute. With ``files`` they have the names of their files by path, for these callers.
     """
     state = api.state
     filters = Filters.parse(request.query.get("filters"), _FILTERS)
     wants_checksums = lenient_flag(request.query, "checksums") and api.caller.sees_values
+    wants_files = lenient_flag(request.query, "files") and api.caller.sees_values
     shown = []
     for file in files_of_kind(state, _kind(request)):
         if not _fits(file, filters):
@@ -51,8 +53,20 @@ def list_files(api: RequestContext, request: ApiRequest) -> web.StreamResponse:
         entry = file_json(file)
         if wants_checksums and _is_own_archive_in_use(state, file, api.caller.token):
             entry["Checksum"] = hashlib.sha256(file.spec.data).hexdigest()
+        if wants_files and _is_own_archive_in_use(state, file, api.caller.token):
+            entry["Files"] = _file_names(file)
         shown.append(entry)
     return json_response(shown)
+
+
+def _file_names(file: File) -> dict[str, list[str]]:
+    """Return the files and links in each directory of an archive; none if it is invalid."""
+    names: dict[str, list[str]] = {}
+    with contextlib.suppress(ValueError):
+        for entry in unpack(file.spec.data):
+            if entry.path and entry.kind != "directory":
+                names.setdefault(entry.top, []).append(entry.path)
+    return names
 
 
 def _is_own_archive_in_use(state: ClusterState, file: File, token: DeployToken | None) -> bool:

@@ -15,7 +15,7 @@ from cluster.commands.access.token_quota import Sizes, check_quota, limit_mounts
 from cluster.commands.access.token_scope import anonymous, check_change, without_others
 from cluster.commands.deployments.leases import held_lease
 from cluster.commands.deployments.stacks import Deployed, Deployment, deploy_stack
-from cluster.commands.service_warnings import data_warnings
+from cluster.commands.storage.storage_warnings import unshared_volumes
 from cluster.errors import ClusterError, NotFound, OutOfSequence, PermissionDenied
 from cluster.model.ids import NewId
 from cluster.model.network import Network
@@ -135,5 +135,5 @@ def _data_warnings(state: ClusterState, deployed: Deployed) -> tuple[str, ...]:
     """Return the warnings of a deployment that are about data, in their order."""
     about_data = set(deployed.data_warnings)
     for service in filter(None, map(state.service, deployed.service_ids)):
-        about_data.update(data_warnings(state, service.spec))
+        about_data.update(unshared_volumes(state, service.spec))
     return tuple(text for text in deployed.warnings if text in about_data)

@@ -28,7 +28,7 @@ from cluster.commands.service_validation import (
     check_references,
     with_defaults,
 )
-from cluster.commands.service_warnings import service_warnings
+from cluster.commands.service_warnings import missing_volume_warnings, service_warnings
 from cluster.commands.services import (
     Accepted,
     Credentials,
@@ -227,6 +227,7 @@ def deploy_stack(
             tx.admit(one.spec, leaving)
     names = (one.spec.name for one in wanted.services)
     data_warnings = (
+        *missing_volume_warnings(tx.state, _specs_of(tx.state, ids)),
         *map(_second_writer_warning, writers),
         *change_warnings(before, tx.state, names, None if wanted.named is None else unnamed),
     )
@@ -512,6 +513,7 @@ def restore_revision(
             login = newer.login_for(spec, login)
         ids.append(_restore_service(tx, before, spec, login, new_id, released, wanted))
         warnings += service_warnings(tx.state, spec)
+    warnings += missing_volume_warnings(tx.state, _specs_of(tx.state, ids))
     warnings += change_warnings(found, tx.state, wanted, unnamed_services(found, name, wanted))
     archive_if_empty(tx, name)
     reached = record_revision(tx, name, new_id, message=message, author=author)
@@ -671,3 +673,7 @@ def with_file_ids(state: ClusterState, spec: ServiceSpec) -> ServiceSpec:
         raise NotFound(f"{kind} {name} not found").about(kind, name)
 
     return with_references(spec, change)
+
+
+def _specs_of(state: ClusterState, ids: Iterable[ServiceId]) -> list[ServiceSpec]:
+    return [service.spec for service in map(state.service, ids) if service is not None]

@@ -17,8 +17,17 @@ from cluster.commands.storage.unused_data import hidden_volumes, unused_backups
 from cluster.locality.homes import home_node, homes_of
 from cluster.locality.places import VolumePlaces, suits
 from cluster.locality.renewal import is_dispensable, is_renewable
-from cluster.locality.storage import Storage, Use, storage_map, uses_of
+from cluster.locality.storage import (
+    Storage,
+    Use,
+    has_storage_of_slots,
+    may_have_storage,
+    storage_map,
+    uses_of,
+)
+from cluster.model.anonymous_volumes import anonymous_mounts
 from cluster.model.hooks import extensions_of
+from cluster.model.host_names import data_mounts
 from cluster.model.ids import ServiceId
 from cluster.model.meta import Meta
 from cluster.model.service import Service, ServiceSpec
@@ -40,17 +49,44 @@ _MOST_REPLACED = 5  # how many unnamed services with the same mount target are c
 def spec_warnings(state: ClusterState, spec: ServiceSpec) -> Iterator[str]:
     """Yield a sentence for each way in which storage keeps a stored spec from doing as it says."""
     service = state.service_by_name(spec.name)
-    if service is None or spec.is_global or not mounts_of(spec.task_template):
+    if service is None or spec.is_global or not may_have_storage(service):
         return
     yield from unshared_volumes(state, spec)
+    yield from _replicas_without_data(state, service)
     policies = (spec.update_config, spec.rollback_config)
-    is_start_first = any(one is not None and one.order == "start-first" for one in policies)
-    if is_start_first and VolumePlaces(state, Timestamp(0)).has_one_writer(service):
-        names = dict.fromkeys(str(one.storage) for one in uses_of(service) if one.is_binding)
+    if any(one is not None and one.order == "start-first" for one in policies):
+        yield from _not_start_first(state, service)
+
+
+def _not_start_first(state: ClusterState, service: Service) -> Iterator[str]:
+    uses = VolumePlaces(state, Timestamp(0)).exclusive_uses(service)
+    if not uses:
+        return
+    names = dict.fromkeys(str(one.storage) for one in uses)
+    downtime = " with downtime," if is_single(service.spec) else ""
+    way_out = "use a volume with `x-stack: {shared: true}`"
+    if anonymous := [one.mount.target for one in uses if one.is_anonymous]:
+        way_out = f"mount a named volume with `x-stack: {{shared: true}}` at {', '.join(anonymous)}"
+    yield (
+        f"service {service.spec.name} is updated stop-first,{downtime} although it asks for "
+        f"start-first: two tasks must not use its data ({', '.join(names)}) at once. If they "
+        f"may, as with uploads, {way_out}"
+    )
+
+
+def _replicas_without_data(state: ClusterState, service: Service) -> Iterator[str]:
+    """Warn that further replicas lack what the present ones have written to an image's VOLUME."""
+    slots = service.anonymous_targets.keys()
+    tasks = state.tasks_of_service(service.id) if slots else []
+    if service.spec.replicas <= len({*slots, *(task.slot for task in tasks if task.is_wanted)}):
+        return
+    targets = sorted({mount.target for slot in slots for mount in anonymous_mounts(service, slot)})
+    if targets and not has_storage_of_slots(service):
         yield (
-            f"service {spec.name} is updated stop-first, with downtime, although it asks for "
-            f"start-first: two tasks must not use its data ({', '.join(names)}) at once. If they "
-            "may, as with uploads, use a volume with `x-stack: {shared: true}`"
+            f"the new replicas of service {service.spec.name} start without what it has written to"
+            f" {', '.join(targets)}, as each has an anonymous volume of its own there. If they need"
+            " the same files, such as the keys of logins, mount a named volume with"
+            " `x-stack: {shared: true}` there"
         )
 
 
@@ -99,6 +135,7 @@ def change_warnings(
     for service in services:
         yield from _given_up_anonymous(before, state, service)
         live = before.service_by_name(service.spec.name)
+        yield from _other_host_name(service, live)
         if not mounts_of(service.spec.task_template) or (live and live.spec == service.spec):
             continue
         former = live or removed.get(service.spec.name)
@@ -138,6 +175,20 @@ def anonymous_warnings(before: ClusterState, state: ClusterState, name: str) -> 
                 f"service {name} gets {use.storage} at {target}: the data of the anonymous volume"
                 " that it had there is not copied"
             )
+
+
+def _other_host_name(service: Service, former: Service | None) -> Iterator[str]:
+    """Warn if a change of ``hostname`` gives a service another name on the same data."""
+    if former is None or service.spec.is_job:
+        return
+    old = former.spec.task_template
+    new = service.spec.task_template
+    kept = {one.source for one in data_mounts(old)} & {one.source for one in data_mounts(new)}
+    if old.container.hostname != new.container.hostname and (kept or former.anonymous_targets):
+        yield (
+            f"service {service.spec.name} gets another host name, under which programs such as"
+            " RabbitMQ do not find their data: if it starts empty, undo the change of `hostname`"
+        )
 
 
 def _given_up_anonymous(

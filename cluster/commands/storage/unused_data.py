@@ -61,7 +61,8 @@ def hidden_volumes(state: ClusterState, service: Service, former: Service | None
             mounted_at = normal_path(mount.target)
             if not is_within(mounted_at, target):
                 continue
-            if mounted_at == target or _is_lasting(state, mount):
+            # The data of a new service comes from a migration or a copy, which had the mount too.
+            if mounted_at == target or (former is not None and _is_lasting(state, mount)):
                 yield _hidden_volume_warning(service, volume, mount)
 
 

@@ -146,6 +146,11 @@ class ContainerWrites:
         """Whether containers may have written a direct entry of a directory."""
         return any(self._survey(directory))
 
+    def written_in(self, directory: str) -> list[str]:
+        """Return the files directly in a directory that containers have made or changed."""
+        survey = self._survey(directory)
+        return [*survey.made_files, *survey.changed]
+
     def is_mount_point(self, path: str) -> bool:
         """Whether containers need a path to mount it, or to mount something at or below it."""
         prefix = f"{path}/"

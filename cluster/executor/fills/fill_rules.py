@@ -16,6 +16,7 @@ containers have written there.
 5. An `Overwrite` lifts all that, once, for its paths.
 """
 
+import re
 from collections.abc import Collection, Iterable, Iterator, Mapping
 from functools import cached_property
 from typing import Final, NamedTuple
@@ -40,6 +41,7 @@ from cluster.executor.fills.fill_record import (
 from stack.engine_api.project_files import Archive, Entry, Origin, Overwrite
 
 _OBSTACLES_OF_A_PATH: Final = 10  # so many are named
+_NUMBER: Final = re.compile(r"\d+")
 
 Changes = dict[str, Delivered | None]
 """What each path is to become; None is nothing."""
@@ -233,7 +235,7 @@ class _Planner:
         differences: Changes = {}
         for path, wanted in self._wanted.items():
             last = self._files.get(path)
-            if last is not None and wanted.origin and not self._is_newly_tracked(path):
+            if last is not None and wanted.origin and not self._is_committed_data(path):
                 self._files[path] = last._replace(origin=wanted.origin)
             if last is None or last.digest != wanted.digest:
                 differences[path] = wanted
@@ -370,16 +372,32 @@ class _Planner:
 
     def _origin(self, path: str) -> Origin:
         """Return whether git tracks a path. For a deleted path, return the recorded answer."""
-        if path in self._wanted and self._is_newly_tracked(path):
+        if path in self._wanted and self._is_committed_data(path):
             return ""
         return (self._wanted.get(path) or self._files[path]).origin
 
-    def _is_newly_tracked(self, path: str) -> bool:
-        """Whether an untracked file is now tracked and changed, as when local data is committed."""
+    def _is_committed_data(self, path: str) -> bool:
+        """Whether a file that git has begun to track seems to be a part of a local database.
+
+        It does if it has changed, and comes with a file that continues a series of the containers'
+        files, as ``log.2`` does beside ``log.1``. Any other such file is a new source file.
+        """
         last = self._record.files.get(path)
         wanted = self._wanted[path]
         was_untracked = last is not None and last.origin == "untracked"
-        return was_untracked and wanted.origin == "tracked" and self._is_new_content(path, wanted)
+        if not (was_untracked and wanted.origin == "tracked"):
+            return False
+        has_series = parent_of(path) in self._directories_with_series
+        return has_series and self._is_new_content(path, wanted)
+
+    @cached_property
+    def _directories_with_series(self) -> set[str]:
+        """The directories in which a tracked file and a container's differ at most in numbers."""
+        tracked = [path for path, one in self._wanted.items() if one.origin == "tracked"]
+        directories = set(map(parent_of, tracked))
+        written = (path for one in directories for path in self._before.written_in(one))
+        series = {_NUMBER.sub("0", path) for path in written}
+        return {parent_of(path) for path in tracked if _NUMBER.sub("0", path) in series}
 
     def _is_directory(self, path: str) -> bool:
         return (self._wanted.get(path) or self._files[path]).is_directory

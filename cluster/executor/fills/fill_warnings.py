@@ -33,9 +33,11 @@ def warnings_of(
     if not seen:
         return {}
     written = name_some(typed(plan.in_the_way), _NAMED_FILES)
+    recorded = filter(None, map(plan.record.files.get, plan.in_the_way))
+    have = "may have" if any(one.source == "found" for one in recorded) else "have"
     text = (
         f"{name_some(typed(seen), _NAMED_FILES)}: the project's changes were not delivered, as "
-        f"containers have written {written} in volume {fill.volume}"
+        f"containers {have} written {written} in volume {fill.volume}"
     )
     if len(plan.blocked) <= _NAMED_FILES:
         options = " ".join(f"--overwrite {one}" for one in typed(plan.blocked))

@@ -33,9 +33,11 @@ from cluster.executor.mounts.mounted_files import MountedFile, TaskSource
 from cluster.executor.mounts.task_archives import Archives, in_thread, opened_archives
 from cluster.executor.mounts.task_files import TaskFiles
 from cluster.executor.payloads.template_context import TemplateContext
+from cluster.executor.sqlite.file_mounts import linked_directory
 from cluster.model.container import Mount, VolumeOptions
 from cluster.model.hooks import extensions_of, owner_of, part_id
 from cluster.model.ids import TaskId
+from cluster.model.restore_test import CLONE_LABEL
 from cluster.model.spec_struct import Json
 from cluster.model.task import Task
 from cluster.model.volume import is_own
@@ -44,9 +46,6 @@ from cluster.runtime.extension_point import ExtensionPoint
 from stack.engine_api.extensions import VolumeFill
 from stack.engine_api.host_paths import is_within, normal_path
 from stack.engine_api.project_files import WRITABLE_OF_TASK
-
-CLONE_LABEL: Final = "com.stackyard.clone-of"
-"""On an anonymous volume that takes the place of a named one, as in a restore test."""
 
 _WHOLE: Final = "/.stackyard-volumes"
 """A masked directory of the container, in which it has the whole volumes of mounted parts."""
@@ -182,9 +181,16 @@ class VolumeFills:
                 mount_points=tuple(_mount_points(container, filled.target)),
                 place=Path(places[filled.number]["Source"]) if whole else None,
             )
-            name = whole or volume_at[normal_path(filled.target)]
+            linked = volume_at.get(linked_directory(task, filled.target))
+            name = whole or linked or volume_at[normal_path(filled.target)]
             uses.setdefault((name, filled.fill), []).append(use)
         return uses
+
+    async def single_file(self, task: Task, source: TaskSource, fill: VolumeFill) -> bytes:
+        """Return the project's content of a single file; nothing if it is large or was not sent."""
+        async with self._archives(task, source, [fill]) as archives:
+            entries = archives[fill.archive].archive.entries
+        return next((one.content for one in entries if one.top == fill.path), b"")
 
     async def take_back(self, task: Task) -> None:
         """Undo the deliveries of a task that never came to run, or of a one-off task.
@@ -250,7 +256,8 @@ def _fills_of(task: Task) -> tuple[VolumeFill, ...]:
 
 def whole_target(target: str) -> str:
     """Return the masked path at which a container has the whole volume of the part at `target`."""
-    return f"{_WHOLE}/{hashlib.sha256(target.encode()).hexdigest()[:_TARGET_HASH_DIGITS]}"
+    digest = hashlib.sha256(normal_path(target).encode()).hexdigest()
+    return f"{_WHOLE}/{digest[:_TARGET_HASH_DIGITS]}"
 
 
 def _filled_mounts(task: Task, templates: TemplateContext) -> Iterator[_FilledMount]:

@@ -68,7 +68,7 @@ def _health_json(
     A warning about shrinking or a full disk is shown only if there is no other trouble.
     """
     trouble = health.trouble(now)
-    error = health.home.backup_error
+    error = health.home.backup_error or health.gap
     warning = shrink_warning(state, health.group, health.name) or room_warning
     if warning is not None and not trouble:
         trouble = warning.problem

@@ -151,7 +151,7 @@ def _alone_finding(health: Health, text: str, source: Node) -> Finding:
 
 def _remedy(state: ClusterState, health: Health, delay: str) -> str:
     """Return why a volume lacks backups on nodes, or else general advice."""
-    error = health.home.backup_error
+    error = health.home.backup_error or health.gap
     source = state.node(health.home.node_id)
     if source is not None:
         possible = len(targets(state, health.group, source))

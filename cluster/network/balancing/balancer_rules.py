@@ -19,7 +19,7 @@ from typing import Final
 
 import msgspec
 
-from cluster.model.network_view import NetworkView
+from cluster.model.network_view import NetworkView, backends_in
 from cluster.network.device_names import TABLE
 
 SERVICE: Final = "s_"
@@ -58,8 +58,8 @@ class Balancing(msgspec.Struct, frozen=True, kw_only=True):
 
 
 def plan_balancing(network: NetworkView, own_index: int) -> Balancing:
-    """Return the backends of each virtual address: the tasks that are serving."""
-    serving = serving_addresses(network)
+    """Return the backends of each virtual address."""
+    serving = backends_in(network)
     return Balancing(
         chains={
             SERVICE + service.service_id: Chain(
@@ -71,15 +71,6 @@ def plan_balancing(network: NetworkView, own_index: int) -> Balancing:
         },
         own=frozenset(task.address for task in network.tasks if task.node_index == own_index),
     )
-
-
-def serving_addresses(network: NetworkView) -> dict[str, list[str]]:
-    """Return the addresses of the tasks that get new connections, by service ID."""
-    serving: dict[str, list[str]] = {}
-    for task in network.tasks:
-        if task.state == "serving" and task.service_id:
-            serving.setdefault(task.service_id, []).append(task.address)
-    return serving
 
 
 def render_table(wanted: Balancing, gateway: str, turn: str) -> str:

@@ -2,14 +2,18 @@
 
 A container can look up the names of all networks that it is in, and no others. If services of
 several stacks have the name, a task gets those of its own stack. Otherwise a name in the network of
-the query takes precedence over one in its other networks. Only serving tasks are listed. The name
-of a task that is starting, unhealthy or about to end exists without an address, and still belongs
-to its address in reverse lookups.
+the query takes precedence over one in its other networks.
+
+A name leads to the serving tasks that have it. If there are none, it leads to the starting tasks
+that the leader has marked for that (`cluster.dispatcher.compose_names`). The leader also says when
+a task finds itself under its service's names. The name of any other task exists without an address,
+and still belongs to its address in reverse lookups.
 """
 
 import ipaddress
 import socket
-from collections.abc import Mapping
+from collections import Counter
+from collections.abc import Callable, Iterable, Mapping, Sequence
 from itertools import chain
 from typing import Final
 
@@ -21,6 +25,8 @@ from cluster.network.names.dns_message import can_be_encoded
 REVERSE_SUFFIX: Final = b".in-addr.arpa"
 REVERSE6_SUFFIX: Final = b".ip6.arpa"
 SEARCH_SUFFIX: Final = b"." + network_view.SEARCH_DOMAIN.encode()
+
+_Names = Mapping[bytes, tuple[bytes, ...]]
 
 
 class Zone(msgspec.Struct, frozen=True, kw_only=True):
@@ -36,6 +42,8 @@ class Zone(msgspec.Struct, frozen=True, kw_only=True):
     by_stack: Mapping[str, Mapping[bytes, tuple[bytes, ...]]]
     reverse: Mapping[bytes, bytes]
     suffix: bytes
+    names_of_services: Mapping[str, Sequence[bytes]]  # of those in `stacks`, without shared aliases
+    with_one_replica: frozenset[str]  # IDs of services
 
 
 class Client(msgspec.Struct, frozen=True):
@@ -95,12 +103,15 @@ def build_directory(view: network_view.NodeView, before: Directory | None = None
     clients = {}
     for members in local.values():  # one task, with its endpoint in each of its networks
         networks = {network_id for network_id, _ in members}
+        own_names = {
+            network_id: _own_names(zones[network_id], task) for network_id, task in members
+        }
         for network_id, task in members:
             search_order = (network_id, *sorted(networks - {network_id}))
             stack = zones[network_id].stacks.get(task.service_id, "")
             for address in _addresses_of(task, zones[network_id].view):
                 clients[network_id, address] = _client(
-                    zones, search_order, stack, has_resolvers=task.has_resolvers
+                    zones, search_order, own_names, stack, has_resolvers=task.has_resolvers
                 )
     return Directory(zones=zones, clients=clients, own_index=view.own_index, serial=view.revision)
 
@@ -127,7 +138,7 @@ def look_up(directory: Directory, network_id: str, client: str, name: bytes) -> 
     """
     asking = directory.clients.get((network_id, client))
     if asking is None:
-        asking = _client(directory.zones, (network_id,))
+        asking = _client(directory.zones, (network_id,), {})
     is_searched = name.endswith(SEARCH_SUFFIX)
     if is_searched:
         name = name.removesuffix(SEARCH_SUFFIX)
@@ -177,15 +188,17 @@ def _with_other_version(asking: Client, name: bytes, found: tuple[bytes, ...]) -
 def _client(
     zones: Mapping[str, Zone],
     networks: tuple[str, ...],
+    own_names: Mapping[str, _Names],
     stack: str = "",
     *,
     has_resolvers: bool = False,
 ) -> Client:
     known = tuple(zones[network_id] for network_id in networks if network_id in zones)
-    own = ((zone.by_stack[stack], zone.suffix) for zone in known if stack in zone.by_stack)
+    own = ((own_names[zone.view.id], zone.suffix) for zone in known if own_names.get(zone.view.id))
+    of_stack = ((zone.by_stack[stack], zone.suffix) for zone in known if stack in zone.by_stack)
     return Client(
         known,
-        names=(*own, *((zone.names, zone.suffix) for zone in known)),
+        names=(*own, *of_stack, *((zone.names, zone.suffix) for zone in known)),
         suffixes=tuple(zone.suffix for zone in known),
         may_forward=any(not zone.view.is_internal for zone in known),
         has_resolvers=has_resolvers,
@@ -194,25 +207,28 @@ def _client(
     )
 
 
+def _own_names(zone: Zone, task: network_view.TaskEndpoint) -> _Names:
+    """Return the names in a network that lead to a task itself, when it is the one to ask."""
+    if task.finds_itself == "never":
+        return {}
+    names = [name.lower().encode() for name in task.hostnames]
+    if task.finds_itself == "always" or task.service_id in zone.with_one_replica:
+        names += zone.names_of_services.get(task.service_id, ())
+    addresses = map(_packed, _addresses_of(task, zone.view))
+    return dict.fromkeys(names, tuple(one for one in addresses if one in zone.reverse))
+
+
 def _zone(network: network_view.NetworkView, own_index: int) -> Zone:
-    serving: dict[str, list[bytes]] = {}
-    names: dict[bytes, tuple[bytes, ...]] = {}
-    reverse: dict[bytes, bytes] = {}
     suffix = b"." + network.name.lower().encode()
-    hostnames: dict[bytes, tuple[bytes, ...]] = {}
     families = network_view.by_family(network)
-    for task in chain.from_iterable(one.tasks for one in families):
-        address = _packed(task.address)
-        reverse[address] = task.name.encode() + suffix
-        is_serving = task.state == "serving"
-        if is_serving:
-            serving.setdefault(task.service_id, []).append(address)
-        for name in (task.name, *task.aliases):
-            key = name.lower().encode()
-            names[key] = names.get(key, ()) + ((address,) if is_serving else ())
-        for name in task.hostnames:
-            key = name.lower().encode()
-            hostnames[key] = hostnames.get(key, ()) + ((address,) if is_serving else ())
+    endpoints = [(task, _packed(task.address)) for one in families for task in one.tasks]
+    reverse = {address: task.name.encode() + suffix for task, address in endpoints}
+    names = _names_of_tasks(endpoints, lambda task: (task.name, *task.aliases))
+    hostnames = _names_of_tasks(endpoints, lambda task: task.hostnames)
+    serving: dict[str, list[bytes]] = {}
+    for family in families:
+        for service_id, backends in network_view.backends_in(family).items():
+            serving.setdefault(service_id, []).extend(map(_packed, backends))
     local = {task.service_id for task in network.tasks if task.node_index == own_index}
     stacks: dict[str, str] = {
         s.service_id: stack_of(s) for s in network.services if s.service_id in local
@@ -238,7 +254,49 @@ def _zone(network: network_view.NetworkView, own_index: int) -> Zone:
         by_stack=by_stack,
         reverse=reverse,
         suffix=suffix,
+        names_of_services=_unshared_names(network, stacks),
+        with_one_replica=_with_one_replica(network),
     )
+
+
+def _names_of_tasks(
+    endpoints: Iterable[tuple[network_view.TaskEndpoint, bytes]],
+    names_of: Callable[[network_view.TaskEndpoint], Iterable[str]],
+) -> dict[bytes, tuple[bytes, ...]]:
+    """Return for each name the serving tasks that have it, or else those that are named early."""
+    serving: dict[bytes, list[bytes]] = {}
+    starting: dict[bytes, list[bytes]] = {}
+    for task, address in endpoints:
+        for name in names_of(task):
+            key = name.lower().encode()
+            serving.setdefault(key, [])
+            if task.state == "serving":
+                serving[key].append(address)
+            elif task.is_named_early:
+                starting.setdefault(key, []).append(address)
+    return {key: tuple(found or starting.get(key, ())) for key, found in serving.items()}
+
+
+def _unshared_names(
+    network: network_view.NetworkView, stacks: Mapping[str, str]
+) -> dict[str, list[bytes]]:
+    """Return the names of the services in `stacks` that no other service of their stack has."""
+    owners: dict[tuple[str, str], set[str]] = {}
+    for service in network.services:
+        for name in (service.name, *service.aliases):
+            owners.setdefault((stack_of(service), name.lower()), set()).add(service.service_id)
+    names: dict[str, list[bytes]] = {}
+    for (_, name), (service_id, *others) in owners.items():
+        if service_id in stacks and not others:
+            names.setdefault(service_id, []).append(name.encode())
+    return names
+
+
+def _with_one_replica(network: network_view.NetworkView) -> frozenset[str]:
+    """Return the IDs of the services whose tasks are all in one slot, as during an update."""
+    replicas = {(task.service_id, task.name.removesuffix(task.task_id)) for task in network.tasks}
+    counts = Counter(service_id for service_id, _ in replicas)
+    return frozenset(service_id for service_id, count in counts.items() if count == 1)
 
 
 def _packed(address: str) -> bytes:

@@ -21,14 +21,13 @@ from collections.abc import Iterable, Mapping
 import msgspec
 from msgspec.structs import replace
 
-from cluster.model.network_view import NEIGHBOURS, IngressView, NodeView
+from cluster.model.network_view import NEIGHBOURS, IngressView, NodeView, backends_in
 from cluster.network.balancing.balancer_rules import (
     Chain,
     Chains,
     change_chains,
     element,
     new_table,
-    serving_addresses,
 )
 from cluster.network.device_names import (
     TABLE,
@@ -110,7 +109,7 @@ def plan_ports(
 ) -> tuple[dict[str, PortRule], list[str]]:
     """Return the ports of a view and of `host_mode`, and a reason for each port left out."""
     network = ingress.network
-    serving = {key: tuple(sorted(found)) for key, found in serving_addresses(network).items()}
+    serving = {key: tuple(sorted(found)) for key, found in backends_in(network).items()}
     stacks = {one.service_id: one.stack or one.name for one in network.services}
     rules: dict[str, PortRule] = {}
     problems = []
@@ -165,7 +164,7 @@ def beyond_share(ports: Mapping[str, PortRule], sockets: int) -> dict[str, str]:
 def plan_rules(ingress: IngressView, view: NodeView, ports: Mapping[str, PortRule]) -> IngressRules:
     """Return the input of the rules in the ingress namespace."""
     vips = {one.service_id: one.vip for one in ingress.network.services if one.vip}
-    serving = serving_addresses(ingress.network) if ingress.behind_proxy else {}
+    serving = backends_in(ingress.network) if ingress.behind_proxy else {}
     tasks = ingress.network.tasks if ingress.proxy_id else ()
     return IngressRules(
         own_address=ingress.own_address,

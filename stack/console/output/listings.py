@@ -91,11 +91,13 @@ def show_tasks(
     tasks: Iterable[Task],
     listing: Listing,
     all_services: Sequence[Service] = (),
+    more_fields: Mapping[str, dict[str, str]] = {},
 ) -> None:
     """Print tasks sorted by name. In a table, the older tasks of a slot stand below its newest.
 
     A task may be replaced at once, so among tasks with the same creation time those that are to
     shut down come last. A caller that has listed `all_services` saves a request by passing them.
+    `more_fields` are for templates, by the IDs of the tasks.
     """
     tasks = sorted(
         tasks,
@@ -105,7 +107,9 @@ def show_tasks(
     services = {one["ID"]: one for one in all_services or client.services()} if tasks else {}
     nodes = {one["ID"]: node_name(one) for one in client.nodes()} if tasks else {}
     now_s = client.now_s()
-    rows = [_task_row(task, services, nodes, now_s) for task in tasks]
+    rows = [
+        _task_row(task, services, nodes, now_s) | more_fields.get(task["ID"], {}) for task in tasks
+    ]
     rows.sort(key=lambda row: natural_order(row["Name"]))
     if is_table(listing.form):
         previous = ""

@@ -4,14 +4,15 @@ A `Container` has what is needed to stop it and to start it again, and is stored
 `record`. So it has no variables: those are in `Settings`, which stay in memory.
 """
 
+import posixpath
 import re
-from collections.abc import Iterable, Mapping
-from typing import Final
+from collections.abc import Collection, Iterable, Iterator, Mapping
+from typing import Final, NamedTuple
 
 import msgspec
 
 from stack.engine.payloads import Json
-from stack.engine_api.host_paths import normal_path
+from stack.engine_api.host_paths import is_within, normal_path
 
 PROJECT_LABEL: Final = "com.docker.compose.project"
 ONE_OFF_LABEL: Final = "com.docker.compose.oneoff"
@@ -88,6 +89,27 @@ class Settings(msgspec.Struct, frozen=True, kw_only=True):
     def __repr__(self) -> str:
         """Omit the values."""
         return f"Settings({self.image!r})"
+
+
+class MountedFile(NamedTuple):
+    """A file of the server that a container mounts."""
+
+    container_id: str
+    source: str
+    target: str
+
+
+def carried_files(containers: Iterable[Container], paths: Collection[str]) -> Iterator[MountedFile]:
+    """Yield the mounts of those `paths` whose only SQLite log would be in one container."""
+    live = [container for container in containers if container.is_live]
+    written = [(each, mount) for each in live for mount in each.mounts if mount.is_written]
+    for container, mount in written:
+        if mount.source not in paths:
+            continue
+        writers = sum(is_within(mount.source, other.source) for _, other in written)
+        directory = posixpath.dirname(mount.target)
+        if writers == 1 and not any(is_within(directory, one.target) for one in container.mounts):
+            yield MountedFile(container.id, mount.source, mount.target)
 
 
 def container_of(shown: Json) -> Container:

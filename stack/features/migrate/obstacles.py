@@ -94,14 +94,17 @@ def _of_stopped_services(facts: Facts) -> Iterator[str]:
 
 
 def _of_generated_names(facts: Facts, service: Service) -> Iterator[str]:
-    """Yield the settings that have a container's name, which the cluster does not resolve."""
-    chosen = {one.container_name for one in facts.compose.services}
+    """Yield the settings that have a container's name that the cluster does not resolve."""
+    resolved = {one.container_name for one in facts.compose.services}
+    for other in (one for one in facts.services if one.deploy.mode == "replicated"):
+        slots = range(1, len(facts.containers_of(other.name)) + 1)
+        resolved.update(f"{facts.compose.name}-{other.name}-{slot}" for slot in slots)
     texts = {f"variable {name}": value for name, value in service.environment.items()}
     texts["command"] = " ".join((*service.entrypoint, *service.command))
     for place, text in texts.items():
         words = re.findall(r"[\w-]+", text)
         for container in facts.containers:
-            if container.name in words and container.name not in chosen:
+            if container.name in words and container.name not in resolved:
                 yield (
                     f"the {place} of {service.name} names the container {container.name}, which the"
                     f" cluster does not have: write {container.service}, and run 'docker compose"

@@ -22,8 +22,10 @@ from stack.engine_api.project_files import Archive, pack_archive
 from stack.engine_api.wording import format_size
 from stack.errors import NotFound, StackError
 from stack.features.migrate.anonymous_data import directory_of
+from stack.features.migrate.containers import carried_files
 from stack.features.migrate.path_copy import copy_back
 from stack.features.migrate.record import Record
+from stack.features.migrate.sqlite_logs import copy_logs_back, return_logs
 from stack.features.volumes.transfers import move_volume
 from stack.project_files.names import volume_key
 from stack.translate.object_names import scoped
@@ -90,8 +92,16 @@ class ReturnedData:
                 one for one in others if one != volume.local and is_within(one, volume.local)
             ]
             kept = copy_back(top, volume.local, is_file=volume.is_file, without=without)
+            if volume.is_file:
+                copy_logs_back(top / posixpath.basename(volume.local), volume.local)
             remark = f"; the replaced files are in {kept}" if kept else ""
             say(f"{volume.local}: copied from {volume.name}{remark}")
+        containers = self._record.containers
+        paths = {
+            mount.source for each in containers for mount in each.mounts if not mount.is_volume
+        }
+        bound = {source for mounts in self._record.mounts.values() for source in mounts.values()}
+        return_logs(self._engine, carried_files(containers, paths - bound))
 
     def remove_volumes(self) -> None:
         """Remove the stack's volumes whose data has been returned, so that none is there twice.

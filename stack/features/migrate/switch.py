@@ -27,7 +27,9 @@ from stack.engine.client import EngineClient
 from stack.engine.local_engine import LocalEngine
 from stack.errors import NotConverged, RolledBack, StackError
 from stack.features.migrate import anonymous_data, old_containers, phases, placement, report
+from stack.features.migrate.containers import carried_files
 from stack.features.migrate.facts import Facts
+from stack.features.migrate.host_names import forget_recorded_names, with_host_names
 from stack.features.migrate.images import StoredImages, store_images
 from stack.features.migrate.obstacles import obstacles
 from stack.features.migrate.plan import anonymous_volumes, data_files, make_plan, needs_of
@@ -39,6 +41,7 @@ from stack.features.migrate.record import (
     remove_record,
 )
 from stack.features.migrate.returned_data import UNWRITTEN
+from stack.features.migrate.sqlite_logs import take_logs
 from stack.features.migrate.stack_changes import Mounts, written_mounts
 from stack.features.migrate.survey import Survey, inspect_containers, survey
 from stack.features.migrate.way_back import break_own_lease, return_to_compose
@@ -226,6 +229,8 @@ class _Switch:
         old_containers.stop_containers(server.engine, self.record)
         say(phases.DEPLOYING)
         old_containers.remove_networks(server.engine, self.record)
+        take_logs(server.engine, carried_files(self._facts.containers, data_files(self._facts)))
+        forget_recorded_names(server.engine, self._facts)
         anonymous_data.hand_over(server.engine, self.record)
         wanted = server.translate(self._loaded)  # again, as containers have written until now
         if _mounts(self._facts, wanted) != self.record.mounts:
@@ -237,6 +242,7 @@ class _Switch:
             stack=StackOptions(atomic=True, no_backup=True),  # only a deployed service has backups
         )
         wanted = placement.held_on(wanted, self._held, self._node_id)
+        wanted = with_host_names(wanted, self._facts)
         Deployment(self._client, wanted, Output().show, options, Poller()).run()
 
     def _try(self, wanted: StackSpec) -> None:

@@ -7,10 +7,12 @@ from typing import Final
 
 from stack.compose.types import Service
 from stack.engine_api.host_paths import is_within
+from stack.engine_api.sqlite_files import INDEX_SUFFIX, LOG_SUFFIXES
 from stack.engine_api.wording import counted
-from stack.features.migrate.containers import Container
+from stack.features.migrate.containers import Container, carried_files
 from stack.features.migrate.differences import file_targets
 from stack.features.migrate.facts import Facts
+from stack.features.migrate.plan import data_files
 
 _MOST_NAMED: Final = 5
 """Of more files only the directories are named, but all of those."""
@@ -38,10 +40,13 @@ def files_outside_volumes(facts: Facts) -> Iterator[str]:
 
 
 def _given_places(facts: Facts, service: Service, container: Container) -> set[str]:
-    """Return the places that a new container gets anew."""
+    """Return the places that a new container gets anew, or from the old one."""
     given = {*file_targets(facts.compose, service), *(one.target for one in container.mounts)}
     if any(is_within(one, "/etc/nginx/templates") for one in given):
         given.add("/etc/nginx/conf.d")  # which the official image makes of the templates
+    for file in carried_files(facts.containers, data_files(facts)):
+        if file.container_id == container.id:
+            given.update(file.target + suffix for suffix in (*LOG_SUFFIXES, INDEX_SUFFIX))
     return given
 
 

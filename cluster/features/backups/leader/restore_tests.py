@@ -22,7 +22,7 @@ from cluster.features.backups import steps
 from cluster.features.backups.leader.runs import BackupRuns, watch_command
 from cluster.features.backups.leader.turns import silent
 from cluster.features.backups.rules.groups import BackupGroup, BackupSet, backup_sets
-from cluster.features.backups.rules.health import backed_up_group, max_age_ns
+from cluster.features.backups.rules.health import backed_up_group, gap_in, max_age_ns
 from cluster.features.backups.rules.restore_tests import (
     due_restore_tests,
     note_restore_test,
@@ -32,6 +32,7 @@ from cluster.features.backups.rules.restore_tests import (
 from cluster.features.volumes.leader.pipes import TRANSFER_TIMEOUT_S
 from cluster.features.volumes.leader.transfers import Report
 from cluster.features.volumes.paths import next_task
+from cluster.locality.host_names import naming_of
 from cluster.locality.places import suits
 from cluster.locality.storage import storage_map
 from cluster.model.anonymous_volumes import anonymous_mounts
@@ -168,6 +169,9 @@ class RestoreTests:
         """Start each service of a group; the result is that of the one that got least far."""
         if error := unreached_data(self._store.view(), group):
             return RestoreTest(error=error)
+        for name in group.names:
+            if gap := gap_in(self._store.view(), name):
+                return RestoreTest(error=gap)
         if not all(desired.policy.verify for desired in group.members.values()):
             return RestoreTest(
                 reached="checksums", note="no service was started: it has verify: false"
@@ -282,8 +286,9 @@ def _order(
     mounted = {volume.name for volume in volumes_of_slot(service, slot)}
     task = next_task(service, slot, task_id)
     spec = _with_anonymous(service, slot, task.spec)
+    naming = naming_of(state, task)
     return RestoreTestOrder(
-        task=replace(task, spec=spec, anonymous_targets=(), node_id=chosen.node.id),
+        task=replace(task, spec=spec, anonymous_targets=(), node_id=chosen.node.id, naming=naming),
         generations={
             backup.volume: backup.generation
             for backup in chosen.backups

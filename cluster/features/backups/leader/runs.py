@@ -33,7 +33,7 @@ from cluster.features.backups.rules.groups import (
     group_of,
     removable_backups,
 )
-from cluster.features.backups.rules.health import with_data
+from cluster.features.backups.rules.health import INCOMPLETE, gap_in, with_data
 from cluster.features.backups.rules.pauses import Pause, long_pause
 from cluster.features.volumes.leader.pipes import (
     NODE_TIMEOUT_S,
@@ -157,6 +157,8 @@ class BackupRuns:
         if pause := long_pause(self._store.view(), present, self.pauses):
             report(f"warning: {pause.text}: {pause.remedy}")
         for volume in present.names:
+            if gap := gap_in(self._store.view(), volume):
+                report(f"warning: volume {volume} {INCOMPLETE}: {gap}")
             if warning := retention.shrink_warning(self._store.view(), present, volume):
                 report(f"warning: volume {volume} {warning.problem}: {warning.remedy}")
 

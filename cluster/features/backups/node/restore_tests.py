@@ -20,9 +20,11 @@ from cluster.errors import ClusterError, FailedPrecondition, NotFound, Unavailab
 from cluster.executor.container import ContainerController, NodeParts
 from cluster.executor.early_checks import check_command
 from cluster.executor.hooks import last_lines
-from cluster.executor.mounts.volume_fills import CLONE_LABEL, whole_target
+from cluster.executor.host_names.name_records import DataDirectory, Replica, choose_name
+from cluster.executor.mounts.volume_fills import whole_target
 from cluster.executor.observed_container import without_secrets
 from cluster.executor.payloads.template_context import TemplateContext
+from cluster.executor.sqlite.file_mounts import linked_directory
 from cluster.features.backups.node.directories import BackupDirectories, Held
 from cluster.features.backups.node.dumps import read_dump
 from cluster.features.backups.node.stored_backup import StoredBackup
@@ -31,11 +33,18 @@ from cluster.features.volumes.node.files import empty_directory, in_thread
 from cluster.features.volumes.node.handlers import plain, streaming
 from cluster.model.container import Driver, Mount, VolumeOptions
 from cluster.model.hooks import extensions_of
+from cluster.model.host_names import compose_name, data_mounts
 from cluster.model.ids import ConfigId, SecretId, ServiceId, TaskId
 from cluster.model.registry_login import RegistryAuth
-from cluster.model.restore_test import START_TIMEOUT_S, RestoreTestOrder, RestoreTestResult
+from cluster.model.restore_test import (
+    CLONE_LABEL,
+    START_TIMEOUT_S,
+    RestoreTestOrder,
+    RestoreTestResult,
+)
 from cluster.model.secrets_configs import ConfigSpec, SecretSpec
 from cluster.model.service import NetworkAttachmentConfig, TaskExtensions
+from cluster.model.stack import stack_of
 from cluster.model.task import Task
 from cluster.model.units import Timestamp
 from cluster.model.volume import DUMP_FILE, PENDING_DUMP, VolumeBackup
@@ -90,7 +99,7 @@ class RestoreTests:
         order = msgspec.msgpack.decode(
             b"".join([part async for part in received]), type=RestoreTestOrder
         )
-        task = _isolated(order.task)
+        task = _isolated(order.task, await self._host_name(order))
         node = replace(self._node, source=_OrderSource(order))
         controller = ContainerController(task, node, lambda: None)
         self.running.add(task.id)
@@ -111,6 +120,22 @@ class RestoreTests:
             finally:  # only now, or its log would be kept like that of the service
                 self.running.discard(task.id)
             controller.close()
+
+    async def _host_name(self, order: RestoreTestOrder) -> str:
+        """Return the host name that the replica would have after a real restore."""
+        task = order.task
+        node = await self._node.describe()
+        fill = TemplateContext(task, node).fill
+        if task.naming is None:
+            return fill(task.spec.container.hostname, "hostname") or task.id
+        targets = {fill(mount.source, "source"): mount.target for mount in data_mounts(task.spec)}
+        async with _held_at(self._directories, order.generations, order.taken_at) as tested:
+            directories = [
+                DataDirectory(stored.tree, volume, targets[volume])
+                for volume, (_, stored) in tested.items()
+                if volume in targets
+            ]
+            return await in_thread(choose_name, Replica(task, node.hostname), directories)
 
     async def _start_and_restore(
         self, order: RestoreTestOrder, controller: ContainerController
@@ -171,7 +196,8 @@ class RestoreTests:
             target = fill(mount.target, "target")
             if mount.type != "volume" or not (name in sources or name in dumps):
                 continue
-            whole = roots.get(whole_target(target).strip("/"))
+            linked = roots.get(linked_directory(task, target).strip("/"))
+            whole = linked or roots.get(whole_target(target).strip("/"))
             root = whole or roots.get(posixpath.normpath(target).strip("/"))
             if root is None:
                 raise FailedPrecondition(f"the engine has made no volume at {mount.target}")
@@ -223,17 +249,16 @@ class _OrderSource(NamedTuple):
         return self.order.auth
 
 
-def _isolated(task: Task) -> Task:
+def _isolated(task: Task, hostname: str) -> Task:
     """Return a task that reaches neither a network, nor the node, nor data of its service."""
     container = task.spec.container
     extensions = extensions_of(task.spec)
     filled = {fill.volume for fill in extensions.container.volume_fills}
-    hostname = container.hostname or task.id
     # Without a network, the container's own names must still resolve.
     own_names = {alias for network in task.spec.networks for alias in network.aliases}
-    own_names.add(task.service_name)
-    if "{{" not in hostname:
-        own_names.add(hostname)
+    own_names.update((task.service_name, hostname))
+    if stack_of(task.service_labels):
+        own_names.add(compose_name(task))
     container = replace(
         container,
         labels=None,  # proxies and other tools would act on them

@@ -26,12 +26,13 @@ from cluster.model.ids import NodeId
 from cluster.model.offsite import CLUSTER, Offsite, Saved
 from cluster.model.units import SECOND_NS, Timestamp
 from cluster.model.volume import VolumeHome
-from cluster.store.state import ClusterState
+from cluster.store.state import ClusterState, wanted_key
 
 MISSED_RUNS: Final = 2
 GRACE_NS: Final = 60 * SECOND_NS
 """A backup is too old when `MISSED_RUNS` more should have been made, and this time has passed."""
 
+INCOMPLETE: Final = "has incomplete backups"
 LATE: Final = "`stack cluster doctor` shows why"
 
 
@@ -43,6 +44,7 @@ class Health(NamedTuple):
     home: VolumeHome
     sets: list[BackupSet]  # see `good_sets`
     own_sets: list[BackupSet]
+    gap: str  # see `gap_in`
 
     @property
     def max_age_ns(self) -> int:
@@ -64,7 +66,17 @@ class Health(NamedTuple):
             if not fresh:
                 return "has no backup of its current data yet"
             return f"has {len(fresh)} of {self.group.backups} backups"
-        return "was not backed up last time" if self.home.backup_error else ""
+        if self.home.backup_error:
+            return "was not backed up last time"
+        return INCOMPLETE if self.gap else ""
+
+
+def gap_in(state: ClusterState, name: str) -> str:
+    """Return why backups of a volume lack a part of its data, with the remedy; else nothing."""
+    home = homes_of(state).get(name)
+    tasks = state.tasks.find("load", wanted_key(home.node_id)) if home is not None else ()
+    unsafe = (database for task in tasks for database in task.status.unsafe_databases)
+    return next((str(database) for database in unsafe if database.volume == name), "")
 
 
 def max_age_ns(group: BackupGroup) -> int:
@@ -80,7 +92,7 @@ def healths(state: ClusterState) -> Iterator[Health]:
             sets = good_sets(state, group)
             own = own_sets(state, group)
             for name in group.names:
-                yield Health(name, group, homes_of(state)[name], sets, own)
+                yield Health(name, group, homes_of(state)[name], sets, own, gap_in(state, name))
 
 
 def is_untested(state: ClusterState, health: Health) -> bool:
@@ -192,4 +204,7 @@ def _offsite_status(
     elif has_data and now - waiting_since > max_age_ns:
         trouble = "has no recent off-site backup"
         reason = LATE
+    elif gap := gap_in(state, name):
+        trouble = INCOMPLETE
+        reason = gap
     return OffsiteStatus(name, saved, max_age_ns, trouble, reason)

@@ -20,7 +20,11 @@ from cluster.dispatcher.network_views import mtu_of, peer_of, tunnel_ports
 from cluster.dispatcher.node_queries import Response
 from cluster.features.doctor.findings import exposure
 from cluster.features.doctor.findings.rollbacks import rollback_findings
-from cluster.features.doctor.findings.services import limit_findings, service_findings
+from cluster.features.doctor.findings.services import (
+    database_findings,
+    limit_findings,
+    service_findings,
+)
 from cluster.features.doctor.findings.storage import storage_findings
 from cluster.locality.restored import way_to_reports
 from cluster.model.address_family import ONE_FAMILY, family_of
@@ -40,6 +44,7 @@ from cluster.model.engine_version import (
     CRASH_REMEDY,
     crashes_with_plugins,
     keeps_internal_names,
+    maps_own_address,
 )
 from cluster.model.ids import NodeId
 from cluster.model.manager_lag import ManagerLag
@@ -166,6 +171,7 @@ def findings(
     found += _crashing_engines(state)
     found += _few_managers(state)
     found += service_findings(state, now)
+    found += database_findings(state)
     found += rollback_findings(state)
     found += storage_findings(state)
     found += limit_findings(state, responses)
@@ -256,6 +262,7 @@ def _of_ready_node(
             yield finding("error", "manager port", node, text, remedy)
     yield from _clock(node, response)
     yield from _internal_names(node, state)
+    yield from _mapped_addresses(node, state)
     yield from _networks(node, diagnosis)
 
 
@@ -394,6 +401,17 @@ def _internal_names(node: Node, state: ClusterState) -> Iterator[Finding]:
         text = f"has Docker Engine {version}: tasks only in {internal[0]} cannot resolve names"
         remedy = "install Docker Engine 26.1.3 or newer, or add a non-internal network to them"
         yield finding("error", "networks", node, text, remedy)
+
+
+def _mapped_addresses(node: Node, state: ClusterState) -> Iterator[Finding]:
+    version = node.engine_version
+    if maps_own_address(version) and any(task.networks for task in state.tasks_of_node(node.id)):
+        text = (
+            f"has Docker Engine {version}, which writes a container's own address to /etc/hosts in"
+            " the form ::ffff:10.0.1.5, so `hostname -i` prints that"
+        )
+        remedy = "if a start script needs the plain address, install Docker Engine 29.1 or newer"
+        yield finding("note", "engine", node, text, remedy)
 
 
 def _certificate(node: Node, state: ClusterState, now: Timestamp) -> Iterator[Finding]:

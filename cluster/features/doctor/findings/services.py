@@ -108,6 +108,17 @@ def service_findings(state: ClusterState, now: Timestamp) -> Iterator[Finding]:
             yield _finding(state, facts, "warning", text, _remedy(state, facts, text), crashes)
 
 
+def database_findings(state: ClusterState) -> Iterator[Finding]:
+    """Yield a warning for each mounted SQLite file whose log is not kept with it."""
+    with_mounts = (one for one in state.services if one.spec.task_template.container.mounts)
+    tasks = (task for one in with_mounts for task in state.tasks.each("service", one.id))
+    running = (task for task in tasks if task.status.unsafe_databases and task.is_active)
+    nodes = {one: task.node_id for task in running for one in task.status.unsafe_databases}
+    for database, node_id in nodes.items():
+        text = f"service {database.problem}"
+        yield finding("warning", "volumes", state.node(node_id), text, database.remedy)
+
+
 def limit_findings(
     state: ClusterState, responses: Mapping[NodeId, Response[NodeDiagnosis]]
 ) -> Iterator[Finding]:

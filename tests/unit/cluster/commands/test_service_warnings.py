@@ -6,7 +6,7 @@ from typing import Any
 import pytest
 from msgspec.structs import replace
 
-from cluster.commands.service_warnings import service_warnings
+from cluster.commands.service_warnings import missing_volume_warnings
 from cluster.commands.services import create_service, update_service
 from cluster.model.container import ContainerSpec, HealthCheck, Mount, VolumeOptions
 from cluster.model.node import EngineDescription, Node
@@ -70,13 +70,13 @@ def test_external_volumes_that_no_node_has_are_named() -> None:
         has = tuple(NodeVolume(name=name) for name in volumes)
         elsewhere = replace(make_node("b"), volumes=(NodeVolume(name="data"),))
         state = make_state(replace(make_node("a"), volumes=has), elsewhere)
-        return service_warnings(state, replace(service, labels=labels))
+        return missing_volume_warnings(state, [replace(service, labels=labels)])
 
     [warning] = found("other")
     assert "service shop_web: external volume data does not exist" in warning
     assert found("data") == ()
     assert found("other", labels={}) == (), "only a compose file says that it must exist"
-    assert service_warnings(make_state(make_node("a")), service) == (), "nobody knows"
+    assert missing_volume_warnings(make_state(make_node("a")), [service]) == (), "nobody knows"
 
 
 def warnings(document: Any, **members: Any) -> tuple[str, ...]:

@@ -7,16 +7,20 @@ from typing import Any
 import pytest
 from msgspec.structs import replace
 
+from cluster.commands.services import with_spec
+from cluster.commands.storage.storage_warnings import spec_warnings
+from cluster.commands.storage.unused_data import hidden_volumes
 from cluster.errors import FailedPrecondition
 from cluster.features.backups.rules.groups import desired_backups
 from cluster.locality.homes import homes_of, use_volume
 from cluster.locality.renewal import is_dispensable
 from cluster.locality.restored import doubt_about
+from cluster.model.container import VolumeOptions
 from cluster.model.task_state import TaskState
 from cluster.orchestrator.restored_state import begin_restored
 from cluster.store.transaction import Transaction
 from stack.engine_api.backup_policy import BackupPolicy
-from stack.engine_api.well_known import NAMESPACE_LABEL, STOPPED_LABEL
+from stack.engine_api.well_known import NAMESPACE_LABEL, SHARED, STOPPED_LABEL, VOLUME_LABEL
 from tests.simulation.storage_hosts import START_FIRST, one_writer
 from tests.support.cluster_model import ClusterModel
 from tests.support.storage_cases import mounting, volume
@@ -271,3 +275,36 @@ def test_a_restored_cluster_waits_for_the_reports_of_its_nodes() -> None:
     assert doubt_about(tx.state, DATA.name)
     assert not is_dispensable(tx.state, DATA.name)
     assert all(task.desired_state > TaskState.RUNNING for task in tx.state.tasks)
+
+
+def test_a_removed_replica_whose_node_was_removed_comes_back_empty() -> None:
+    model = ReportingHosts()
+    uploads = volume("uploads-{{.Task.Slot}}")
+    model.deploy(mounting("web", uploads, replicas=3))
+    for slot, node in model.slots("web").items():
+        model.report(node, anonymous("web", slot))
+    lost = model.node(model.slots("web")[3])
+    model.deploy(mounting("web", uploads, replicas=2))
+    model.do(lambda tx: tx.delete(lost))
+    model.do(lambda tx: use_volume(tx, "uploads-3", model.node(model.slots("web")[1])))
+    model.deploy(mounting("web", uploads, replicas=3))
+    assert sorted(model.slots("web")) == [1, 2, 3]
+
+
+def test_warnings_name_the_anonymous_volume_as_what_replicas_do_not_share() -> None:
+    model = with_database()
+    shared = replace(volume("uploads"), volume_options=VolumeOptions(labels={VOLUME_LABEL: SHARED}))
+    spec = mounting("db", shared, replicas=3, update=START_FIRST).spec
+    tx = Transaction(model.state, model.now)
+    tx.update(with_spec(tx, model.service("db"), spec))
+    empty, order = spec_warnings(tx.state, spec)
+    assert "start without what it has written to /var/lib" in empty
+    assert f"its data (volume {DATA.name}) at once" in order
+    assert order.endswith("mount a named volume with `x-stack: {shared: true}` at /var/lib")
+
+
+def test_a_mount_within_it_hides_nothing_of_a_service_that_arrives_with_both() -> None:
+    model = with_database()
+    inner = mounting("db", replace(volume("uploads"), target="/var/lib/uploads"))
+    assert list(hidden_volumes(model.state, inner, former=model.service("db")))
+    assert not list(hidden_volumes(model.state, inner, former=None))

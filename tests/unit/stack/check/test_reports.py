@@ -16,7 +16,7 @@ TEXT = """\
 services:
   web:
     image: nginx:1.27
-    hostname: web
+    pull_policy: never
     volumes: [{type: bind, source: ./conf, target: /conf, bind: {create_host_path: false}}]
 """
 FOUND = check(Source((SourceFile("my file.yml", TEXT.encode()),), "/srv/shop", {}, "/home/u"))
@@ -24,9 +24,9 @@ FOUND = check(Source((SourceFile("my file.yml", TEXT.encode()),), "/srv/shop", {
 
 def test_the_text_report_names_place_rule_problem_and_fix() -> None:
     lines = text_report(FOUND).splitlines()
-    assert lines[0] == "my file.yml:4: warning [hostname-service]"
-    assert lines[1].startswith("    services.web.hostname: on nodes with a task")
-    assert lines[2].startswith("    instead: remove hostname")
+    assert lines[0] == "my file.yml:4: warning [pull-policy]"
+    assert lines[1].startswith("    services.web.pull_policy: the image must be loaded")
+    assert lines[2].startswith("    instead: use pull_policy: missing")
     assert lines[3] == "my file.yml:5: error [bind-relative]"
     assert lines[-1] == "1 error, 1 warning, 0 notes"
 
@@ -158,7 +158,7 @@ def test_the_command_fails_on_errors_only(
     assert "[bind-relative]" in capsys.readouterr().out
     assert run(["check", str(project), "--ignore", "bind-relative"]) == 0
     assert run(["check", str(project), "--ignore", "bind-relative", "--strict"]) == 1
-    ignored = ["--ignore", "bind-relative", "--ignore", "hostname-service"]
+    ignored = ["--ignore", "bind-relative", "--ignore", "pull-policy"]
     assert run(["check", "-c", str(project), *ignored, "--strict"]) == 0
 
 

@@ -225,7 +225,6 @@ async def test_rules_of_check_warn_once_of_changed_services_unless_silenced(shop
         ("user: a", "networks: {default: {driver: bridge}}", "bridge becomes overlay"),
         ("user: a", f"networks: {{default: {{driver_opts: {{{BRIDGE}.name: br0}}}}}}", "no bridge"),
         ("volumes: ['/all:/a:z']", "", "volumes[0]"),
-        ("hostname: web", "", "hostname-service"),
         ("ports: [{target: 80, app_protocol: http}]", "", "app_protocol: not applied"),
         ("pull_policy: daily\npull_refresh_after: 1h", "", "pull_refresh_after: not applied"),
         ("restart: always\ndeploy: {restart_policy: {condition: always}}", "", "treated as 'any'"),

@@ -36,7 +36,7 @@ VALUES = {
     "an empty command": "command: []",
     "a restart that the policy hides": "restart: always, deploy: {restart_policy: {condition: any}}",
     "a condition by another name": "deploy: {restart_policy: {condition: always}}",
-    "a policy for pulling": "pull_policy: every_12h",
+    "a policy for pulling": "pull_policy: refresh",
     "a name for several containers": "container_name: cc, deploy: {mode: global}",
     "an address for several tasks": "networks: {front: {ipv4_address: 10.1.1.1}}, deploy: {replicas: 2}",
     "an address for the old task and the new one": "networks: {front: {ipv4_address: 10.1.1.1}}, deploy: {update_config: {order: start-first}}",

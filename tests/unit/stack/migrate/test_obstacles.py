@@ -222,8 +222,11 @@ def test_data_that_only_a_stopped_service_has_is_refused() -> None:
 
 
 def test_a_name_that_only_compose_resolves_is_refused() -> None:
-    [line] = refused(running(SHOP.replace("PASSWORD: canary", "URL: 'pg://a:canary@shop-db-1/a'")))
-    assert "the variable URL of web names the container shop-db-1" in line
+    assert not refused(running(SHOP.replace("PASSWORD: canary", "URL: 'pg://shop-db-1/a'")))
+    facts = running(SHOP.replace("PASSWORD: canary", "URL: 'pg://a:canary@shop_db_1/a'"))
+    of_compose_1 = (replace(one, name=one.name.replace("-", "_")) for one in facts.containers)
+    [line] = refused(replace(facts, containers=tuple(of_compose_1)))
+    assert "the variable URL of web names the container shop_db_1" in line
     assert "canary" not in line
 
 

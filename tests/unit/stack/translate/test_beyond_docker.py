@@ -342,7 +342,7 @@ def test_pull_policies_are_in_the_label(policy: str, wanted: Json | None) -> Non
 @pytest.mark.parametrize(
     ("settings", "key"),
     [
-        ({"pull_policy": "daily"}, "pull_policy: daily is not applied"),
+        ({"pull_policy": "refresh"}, "pull_policy: refresh is not applied"),
         ({"pull_policy": "build"}, "pull_policy: build is not applied"),
         ({"container_name": "x", "deploy": Deploy(replicas=2)}, "container_name: not applied"),
         ({"platform": "linux/arm64/v8"}, "platform: the variant in linux/arm64/v8 is not applied"),

@@ -32,7 +32,9 @@ def test_a_restore_test_reaches_neither_networks_nor_the_node_nor_live_data(tmp_
         log_driver=Driver(name="gelf"),
         extensions=TaskExtensions(container=powers, post_start=(Hook(command=("announce",)),)),
     )
-    task = _isolated(replace(make_task("t1", make_service("db", host_ports=[5432])), spec=spec))
+    task = _isolated(
+        replace(make_task("t1", make_service("db", host_ports=[5432])), spec=spec), "name"
+    )
     container = task.spec.container_spec
     assert container is not None
     assert container.mounts == (

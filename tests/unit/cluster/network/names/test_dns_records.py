@@ -6,7 +6,7 @@ import socket
 import pytest
 from msgspec.structs import replace
 
-from cluster.model.ids import NetworkId, ServiceId
+from cluster.model.ids import NetworkId, ServiceId, TaskId
 from cluster.model.ipv6 import Ipv6Subnet
 from cluster.model.network_view import NetworkView, ServiceEndpoint
 from cluster.network.names.dns_records import Lookup, build_directory, look_up, stack_of
@@ -253,3 +253,25 @@ def test_a_service_belongs_to_the_stack_in_its_name(
 ) -> None:
     service = ServiceEndpoint(service_id=ServiceId("x"), name=name, aliases=aliases)
     assert stack_of(service) == stack
+
+
+@pytest.mark.parametrize(
+    ("finds_itself", "other_name", "answer"),
+    [
+        ("never", "web.1.old", "10.0.1.2"),
+        ("if alone", "web.1.old", "10.0.1.11"),
+        ("if alone", "web.2.old", "10.0.1.2"),
+        ("always", "web.2.old", "10.0.1.11"),
+    ],
+)
+def test_a_task_finds_itself_under_its_services_name_as_the_leader_says(
+    finds_itself, other_name: str, answer: str
+) -> None:
+    asking = task("new", "10.0.1.11", 1, "web")
+    asking = replace(asking, task_id=TaskId("new"), name="web.1.new", finds_itself=finds_itself)
+    other = replace(task("old", "10.0.1.12", 1, "web"), task_id=TaskId("old"), name=other_name)
+    directory = build_directory(view(front(asking, other)))
+    for name in (b"web", b"shop_web.shop_front"):
+        assert texts(look_up(directory, "front000", "10.0.1.11", name)) == [answer]
+        assert texts(look_up(directory, "front000", "10.0.1.12", name)) == ["10.0.1.2"]
+    assert len(texts(look_up(directory, "front000", "10.0.1.11", b"tasks.web"))) == 2

@@ -1,0 +1,1 @@
+"""Gives a replica the host name under which its data was written."""

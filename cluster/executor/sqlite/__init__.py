@@ -1,0 +1,1 @@
+"""Keeps the log of a SQLite database that a container mounts as a single file."""

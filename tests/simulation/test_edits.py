@@ -1,0 +1,120 @@
+"""Edits of a project's files arrive or are named, and no checkout deletes a file in silence."""
+
+import json
+import re
+import shlex
+
+import pytest
+
+from tests.simulation.shop_checkouts import Shop, shop
+
+__all__ = ["shop"]
+
+APP = "shop_dir-app"
+
+
+def in_project(shop: Shop, *arguments: str, code: int = 0) -> str:
+    return shop.stack("-f", str(shop.here / "compose.yml"), *arguments, code=code)
+
+
+@pytest.mark.parametrize("local_data", [{}, {"app/db.sqlite3": "local"}])
+def test_a_file_that_is_deployed_first_and_committed_later_blocks_no_edit(
+    shop: Shop, local_data: dict[str, str]
+) -> None:
+    shop.write({"app/main.py": "1", "app/db.py": "1", **local_data})
+    shop.commit("app/main.py")
+    shop.deploy(web=["./app:/app"])
+    shop.container_writes(APP, {"db.sqlite3": "rows"})
+    shop.write({"app/main.py": "2", "app/db.py": "2"})
+    shop.commit("app/db.py")
+    shop.deploy("--strict")
+    assert shop.files(APP) == {"main.py": "2", "db.py": "2", "db.sqlite3": "rows"}
+
+
+def test_withheld_edits_end_the_deployment_show_in_the_diff_and_fail_with_strict(
+    shop: Shop,
+) -> None:
+    shop.write({"app/main.py": "1"})
+    shop.commit("app")
+    shop.deploy(web=["./app:/app"])
+    shop.container_writes(APP, {"main.py": "patched"})
+    shop.write({"app/main.py": "2"})
+    assert "your edits of ./app/main.py were not deployed" in shop.deploy().splitlines()[-1]
+    diff = ("diff", "--resolve-image", "never")
+    assert in_project(shop, *diff).endswith("these edits are withheld\n    ./app/main.py\n")
+    [change] = json.loads("[" + in_project(shop, *diff, "--format", "json").partition("[\n")[2])
+    assert (change["name"], change["is_carried_out"]) == (APP, False)
+    assert "aborted because of --strict" in shop.deploy("--strict", code=2)
+
+
+def test_a_static_site_on_a_node_without_git_is_told_to_mount_it_read_only(shop: Shop) -> None:
+    shop.work_on("h1")
+    shop.write({"html/index.html": "1"})
+    shop.deploy(web=["./html:/html"])
+    shop.move("laptop")
+    shop.write({"html/index.html": "2"})
+    printed = shop.deploy()
+    assert "containers may have written ./html/index.html" in printed
+    assert "add :ro" in printed
+    shop.deploy(web=["./html:/html:ro"])
+    assert shop.archived("web") == {"html/index.html": "2"}
+
+
+@pytest.mark.parametrize(
+    ("mode", "tracked"), [("ro", "site.conf"), ("ro", ".gitkeep"), ("rw", "site.conf")]
+)
+def test_a_clone_that_lacks_an_ignored_file_is_refused_until_it_asks_to_delete_it(
+    shop: Shop, mode: str, tracked: str
+) -> None:
+    shop.write({f"conf/{tracked}": "1", "conf/htpasswd": "secret", ".gitignore": "htpasswd\n"})
+    shop.commit(".")
+    shop.deploy(web=[f"./conf:/conf:{mode}"])
+    shop.move("clone")
+    (shop.here / "conf/htpasswd").unlink()
+    printed = shop.deploy(code=2)
+    assert "would lose ./conf/htpasswd, which git ignores" in printed
+    assert "conf/htpasswd" in shop.archived("web")
+    shop.follow(printed, "--overwrite")
+    assert "conf/htpasswd" not in shop.archived("web")
+    shop.deploy()
+
+
+def test_the_output_of_a_new_build_replaces_that_of_the_last(shop: Shop) -> None:
+    shop.write({"dist/app.1a.js": "1", "dist/.DS_Store": "", ".gitignore": "*.js\n.DS_Store\n"})
+    shop.commit(".")
+    shop.deploy(web=["./dist:/html:ro"])
+    (shop.here / "dist/.DS_Store").unlink()
+    (shop.here / "dist/app.1a.js").rename(shop.here / "dist/app.2b.js")
+    assert "./dist/app.1a.js: removed" in shop.deploy("--strict")
+    assert shop.archived("web") == {"dist/app.2b.js": "1"}
+
+
+@pytest.mark.parametrize(
+    ("mode", "command"), [("ro", "restart"), ("rw", "restart"), ("ro", "start")]
+)
+def test_a_restart_names_the_command_that_sends_an_edited_file(
+    shop: Shop, mode: str, command: str
+) -> None:
+    shop.write({"app.conf": "1", "other.conf": "1"})
+    shop.deploy(web=[f"./app.conf:/app.conf:{mode}", "./other.conf:/other.conf:ro"])
+    assert "edits" not in in_project(shop, command, "web")
+    shop.write({"app.conf": "2"})
+    printed = in_project(shop, command, "web")
+    [advice] = re.findall(r"edits of ./app.conf: `stack (.*)` sends them", printed)
+    shop.stack(*shlex.split(advice), "--resolve-image", "never")
+    assert shop.archived("web")["app.conf"] == "2"
+
+
+def test_a_restart_names_an_edited_config(shop: Shop) -> None:
+    web = {"image": "i", "network_mode": "none", "configs": ["site"]}
+    project = {"name": "shop", "services": {"web": web}, "configs": {"site": {"file": "site.conf"}}}
+    shop.write({"site.conf": "1", "compose.yml": json.dumps(project)})
+    shop.deploy()
+    assert "edits" not in in_project(shop, "restart")
+    shop.write({"site.conf": "2"})
+    assert "your edits of config site" in in_project(shop, "restart")
+
+
+def test_an_anonymous_volume_does_not_make_paths_belong_to_the_host(shop: Shop) -> None:
+    shop.deploy(web=["./data:/data", "/state"])
+    assert "./data belongs to the cluster: volume shop_dir-data" in shop.stack("status", "shop")
