@@ -49,6 +49,7 @@ _WITHOUT_ENGINES = ("tests/architecture", "tests/scenarios", "tests/simulation",
 PARTS = (
     Part("one-engine", "28", ("tests/integration", "tests/compat")),
     Part("migrate", "20.10", is_in_order=True),
+    Part("applications", MIXED),
     Part("slow", NO_ENGINE, _WITHOUT_ENGINES, selection=_WITHOUT_ENGINES, marks="slow"),
     Part("managers", "28"),
     Part("hosts", "20.10", is_in_order=True),

@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import contextlib
+import os
 import shlex
 import signal
 import subprocess
@@ -16,6 +17,7 @@ import pytest
 from cluster.features.backups.node.segments import LARGE_BYTES
 from cluster.features.backups.rules.offsite import the_offsite
 from cluster.replication.backup_file import decrypt_backup
+from stack.engine_api.host_names import ATTRIBUTE_PREFIX
 from stack.hosts.destination import SSH_LABEL
 from tests.support.restic_keys import create_repository
 from tools.lab.cluster import Cluster, wait_for
@@ -38,7 +40,7 @@ SECRETS = {
 COMPOSE = """
 x-service: &service
   image: stackyard/small:1
-  network_mode: host
+  network_mode: none
   stop_grace_period: 1s
   command: [sh, -c, 'test -e /data/file || echo empty >> /data/starts; sleep 100000 & wait']
 services:
@@ -190,6 +192,9 @@ def test_a_destroyed_cluster_comes_back_on_other_hosts(
     copied = lab.engine(OLD_WORKER, "GET", "/volumes/copy_uploads")
     assert lab.path_in(OLD_WORKER, f"{copied['Mountpoint']}/file").read_text() == "photo\n"
     assert lab.path_in(OLD_WORKER, f"{copied['Mountpoint']}/large").read_bytes() == large
+    top = lab.path_in(OLD_WORKER, copied["Mountpoint"])
+    [record] = [one for one in os.listxattr(top) if one.startswith(ATTRIBUTE_PREFIX)]
+    assert inside("db", "hostname").strip() in os.getxattr(top, record).decode().split()
     stack("volume", "rm", "--yes", "copy_uploads")
     inside("db", "echo second > /data/file")
     stack("backup", "offsite", "run")

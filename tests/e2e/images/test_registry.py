@@ -333,3 +333,37 @@ def test_a_cron_job_outlasts_its_login_and_the_health_check_of_its_image(
     assert "may be missing on h3: No such image" in with_login(
         cluster, "deploy", "-c", file, "night"
     )
+
+
+def test_a_moved_tag_restarts_only_what_its_pull_policy_allows_and_says_so_for_data(
+    cluster: Cluster, registry: Registry
+) -> None:
+    usual = {**lean(placement={"constraints": ["node.hostname==h2"]}), "image": image(registry)}
+    services = {
+        "kept": {**usual, "pull_policy": "missing"},
+        "seldom": {**usual, "pull_policy": "every_5200w"},
+        "web": usual,
+        "db": {**usual, "volumes": ["data:/data"]},
+    }
+    file = cluster.compose_file({"services": services, "volumes": {"data": {}}})
+
+    def up(*options: str) -> str:
+        command = ("-f", file, "-p", "shop", "up", "-d", "--stable", "0", "--with-registry-auth")
+        return cluster.stack(
+            *command, *options, env={"DOCKER_CONFIG": cluster.docker_config}
+        ).stderr
+
+    up()
+    first = image_of(cluster, "shop_kept")
+    assert "@sha256:" in first
+    push(cluster, registry, "2")
+    cluster.docker("pull", "--quiet", image(registry, "2"))
+    cluster.docker("tag", image(registry, "2"), image(registry))
+    cluster.docker("push", "--quiet", image(registry))
+    [warning] = [line for line in up("--strict").splitlines() if "has moved" in line]
+    assert f"restarts shop_db ({image(registry)}) with" in warning
+    assert "`pull_policy: missing`" in warning
+    kept = [name for name in services if image_of(cluster, f"shop_{name}") == first]
+    assert kept == ["kept", "seldom"]
+    assert "has moved" not in up("--pull", "always", "kept")
+    assert image_of(cluster, "shop_kept") == image_of(cluster, "shop_db")

@@ -2,12 +2,13 @@
 
 The tests share two servers, and each begins where the one before has ended. The Django shop founds
 a cluster on h1 and leaves it for h2. Then h1 joins that cluster with the kiosk, which is small
-enough to be migrated many times. Each class also runs without the other one. `scripts/soak migrate`
-runs these tests on both engines.
+enough to be migrated many times. The notes depend on their host name and on SQLite's log. Each class
+also runs without the others. `scripts/soak migrate` runs these tests on both engines.
 """
 
 from __future__ import annotations
 
+import json
 import os
 import re
 import signal
@@ -39,6 +40,7 @@ from tools.workloads.shops import (
     Site,
     ordering,
 )
+from tools.workloads.sqlite_notes import ADDRESS, notes_service
 
 pytestmark = pytest.mark.skipif(not SYSTEMD.exists(), reason="systemd is not installed")
 
@@ -427,3 +429,34 @@ class TestKiosk:
         assert_cluster_serves(kiosk, customer)
         assert {host for _, host, _ in kiosk.tasks()} == {NEW_SERVER}
         assert nodes(kiosk.servers) == ["h2"]
+
+
+class TestNotes:
+    def test_a_migration_and_its_undo_keep_the_host_name_and_the_rows_in_a_sqlite_log(
+        self, servers: Servers
+    ) -> None:
+        servers.load_images("hello")
+        project = ComposeProject(servers, "notes")
+        service = notes_service("./db.sqlite3:/srv/db.sqlite3")
+        project.write(
+            {"compose.yaml": json.dumps({"services": {"app": service}}), "db.sqlite3": ""}
+        )
+
+        def inside(command: str) -> list[str]:
+            script = f"docker exec $(docker ps -q -f name=notes) {command}"
+            return wait_for("an answer", lambda: project.run(script)).split()
+
+        def add(word: str) -> list[str]:
+            return inside(f"wget -qO- --post-data= {ADDRESS}/{word}")
+
+        project.run("docker compose up -d")
+        add("first")
+        name = inside("hostname")
+        project.migrate()
+        assert project.running_in_cluster() == {"app"}
+        assert inside("hostname") == name
+        assert add("second") == ["first", "second"]
+        project.migrate("--undo")
+        assert project.running_under_compose() == {"app"}
+        assert add("third") == ["first", "second", "third"]
+        assert not list(project.files.glob("db.sqlite3-*"))

@@ -1,0 +1,120 @@
+"""One application under Docker Compose or on the cluster, used with the same commands on both."""
+
+from __future__ import annotations
+
+import json
+import re
+import shutil
+from pathlib import Path
+
+import yaml
+
+from tools.applications.catalogue import Application
+from tools.lab.cluster import Container, wait_for
+from tools.lab.host import LabError
+from tools.workloads.deploying_machines import Machine
+
+PROJECTS = Path(__file__).with_name("projects")
+READY_LIMIT_S = 420.0
+"""All applications start at once on two cores, some of them several times."""
+
+_CLIENT_LIMIT_S = 120.0
+_PAUSE_S = 2.0
+_WORD = re.compile(r"order\d+")
+
+
+class Installation:
+    """A project in a directory of a machine.
+
+    Attributes:
+        name: of the project or stack.
+        written: the words that the application has acknowledged.
+    """
+
+    def __init__(self, application: Application, machine: Machine) -> None:
+        self.application = application
+        self.is_stack = machine.is_stackyard
+        self.name = application.name if self.is_stack else f"compose-{application.name}"
+        self.written: set[str] = set()
+        self._machine = machine
+        self._cluster = machine.cluster
+        self._directory = machine.directory / self.name
+        shutil.copytree(PROJECTS / application.name, self._directory)
+        described = yaml.safe_load((self._directory / "compose.yaml").read_text())
+        self._services = sorted(described["services"])
+
+    def command(self, *arguments: str) -> None:
+        """Run `stack` or Compose in the project's directory."""
+        program = self._machine.variables.get("COMPOSE", "stack")
+        done = self._machine.run(self._directory, program, *arguments)
+        assert done.returncode == 0, f"{self.name}: {arguments}: {done.returncode}: {done.stdout}"
+
+    def up(self) -> None:
+        self.command("up", "-d", "--pull", "never")
+
+    def restart(self) -> None:
+        self.command("restart")
+
+    def stop_and_start(self) -> None:
+        self.command("stop")
+        assert not self._containers(), f"{self.name} has not stopped"
+        self.command("start")
+
+    def kill(self) -> None:
+        """Kill all its programs at once, as the kernel does when memory runs out."""
+        pids = {one: self._cluster.inspect(one)["State"]["Pid"] for one in self._containers()}
+        for container, pid in pids.items():
+            self._cluster.lab.enter(container.host, "kill", "-KILL", str(pid))
+
+    def change_variable(self) -> None:
+        services = {name: {"environment": {"RELEASE": "2"}} for name in self._services}
+        (self._directory / "compose.override.yaml").write_text(json.dumps({"services": services}))
+        self.up()
+
+    def starts(self) -> set[str]:
+        """Return the times at which its running containers have started."""
+        return {self._cluster.inspect(one)["State"]["StartedAt"] for one in self._containers()}
+
+    def wait_healthy(self, former_starts: set[str]) -> None:
+        """Wait until each service has a healthy container, with none of these `starts`."""
+
+        def is_healthy() -> bool:
+            containers = self._containers()
+            if sorted(one.service for one in containers) != self._services:
+                return False
+            return all(map(self._is_healthy, containers)) and not self.starts() & former_starts
+
+        wait_for(f"{self.name} to be healthy", is_healthy, limit_s=READY_LIMIT_S, pause_s=_PAUSE_S)
+
+    def write(self, number: int) -> None:
+        """Store a word, as soon as the application takes it."""
+        word = f"order{number}"
+
+        def is_stored() -> bool:
+            self.application.write(self._run, word)
+            return True
+
+        wait_for(f"{self.name} to take a write", is_stored, pause_s=_PAUSE_S)
+        self.written.add(word)
+
+    def read(self) -> set[str]:
+        """Return the words in the first answer of the application."""
+        what = f"{self.name} to answer"
+        [answer] = wait_for(what, lambda: [self.application.read(self._run)], pause_s=_PAUSE_S)
+        return set(_WORD.findall(answer))
+
+    def _is_healthy(self, container: Container) -> bool:
+        if self.is_stack:
+            tasks = self._cluster.running_tasks(f"{self.name}_{container.service}")
+            return container.task in [task.id for task in tasks]
+        return bool(self._cluster.inspect(container)["State"]["Health"]["Status"] == "healthy")
+
+    def _containers(self) -> list[Container]:
+        return self._machine.containers(self.name)
+
+    def _run(self, service: str, /, *command: str) -> str:
+        container = next((one for one in self._containers() if one.service == service), None)
+        if container is None:
+            raise LabError(f"{service} does not run")
+        inside = ("docker", "exec", container.id, *command)
+        return self._cluster.lab.enter(container.host, *inside, timeout_s=_CLIENT_LIMIT_S).stdout
