@@ -93,7 +93,8 @@ class LocalState:
                 await asyncio.sleep(SETTLE_S)
                 await self._write_once()
         finally:
-            if self._dirty.is_set():
+            is_writing = self._written < self._encoded  # in a thread that nobody waits for
+            if self._dirty.is_set() or is_writing:
                 with contextlib.suppress(OSError):
                     self._write(*self._encode_current())
 

@@ -118,3 +118,25 @@ def test_a_newer_format_is_refused(tmp_path: Path) -> None:
     (tmp_path / FILE_NAME).write_bytes(file_key(tmp_path).seal(b'{"format": 99}'))
     with pytest.raises(FatalStorageError, match="newer version"):
         local_state(tmp_path).load()
+
+
+async def test_a_write_that_still_waits_for_its_thread_is_made_at_the_end(tmp_path: Path) -> None:
+    state = local_state(tmp_path)
+    is_encoded = asyncio.Event()
+    is_over = threading.Event()
+    busy = ThreadPoolExecutor(1)
+    busy.submit(is_over.wait, 60)
+    asyncio.get_running_loop().set_default_executor(busy)
+
+    def current() -> SavedState:
+        is_encoded.set()
+        return SAVED
+
+    async with asyncio.TaskGroup() as group:
+        running = group.create_task(state.run())
+        state.changed(current)
+        await is_encoded.wait()
+        running.cancel()
+    found = local_state(tmp_path).load()
+    is_over.set()
+    assert found == SAVED
