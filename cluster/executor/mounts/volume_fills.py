@@ -33,7 +33,6 @@ from cluster.executor.mounts.mounted_files import MountedFile, TaskSource
 from cluster.executor.mounts.task_archives import Archives, in_thread, opened_archives
 from cluster.executor.mounts.task_files import TaskFiles
 from cluster.executor.payloads.template_context import TemplateContext
-from cluster.executor.sqlite.file_mounts import linked_directory
 from cluster.model.container import Mount, VolumeOptions
 from cluster.model.hooks import extensions_of, owner_of, part_id
 from cluster.model.ids import TaskId
@@ -258,6 +257,17 @@ def whole_target(target: str) -> str:
     """Return the masked path at which a container has the whole volume of the part at `target`."""
     digest = hashlib.sha256(normal_path(target).encode()).hexdigest()
     return f"{_WHOLE}/{digest[:_TARGET_HASH_DIGITS]}"
+
+
+def linked_directory(task: Task, target: str) -> str:
+    """Return where a container has the volume of a database that it finds at `target` by a link.
+
+    That is beside the link, so that ``chown -R`` of an entry point reaches it. The name cannot be
+    guessed, since a web server may deny access only to the link.
+    """
+    target = normal_path(target)
+    digest = hashlib.sha256(f"{task.id} {target}".encode()).hexdigest()[:_TARGET_HASH_DIGITS]
+    return posixpath.join(posixpath.dirname(target), f".stackyard-{digest}")
 
 
 def _filled_mounts(task: Task, templates: TemplateContext) -> Iterator[_FilledMount]:

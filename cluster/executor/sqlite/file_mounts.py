@@ -6,7 +6,6 @@ container gets the file's whole volume in a hidden directory, and a link in plac
 `mounted_databases` carries that out.
 """
 
-import hashlib
 import posixpath
 from collections.abc import Iterable
 from typing import Final, NamedTuple
@@ -22,7 +21,6 @@ from stack.engine_api.host_paths import is_within, may_hold_data, normal_path
 from stack.engine_api.project_files import shown_path
 
 CHECKPOINT: Final = "`PRAGMA wal_checkpoint(TRUNCATE)`"
-_DIGITS: Final = 16
 
 
 class FileMount(NamedTuple):
@@ -85,17 +83,6 @@ def can_link(mount: FileMount, host: Json, image_targets: Iterable[str]) -> bool
     targets = map(normal_path, (*mounted, *(host.get("Tmpfs") or ()), *image_targets))
     is_covered = any(is_within(posixpath.dirname(mount.target), one) for one in targets)
     return not (is_covered or host.get("ReadonlyRootfs") or "{{" in mount.target)
-
-
-def linked_directory(task: Task, target: str) -> str:
-    """Return where a container has the volume of a file that it finds at `target` by a link.
-
-    That is beside the link, so that ``chown -R`` of an entry point reaches it. The name cannot be
-    guessed, since a web server may deny access only to the link.
-    """
-    target = normal_path(target)
-    digest = hashlib.sha256(f"{task.id} {target}".encode()).hexdigest()[:_DIGITS]
-    return posixpath.join(posixpath.dirname(target), f".stackyard-{digest}")
 
 
 def needs_directory(task: Task, mount: FileMount) -> UnsafeDatabase:

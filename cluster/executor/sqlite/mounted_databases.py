@@ -20,14 +20,13 @@ from cluster.engine.engine import Engine
 from cluster.engine.volume_directory import data_directory
 from cluster.errors import ClusterError, FailedPrecondition, NotFound, Unavailable
 from cluster.executor.mounts.mounted_files import TaskSource
-from cluster.executor.mounts.volume_fills import VolumeFills, whole_target
+from cluster.executor.mounts.volume_fills import VolumeFills, linked_directory, whole_target
 from cluster.executor.sqlite import layer_files
 from cluster.executor.sqlite.file_mounts import (
     CHECKPOINT,
     FileMount,
     can_link,
     file_mounts,
-    linked_directory,
     needs_directory,
     needs_restart,
 )

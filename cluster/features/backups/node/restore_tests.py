@@ -21,10 +21,9 @@ from cluster.executor.container import ContainerController, NodeParts
 from cluster.executor.early_checks import check_command
 from cluster.executor.hooks import last_lines
 from cluster.executor.host_names.name_records import DataDirectory, Replica, choose_name
-from cluster.executor.mounts.volume_fills import whole_target
+from cluster.executor.mounts.volume_fills import linked_directory, whole_target
 from cluster.executor.observed_container import without_secrets
 from cluster.executor.payloads.template_context import TemplateContext
-from cluster.executor.sqlite.file_mounts import linked_directory
 from cluster.features.backups.node.directories import BackupDirectories, Held
 from cluster.features.backups.node.dumps import read_dump
 from cluster.features.backups.node.stored_backup import StoredBackup
