@@ -49,8 +49,8 @@ volumes: {{orders: {{}}}}
 _SERVE = r"""
 set -e
 if [ "$1" = listen ]; then
-    if [ -e /data/licence ] && [ "$(cat /data/licence)" != "$(hostname)" ]; then
-        echo "the licence is for another host"
+    if [ -e /data/licence ] && ! busybox grep -qf /data/licence /proc/self/mountinfo; then
+        echo "the licence is for another container"
         exit 1
     fi
     exec busybox nc -ll -p 8000 -e sh /serve.sh

@@ -337,13 +337,13 @@ class TestKiosk:
         self, kiosk: Kiosk, customer: Customer
     ) -> None:
         policies = restart_policies(kiosk)
-        kiosk.run("docker exec kiosk-web-1 busybox hostname >data/licence")
+        kiosk.run("docker ps -q -f name=kiosk-web-1 >data/licence")
         try:
             said = kiosk.migrate(code=3)
         finally:
             kiosk.run("rm data/licence")
         print(said)
-        assert "the licence is for another host" in said
+        assert "the licence is for another container" in said
         assert_compose_serves(kiosk, customer)
         assert restart_policies(kiosk) == policies
 
