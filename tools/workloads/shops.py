@@ -104,7 +104,7 @@ class Shop(Site):
 class Kiosk(Site):
     """One container with a named volume, a directory, a single file and an anonymous volume.
 
-    If ./data/licence exists, it starts only under the host name in that file.
+    If ./data/licence exists, it starts only in the container whose ID is in that file.
     """
 
     port = 8080
