@@ -108,8 +108,8 @@ def test_the_listener_finds_the_canary_of_a_plain_network_and_port_but_not_of_an
     assert heard.encrypted
 
     kind = cluster.node(2)["Description"]["WireGuard"]["Implementation"]
+    assert doctor[0].split()[:2] == ["warning", "quorum"], "the only problem precedes the notes"
     doctor = [line for line in doctor if line.split()[:2] != ["note", "engine"]]
-    assert doctor[0].split()[:2] == ["warning", "quorum"], "the only other finding"
     assert doctor[1:3] == [
         "Encrypted with WireGuard on UDP port 4788: shop_back",
         "Not encrypted: ingress, shop_front",

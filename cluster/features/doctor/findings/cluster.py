@@ -200,7 +200,8 @@ def clock_offset_s(response: Response[NodeDiagnosis]) -> tuple[float, float]:
 
 def _rank(problem: Finding) -> tuple[int, int, str, str, str]:
     """Return the key that sorts likely causes first, and otherwise the most severe problems."""
-    cause = _CAUSES.index(problem.check) if problem.check in _CAUSES else len(_CAUSES)
+    is_cause = problem.check in _CAUSES and problem.severity != "note"
+    cause = _CAUSES.index(problem.check) if is_cause else len(_CAUSES)
     severity = ("error", "warning", "note").index(problem.severity)
     return cause, severity, problem.check, problem.node, problem.text
 
