@@ -96,8 +96,8 @@ def _check_advice(cluster: Cluster, service: str) -> None:
 
     [remedy] = wait_for("the doctor's advice", remedies)
     done = cluster.stack(*remedy.split()[1:])
-    crashes = [line for line in done.stderr.splitlines() if "crash number" in line]
-    assert crashes == [f"{service}.1@h{WORKERS[0]} | crash number 1."], (remedy, done.stderr)
+    crashes = [line for line in done.stdout.splitlines() if "crash number" in line]
+    assert crashes == [f"{service}.1@h{WORKERS[0]} | crash number 1."], (remedy, done.stdout)
 
 
 def _check_night(cluster: Cluster, stack: str, crashes: int, deployments: int) -> None:

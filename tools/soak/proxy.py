@@ -98,7 +98,7 @@ def run_soak(
                 for host in cluster.lab.hosts():
                     early = host.log("stackd").read_text().count("stopping a task before")
                     say(f"{host.name} stopped {early} tasks before they were drained")
-                say(cluster.stack("logs", "--tail", "3", SERVICE).stderr)
+                say(cluster.stack("logs", "--tail", "3", SERVICE).stdout)
 
         def drain(host: int) -> None:
             cluster.stack("node", "update", "--availability", "drain", f"h{host}")

@@ -70,7 +70,7 @@ def test_psql_and_pg_dump_reach_a_private_database_over_ssh(
     libraries = tool("psql") / "usr/lib"
     env = {"PGPASSWORD": "for-the-test", "LD_LIBRARY_PATH": ":".join(map(str, libraries.iterdir()))}
     wait_for(
-        "the database", lambda: "ready to accept" in cluster.stack("logs", "db").stderr, pause_s=1
+        "the database", lambda: "ready to accept" in cluster.stack("logs", "db").stdout, pause_s=1
     )
     with (
         cluster.unchanged("shop_db"),
