@@ -101,7 +101,8 @@ class Owners:
         number = self._users.pop((name, host), None)
         has_data = bool(self._ledger.disks[host].data.get(name))
         is_newest = host in self._ledger.holders(name)
-        if number is not None and has_data:
+        renews_old_copy = new is not None and not is_newest  # as a failover after a move does
+        if number is not None and has_data and not renews_old_copy:
             self._judge_loss(name, number, is_newest=is_newest)
         if number is not None and not self._deployments[number].is_preview:
             self._users[name, host] = number
