@@ -72,7 +72,8 @@ def test_a_slow_start_with_a_volume_gets_time_and_says_why_it_waits(
 
 def test_the_command_named_after_failed_updates_brings_the_service_back(cluster: Cluster) -> None:
     cluster.deploy("shop", {"web": running("sleep 1000")})
-    flood = "head -c 100000 /dev/zero | tr '\\0' '\\033' >&2; exit 1"
+    # The engine keeps only the start of the output, and reads its two streams in no fixed order.
+    flood = "head -c 100000 /dev/zero | tr '\\0' '\\033'; exit 1"
     for test, output in (
         ("no-such-program", "the check exited with 127: "),
         (f"echo oh no; seq 20; {flood}", "oh no"),
