@@ -17,6 +17,7 @@ from cluster.agent.legacy_volume_orders import refuse_orders
 from cluster.agent.session import Session
 from cluster.errors import ClusterError, Unavailable, Unimplemented
 from cluster.model.volume import NodeVolume, VolumeBackup
+from cluster.model.volume_exchange import KEPT_UNTIL_LABEL, TOGETHER_LABEL
 from cluster.model.volume_recovery import ASIDE_LABEL
 from cluster.rpc import methods
 from cluster.rpc.messages import VolumesReport
@@ -53,6 +54,7 @@ _NEEDED: Final = frozenset(
     {
         *(NAMESPACE_LABEL, VOLUME_LABEL, ASIDE_LABEL, PATH_LABEL, "device", "type"),
         *(SERVICE_LABEL, SLOT_LABEL, TARGET_LABEL, UNADOPTED_LABEL),
+        *(KEPT_UNTIL_LABEL, TOGETHER_LABEL),
     }
 )
 """The labels and options by which the managers decide. They are shortened, but never left out."""

@@ -220,6 +220,16 @@ class NodeDirectories(Protocol):
         """The directory of pushed images, on managers."""
 
 
+class SpareHost(NamedTuple):
+    """A node that is in no cluster. Its `directories` are empty, and are deleted afterwards."""
+
+    directories: NodeDirectories
+    run_directory: Path  # in memory
+    engine_socket: Path
+    network_socket: Path
+    forbidden: frozenset[str]
+
+
 ReadBackup = Callable[[NodeDirectories], Awaitable[ClusterState]]
 """Returns the state in a backup of the cluster, and puts the files that belong to it in place."""
 
@@ -462,6 +472,13 @@ class LocalNode(Protocol):
                 changed.
             Unauthenticated: the passphrase is wrong.
             Unavailable: the node is already in a cluster.
+        """
+
+    def as_spare_host(self) -> AbstractAsyncContextManager[SpareHost]:
+        """Lend this node to other work, and let it join no cluster meanwhile.
+
+        Raises:
+            Unavailable: the node is in a cluster, or its engine does not respond.
         """
 
     async def unlock(self, unlock_key: str) -> None:

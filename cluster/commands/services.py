@@ -301,11 +301,13 @@ def _skipped_backups(before: ClusterState, spec: ServiceSpec) -> list[str]:
     former = before.service_by_name(spec.name)
     if former is None or former.spec.image == spec.image:
         return []
+    stack = stack_of(spec.labels)
+    specs = [spec, *(one.spec for one in before.services.find("stack", stack) if stack)]
+    mounts = (mount for one in specs for mount in mounts_of(one.task_template))
     return [
-        f"volume {mount.source} has before_deploy, but got no backup before this image: only"
+        f"volume {source} has before_deploy, but got no backup before this image: only"
         " `stack deploy` and `stack up` take one"
-        for mount in mounts_of(spec.task_template)
-        if policy_of(mount).before_deploy
+        for source in sorted({mount.source for mount in mounts if policy_of(mount).before_deploy})
     ]
 
 

@@ -10,7 +10,7 @@ import asyncio
 import contextlib
 import random
 import secrets
-from collections.abc import Awaitable, Callable, Sequence
+from collections.abc import AsyncIterator, Awaitable, Callable, Sequence
 from pathlib import Path
 from typing import TYPE_CHECKING, TypeVar
 
@@ -39,6 +39,7 @@ from cluster.daemon.roles.leaderless_diagnosis import diagnose_locked, diagnose_
 from cluster.daemon.roles.member import Member, end_of, until_ready
 from cluster.daemon.roles.worker_role import RoleContext, WorkerRole
 from cluster.daemon.settings.config import DEFAULT_LISTEN_ADDR, DaemonConfig
+from cluster.engine.directory_trees import remove_tree
 from cluster.engine.engine import Engine
 from cluster.engine.network_process import NetworkProcessClient
 from cluster.errors import (
@@ -393,6 +394,27 @@ class NodeProcess:
             node_id = await self._become_member(*first)
             log.info("cluster restored", cluster=first[0].cluster_id)
             return node_id
+
+    @contextlib.asynccontextmanager
+    async def as_spare_host(self) -> AsyncIterator[local_node.SpareHost]:
+        config = self._config
+        scratch = StateDir(self._state_dir.root / "spare")
+        async with self._changing:
+            if self._member is not None or self._locked is not None:
+                raise local_node.already_in_swarm()
+            await _check_engine(config.engine_socket)
+            await asyncio.to_thread(remove_tree, scratch.root)  # of a process that was killed
+            scratch.tasks.mkdir(mode=0o700, parents=True)
+            try:
+                yield local_node.SpareHost(
+                    scratch,
+                    config.run_dir / "spare",
+                    config.engine_socket,
+                    config.network_socket,
+                    config.forbidden,
+                )
+            finally:
+                await asyncio.to_thread(remove_tree, scratch.root)
 
     async def unlock(self, unlock_key: str) -> None:
         async with self._changing:

@@ -18,6 +18,7 @@ from msgspec.structs import replace
 
 from cluster.errors import FailedPrecondition, InvalidArgument, Unavailable
 from cluster.locality.anonymous import hand_down, record_anonymous, volumes_of_slot
+from cluster.locality.exchanges import BEING_RESTORED, unfinished_volumes
 from cluster.locality.places import VolumePlaces
 from cluster.locality.restored import settle_homes
 from cluster.model.ids import NodeId
@@ -292,6 +293,8 @@ def check_free(state: ClusterState, name: str) -> None:
     home = homes_of(state).get(name)
     if home is not None and home.hold is not None:
         raise FailedPrecondition(f"volume {name} {home.hold.reason}: wait until that has ended")
+    if name in unfinished_volumes(state):
+        raise FailedPrecondition(f"volume {name} {BEING_RESTORED}: wait until that has ended")
 
 
 def _managers_without_homes(state: ClusterState) -> list[Node]:

@@ -32,7 +32,12 @@ def with_left(
 
 def aside_name(name: str, now: Timestamp) -> str:
     """Return the name under which the data of a volume is kept when it is set aside."""
-    return f"{name[:_NAME_CHARACTERS]}-aside-{name_stamp(now)}"
+    return f"{aside_stem(name)}-aside-{name_stamp(now)}"
+
+
+def aside_stem(name: str) -> str:
+    """Return the part of a volume's name that begins its `aside_name`."""
+    return name[:_NAME_CHARACTERS]
 
 
 def is_left_on(cluster: Cluster, name: str, node: Node) -> bool:

@@ -19,6 +19,7 @@ from functools import lru_cache
 from typing import NamedTuple
 
 from cluster.errors import InvalidArgument
+from cluster.locality.exchanges import BEING_RESTORED, unfinished_volumes
 from cluster.locality.place import AllowedNodes, common_place, condition_of
 from cluster.locality.restored import doubt_about
 from cluster.locality.storage import Use, elsewhere_in, uses_of
@@ -299,7 +300,12 @@ class VolumePlaces:
 
     @lazy_property
     def _holds(self) -> Mapping[str, VolumeHold]:
-        return {name: home.hold for name, home in self._homes.items() if home.hold}
+        holds = {name: home.hold for name, home in self._homes.items() if home.hold}
+        for name in sorted(unfinished_volumes(self._state) & self._homes.keys()):
+            holds[name] = VolumeHold(
+                id="", reason=BEING_RESTORED, node_id=self._homes[name].node_id
+            )
+        return holds
 
     @lazy_property
     def _unreported(self) -> list[Node]:

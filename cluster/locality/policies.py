@@ -2,6 +2,8 @@
 
 from collections.abc import Iterator
 
+from cluster.model.anonymous_volumes import anonymous_mounts_of
+from cluster.model.container import Mount
 from cluster.model.mount_policy import policy_of
 from cluster.model.task import Task
 from cluster.model.volume_mounts import mounts_of, volumes_of
@@ -13,9 +15,15 @@ def policies_of(task: Task) -> Iterator[tuple[str, BackupPolicy]]:
 
     A preview gets no backups, but its volumes keep the command that reads another stack's dump.
     """
-    for mount in mounts_of(task.spec):
+    for mount in (*mounts_of(task.spec), *_with_defaults(task)):
         if mount.volume_options is None:
             continue
         policy = policy_of(mount)
         if policy.is_wanted or policy.restore:
             yield from ((volume.name, policy) for volume in volumes_of(task, mount))
+
+
+def _with_defaults(task: Task) -> tuple[Mount, ...]:
+    """Return the mounts of a task's anonymous volumes, unless they follow a named one."""
+    has_named = any(policy_of(mount).is_wanted for mount in mounts_of(task.spec))
+    return () if has_named else anonymous_mounts_of(task)

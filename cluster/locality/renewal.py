@@ -19,6 +19,7 @@ from typing import Final, NamedTuple
 
 from msgspec.structs import replace
 
+from cluster.locality.exchanges import exchanges_in
 from cluster.locality.left_volumes import LEFT_FORMAT, is_left_on, with_left
 from cluster.locality.place import AllowedNodes, condition_of
 from cluster.locality.places import suits
@@ -168,6 +169,8 @@ def _settled_home(state: ClusterState, name: str) -> VolumeHome | None:
     """Return the home of a volume, unless its data is on its way or may be elsewhere."""
     home = state.cluster.volume_homes.get(name) if state.cluster is not None else None
     if home is None or home.hold is not None or home.is_awaited or doubt_about(state, name):
+        return None
+    if any(one.volume == name and one.is_decided for one in exchanges_in(state)):
         return None
     return home
 

@@ -27,7 +27,7 @@ from stack.engine_api.anonymous_volumes import (
     anonymous_name,
     is_anonymous,
 )
-from stack.engine_api.backup_policy import BackupPolicy
+from stack.engine_api.backup_policy import BackupPolicy, defaults_in
 from stack.engine_api.host_paths import is_within, normal_path
 
 _SLOT_NUMBER: Final = re.compile("[1-9][0-9]{0,8}")
@@ -88,26 +88,31 @@ def _mounts(
         if normal_path(target) in taken:
             continue
         labels = anonymous_labels(stack_of(service_labels), service, slot, target)
-        options = VolumeOptions(labels=labels | _policy_at(target, own).labels())
+        policy = _policy_at(target, own, defaults_in(service_labels))
+        options = VolumeOptions(labels=labels | policy.labels())
         name = anonymous_name(service, slot, target)
         mounts.append(Mount(source=name, target=target, volume_options=options))
     return tuple(mounts)
 
 
-def _policy_at(target: str, mounts: Sequence[Mount]) -> BackupPolicy:
+def _policy_at(target: str, mounts: Sequence[Mount], defaults: BackupPolicy) -> BackupPolicy:
     """Return an anonymous volume's backup policy, combined from those of the other mounts.
 
-    A volume whose target lies within a volume with a dump gets no backups, because the dump
-    contains its data.
+    If none has one, it gets the stack's `defaults`. A volume whose target lies within a volume with
+    a dump gets no backups, because the dump contains its data.
     """
     wanted = [policy for policy in map(policy_of, mounts) if policy.is_wanted]
     dumped = (normal_path(mount.target) for mount in mounts if policy_of(mount).dump)
-    if not wanted or any(is_within(normal_path(target), one) for one in dumped):
-        return BackupPolicy()
+    choices = [policy.offsite for policy in map(policy_of, mounts) if policy.offsite is not None]
+    offsite = any(choices) if choices else defaults.offsite
+    if any(is_within(normal_path(target), one) for one in dumped):
+        return BackupPolicy(offsite=False)
+    if not wanted:
+        return replace(defaults, offsite=offsite)
     return replace(
         wanted[0],
         backups=max(one.backups for one in wanted),
-        offsite=any(one.offsite for one in wanted),
+        offsite=offsite,
         failover_after_s=max(one.failover_after_s for one in wanted),
         dump=(),
         restore=(),

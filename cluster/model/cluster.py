@@ -18,6 +18,7 @@ from cluster.model.offsite import Offsite
 from cluster.model.spec_struct import Labels, ObjectStruct, SpecStruct, always
 from cluster.model.units import SECOND_NS, DurationNs, Timestamp, Uint64
 from cluster.model.volume import AnonymousVolume, PathHome, VolumeHome
+from cluster.model.volume_exchange import VolumeExchange
 from cluster.model.volume_recovery import LeftVolume
 from stack.engine_api.path_records import PathRecord
 
@@ -186,6 +187,7 @@ class Cluster(ObjectStruct, frozen=True, kw_only=True, gc=False, tag="cluster", 
     path_homes: tuple[PathHome, ...] = ()  # oldest first; written by `cluster.locality`
     project_paths: Mapping[str, tuple[PathRecord, ...]] = {}  # by stack, also of removed ones
     anonymous_volumes: Mapping[str, AnonymousVolume] = {}  # by name; written by `cluster.locality`
+    volume_exchanges: tuple[VolumeExchange, ...] = ()  # written by restores
     left_volumes: tuple[LeftVolume, ...] = ()  # written by recoveries and by `cluster.locality`
     backup_pins: tuple[BackupPin, ...] = ()  # oldest first; written by `cluster.features.backups`
     receivers: Mapping[str, AlertReceiver] = {}  # by name

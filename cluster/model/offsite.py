@@ -16,9 +16,12 @@ from cluster.errors import InvalidArgument
 from cluster.model.ids import VOLUME_NAME, NodeId
 from cluster.model.spec_struct import ObjectStruct, SpecStruct
 from cluster.model.units import QUOTED_CHARACTERS, Timestamp
+from cluster.model.volume import RestoreTest
 
 FEATURE: Final = "elsewhere"
 RELAY_FEATURE: Final = "offsite relay"
+SNAPSHOT_ID_CHARACTERS: Final = 8  # as restic shows them
+
 CLUSTER: Final = ""
 """In place of a volume's name: the cluster's backup with the pushed images."""
 
@@ -59,6 +62,7 @@ class Saved(ObjectStruct, frozen=True, kw_only=True, gc=False):
     is_dump: bool | None = None
     shrunk_at: Timestamp = Timestamp(0)
     larger_bytes: int = 0
+    restore_test: RestoreTest | None = None  # the last one of a snapshot
 
 
 class Offsite(ObjectStruct, frozen=True, kw_only=True, gc=False):

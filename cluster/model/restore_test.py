@@ -11,6 +11,7 @@ from cluster.model.secrets_configs import ConfigSpec, SecretSpec
 from cluster.model.spec_struct import ObjectStruct
 from cluster.model.task import Task
 from cluster.model.units import Timestamp
+from cluster.model.volume import VolumeBackup
 
 CLONE_LABEL: Final = "com.stackyard.clone-of"
 """On an anonymous volume that takes the place of a named one in a restore test."""
@@ -29,6 +30,7 @@ class RestoreTestOrder(ObjectStruct, frozen=True, kw_only=True, gc=False):
     secrets: Mapping[str, SecretSpec] = {}
     configs: Mapping[str, ConfigSpec] = {}
     auth: RegistryAuth | None = None
+    fetched: tuple[VolumeBackup, ...] = ()  # off-site snapshots, in place of backups that it keeps
 
 
 class RestoreTestResult(ObjectStruct, frozen=True, kw_only=True, gc=False):
@@ -36,3 +38,4 @@ class RestoreTestResult(ObjectStruct, frozen=True, kw_only=True, gc=False):
 
     reached: Literal["nothing", "started", "healthy"] = "nothing"
     error: str = ""
+    is_unready: bool = False  # the container has started on files, and was unhealthy or has exited

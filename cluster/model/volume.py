@@ -28,6 +28,10 @@ BACKUPS_FEATURE: Final = "copies"
 BLOCKS_FEATURE: Final = "block-wise backups"
 """What a node reports if it sends, keeps and restores the large files of backups block by block."""
 
+STACK_BACKUPS_FEATURE: Final = "stack backups"
+"""What a node reports if it repairs backups, tests off-site snapshots, and knows the policy that a
+stack gives its anonymous volumes."""
+
 BLOCKWISE: Final = "2:"
 """Begins the digest of a backup of format 2, which stores its large files block by block."""
 
@@ -44,6 +48,7 @@ LINKED: Final = b"+"
 
 MAX_PAUSE_S: Final = 30.0
 MAX_PAUSE_WITHOUT_MIRROR_S: Final = 3600.0
+DAMAGE_HINT: Final = "--allow-damaged restores it anyway, and names the bad files"
 MAX_PAUSE_HINT: Final = "allow more with --max-pause"
 
 _Bytes = Annotated[int, msgspec.Meta(ge=0, le=2**63 - 1)]

@@ -20,7 +20,7 @@ from cluster.model.service import Service
 from cluster.model.task import Task
 from cluster.model.units import Timestamp
 from cluster.store.state import ClusterState
-from stack.engine_api.backup_policy import BACKUPS_LABEL, POLICY_LABELS, policy_in
+from stack.engine_api.backup_policy import BACKUPS_LABEL, POLICY_LABELS, defaults_in, policy_in
 from stack.engine_api.extensions import dependencies_of
 from stack.engine_api.rollout_rules import COMPLETED_FOR_GOOD
 from stack.engine_api.well_known import MAY_COMPLETE_LABEL
@@ -90,6 +90,10 @@ def _difference(task: Task, service: Service) -> _Difference:
         _part_for_tasks(task.endpoint_spec), _part_for_tasks(service.spec.endpoint_spec)
     ):
         return "material"
+    lease_s = defaults_in(service.spec.labels).failover_after_s
+    had_lease_s = defaults_in(task.service_labels).failover_after_s
+    if lease_s != had_lease_s and (service.anonymous_targets or had_lease_s):
+        return "material"  # as for the `failover_after` of a mount
     if _is_same(old, new):
         return "none"
     is_moved = _is_same(replace(old, placement=None), replace(new, placement=None))

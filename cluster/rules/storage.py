@@ -13,7 +13,7 @@ from cluster.model.volume_mounts import is_shared, mounts_of
 from cluster.rules.containers import CONTAINER
 from cluster.rules.problem import Problem, shown
 from cluster.rules.schedules import schedule_problems
-from stack.engine_api.backup_policy import BACKUPS_LABEL, policy_in
+from stack.engine_api.backup_policy import BACKUPS_LABEL, asks_for_backups, policy_in
 from stack.engine_api.extensions import ContainerExtensions
 from stack.engine_api.host_paths import SAME_PATHS_LABEL, normal_path, same_paths_in
 from stack.engine_api.project_files import TARGETS
@@ -94,7 +94,7 @@ def _why_not_shareable(spec: ServiceSpec, mount: Mount) -> str:
 def backup_problems(spec: ServiceSpec) -> Iterator[Problem]:
     """Yield what keeps the volumes of a service from getting their backups."""
     for number, mount in enumerate(mounts_of(spec.task_template)):
-        if mount.volume_options and BACKUPS_LABEL in (mount.volume_options.labels or ()):
+        if mount.volume_options and asks_for_backups(mount.volume_options.labels):
             place = f"{CONTAINER}.Mounts[{number}].VolumeOptions.Labels.{BACKUPS_LABEL}"
             yield from (Problem(place + key, text, "limit") for key, text in _of_policy(mount))
             if text := _why_no_backups(spec, mount):

@@ -407,7 +407,7 @@ class _Pass:
     def _assign_to_preferred(
         self, task: Task, place: AllowedNodes, having: Iterator[NodeId], pipeline: Pipeline
     ) -> bool:
-        """Try the nodes that may have data of a task, and then those that have its paths."""
+        """Try the nodes that may have a task's data, then those with its paths or partners."""
         if len(place.nodes) == 1:
             return False
         last = node_of_unwritten(self._state, task)
@@ -418,7 +418,10 @@ class _Pass:
         is_free = not place.nodes and not self._places.volumes.bound_volumes(task)
         if is_free and self._assign_to_volumes(task, having, pipeline):
             return True
-        return self._assign_among(task, self._nodes_with_paths(task, place), pipeline)
+        if self._assign_among(task, self._nodes_with_paths(task, place), pipeline):
+            return True
+        partners = self._places.nodes_of_partners(task)
+        return self._assign_among(task, partners & (place.nodes or partners), pipeline)
 
     def _nodes_with_paths(self, task: Task, place: AllowedNodes) -> frozenset[NodeId]:
         """Return the nodes that had the absolute paths of a task, and if possible of its group."""

@@ -76,6 +76,7 @@ PASSED_OVER: Final = frozenset(
         "AuditEntry.is_of_preview",  # without it, the entry counts like any other
         "Cluster.anonymous_volumes",
         "Cluster.token_debts",  # without it, a new leader lets each token begin without debt
+        "Cluster.volume_exchanges",  # none is begun while a manager would drop it
         "Node.backups",
         "Node.is_unreported",
         "NodeDescription.network_mounts",
@@ -92,6 +93,7 @@ PASSED_OVER: Final = frozenset(
         "Saved.is_dump",  # without these three, the doctor does not warn of a volume that shrinks
         "Saved.larger_bytes",
         "Saved.shrunk_at",
+        "Saved.restore_test",  # without it, the test is repeated
         "Service.anonymous_targets",
         "Service.follows_storage",  # without it, a service is placed as that manager would
         "Service.host_names",  # the replica's data and its next task have the name too

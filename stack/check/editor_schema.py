@@ -19,6 +19,7 @@ from stack.check.specification import schema_text
 from stack.compose.keys import ROOT, Key, described, fields
 from stack.compose.own_keys import (
     BIND_KEYS,
+    DEFAULT_KEYS,
     HOST_NAME,
     INNER_KEYS,
     OWN_KEYS,
@@ -53,9 +54,20 @@ def editor_schema_text() -> str:
         _flatten(definitions[name], definitions)
     _amend(schema, ROOT, definitions)
     schema["properties"]["include"]["type"] = accepted_types(ROOT.child("include"))  # also null
+    schema["properties"]["x-stack"] = _top_level_block()
     definitions[_FOREIGN_NAME] = _foreign_name()
     schema["description"] = "The Compose Specification, changed to have the keys of Stackyard."
     return json.dumps(schema, indent=2) + "\n"
+
+
+def _top_level_block() -> Schema:
+    """Describe the defaults for volumes, and refuse nothing: the place may only hold anchors."""
+    keys = {name: {"description": key.description} for name, key in DEFAULT_KEYS.items()}
+    volumes = {"description": "The backups of all storage of the stack.", "properties": keys}
+    return {
+        "description": "Stackyard's settings for this stack.",
+        "properties": {"volumes": volumes},
+    }
 
 
 def _flatten(schema: Schema, definitions: Mapping[str, Schema]) -> None:

@@ -161,13 +161,17 @@ def _starved_by_backups(project: Project) -> Found:
 
 def _pause_intervals_s(project: Project, service: ServicePart) -> Iterator[float]:
     """Yield how often each volume of a service is backed up as files."""
+    defaults = project.root.below("x-stack").below("volumes")
     for mount in service.items("volumes"):
         keys = project.volumes.get(mount.text("source"), mount).below("x-stack")
-        is_on_nodes = keys.number("backups") or keys.number("copies")
-        is_offsite = keys.is_true("offsite") or keys.is_true("elsewhere")
+        is_exempt = mount.is_true("read_only") or keys.is_true("scratch") or keys.has("backups")
+        places = (keys,) if is_exempt or mount.text("type") == "tmpfs" else (keys, defaults)
+        is_on_nodes = any(one.number("backups") or one.number("copies") for one in places)
+        is_offsite = any(one.is_true("offsite") or one.is_true("elsewhere") for one in places)
+        every = keys.text("every") or defaults.text("every") or _DEFAULT_EVERY
         if (is_on_nodes or is_offsite) and not keys.has("dump"):
             with contextlib.suppress(ValueError):  # the loader reports it
-                yield duration_ns(usual_duration(keys.text("every") or _DEFAULT_EVERY)) / 1e9
+                yield duration_ns(usual_duration(every)) / 1e9
 
 
 def is_database(service: ServicePart) -> bool:

@@ -33,7 +33,7 @@ from stack.check.storage_rules import (
     VOLUME_MOVES,
     VOLUME_REPLICAS,
 )
-from stack.engine_api.backup_policy import BACKUPS_LABEL
+from stack.engine_api.backup_policy import asks_for_backups
 from stack.engine_api.host_paths import is_within
 from stack.translate.stack_spec import StackSpec
 
@@ -148,7 +148,7 @@ def _keeps_on_node(service: ServicePart, use: Use, delivered: Collection[str]) -
 def _is_only_copy(use: Use) -> bool:
     """Whether a mount has a volume without backups; volumes for single slots do not count."""
     options = use.mount.volume_options
-    has_backups = options is not None and BACKUPS_LABEL in (options.labels or {})
+    has_backups = options is not None and asks_for_backups(options.labels)
     return use.storage.kind == "volume" and not use.is_of_slot and not has_backups
 
 

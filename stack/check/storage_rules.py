@@ -199,15 +199,19 @@ def _restore_errors(project: Project) -> Found:
     "backup-before-deploy",
     Severity.NOTE,
     "Migration without a backup before it",
-    "A pre_deploy job can change a database for good, and a rollback restores no data unless the "
+    "A job can change a database for good, and a rollback restores no data unless the "
     "deployment began with a backup.",
     "add before_deploy: true to the volume's x-stack; stack rollback --with-data then undoes a "
     "migration",
 )
 def _backup_before_deploy(project: Project) -> Found:
     jobs = [one.name for one in project.services if one.below("x-stack").is_true("pre_deploy")]
-    if not jobs:
+    jobs += sorted(project.awaited_jobs)
+    defaults = project.root.below("x-stack").below("volumes")
+    if not jobs or defaults.has("before_deploy"):
         return
+    if defaults.number("backups") or defaults.number("copies"):
+        yield defaults.place, f"no backup is made before {jobs[0]} runs"
     project_paths = (mount for _, mount, _ in _mounts(project, "bind"))
     for volume in (*project.volumes.values(), *project_paths):
         keys = volume.below("x-stack")

@@ -150,6 +150,8 @@ class _DataOptions(NamedTuple):
 
     with_data: bool
     no_backup: bool
+    is_partial: bool
+    dry_run: bool
     yes: bool
 
 
@@ -167,6 +169,14 @@ _data_options = option_group(
         is_flag=True,
         help="With --with-data: do not back up the present data first, so there is no undo.",
     ),
+    click.option(
+        "--partial",
+        "is_partial",
+        is_flag=True,
+        help="With --with-data: go on if a volume with before_deploy has no backup of the "
+        "revision, and leave its data as it is.",
+    ),
+    click.option("--dry-run", is_flag=True, help="With --with-data: only say what would be lost."),
     yes_option,
 )
 
@@ -204,6 +214,8 @@ def rollback(
     with output.showing_errors():
         refuse_service(client, stack, "service", "rollback")
         plan = _confirmed_plan(client, stack, revision, data, output)
+    if data.dry_run:
+        return
     poller = output.poller()
     with (
         output.showing_errors(client),
@@ -258,11 +270,18 @@ def _confirmed_plan(
     if not data.with_data:
         if data.no_backup:
             raise UsageError("--no-backup requires --with-data: no other rollback makes a backup")
+        if data.is_partial or data.dry_run:
+            raise UsageError("--partial and --dry-run require --with-data")
         return None
-    plan = plan_data_rollback(client, stack, revision, no_backup=data.no_backup)
+    plan = plan_data_rollback(
+        client, stack, revision, no_backup=data.no_backup, is_partial=data.is_partial
+    )
     for sentence in plan.consequences:
         output.show(WarningEvent(message=sentence))
-    confirm(f"Roll back {stack} with the data of {', '.join(plan.volumes)}?", yes=data.yes)
+    confirm(
+        f"Roll back {stack} with the data of {', '.join(plan.volumes)}?",
+        yes=data.yes or data.dry_run,
+    )
     return plan
 
 

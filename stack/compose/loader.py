@@ -61,7 +61,7 @@ from stack.compose.types import (
     Volume,
 )
 from stack.compose.unsupported import check_keys, cluster_driver
-from stack.compose.volume_keys import device_path, volume_keys, volume_notices
+from stack.compose.volume_keys import device_path, volume_defaults, volume_keys, volume_notices
 from stack.errors import UsageError
 
 
@@ -112,7 +112,8 @@ def load(
         found = read_builds(root, resolved.environment, notices.append)
     notices += check_keys(root)
     environment = resolved.environment
-    context = LoadContext(environment, source.read_file, notices.append, source.directory)
+    defaults = volume_defaults(Reader(root, "", ROOT))
+    context = LoadContext(environment, source.read_file, notices.append, source.directory, defaults)
     compose = _project(root, resolved.name, context)
     former = _former_reading(source, stack)
     others = Reader(resolved.whole, "", ROOT).below("services")
@@ -190,6 +191,7 @@ def _project(root: Mapping, name: str, context: LoadContext) -> Compose:
         built_images=tuple(one.string("image") for _, one in below.children() if one.has("build")),
         networks={k: _network(k, one, name, context) for k, one in declared("networks", networks)},
         volumes={key: _volume(key, one, name, context) for key, one in volumes},
+        volume_defaults=context.volume_defaults,
         configs=files("configs", configs),
         secrets=files("secrets", secrets),
     )
@@ -206,12 +208,16 @@ def _network(key: str, reader: Reader, project: str, context: LoadContext) -> Ne
 
 def _volume(key: str, reader: Reader, project: str, context: LoadContext) -> Volume:
     name = _own_name(key, reader, project)
-    role, policy = volume_keys(reader)
+    keys = volume_keys(reader, context.volume_defaults)
     for notice in volume_notices(reader):
         context.notice(notice)
     belongs_to_stack = not name and not reader.boolean("external")
-    path = device_path(reader, context.directory) if belongs_to_stack else None
-    return reader.read(Volume, key=key, name=name, role=role, policy=policy, project=path)
+    path = (
+        device_path(reader, context.directory, context.volume_defaults)
+        if belongs_to_stack
+        else None
+    )
+    return reader.read(Volume, key=key, name=name, project=path, **keys._asdict())
 
 
 def _file_object(key: str, reader: Reader, project: str, context: LoadContext) -> FileObject:

@@ -129,6 +129,11 @@ VOLUME_KEYS: Final = _PRESENT_VOLUME_KEYS | {
 }
 """The keys in ``x-stack`` of a top-level volume, and of the mount of a relative path."""
 
+DEFAULT_KEYS: Final = {
+    key: row for key, row in VOLUME_KEYS.items() if key not in (SCRATCH, SHARED, "dump", "restore")
+}
+"""The keys in ``x-stack.volumes`` at the top level."""
+
 BIND_KEYS: Final = {
     HOST_PATH: described(
         BOOLEAN,

@@ -29,12 +29,12 @@ from stack.compose.normalise import (
     set_defaults,
     without_absent_dependencies,
 )
-from stack.compose.own_keys import meant_key
 from stack.compose.paths import BaseDirectory, resolve_paths, with_current_directory
 from stack.compose.short_syntax import expand
 from stack.compose.source import MAX_FILE_BYTES, Source
 from stack.compose.structure import check_required, check_structure
 from stack.compose.text_encoding import decode_text
+from stack.compose.top_level_keys import looks_like_defaults, without_anchor_holders
 from stack.compose.tree import RESET, Mapping, Mark, Node, Notice, Scalar, Sequence, fail, kind_of
 from stack.compose.yaml_reader import read_yaml
 from stack.errors import ComposeError, StackError, UsageError
@@ -274,14 +274,7 @@ class _ProjectLoader:
         tree = cast(tree, ROOT)
         assert isinstance(tree, Mapping)
         check_structure(tree)
-        # Drop top-level x- keys that resemble ours but only hold anchors. `stack config` prints no
-        # anchors, so in its output they would be refused as misplaced.
-        holders = [
-            name
-            for name, entry in tree.entries.items()
-            if name.startswith("x-") and meant_key(name, entry.value, ROOT)
-        ]
-        return with_current_directory(expand(tree.without(*holders)), document)
+        return with_current_directory(expand(without_anchor_holders(tree, self.warn)), document)
 
     def _parse(self, name: str, content: bytes) -> list[Node]:
         if len(content) > MAX_FILE_BYTES:
@@ -321,6 +314,10 @@ class _ProjectLoader:
         for index, item in enumerate(tree.items_at("include")):
             if isinstance(item, Mapping):
                 loaded = self._include(item, f"include[{index}]", scope)
+                defaults = loaded.below("x-stack").below("volumes")
+                if looks_like_defaults(defaults):
+                    problem = "has no effect in an included file: write it in the main file"
+                    self.warn(Notice(defaults.mark, f"x-stack.volumes: {problem}"))
                 whole = _merged(_only(loaded, *_IMPORTED), whole)
                 objects = sum(len(whole.entries_at(kind)) for kind in _IMPORTED)
                 self._used.spend_on_merge(objects, item.mark)

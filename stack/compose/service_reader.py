@@ -31,6 +31,7 @@ from stack.compose.types import (
     Ulimit,
 )
 from stack.compose.volume_keys import mounted_path, volume_notices
+from stack.engine_api.backup_policy import BackupPolicy
 from stack.engine_api.extensions import (
     BlockIo,
     ContainerExtensions,
@@ -53,6 +54,7 @@ class LoadContext(msgspec.Struct, frozen=True):
     read_file: Callable[[str], bytes | None]
     notice: Callable[[Notice], None]  # called with each warning
     directory: str  # the project's
+    volume_defaults: BackupPolicy = BackupPolicy()
 
 
 def read_service(name: str, reader: Reader, context: LoadContext) -> Service:
@@ -229,7 +231,7 @@ def _mount(mark: Mark, reader: Reader, context: LoadContext) -> Mount:
     members = reader.members(Mount)
     for part in ("bind", "image", "volume", "tmpfs"):
         members |= reader.below(part).members(Mount)
-    project = mounted_path(mark, reader, context.directory)
+    project = mounted_path(mark, reader, context.directory, context.volume_defaults)
     for notice in volume_notices(reader):
         context.notice(notice)
     is_same = bool(reader.below("x-stack").boolean(SAME))

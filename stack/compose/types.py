@@ -71,6 +71,7 @@ class ProjectPath(_Part, frozen=True, kw_only=True):
     must_exist: bool = False  # create_host_path is false
     role: str = ""  # `role` and `policy` are those of a `Volume`
     policy: BackupPolicy = BackupPolicy()
+    policy_members: frozenset[str] = frozenset()
 
 
 class Mount(_Part, frozen=True, kw_only=True):
@@ -308,6 +309,7 @@ class Volume(DeclaredObject, frozen=True, kw_only=True):
 
     role: str = ""  # "scratch" or "shared", if x-stack has that key
     policy: BackupPolicy = BackupPolicy()  # the other keys of x-stack
+    policy_members: frozenset[str] = frozenset()  # those that it sets, which win over the defaults
     project: ProjectPath | None = None  # its device, if that is a directory of the project
 
 
@@ -341,6 +343,7 @@ class Compose(_Part, frozen=True, kw_only=True):
     volumes: Mapping[str, Volume] = {}
     configs: Mapping[str, FileObject] = {}
     secrets: Mapping[str, FileObject] = {}
+    volume_defaults: BackupPolicy = BackupPolicy()  # from x-stack at the top level
     built_images: tuple[str, ...] = ()  # those of services with a `build`
     disabled: tuple[str, ...] = ()  # the services whose profiles are not enabled
     of_other_profiles: tuple[Service, ...] = ()  # those services, with nothing but their mounts

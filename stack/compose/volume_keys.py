@@ -7,19 +7,20 @@ import contextlib
 import posixpath
 import re
 from collections.abc import Iterator, Mapping
-from typing import Any, Final
+from typing import Any, Final, NamedTuple
 
 import msgspec
 
 from stack.compose.casts import FALSE
-from stack.compose.own_keys import HOST_PATH, POLICY_KEYS, SAME, VOLUME_KEYS
+from stack.compose.own_keys import DEFAULT_KEYS, HOST_PATH, POLICY_KEYS, SAME, VOLUME_KEYS
 from stack.compose.quantities import duration_ns
 from stack.compose.reader import Reader
 from stack.compose.shell_words import has_operators
+from stack.compose.top_level_keys import looks_like_defaults
 from stack.compose.tree import Mark, Node, Notice, Scalar
 from stack.compose.typed_forms import schedule_doubt, usual_duration
 from stack.compose.types import ProjectPath
-from stack.engine_api.backup_policy import FORMER_KEYS, BackupPolicy, policy_in
+from stack.engine_api.backup_policy import FORMER_KEYS, BackupPolicy, policy_in, with_defaults
 from stack.engine_api.host_paths import is_within, normal_path
 from stack.engine_api.well_known import SCRATCH, SHARED, VOLUME_LABEL
 
@@ -32,23 +33,47 @@ _POLICY_MEMBERS: Final = POLICY_KEYS | {
 }
 """The member of `BackupPolicy` for each key, under its present and its former name."""
 
+_SWITCHES: Final = ("backups", "offsite")  # without these, the other keys mean nothing
 _NEVER: Final = ("never", "none", *FALSE)
 _SECOND_NS: Final = 10**9
 
 
-def volume_keys(volume: Reader, *others: str) -> tuple[str, BackupPolicy]:
-    """Read the ``x-stack`` of a volume or mount: return its role and its backup policy.
+class VolumeKeys(NamedTuple):
+    """What the ``x-stack`` of a volume or a mount says; the members are those of a `Volume`."""
+
+    role: str
+    policy: BackupPolicy
+    policy_members: frozenset[str]
+
+
+def volume_defaults(root: Reader) -> BackupPolicy:
+    """Read the policy that ``x-stack.volumes`` at the top level gives all storage of a stack."""
+    if not looks_like_defaults(root.node.below("x-stack").get("volumes")):
+        return BackupPolicy()
+    reader = root.below("x-stack").below("volumes")
+    for key in sorted(VOLUME_KEYS.keys() - DEFAULT_KEYS.keys()):
+        if reader.has(key):
+            raise reader.fail(key, "is no default for all volumes: write it at the volume")
+    policy = _backup_policy(reader.only(*DEFAULT_KEYS), BackupPolicy())
+    for key, problem in policy.problems():
+        raise reader.fail(key, problem)
+    return policy
+
+
+def volume_keys(volume: Reader, defaults: BackupPolicy, *others: str) -> VolumeKeys:
+    """Read the ``x-stack`` of a volume or mount: return its role and its own backup policy.
 
     The role is "scratch", "shared" or "". `cluster.rules` checks the policy's values. `others` are
     further keys that are allowed here, and that the caller reads.
     """
     reader = volume.below("x-stack").only(*others, *VOLUME_KEYS)
-    policy = _backup_policy(reader)
+    policy = _backup_policy(reader, defaults)
     roles = [role for role in _ROLES if reader.boolean(role)]
     if len(roles) > 1:
         problem = "keeps the data on one node, but scratch discards it: keep only one of them"
         raise reader.fail(SHARED, problem)
-    return (roles[0] if roles else ""), policy
+    members = (_POLICY_MEMBERS[key] for key in reader.node.entries if key in _POLICY_MEMBERS)
+    return VolumeKeys(roles[0] if roles else "", policy, frozenset(members))
 
 
 def volume_notices(volume: Reader) -> Iterator[Notice]:
@@ -73,19 +98,32 @@ def restore_risk(keys: Node) -> str:
     return ""
 
 
-def keys_of_labels(labels: Mapping[str, str]) -> dict[str, Any]:
+def keys_of_labels(labels: Mapping[str, str], defaults: BackupPolicy) -> dict[str, Any]:
     """Return the keys that give a mount these labels: the reverse of `volume_keys`."""
     keys: dict[str, Any] = {role: True for role in _ROLES if labels.get(VOLUME_LABEL) == role}
     with contextlib.suppress(msgspec.DecodeError):  # no backups are made of such a volume
-        policy = policy_in(labels)
-        usual = BackupPolicy()
-        for key, member in POLICY_KEYS.items():
-            if (value := getattr(policy, member)) != getattr(usual, member):
-                keys[key] = f"{value}s" if member.endswith(_DURATION_SUFFIX) else value
-    return {key: list(one) if isinstance(one, tuple) else one for key, one in keys.items()}
+        keys |= keys_of_policy(policy_in(labels), defaults)
+    return keys
 
 
-def _backup_policy(reader: Reader) -> BackupPolicy:
+def keys_of_policy(policy: BackupPolicy, defaults: BackupPolicy) -> dict[str, Any]:
+    """Return the keys in which a policy differs from the `defaults`."""
+    keys = {}
+    for key, member in POLICY_KEYS.items():
+        value = getattr(policy, member)
+        if value == getattr(defaults, member) or not (
+            policy.is_wanted or key in _SWITCHES or policy.dump
+        ):
+            continue
+        if member.endswith(_DURATION_SUFFIX):
+            value = f"{value}s"
+        elif isinstance(value, tuple):
+            value = list(value)
+        keys[key] = False if value is None else value
+    return keys
+
+
+def _backup_policy(reader: Reader, defaults: BackupPolicy) -> BackupPolicy:
     """Read the keys for backups, and refuse those that would have no effect."""
     given: dict[str, str] = {}  # the key of each member, as the user has spelled it
     for key in reader.node.entries:
@@ -95,9 +133,12 @@ def _backup_policy(reader: Reader) -> BackupPolicy:
         if first != key:
             raise reader.fail(key, f"means the same as {first}: keep only one of them")
     policy = BackupPolicy(**{member: _value(reader, key) for member, key in given.items()})
-    only_turns_offsite_off = "offsite" in given and policy == BackupPolicy()
+    only_turns_offsite_off = "offsite" in given and policy in (
+        BackupPolicy(),
+        BackupPolicy(offsite=False),
+    )
     is_off_on_purpose = "backups" in given or only_turns_offsite_off
-    if given and not policy.is_wanted and not is_off_on_purpose:
+    if given and not with_defaults(policy, given, defaults).is_wanted and not is_off_on_purpose:
         first = next(key for member, key in given.items() if member != "offsite")
         raise reader.fail(first, "has no effect without backups: add backups: 1, or offsite: true")
     return policy
@@ -118,7 +159,7 @@ def _value(reader: Reader, key: str) -> Any:
         if re.fullmatch("[0-9]+d", days):
             return int(days.removesuffix("d"))
     match getattr(BackupPolicy(), member):
-        case bool():
+        case bool() | None:
             return reader.boolean(key)
         case str():
             return reader.schedule(key)
@@ -128,7 +169,9 @@ def _value(reader: Reader, key: str) -> Any:
             return reader.words(key)
 
 
-def mounted_path(mark: Mark, mount: Reader, directory: str) -> ProjectPath | None:
+def mounted_path(
+    mark: Mark, mount: Reader, directory: str, defaults: BackupPolicy
+) -> ProjectPath | None:
     """Return the path of the project in `directory` that a mount names, if it does.
 
     Raises:
@@ -142,7 +185,7 @@ def mounted_path(mark: Mark, mount: Reader, directory: str) -> ProjectPath | Non
     _check_mount_keys(mount, is_own=is_own)
     if not is_own:
         return None
-    role, policy = volume_keys(mount, SAME, HOST_PATH)
+    keys = volume_keys(mount, defaults, SAME, HOST_PATH)
     return ProjectPath(
         source=path,
         mark=mark,
@@ -151,12 +194,11 @@ def mounted_path(mark: Mark, mount: Reader, directory: str) -> ProjectPath | Non
         home=source.home if isinstance(source, Scalar) else "",
         is_on_hosts=mount.below("x-stack").boolean(HOST_PATH),
         must_exist=mount.below("bind").boolean("create_host_path") is False,
-        role=role,
-        policy=policy,
+        **keys._asdict(),
     )
 
 
-def device_path(volume: Reader, directory: str) -> ProjectPath | None:
+def device_path(volume: Reader, directory: str, defaults: BackupPolicy) -> ProjectPath | None:
     """Return the path of the project that a volume stands for by ``o: bind`` and ``device``."""
     options = volume.below("driver_opts")
     device = options.get("device")
@@ -166,12 +208,10 @@ def device_path(volume: Reader, directory: str) -> ProjectPath | None:
         return None
     if not device.is_relative and not device.text.startswith("."):
         return None
-    role, policy = volume_keys(volume)
+    keys = volume_keys(volume, defaults)
     source = normal_path(posixpath.join(directory, device.text))
     key = f"{options.path}.device"
-    return ProjectPath(
-        source=source, mark=device.mark, key=key, home=device.home, role=role, policy=policy
-    )
+    return ProjectPath(source=source, mark=device.mark, key=key, home=device.home, **keys._asdict())
 
 
 def _check_mount_keys(mount: Reader, *, is_own: bool) -> None:

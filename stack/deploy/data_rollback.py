@@ -24,7 +24,7 @@ from stack.translate.object_names import stack_label
 _ABOUT_UNDO: Final = {
     "needed": "The present data is backed up first, so that this can be undone.",
     "made": "The interrupted rollback has backed up the data, so that this can be undone.",
-    "impossible": "The present data is not backed up, so this cannot be undone.",
+    "impossible": "The present data is not backed up, so no rollback can undo this one.",
 }
 """What the user is told for each state of the backup that undoes a rollback."""
 
@@ -38,16 +38,19 @@ class DataPlan(NamedTuple):
     volumes: list[str]
     consequences: list[str]
     no_backup: bool  # the present data is not backed up
+    is_partial: bool = False  # volumes with `before_deploy` may stay as they are
 
     @property
     def command(self) -> str:
         """The command that carries the plan out."""
         command = data_rollback_command(self.stack, self.revision)
+        if self.is_partial:
+            command += " --partial"
         return f"{command} --no-backup" if self.no_backup else command
 
 
 def plan_data_rollback(
-    client: EngineClient, stack: str, revision: int, *, no_backup: bool
+    client: EngineClient, stack: str, revision: int, *, no_backup: bool, is_partial: bool = False
 ) -> DataPlan:
     """Ask the managers for the backups of a revision; 0 lets them choose the revision.
 
@@ -59,7 +62,9 @@ def plan_data_rollback(
         is_supported = CAN_KEEP in client.volumes()
     if not is_supported:
         raise StackError("--with-data needs this release of stackd on the managers: upgrade them")
-    answer = client.request("GET", _path(stack), {"revision": revision})
+    answer = client.request(
+        "GET", _path(stack), {"revision": revision, "partial": 1 if is_partial else None}
+    )
     undo = "impossible" if no_backup and answer["Undo"] == "needed" else answer["Undo"]
     return DataPlan(
         stack=stack,
@@ -68,6 +73,7 @@ def plan_data_rollback(
         volumes=answer["Volumes"],
         consequences=[*answer["Consequences"], _ABOUT_UNDO[undo]],
         no_backup=undo == "impossible",
+        is_partial=is_partial,
     )
 
 
@@ -96,7 +102,7 @@ class DataRestore:
         """
         plan = self._plan
         request = {"Revision": plan.revision, "Backup": plan.backup_id, "NoBackup": plan.no_backup}
-        begun = self._post("", request)
+        begun = self._post("", {**request, "Partial": plan.is_partial})
         former = begun["FormerRevision"]
         specs = [one["Spec"] for one in self._client.services({"label": stack_label(plan.stack)})]
         if begun["NeedsBackup"]:

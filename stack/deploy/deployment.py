@@ -217,10 +217,10 @@ class Deployment:
     def _back_up(self, lease: StackLease, found: Comparison) -> None:
         """Back up the volumes with ``before_deploy`` whose data the steps may change."""
         volumes = volumes_at_risk(self._wanted, found.observed, found.steps)
-        if not volumes:
+        if volumes is None:
             return
         if self._options.stack.no_backup:
-            message = f"deploying without a backup of {', '.join(volumes)}"
+            message = f"deploying without a backup of {volumes}"
             self._notify(WarningEvent(message=message))
             return
         self._check_accepted(found)  # a deployment that is refused must not pause a database

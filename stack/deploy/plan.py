@@ -34,6 +34,7 @@ class ObservedStack(msgspec.Struct, frozen=True):
     configs: Mapping[str, Named] = {}
     own_networks: frozenset[str] = frozenset()  # names of those that are labelled as the stack's
     given_up: frozenset[str] = frozenset()  # IDs of services whose last attempt failed
+    completed: frozenset[str] = frozenset()  # IDs of services that have run to their end
     unchangeable: tuple[str, ...] = ()  # a sentence for each setting that cannot follow the file
     other_volumes: tuple[str, ...] = ()  # the same for volumes; the server may refuse those
     unfilled: tuple[FirstFill, ...] = ()  # first fills whose volumes the cluster seems to lack
@@ -279,14 +280,14 @@ def _service_step(spec: Json, observed: ObservedStack, names: Mapping[str, str])
         return Step("create", "service", name, spec)
     spec = updated_spec(current, spec)
     if current["ID"] in observed.given_up:
-        if _task_settings(current["Spec"], names) == _task_settings(spec, names):
+        if task_settings(current["Spec"], names) == task_settings(spec, names):
             spec["TaskTemplate"]["ForceUpdate"] += 1
     elif comparable(current["Spec"], names) == comparable(spec, names):
         return Step("keep", "service", name, current=current)
     return Step("update", "service", name, spec, current)
 
 
-def _task_settings(spec: Json, names: Mapping[str, str]) -> Comparable:
+def task_settings(spec: Json, names: Mapping[str, str]) -> Comparable:
     """Normalize the task template without its placement, which can change without new tasks."""
     template = spec.get("TaskTemplate") or {}
     return comparable({"TaskTemplate": {**template, "Placement": {}}}, names)

@@ -131,12 +131,14 @@ def read_stack(
         known = client.network(name, scope="swarm")  # the cluster's own "host" has another ID
         if known is not None:
             ids[name] = known["Id"]
+    tasks = _present_tasks(client, label, services)
     return ObservedStack(
         services={service["Spec"]["Name"]: service for service in services},
         network_ids=ids,
         secrets=secrets,
         configs=configs,
-        given_up=_given_up(client, label, services),
+        given_up=frozenset(one["ID"] for one in services if is_given_up(one, tasks[one["ID"]])),
+        completed=frozenset(service_id for service_id, own in tasks.items() if _has_completed(own)),
         own_networks=frozenset(network["Name"] for network in networks),
         unchangeable=(
             *local,
@@ -223,13 +225,20 @@ def _leader_name(client: EngineClient) -> str:
     return "the managers"
 
 
-def _given_up(client: EngineClient, label: str, services: Iterable[Service]) -> frozenset[str]:
-    """Return the services whose tasks failed and are not retried: these are always updated."""
+def _present_tasks(
+    client: EngineClient, label: str, services: Iterable[Service]
+) -> dict[str, list[Task]]:
+    """Return the tasks of each service's present spec, by the ID of the service."""
     current: dict[str, list[Task]] = {one["ID"]: [] for one in services}
     if current:
         for task in client.tasks({"label": label, "_up-to-date": "true"}):
             current.get(task.get("ServiceID", ""), []).append(task)
-    return frozenset(one["ID"] for one in services if is_given_up(one, current[one["ID"]]))
+    return current
+
+
+def _has_completed(tasks: Iterable[Task]) -> bool:
+    states = {task.get("Status", {}).get("State") for task in tasks}
+    return "complete" in states and "running" not in states
 
 
 def adopt(client: EngineClient, wanted: StackSpec, observed: ObservedStack) -> ObservedStack:

@@ -5,47 +5,81 @@ returns to both.
 """
 
 import contextlib
+import json
 from collections.abc import Callable, Iterable, Iterator, Sequence
 from datetime import UTC, datetime
+from typing import NamedTuple
 from urllib.parse import quote
 
-from stack.deploy.events import AnyEvent, BackupEvent
-from stack.deploy.plan import ObservedStack, Step
+import msgspec
+
+from stack.deploy.events import AnyEvent, BackupEvent, WarningEvent
+from stack.deploy.plan import ObservedStack, Step, task_settings
 from stack.deploy.poller import INTERVAL_S, Poller
 from stack.engine.client import EngineClient
 from stack.engine.payloads import Json
-from stack.engine_api.backup_policy import BEFORE_DEPLOY_LABEL, data_rollback_command
+from stack.engine_api.backup_policy import (
+    BACKUPS_LABEL,
+    BEFORE_DEPLOY_LABEL,
+    data_rollback_command,
+    defaults_in,
+    policy_in,
+)
+from stack.engine_api.extensions import schedule_in
 from stack.engine_api.rollout_rules import AS_ROLLED_BACK, BACK_AFTER_FAILURE, PRUNED
+from stack.engine_api.well_known import EXTENSION_LABEL
 from stack.errors import NotConverged, StackError
 from stack.translate.stack_spec import StackSpec
 
 _NOT_DEPLOYED = "nothing was deployed for lack of a backup; --no-backup deploys without one"
 
 
-def volumes_at_risk(wanted: StackSpec, observed: ObservedStack, steps: Sequence[Step]) -> list[str]:
-    """Return the volumes with ``before_deploy`` whose data the steps may change for good.
+class AtRisk(NamedTuple):
+    """The volumes to back up before a deployment.
 
-    A ``pre_deploy`` job may change all of them, and a service with another image those it mounts.
+    Only a deployed policy makes backups. So the managers pass over the `optional` volumes, with a
+    warning, if this deployment is the first to ask for theirs.
     """
-    specs = {name: service["Spec"] for name, service in observed.services.items()}
-    specs |= {spec["Name"]: spec for spec in wanted.services}
-    protected = {
-        mount["Source"]
-        for spec in specs.values()
-        for mount in _mounts(spec)
-        if BEFORE_DEPLOY_LABEL in (mount.get("VolumeOptions") or {}).get("Labels", ())
-    }
-    changes = [step for step in steps if step.kind == "service" and step.action != "keep"]
-    if any(step.name in wanted.pre_deploy for step in changes):
-        return sorted(protected)
-    renewed = (step.request for step in changes if _has_new_image(step))
-    return sorted(protected & {mount.get("Source") for spec in renewed for mount in _mounts(spec)})
+
+    required: list[str]
+    optional: list[str]
+
+    def __str__(self) -> str:
+        """Name the volumes for users."""
+        return ", ".join(sorted((*self.required, *self.optional))) or "anonymous volumes"
+
+
+def volumes_at_risk(
+    wanted: StackSpec, observed: ObservedStack, steps: Sequence[Step]
+) -> AtRisk | None:
+    """Return the volumes with ``before_deploy``, if the steps may change data for good.
+
+    Any new image and any job may do that: a database is changed over the network, by services that
+    do not mount its volume.
+    """
+    deployed = {name: service["Spec"] for name, service in observed.services.items()}
+    specs = [*(deployed | {spec["Name"]: spec for spec in wanted.services}).values()]
+    protected = _sources_with(BEFORE_DEPLOY_LABEL, specs)
+    has_defaults = any(defaults_in(spec.get("Labels")).before_deploy for spec in specs)
+    if not protected and not has_defaults:
+        return None
+    changes = [
+        step for step in steps if step.kind == "service" and step.action in ("create", "update")
+    ]
+    renewed = [step.request for step in changes if _has_new_image(step)]
+    has_pre_deploy = any(step.name in wanted.pre_deploy for step in changes)
+    if not (renewed or has_pre_deploy or any(_runs_again(step, observed) for step in changes)):
+        return None
+    required = protected & _sources_with(BACKUPS_LABEL, deployed.values())
+    if not has_defaults:  # the user may have added the volume's own key for this very release
+        required |= protected if has_pre_deploy else _sources_with(BEFORE_DEPLOY_LABEL, renewed)
+    return AtRisk(sorted(required), sorted(protected - required))
 
 
 def back_up(
     client: EngineClient,
     stack: str,
-    volumes: Sequence[str],
+    volumes: AtRisk,
     lease: str,
     notify: Callable[[AnyEvent], None],
     poller: Poller,
@@ -57,9 +91,17 @@ def back_up(
     """
     path = f"/stacks/{quote(stack, safe='')}/backups"
     try:
-        job_id = client.request("POST", path, body={"Volumes": volumes, "Lease": lease})["ID"]
+        body = {"Volumes": volumes.required, "Optional": volumes.optional, "Lease": lease}
+        answer = client.request("POST", path, body=body)
+        job_id = answer["ID"]
+        if passed_over := answer.get("PassedOver"):
+            message = (
+                f"{', '.join(passed_over)}: no backup yet, as backups begin with this deployment"
+            )
+            notify(WarningEvent(message=message))
         if job_id:
-            notify(BackupEvent(message=f"Backing up {', '.join(volumes)} before the deployment"))
+            made = volumes._replace(optional=[])
+            notify(BackupEvent(message=f"Backing up {made} before the deployment"))
             follow_backup_job(client, job_id, notify, poller)
     except StackError as error:
         error.add_note(_NOT_DEPLOYED)
@@ -141,6 +183,35 @@ def _deployments_after(history: Iterable[Json], number: int) -> int:
     later = (one for one in history if one["Number"] > number and one["Author"])
     endings = (AS_ROLLED_BACK, PRUNED, BACK_AFTER_FAILURE.partition("{}")[0])
     return sum(not revision["Message"].startswith(endings) for revision in later)
+
+
+def _sources_with(label: str, specs: Iterable[Json]) -> set[str]:
+    """Return the volumes that get backups on nodes, and whose mounts have a label."""
+    found = set()
+    for mount in (mount for spec in specs for mount in _mounts(spec)):
+        labels = (mount.get("VolumeOptions") or {}).get("Labels") or {}
+        with contextlib.suppress(msgspec.DecodeError):  # Docker Swarm stores any label
+            if label in labels and policy_in(labels).backups:
+                found.add(mount["Source"])
+    return found
+
+
+def _runs_again(step: Step, observed: ObservedStack) -> bool:
+    """Whether the update of a service repeats a job, a one-shot program or `pre_start`."""
+    spec = step.request
+    if schedule_in(spec.get("Labels") or {}):
+        return False
+    if any(mode.endswith("Job") for mode in spec["Mode"]):
+        return True
+    settings = (spec.get("Labels") or {}).get(EXTENSION_LABEL, "{}")
+    former = step.current["Spec"]
+    has_steps = "pre_start" in json.loads(settings)
+    runs_once = (spec["TaskTemplate"].get("RestartPolicy") or {}).get("Condition") == "none"
+    if not (has_steps or runs_once or step.object_id in observed.completed):
+        return False
+    if settings != (former.get("Labels") or {}).get(EXTENSION_LABEL, "{}"):
+        return True
+    return task_settings(former, observed.names) != task_settings(spec, observed.names)
 
 
 def _has_new_image(step: Step) -> bool:

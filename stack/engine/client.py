@@ -484,10 +484,10 @@ class EngineClient(Connection):
         }
         return self.request("POST", path, query)["ID"]
 
-    def volume_recovery(self, name: str, node: str = "") -> Json:
-        """Return which backups would replace a lost volume, and what that means."""
-        path = f"/stackyard/volumes/{quote(name, safe='')}/recovery"
-        return self.request("GET", path, {"node": node or None})
+    def load_consequences(self, name: str, node: str = "") -> list[str]:
+        """Return what loading an archive into a volume would mean, a sentence each."""
+        path = f"/stackyard/volumes/{quote(name, safe='')}/load"
+        return self.request("GET", path, {"node": node or None})["Consequences"]
 
     def start_volume_job(self, name: str, action: str, node: str = "") -> str:
         """Start the job at ``/stackyard/volumes/NAME/ACTION``, such as "load"; returns its ID."""

@@ -4,7 +4,7 @@ The label is for the managers, who read it from the present spec of each service
 an engine, so a deployment can change it, and no task is replaced for that.
 """
 
-from collections.abc import Iterator, Mapping
+from collections.abc import Collection, Iterator, Mapping
 from typing import Final
 
 import msgspec
@@ -20,6 +20,12 @@ without the lease, the expiring permission to run on which failover relies.
 
 BEFORE_DEPLOY_LABEL: Final = "com.stackyard.before-deploy"
 """Is set for `before_deploy`, which has a label of its own for the same reason."""
+
+DEFAULTS_LABEL: Final = "com.stackyard.volume-defaults"
+"""On a service: the whole policy of its stack, for anonymous volumes, which no spec names."""
+
+OFFSITE_DECLINED: Final = '{"elsewhere":false}'
+"""The label of a volume that gets no backups at all, and says ``offsite: false``."""
 
 POLICY_LABELS: Final = frozenset({BACKUPS_LABEL, KEEP_LABEL, BEFORE_DEPLOY_LABEL})
 
@@ -73,7 +79,7 @@ class BackupPolicy(
     """The members have the names of the compose keys; durations are seconds, and end in `_s`."""
 
     backups: int = 0  # on so many other nodes
-    offsite: bool = False  # at the destination that an administrator has set
+    offsite: bool | None = None  # at the destination; None if the user has not decided
     every_s: int = 3600
     keep_days: int = DEFAULT_KEEP_DAYS  # nodes keep one backup of each of so many earlier days
     max_pause_s: int = DEFAULT_PAUSE_S
@@ -87,7 +93,7 @@ class BackupPolicy(
     @property
     def is_wanted(self) -> bool:
         """Whether the volume is backed up anywhere."""
-        return self.backups > 0 or self.offsite
+        return self.backups > 0 or bool(self.offsite)
 
     def problems(self) -> Iterator[tuple[str, str]]:
         """Yield what is wrong: the compose key, and a text with the way out."""
@@ -114,7 +120,7 @@ class BackupPolicy(
     def labels(self) -> dict[str, str]:
         """Return the labels of a mount with this policy."""
         if not self.is_wanted:
-            return {}
+            return {BACKUPS_LABEL: OFFSITE_DECLINED} if self.offsite is False else {}
         rest = msgspec.structs.replace(self, keep_days=DEFAULT_KEEP_DAYS, before_deploy=False)
         labels = {BACKUPS_LABEL: msgspec.json.encode(rest).decode()}
         if self.before_deploy:
@@ -144,6 +150,33 @@ def policy_in(labels: Mapping[str, str] | None) -> BackupPolicy:
         raise msgspec.ValidationError(f"the label {KEEP_LABEL} is no number of days") from None
     before_deploy = BEFORE_DEPLOY_LABEL in labels
     return msgspec.structs.replace(policy, keep_days=days, before_deploy=before_deploy)
+
+
+def asks_for_backups(labels: Mapping[str, str] | None) -> bool:
+    """Whether the labels of a mount have a policy, valid or not, that does more than decline."""
+    return (labels or {}).get(BACKUPS_LABEL, OFFSITE_DECLINED) != OFFSITE_DECLINED
+
+
+def defaults_in(service_labels: Mapping[str, str] | None) -> BackupPolicy:
+    """Return the policy of a service's anonymous volumes; an invalid label asks for nothing."""
+    if not service_labels or DEFAULTS_LABEL not in service_labels:
+        return BackupPolicy()
+    try:
+        policy = msgspec.json.decode(service_labels[DEFAULTS_LABEL], type=BackupPolicy)
+    except msgspec.DecodeError:
+        return BackupPolicy()
+    return BackupPolicy() if policy.dump or any(policy.problems()) else policy
+
+
+def with_defaults(
+    own: BackupPolicy, given: Collection[str], defaults: BackupPolicy
+) -> BackupPolicy:
+    """Return the policy of a stack with the `given` members of a volume's `own`."""
+    if "backups" in given and not own.backups:  # so the defaults that need them do not apply
+        defaults = msgspec.structs.replace(
+            defaults, failover_after_s=0, before_deploy=False, keep_days=DEFAULT_KEEP_DAYS
+        )
+    return msgspec.structs.replace(defaults, **{name: getattr(own, name) for name in given})
 
 
 def without_policy(labels: Mapping[str, str] | None) -> dict[str, str]:

@@ -36,7 +36,10 @@ class Use(NamedTuple):
     @property
     def wants_volume(self) -> bool:
         """Whether the mount has keys that only a volume can follow."""
-        return bool(self.path.role) or self.path.policy != BackupPolicy()
+        return bool(self.path.role) or self.path.policy not in (
+            BackupPolicy(),
+            BackupPolicy(offsite=False),
+        )
 
     @property
     def is_data(self) -> bool:

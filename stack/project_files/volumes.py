@@ -17,9 +17,17 @@ def with_keys(layout: Layout, local: str, held: InVolume) -> InVolume:
     uses = layout.uses_of(local)
     volume = held.volume
     shown = layout.shown(local)
-    keyed = [one for one in uses if one.wants_volume and layout.holder_of(one.local) == local]
+    own = [one for one in uses if layout.holder_of(one.local) == local]
+    keyed = [one for one in own if one.wants_volume] or [
+        one for one in own if one.path.policy_members
+    ][:1]
     for use in keyed:
-        volume = replace(volume, role=use.path.role, policy=use.path.policy)
+        volume = replace(
+            volume,
+            role=use.path.role,
+            policy=use.path.policy,
+            policy_members=use.path.policy_members,
+        )
         if (use.path.role, use.path.policy) != (keyed[0].path.role, keyed[0].path.policy):
             text = f"{keyed[0].path.key} has other keys for the volume of {shown}"
             layout.say("error", use, text, "write them at one mount only")

@@ -8,6 +8,7 @@ from stack.engine_api.backup_policy import BACKUPS_LABEL
 from stack.engine_api.well_known import SHARED, VOLUME_LABEL
 from stack.translate.json_members import filled
 from stack.translate.object_names import full_name, labelled
+from stack.translate.volume_policies import policy_for
 
 SHARED_MEMORY = "/dev/shm"  # noqa: S108 (a mount point in the container)
 _SHARED_WITH_OTHERS = ("host", "none", "shareable")
@@ -21,7 +22,7 @@ RECURSIVE = {
 
 def mount_payloads(compose: Compose, service: Service) -> list[Json]:
     """``ContainerSpec.Mounts``: those of the file, and one for the size of shared memory."""
-    mounts = [_mount(compose, one) for one in service.mounts]
+    mounts = [_mount(compose, service, one) for one in service.mounts]
     if is_shared_memory_mounted(service):
         size = {"SizeBytes": service.container.shm_size}
         mounts.append({"Type": "tmpfs", "Target": SHARED_MEMORY, "TmpfsOptions": size})
@@ -47,7 +48,7 @@ def is_shared_memory_mounted(service: Service) -> bool:
     )
 
 
-def _mount(compose: Compose, mount: Mount) -> Json:
+def _mount(compose: Compose, service: Service, mount: Mount) -> Json:
     """One mount; volumes are made on each node when first used."""
     stack = compose.name
     volumes = compose.volumes
@@ -71,7 +72,7 @@ def _mount(compose: Compose, mount: Mount) -> Json:
         case "volume" if mount.source:
             volume = volumes[mount.source]
             payload["Source"] = full_name(stack, volume)
-            payload["VolumeOptions"] = _volume_options(compose, mount, volume)
+            payload["VolumeOptions"] = _volume_options(compose, service, mount, volume)
         case "cluster":
             payload["ClusterOptions"] = {}
             if mount.source in volumes:  # otherwise a group of volumes
@@ -90,9 +91,9 @@ def _tmpfs_options(mount: Mount) -> Json:
     )
 
 
-def _volume_options(compose: Compose, mount: Mount, volume: Volume) -> Json:
+def _volume_options(compose: Compose, service: Service, mount: Mount, volume: Volume) -> Json:
     options = filled({"NoCopy": mount.nocopy, "Subpath": mount.subpath})
-    own = volume.policy.labels() | filled({VOLUME_LABEL: volume.role})
+    own = policy_for(compose, service, volume).labels() | filled({VOLUME_LABEL: volume.role})
     if compose.is_preview and volume.policy.restore:  # to read a dump of another stack
         own[BACKUPS_LABEL] = msgspec.json.encode(volume.policy).decode()
     if volume.external:

@@ -14,6 +14,7 @@ from stack.compose.tree import Mark, Notice
 from stack.compose.types import Compose, RestartPolicy, Service
 from stack.engine_api.extensions import Dependency
 from stack.errors import ComposeError
+from stack.translate.volume_policies import passed_over
 
 
 def prepared(compose: Compose) -> tuple[Compose, tuple[Notice, ...]]:
@@ -34,11 +35,20 @@ def prepared(compose: Compose) -> tuple[Compose, tuple[Notice, ...]]:
                     f"{port.target}: a cluster cannot choose one port of a range on a node: "
                     "name one, or leave mode: host out"
                 )
-    return compose, tuple(
+    notices = tuple(
         notice
         for service in compose.services
         for notice in _not_applied(service, is_built=service.image in compose.built_images)
     )
+    unprotected = (
+        Notice(
+            Mark(""),
+            f"volumes.{key}: x-stack.volumes gives it no backups, as {why};"
+            " `backups: 0` accepts that",
+        )
+        for key, why in passed_over(compose)
+    )
+    return compose, (*notices, *unprotected)
 
 
 _AFTER = Dependency(condition="service_completed_successfully")

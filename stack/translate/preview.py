@@ -11,6 +11,7 @@ from collections import defaultdict
 from typing import Final, NamedTuple
 
 from stack.compose.own_keys import VOLUME_KEYS
+from stack.compose.top_level_keys import looks_like_defaults
 from stack.compose.tree import Mapping, Node
 from stack.engine_api.well_known import SCRATCH, SHARED
 from stack.engine_api.wording import name_some
@@ -58,6 +59,9 @@ def separated(root: Mapping, stack: str, changes: Changes) -> Mapping:
     for kind in _NAMED_KINDS:
         root = _with_own_names(root, kind, stack, changes)
     root = root.change_maps("networks", lambda networks: _without_subnets(networks, changes))
+    if looks_like_defaults(root.below("x-stack").get("volumes")):
+        changes.add("no backups of", "the stack")
+        root = root.change_maps("x-stack", lambda keys: keys.without("volumes"))
     root = root.change_maps("volumes", lambda volumes: _without_backups(volumes, changes))
     return root.change_services(lambda name, one: _service(one, _Service(name, changes)))
 
@@ -97,7 +101,7 @@ def _without_backup_keys(volume: Node, shown: str, changes: Changes) -> Node:
 
     The commands for dumps stay, since ``--data-from`` may have to restore a dump.
     """
-    if volume.entries_at("x-stack").keys().isdisjoint(_BACKUP_KEYS):
+    if volume.entries_at("x-stack").keys().isdisjoint((*_BACKUP_KEYS, *_DUMP_KEYS)):
         return volume
     changes.add("no backups of", shown)
     return volume.change_maps(

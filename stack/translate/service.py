@@ -20,6 +20,7 @@ from stack.translate.mounts import has_shared_volumes, is_shared_memory_mounted
 from stack.translate.networks import attachments, endpoint_spec, network_settings, port_settings
 from stack.translate.object_names import labelled, scoped
 from stack.translate.security import privileges
+from stack.translate.volume_policies import defaults_label
 
 _PULL_POLICIES: Final = ("always", "missing", "never")
 
@@ -45,6 +46,7 @@ def _labels(compose: Compose, service: Service) -> dict[str, str]:
     labels = labelled(compose.name, service.deploy.labels)
     labels[IMAGE_LABEL] = service.image
     labels |= _extension_label(compose, service)
+    labels |= defaults_label(compose, service)
     if not service.early_checks:
         labels[EARLY_CHECKS_LABEL] = "false"
     containers = (service, *(step.container for step in service.pre_start))

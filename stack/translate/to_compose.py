@@ -12,8 +12,9 @@ from collections.abc import Collection, Iterable, Mapping
 import msgspec
 
 from stack.compose.render import escaped
-from stack.compose.volume_keys import keys_of_labels
+from stack.compose.volume_keys import keys_of_labels, keys_of_policy
 from stack.engine.payloads import Json, Named, Network
+from stack.engine_api.backup_policy import DEFAULTS_LABEL, BackupPolicy, defaults_in
 from stack.engine_api.host_paths import normal_path, same_paths_in
 from stack.engine_api.project_files import TARGETS, shown_path
 from stack.engine_api.well_known import IMAGE_LABEL, NAMESPACE_LABEL
@@ -40,7 +41,10 @@ def to_compose(
     `stack` is "" for services that belong to none. `networks` and `configs` are all of the cluster,
     the latter by name and with their data.
     """
-    writer = _Writer(stack, {network["Id"]: network for network in networks}, configs)
+    specs = list(specs)
+    labels = (spec["Labels"] for spec in specs if DEFAULTS_LABEL in (spec.get("Labels") or ()))
+    defaults = defaults_in(next(labels, None))
+    writer = _Writer(stack, {network["Id"]: network for network in networks}, configs, defaults)
     services = {
         writer.key(spec["Name"]): writer.service(with_changed_values(spec, as_written))
         for spec in sorted(specs, key=lambda spec: str(spec["Name"]))
@@ -53,6 +57,8 @@ def to_compose(
             f" deploy this file: {', '.join(sorted(writer.paths))}"
         )
     compose: Json = {"name": stack} if stack else {}
+    if keys := keys_of_policy(defaults, BackupPolicy()):
+        compose["x-stack"] = {"volumes": keys}
     compose["services"] = services
     compose |= filled(writer.sections)
     return Imported(escaped(compose), writer.files, tuple(writer.notes))
@@ -62,8 +68,13 @@ class _Writer:
     """Collects what the services of one stack refer to."""
 
     def __init__(
-        self, stack: str, networks: Mapping[str, Network], configs: Mapping[str, Named]
+        self,
+        stack: str,
+        networks: Mapping[str, Network],
+        configs: Mapping[str, Named],
+        defaults: BackupPolicy,
     ) -> None:
+        self._defaults = defaults
         self._stack = stack
         self._networks = networks
         self._known_configs = configs
@@ -205,7 +216,7 @@ class _Writer:
         options = mount.get("VolumeOptions") or {}
         is_file = mount["Source"].startswith(f"{self._stack}_file-")
         entry = self._path(path, "" if is_file else options.get("Subpath", ""), mount["Target"])
-        keys = keys_of_labels(options.get("Labels") or {})
+        keys = keys_of_labels(options.get("Labels") or {}, self._defaults)
         return entry | without_empty({"read_only": mount.get("ReadOnly") or None, "x-stack": keys})
 
     def _path(self, path: str, below: str, target: str) -> Json:
@@ -236,7 +247,9 @@ class _Writer:
             )
             if self._stack and not driver and NAMESPACE_LABEL not in (options.get("Labels") or {}):
                 volume = {"external": True, "name": name}
-            volume |= without_empty({"x-stack": keys_of_labels(options.get("Labels") or {})})
+            volume |= without_empty(
+                {"x-stack": keys_of_labels(options.get("Labels") or {}, self._defaults)}
+            )
             if labels := _user_labels(options.get("Labels")):
                 entry.setdefault("volume", {})["labels"] = labels
             self.sections["volumes"][key] = volume or None

@@ -18,6 +18,7 @@ from contextlib import contextmanager
 from pathlib import Path
 from types import SimpleNamespace
 from typing import Any
+from unittest.mock import Mock
 
 import msgspec
 
@@ -306,7 +307,7 @@ class MemoryNode:
 
         requests = NodeRequests(store, order_line, counting_ids())
         volumes = VolumeControl(store, requests, SystemClock(), counting_ids())
-        BackupControl(store, requests, volumes, SystemClock(), counting_ids())
+        BackupControl(store, requests, volumes, Mock(), SystemClock(), counting_ids())
         return volumes
 
     def containers(self) -> RemoteContainers:

@@ -10,7 +10,9 @@ from unittest.mock import Mock
 
 import pytest
 
+from cluster.features.backups.leader.control import BackupControl
 from cluster.features.backups.leader.offsite import OffsiteBackups
+from cluster.features.backups.leader.repositories import Repositories
 from cluster.features.backups.node.restic import Restic
 from cluster.features.backups.rules.offsite import the_offsite, write_offsite
 from cluster.features.volumes.leader.control import VolumeControl
@@ -36,8 +38,9 @@ async def leader(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> AsyncIterat
         clock = SystemClock()
         volumes = VolumeControl(node.store(), Mock(), clock, counting_ids())
         directories = Mock(tasks=tmp_path / "state")
-        saver = OffsiteBackups(node.store(), Mock(), volumes, Mock(), Mock(), directories, clock)
-        parts = {VolumeControl: volumes, OffsiteBackups: saver}
+        control = Mock(repositories=Repositories(node.store(), Mock(), directories))
+        saver = OffsiteBackups(node.store(), Mock(), volumes, control, Mock(), directories, clock)
+        parts = {VolumeControl: volumes, OffsiteBackups: saver, BackupControl: control}
         monkeypatch.setattr(node, "leading_part", parts.get)
         monkeypatch.setattr(node, "part", parts.get)
         term = asyncio.ensure_future(volumes.run())

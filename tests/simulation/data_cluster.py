@@ -45,7 +45,6 @@ from cluster.errors import ClusterError, NotFound, NotLeader
 from cluster.executor.fills import volume_files
 from cluster.features.backups.leader import recovery, runs
 from cluster.features.backups.leader.control import BackupControl
-from cluster.features.backups.leader.other_volume import OtherVolumeRestores
 from cluster.features.backups.leader.preview_data import PreviewData
 from cluster.features.backups.rules.groups import with_backups
 from cluster.features.previews import leader as preview_leader
@@ -60,6 +59,7 @@ from cluster.model.node import ANNOUNCES_RESTART, ManagerStatus, Node
 from cluster.model.task import ONE_OFF, Task
 from cluster.model.task_state import TaskState
 from cluster.model.units import Timestamp
+from cluster.model.volume_exchange import EXCHANGES
 from cluster.rpc.messages import SessionRequest, TaskStatusUpdate
 from cluster.runtime.log import LEVELS, log
 from cluster.store.formats import FORMAT_FEATURES
@@ -77,6 +77,7 @@ from stack.engine_api import previews, project_files
 from stack.features.run import commands as run_command
 from tests.compat.memory_node import MemoryNode, counting_ids
 from tests.simulation.data_containers import Container, essence_of
+from tests.simulation.data_exchanges import ExchangeJudge
 from tests.simulation.data_hosts import Host
 from tests.simulation.data_ledger import Content, Ledger
 from tests.simulation.data_programs import Writer
@@ -96,6 +97,8 @@ _CAPABILITIES = (
     *FORMAT_FEATURES,
     *(one.FEATURE for one in (container_request, hooks, offsite, volume, volume_recovery)),
     volume.BACKUPS_FEATURE,
+    volume.STACK_BACKUPS_FEATURE,
+    EXCHANGES,
     ANNOUNCES_RESTART,
     ONE_OFF,
     node_paths.FEATURE,
@@ -122,6 +125,9 @@ class DataCluster:
         self.on_assigned: Callable[[Host, Task], None] = lambda *_: None
         self.on_start: Callable[[Container], None] = lambda *_: None
         # A host removes a volume, or gives it the content of a backup.
+        self.is_user_restoring = False
+        self.on_prepared: Callable[[str], None] = lambda _: None  # the host of an exchange
+        self.exchanges = ExchangeJudge(self.ledger)
         self.on_change: Callable[[str, str, Content | None], None] = lambda *_: None
         self.image_volumes: Mapping[str, Sequence[str]] = {}  # by the name of an image
         self.look_s = 0.1  # how long a host takes to notice that a volume holds something else
@@ -361,14 +367,11 @@ class Leader:
         self.reports = ReportedVolumes(store)
         self.reports.additions.append(lambda state, node, r: with_backups(state, node, r.backups))
         volumes = VolumeControl(store, requests, clock, new_id)
-        backups = BackupControl(store, requests, volumes, clock, new_id)
+        offsite: Any = None
+        backups = BackupControl(store, requests, volumes, offsite, clock, new_id)
         leases = RunLeases(store, clock)
         self.parts = {VolumeControl: volumes, BackupControl: backups, RunLeases: leases}
-        offsite: Any = None
-        restores = OtherVolumeRestores(
-            store, requests, volumes, backups.runs, backups.restores, offsite
-        )
-        self.parts[PreviewData] = PreviewData(store, volumes, restores)
+        self.parts[PreviewData] = PreviewData(store, volumes, backups.restores)
         manager: Any = SimpleNamespace(store=store, clock=clock, requests=requests)
         manager.part = lambda kind: self.parts.get(kind, _NoImagesOrLogs())
         remover = preview_leader.PreviewRemover(manager)

@@ -287,6 +287,7 @@ class Host:
         is_wanted = self._refresh(one)
         for use in one.uses:
             self._ledger.start(use, is_wanted=is_wanted)
+            self._cluster.exchanges.start(use)
         self._cluster.on_start(one)
         self._work(one)
         self._cluster.seen["starts of runs" if one.task.one_off else "starts"] += 1

@@ -26,6 +26,7 @@ LOST_EDIT = "an edit does not arrive, and nothing says so"
 RESTLESS = "a repeated deployment changes something"
 NO_RETURN = "a service without data does not return"
 
+KEPT_BACKUP = "a backup is removed before its time"
 SET_ASIDE = "set aside"
 
 
@@ -81,6 +82,7 @@ class Ledger:
         self.adopted: set[str] = set()  # volumes whose files nobody has seen being written
         self.unseen_files: defaultdict[str, set[str]] = defaultdict(set)  # of those, until sent
         self.left_behind: set[tuple[str, str]] = set()  # storage that a host has to set aside
+        self.promised: list[tuple[str, Content]] = []  # volumes, with backups that are to be kept
         self._running: list[Use] = []
         self._accepted: defaultdict[str, dict[str, bool]] = defaultdict(dict)  # host: by a user
         self._given_up: defaultdict[str, set[str]] = defaultdict(set)  # hosts
@@ -215,9 +217,12 @@ class Ledger:
         """Judge that a host loses a backup: another one must have what it has of the data."""
         data = self._before_ruin[name] if is_ruined(self.newest[name]) else self.newest[name]
         good = self.disks[host].backups.pop((name, run), EMPTY) & data
+        left = [c for d in self.disks.values() for (n, _), c in d.backups.items() if n == name]
+        if any(one == name and content not in left for one, content in self.promised):
+            self.fail(KEPT_BACKUP, f"{name} on {host}")
         if good and name not in self.may_drop and not self._accepted[name]:
-            kept = (c for d in self.disks.values() for (n, _), c in d.backups.items() if n == name)
-            if not any(good <= content for content in kept):
+            is_replaced = any(good <= content for content in left)
+            if not is_replaced:
                 self.fail(LAST_COPY, f"the best backup of {name}, on {host}, is removed")
 
     def fail(self, invariant: str, details: str) -> None:

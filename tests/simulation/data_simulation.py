@@ -105,7 +105,6 @@ class DataSimulation:
         self._ledger = self.cluster.ledger
         self._losses = Losses(scenario, self.cluster, self.user)
         self._faults = 0  # how many have happened
-        self._is_recovering = False
         self._backup: tuple[ClusterState, dict[str, list[str]]] | None = None
 
     def play(self) -> None:
@@ -387,9 +386,9 @@ class DataSimulation:
             self._restore(f"{backup.volume} --id {backup.id[:ID_CHARACTERS]}")
 
     def _restore(self, arguments: str) -> None:
-        self._is_recovering = True
+        self.cluster.is_user_restoring = True
         self._stack(f"backup restore {arguments}")
-        self._is_recovering = False
+        self.cluster.is_user_restoring = False
 
     def follow_advice(self) -> None:
         """Remove what the doctor advises to; nobody needs the backups that no service asks for."""
@@ -411,7 +410,7 @@ class DataSimulation:
         """
         self.user.note(f"a backup of {name} is restored on {host}")
         self._deployments.edits.note_replaced(name)
-        if self._is_recovering:
+        if self.cluster.is_user_restoring:
             self._ledger.accept(name, host)
             return
         self.seen["failovers"] += 1
@@ -457,6 +456,7 @@ class DataSimulation:
         self._deployments.places.note_rollback()
         self._deployments.edits.forget()
         self._losses.note_restore(state)
+        self.cluster.exchanges.forget()
         self.cluster.restore(state, host)
         for one in self.cluster.hosts.values():
             if self.cluster.state.node(one.node_id) is None:  # it has joined after the backup

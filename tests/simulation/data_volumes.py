@@ -15,6 +15,7 @@ from collections.abc import Mapping
 from pathlib import Path
 from types import SimpleNamespace
 from typing import TYPE_CHECKING, Any, NamedTuple
+from unittest.mock import patch
 
 from msgspec.structs import replace
 
@@ -35,6 +36,8 @@ from stack.engine_api import path_records
 from stack.engine_api.anonymous_volumes import is_anonymous
 from stack.engine_api.host_paths import DIRECTORY_LABEL, PATH_LABEL
 from stack.engine_api.volume_archive import ArchiveReader
+from stack.engine_api.well_known import NAMESPACE_LABEL
+from tests.simulation.data_exchanges import FORMER_DATA
 from tests.simulation.data_ledger import EMPTY, SET_ASIDE, Content, is_ruined
 from tests.simulation.data_programs import files_in, rows_in
 
@@ -54,6 +57,14 @@ class Copy(NamedTuple):
     source: str
 
 
+class _Ready(NamedTuple):
+    """A prepared exchange."""
+
+    step: steps.PrepareExchange
+    copy: Copy
+    is_of_user: bool
+
+
 class HostVolumes:
     """What the engine of a host stores, and the backups beside that."""
 
@@ -70,8 +81,10 @@ class HostVolumes:
         self._removed: set[str] = set()
         self._looking: set[str] = set()
         self._receiving: dict[str, str] = {}  # the volume that each transfer stages at present
-        self._mirrors: dict[tuple[str, str], Copy] = {}  # these four by volume and transfer
+        self._mirrors: dict[tuple[str, str], Copy] = {}  # most of these by volume and transfer
         self._staged: dict[tuple[str, str], Copy] = {}
+        self._ready: dict[tuple[str, str], _Ready] = {}
+        self._aside_files: dict[str, Path | None] = {}
         self._backups: dict[tuple[str, str], Copy] = {}
         self._records: dict[tuple[str, str], VolumeBackup] = {}
 
@@ -231,8 +244,10 @@ class HostVolumes:
 
     def _set_aside(self, step: backup_steps.SetAside) -> None:
         content = self._content(step.volume)
+        stack = stack_of(self.volumes[step.volume].labels)
+        self._aside_files[step.new_name] = self._copy(step.volume).files
         self.remove(step.volume, SET_ASIDE)
-        self.create(step.new_name, {ASIDE_LABEL: step.volume})
+        self.create(step.new_name, {ASIDE_LABEL: step.volume, NAMESPACE_LABEL: stack})
         self._disk.data[step.new_name] = content
 
     async def _take_over(self, step: steps.TakeDirectory) -> None:
@@ -276,6 +291,10 @@ class HostVolumes:
                 self._send(step, self._mirrors[key] if step.is_mirrored else self._copy(name))
             case steps.PutInPlace():
                 self._place(step, self._staged[key])
+            case steps.PrepareExchange():
+                self._prepare(step, key)
+            case steps.SettleExchange():
+                self._settle(step, key)
             case steps.Stage():
                 self._receiving[step.transfer_id] = name
             case steps.KeepMirror():
@@ -289,6 +308,52 @@ class HostVolumes:
         # A backup may go into another volume, which the step at the receiving end has named.
         name = target._receiving.get(step.transfer_id, step.volume)
         target._staged[name, step.transfer_id] = copy._replace(source=self._host.name)
+
+    def _prepare(self, step: steps.PrepareExchange, key: tuple[str, str]) -> None:
+        self._check_unused(step.volume)
+        if step.aside in self.volumes:
+            raise FailedPrecondition(f"a volume {step.aside} exists already")
+        if step.source:
+            copy = Copy(self._content(step.source), self._aside_files.get(step.source), "")
+        else:
+            copy = Copy(EMPTY, None, "") if step.is_emptied else self._staged[key]
+        self._ready[key] = _Ready(step, copy, self._cluster.is_user_restoring)
+        self._cluster.exchanges.prepare(step.transfer_id, step.volume, self._host.name)
+        self._cluster.on_prepared(self._host.name)
+
+    def _settle(self, step: steps.SettleExchange, key: tuple[str, str]) -> None:
+        name = step.volume
+        if key not in self._ready:
+            return
+        if step.is_decided and name in self.volumes:
+            self._check_unused(name)
+            self._exchange(self._ready[key])
+        del self._ready[key]
+        self._cluster.exchanges.settle(
+            step.transfer_id, name, self._host.name, is_decided=step.is_decided
+        )
+
+    def _exchange(self, ready: _Ready) -> None:
+        step = ready.step
+        former = self._copy(step.volume)
+        if step.aside and (former.content or step.keeps_empty):
+            self.create(step.aside, step.aside_labels)
+            self._disk.data[step.aside] = former.content
+            self._aside_files[step.aside] = former.files
+        elif former.content and ready.is_of_user:
+            self._ledger.fail(FORMER_DATA, f"{step.volume} on {self._host.name}")
+        place = steps.PutInPlace(volume=step.volume, transfer_id=step.transfer_id)
+        with patch.object(self._cluster, "is_user_restoring", ready.is_of_user):
+            self._place(place, ready.copy)
+        if step.source in self.volumes:
+            self.remove(step.source, "used up by an undo")
+
+    def damage(self, name: str) -> None:
+        """Let a restore test find damage that all backups of a volume here share."""
+        for key, record in self._records.items():
+            if record.volume == name:
+                self._records[key] = replace(record, is_damaged=True)
+        self._host.report_soon()
 
     def _place(self, step: steps.PutInPlace, copy: Copy) -> None:
         name, host = step.volume, self._host.name
@@ -321,6 +386,8 @@ class HostVolumes:
                     size_bytes=3 if is_ruined(mirror.content) else 1 << 20,
                     is_empty=not mirror.content and not (mirror.files and files_in(mirror.files)),
                 )
+            case backup_steps.ExamineBackup():
+                return backup_steps.Damage(count=1, files=("file",), digest=step.record.digest)
             case backup_steps.SumBackup():
                 return _digest(self._staged[key])
             case backup_steps.PublishBackup():

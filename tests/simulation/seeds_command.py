@@ -6,6 +6,7 @@ scripts/simulate --seeds 0..999 --store      whole stores with clients, whose hi
 scripts/simulate --seeds 0..23 --hours 1     groups that live for an hour of simulated time each
 scripts/simulate --seeds 0..9999 --data      commands and faults, under which no data may be lost
 scripts/simulate --seeds 0..999 --previews   of these, only those with previews beside other stacks
+scripts/simulate --seeds 0..999 --restores   of these, only restores of stacks that faults interrupt
 """
 
 from __future__ import annotations
@@ -23,6 +24,7 @@ from pathlib import Path
 
 from cluster.runtime.log import log
 from tests.simulation.data_previews import PreviewSimulation, preview_scenario_of
+from tests.simulation.data_restores import RestoreSimulation, restore_scenario_of
 from tests.simulation.data_scenarios import scenario_of
 from tests.simulation.data_simulation import DataSimulation, story_of
 from tests.simulation.raft_simulation import TICKS_IN_AN_HOUR, Simulation
@@ -31,7 +33,7 @@ from tests.simulation.store_simulation import StoreSimulation
 from tools.support.random_cases import seed_range
 
 STEPS = 600
-FAMILIES = ("group", "members", "storage", "store", "data", "previews")
+FAMILIES = ("group", "members", "storage", "store", "data", "previews", "restores")
 SILENT = logging.CRITICAL
 
 
@@ -54,6 +56,10 @@ def run(seed: int, family: str, steps: int, hours: float) -> tuple[str, Counter[
                 previews = PreviewSimulation(preview_scenario_of(seed))
                 seen = previews.seen
                 previews.play()
+            case "restores":
+                restores = RestoreSimulation(restore_scenario_of(seed))
+                seen = restores.seen
+                restores.play()
             case "storage":
                 StorageSimulation(seed).play()
             case _:
@@ -69,6 +75,9 @@ def run(seed: int, family: str, steps: int, hours: float) -> tuple[str, Counter[
             return f"seed {seed}; again: {again}\n{story_of(scenario_of(seed))}", seen
         if family == "previews":
             story = story_of(preview_scenario_of(seed), PreviewSimulation)
+            return f"seed {seed}; again: {again}\n{story}", seen
+        if family == "restores":
+            story = story_of(restore_scenario_of(seed), RestoreSimulation)
             return f"seed {seed}; again: {again}\n{story}", seen
         again += f" --hours {hours:g}" if hours else f" --steps {steps}"
         where = f"{Path(place.filename).name}:{place.lineno}"
@@ -91,11 +100,13 @@ def main() -> int:
     parser.add_argument("--store", action="store_true", help="only stores with clients")
     parser.add_argument("--data", action="store_true", help="only services with data")
     parser.add_argument("--previews", action="store_true", help="only previews; --data has them")
+    parser.add_argument("--restores", action="store_true", help="only restores; --data has them")
     parser.add_argument("--steps", type=int, default=STEPS, help=f"of a group; {STEPS}")
     parser.add_argument("--hours", type=float, default=0.0, help="simulated time of a group; 0")
     parser.add_argument("--jobs", type=int, default=1, help="processes; 1")
     options = parser.parse_args()
     options.previews |= options.data
+    options.restores |= options.data
     begin = time.monotonic()
     default = FAMILIES[:1] if options.hours else FAMILIES[:3]
     families = [family for family in FAMILIES if getattr(options, family)] or default
@@ -109,7 +120,7 @@ def main() -> int:
             print(line, flush=True)
         elif options.hours:
             print(f"seed {seed} --{family}: clean", flush=True)
-    if options.hours or options.store or options.previews:
+    if options.hours or options.store or options.previews or options.restores:
         print(", ".join(f"{total[name]} {name}" for name in sorted(total)))
     cpu_s = sum(os.times()[:4])
     print(f"{len(work)} runs, {failed} failed, {time.monotonic() - begin:.0f} s, CPU {cpu_s:.0f} s")

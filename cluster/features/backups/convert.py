@@ -24,6 +24,7 @@ from cluster.metrics import of_managers
 from cluster.metrics.page import MetricsPage
 from cluster.model.ids import NodeId
 from cluster.model.node import Node
+from cluster.model.offsite import Saved
 from cluster.model.units import SECOND_NS, Timestamp
 from cluster.model.volume import VolumeBackup
 from cluster.store.state import ClusterState
@@ -56,8 +57,15 @@ def backups_json(state: ClusterState, now: Timestamp) -> list[dict[str, Any]]:
             "Size": status.saved.size_bytes or None,
             "Trouble": status.trouble,
             "Error": status.reason,
+            **offsite_test_json(status.saved),
         }
     return [{"Name": name, **items[name]} for name in sorted(items)]
+
+
+def offsite_test_json(saved: Saved) -> dict[str, Any]:
+    """Return the members for the last restore test of a snapshot; its error is the doctor's."""
+    test = saved.restore_test
+    return {"TestedAt": rfc3339(test.at), "HasPassed": not test.error} if test else {}
 
 
 def _health_json(

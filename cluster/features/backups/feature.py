@@ -15,17 +15,18 @@ from cluster.features.backups.findings import (
 )
 from cluster.features.backups.leader.control import BackupControl
 from cluster.features.backups.leader.offsite import OffsiteBackups
-from cluster.features.backups.leader.other_volume import OtherVolumeRestores
 from cluster.features.backups.leader.preview_data import PreviewData
 from cluster.features.backups.leader.relay import SCRATCH
+from cluster.features.backups.leader.repositories import Repositories
 from cluster.features.backups.leader.runs import BackupRuns
+from cluster.features.backups.restore_findings import restore_findings
 from cluster.features.backups.routes import (
     node_loss,
     of_stacks,
     offsite,
     on_nodes,
-    other_volume,
     preview_data,
+    restores,
 )
 from cluster.features.backups.rules.data_rollbacks import interrupted_findings
 from cluster.features.backups.rules.groups import check_backups, with_backups
@@ -48,14 +49,13 @@ def _on_manager(manager: ManagerContext) -> None:
     clock = manager.clock
     volumes = manager.part(VolumeControl)
     images = manager.part(ImageStore)
-    control = manager.add(BackupControl(store, requests, volumes, clock, manager.new_id))
-    saver = OffsiteBackups(
-        store, requests, volumes, control.runs, images, manager.directories, clock
+    repositories = Repositories(store, requests, manager.directories)
+    control = manager.add(
+        BackupControl(store, requests, volumes, repositories, clock, manager.new_id)
     )
-    restores = OtherVolumeRestores(store, requests, volumes, control.runs, control.restores, saver)
-    manager.add(restores)
+    saver = OffsiteBackups(store, requests, volumes, control, images, manager.directories, clock)
     manager.add(RecentDependences())
-    manager.add(PreviewData(store, volumes, restores))
+    manager.add(PreviewData(store, volumes, control.restores))
     shutil.rmtree(manager.directories.tasks / SCRATCH, ignore_errors=True)  # of a killed stackd
     manager.duties.append(manager.add(saver).run)
     manager.findings.append(partial(_findings, control.runs))
@@ -68,7 +68,7 @@ def _on_manager(manager: ManagerContext) -> None:
 def _findings(runs: BackupRuns, state: ClusterState, now: Timestamp) -> Iterator[Finding]:
     yield from backup_findings(state, now, runs.turns.backup_delay)
     yield from restore_test_findings(state, now, runs.turns.test_delay)
-    yield from pause_findings(state, dict(runs.pauses))
+    yield from pause_findings(state, dict(runs.freezer.pauses))
 
 
 BACKUPS: Final = Feature(
@@ -78,13 +78,14 @@ BACKUPS: Final = Feature(
         *node_loss.ROUTES,
         *of_stacks.ROUTES,
         *offsite.ROUTES,
-        *other_volume.ROUTES,
+        *restores.ROUTES,
         *preview_data.ROUTES,
     ),
     admission=Admission(lambda tx, spec, _: check_backups(tx, spec), on_write=check_filled),
     findings=lambda state, now: (
         *volume_findings(state),
         *restored_findings(state),
+        *restore_findings(state, now),
         *interrupted_findings(state, now),
     ),
     metrics=convert.add_backups,

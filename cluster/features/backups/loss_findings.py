@@ -20,9 +20,11 @@ from cluster.features.backups.rules.obstacles import (
     owners_with_backups,
     shown_name,
 )
+from cluster.features.volumes.asides import kept_until
 from cluster.locality.homes import homes_of, left_volumes
 from cluster.locality.renewal import is_dispensable
 from cluster.locality.storage import Storage, storage_map
+from cluster.model.cron import time_text
 from cluster.model.diagnosis import Finding, finding
 from cluster.model.ids import NodeId
 from cluster.model.node import Node
@@ -146,6 +148,11 @@ def _aside(state: ClusterState, node: Node, anonymous: dict[str, str]) -> Iterat
     for volume in node.volumes or ():
         former = volume.labels.get(ASIDE_LABEL)  # the name that it had before
         if former is None:
+            continue
+        if until := kept_until(volume.labels):
+            text = f"volume {volume.name} keeps what a restore replaced, until {time_text(until)}"
+            remedy = f"to free its room now: stack volume rm {volume.name}"
+            yield finding("note", "volumes", node, text, remedy)
             continue
         if former in anonymous:
             of_anonymous.append(f"{anonymous[former]} in {volume.name}")

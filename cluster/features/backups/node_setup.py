@@ -10,7 +10,7 @@ from cluster.features.interface import NodeContext
 from cluster.features.volumes.node.steps import VolumeSteps
 from cluster.model.offsite import FEATURE as OFFSITE
 from cluster.model.offsite import RELAY_FEATURE
-from cluster.model.volume import BACKUPS_FEATURE, BLOCKS_FEATURE
+from cluster.model.volume import BACKUPS_FEATURE, BLOCKS_FEATURE, STACK_BACKUPS_FEATURE
 from cluster.model.volume_recovery import FEATURE as RECOVERY
 from cluster.rpc import methods
 
@@ -29,4 +29,5 @@ def set_up(node: NodeContext) -> None:
     node.volume_reports.list_backups.provide(steps.directories.list)
     steps.directories.on_change = node.volume_reports.report_soon
     node.capabilities += OFFSITE, RELAY_FEATURE, BACKUPS_FEATURE, BLOCKS_FEATURE, RECOVERY
+    node.capabilities.append(STACK_BACKUPS_FEATURE)
     node.loops += steps.run, hooks.run

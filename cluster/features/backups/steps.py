@@ -7,14 +7,17 @@ A *mirror* is a local snapshot beside a volume. A *staging directory* receives a
 until that is complete.
 """
 
-from typing import ClassVar
+from typing import ClassVar, Final
 
 import msgspec
 
 from cluster.features.volumes.steps import GroupStep, PipedStep, TransferStep
 from cluster.model.node_step import NodeStep
 from cluster.model.offsite import Destination, OffsiteSnapshot
+from cluster.model.spec_struct import ObjectStruct
 from cluster.model.volume import VolumeBackup
+
+_SUMMARY_FILES: Final = 3
 
 # -- on the node that has the volume ---------------------------------------------------------
 
@@ -117,6 +120,25 @@ class DropBackup(BackupStep, frozen=True, kw_only=True, tag="drop"):
     """Removes a backup."""
 
 
+class Damage(ObjectStruct, frozen=True, kw_only=True, gc=False):
+    """How many files of a backup are damaged, the first of them, and the digest of what it has."""
+
+    count: int = 0
+    files: tuple[str, ...] = ()
+    digest: str = ""
+
+    @property
+    def summary(self) -> str:
+        """A few of the files, for an error."""
+        named = ", ".join(self.files[:_SUMMARY_FILES])
+        more = self.count - _SUMMARY_FILES
+        return f"{named} and {more} more" if more > 0 else named
+
+
+class ExamineBackup(BackupStep, frozen=True, kw_only=True, tag="examine"):
+    """Reads a backup, repairs it from the node's others, and returns the `Damage` that is left."""
+
+
 class MeasureBackups(NodeStep, frozen=True, kw_only=True, tag="measure backups"):
     """Returns how many bytes the removal of all these backups would free."""
 
@@ -128,6 +150,10 @@ class VerifyChecksums(NodeStep, frozen=True, kw_only=True, tag="verify"):
 
     volume: str
     record: VolumeBackup
+
+
+class FetchForTest(OffsiteStep, frozen=True, kw_only=True, tag="fetch for test"):
+    """Fills the directory of `ExpectBackups` from an off-site snapshot, for a restore test."""
 
 
 class RunRestoreTest(NodeStep, frozen=True, kw_only=True, tag="prove"):

@@ -30,6 +30,7 @@ from cluster.rules.extensions import PLACE
 from cluster.store.change import Created
 from cluster.store.previews import being_removed, is_preview, preview_of, preview_owning
 from cluster.store.state import Admission, ClusterState, Leaving, Writer
+from stack.engine_api.backup_policy import DEFAULTS_LABEL, defaults_in
 from stack.engine_api.extensions import routes_of
 from stack.engine_api.node_access import has_sockets, node_access
 from stack.engine_api.proxy import WILDCARD
@@ -148,6 +149,8 @@ def _check_settings(stack: str, spec: ServiceSpec) -> None:
     for access in node_access(extensions_of(template).container):
         what = f"share {access.shared} through {access.key}"
         raise _refusal(stack, what, f"{PLACE}.container.{access.key}")
+    if defaults_in(spec.labels).is_wanted:
+        raise _refusal(stack, "back up anonymous volumes", f"Labels.{DEFAULTS_LABEL}")
     for number, mount in enumerate(mounts_of(template)):
         if problem := _problem_of_mount(stack, mount):
             raise _refusal(stack, problem, f"{CONTAINER}.Mounts[{number}]")

@@ -4,9 +4,11 @@ from cluster.features.interface import NodeContext
 from cluster.features.volumes.node.comparisons import Comparisons
 from cluster.features.volumes.node.direct_links import DirectLinks
 from cluster.features.volumes.node.directories import Directories
+from cluster.features.volumes.node.exchanges import Exchanges
 from cluster.features.volumes.node.steps import VolumeSteps
 from cluster.features.volumes.steps import COMPARES, TAKES_OVER
 from cluster.model.volume import FEATURE
+from cluster.model.volume_exchange import EXCHANGES
 
 
 def set_up(node: NodeContext) -> None:
@@ -15,7 +17,8 @@ def set_up(node: NodeContext) -> None:
     steps.report_change = node.volume_reports.report_soon
     directories = Directories(steps, node.engine, node.directories.tasks.parent)
     steps.handle(Comparisons(steps).action, directories.looking)
-    node.capabilities += (FEATURE, COMPARES)
+    Exchanges(steps, node.engine)
+    node.capabilities += (FEATURE, COMPARES, EXCHANGES)
     if "host-binds" not in node.forbidden:
         steps.handle(*directories.taking)
         node.capabilities.append(TAKES_OVER)

@@ -6,7 +6,7 @@ A volume's *home* is the node that has its current data. A *fill* creates a volu
 archive before a deployment. A *mirror* is a local snapshot that a transfer reads.
 """
 
-from collections.abc import Callable, Iterable, Sequence
+from collections.abc import Callable, Iterable, Mapping, Sequence
 from http import HTTPStatus
 from typing import Any
 
@@ -32,9 +32,11 @@ from cluster.errors import (
     PermissionDenied,
     Unavailable,
 )
+from cluster.features.volumes.asides import about_present_data
 from cluster.features.volumes.convert import Sizes, paths_json, volumes_json
 from cluster.features.volumes.first_fills import FirstFill
 from cluster.features.volumes.leader.control import Listing, VolumeControl
+from cluster.features.volumes.leader.replacements import NewData, Replacement
 from cluster.features.volumes.path_table import table_of
 from cluster.features.volumes.paths import forget_path, use_path
 from cluster.features.volumes.take_overs import SHOWN_PATH_LETTERS
@@ -219,6 +221,20 @@ async def save_volume(api: RequestContext, request: ApiRequest) -> web.StreamRes
     return response
 
 
+@ROUTES.add("GET", "/stackyard/volumes/{name}/load")
+async def plan_load(api: RequestContext, request: ApiRequest) -> web.StreamResponse:
+    """Say what loading an archive into a volume would mean."""
+    state = api.store.view()
+    name = request.parameter("name")
+    node = load_target(state, name, named_node(state, request))
+    api.node.leading_part(VolumeControl).replacements.check(Replacement([NewData(name, node, {})]))
+    consequences = [
+        f"Volume {name} on {node.shown_name} gets the data of the archive, and no other.",
+        *about_present_data(state, {name: node}, keeps_former=True),
+    ]
+    return json_response({"Target": node.shown_name, "Consequences": consequences})
+
+
 @ROUTES.add("POST", "/stackyard/volumes/{name}/load", audit="volume load")
 async def load_volume(api: RequestContext, request: ApiRequest) -> web.StreamResponse:
     """Begin to replace the data of a volume; the data follows in chunks."""
@@ -334,12 +350,16 @@ async def record(api: RequestContext, name: str, deed: Deed, node: Node | None) 
 
 
 async def job_begun(
-    api: RequestContext, job_id: str, names: Iterable[str], node: Node | None
+    api: RequestContext,
+    job_id: str,
+    names: Iterable[str],
+    node: Node | None,
+    more: Mapping[str, Any] = {},
 ) -> web.Response:
-    """Record a request that has begun a job on volumes, and return its response."""
+    """Record a request that has begun a job on volumes, and return its ID with `more` members."""
     for name in names:
         await record(api, name, "updated", node)
-    return json_response({"ID": job_id}, status=HTTPStatus.CREATED)
+    return json_response({"ID": job_id, **more}, status=HTTPStatus.CREATED)
 
 
 def named_node(state: ClusterState, request: ApiRequest) -> Node | None:

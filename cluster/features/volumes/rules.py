@@ -16,7 +16,7 @@ from typing import Final, NamedTuple
 from cluster.errors import FailedPrecondition, NotFound, Unavailable, Unimplemented
 from cluster.features.volumes.paths import kept_paths, next_task
 from cluster.features.volumes.steps import COMPARES
-from cluster.locality.homes import check_free, check_homes, homes_of
+from cluster.locality.homes import check_free, check_homes, home_node, homes_of
 from cluster.locality.paths import is_on_network
 from cluster.locality.places import VolumePlaces, suits
 from cluster.locality.renewal import is_renewable
@@ -327,6 +327,13 @@ def check_pause(state: ClusterState, name: str, node_id: NodeId) -> None:
 def directory_of(node: Node, name: str) -> str:
     """Return the directory or file that a volume has taken over on a node, "" for none."""
     return next((one.directory for one in node.volumes or () if one.name == name), "")
+
+
+def reported_labels(state: ClusterState, name: str) -> Labels:
+    """Return the labels that a volume has at its home; none if that does not report it."""
+    node = home_node(state, name)
+    volumes = node.volumes or () if node is not None else ()
+    return next((one.labels for one in volumes if one.name == name), {})
 
 
 def check_no_bind_mount(state: ClusterState, name: str, node: Node) -> None:

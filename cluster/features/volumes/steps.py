@@ -190,6 +190,26 @@ class Clean(TransferStep, frozen=True, kw_only=True, tag="clean"):
 
 
 class PutInPlace(TransferStep, frozen=True, kw_only=True, tag="place"):
-    """Makes the staging directory the volume's data."""
+    """Makes the staging directory the volume's data, and deletes the former data."""
 
     is_move: bool = False
+
+
+class PrepareExchange(TransferStep, frozen=True, kw_only=True, tag="prepare exchange"):
+    """Keeps the new data of an unused volume beside it, through any crash, for `SettleExchange`.
+
+    The new data is that of the staging directory, or of the volume `source`, which is used up. The
+    former data will go to a new volume `aside`, or be deleted if that name is empty.
+    """
+
+    aside: str = ""
+    aside_labels: Labels = {}
+    keeps_empty: bool = False  # also a volume without files is set aside
+    source: str = ""
+    is_emptied: bool = False  # nothing was staged, and the volume keeps its owner and mode
+
+
+class SettleExchange(TransferStep, frozen=True, kw_only=True, tag="settle exchange"):
+    """Carries a prepared exchange out if it `is_decided`, or else gives it up; it is repeatable."""
+
+    is_decided: bool = False

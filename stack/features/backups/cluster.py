@@ -1,5 +1,6 @@
 """``stack backup cluster``: backs up the cluster's state to a file, and restores it."""
 
+import contextlib
 from pathlib import Path
 
 import click
@@ -14,12 +15,14 @@ from stack.console.remembered_manager import follow_restore
 from stack.console.terminal import say
 from stack.engine.client import EngineClient
 from stack.engine.payloads import Json, Node, node_name
-from stack.errors import StackError, UsageError
-from stack.features.backups import offsite
+from stack.errors import NotFound, StackError, UsageError
+from stack.features.backups import offsite, offsite_cluster
+
+_MAY_WAIT = """
+Volumes may have moved since the backup, so their services may wait until all its nodes are back or
+removed. 'stack cluster doctor' says what waits, and what to do."""
 
 _AFTERWARDS = """
-Volumes may have moved since the backup, so their services may wait until all its nodes are back or
-removed. 'stack cluster doctor' says what waits, and what to do.
 The options of stackd on the former managers are not in a backup, such as a TCP port and its
 certificate for pipelines, --metrics and --forbid: set them on this host with 'stackd install'.
 """
@@ -82,9 +85,21 @@ def write_backup(
     is_flag=True,
     help="Keep the root certificate and the join tokens of the backup.",
 )
+@click.option(
+    "--all-lost",
+    "is_all_lost",
+    is_flag=True,
+    help="With --from: all former nodes are gone. Remove them, and resume off-site backups.",
+)
+@click.option(
+    "--rehearse",
+    "is_rehearsal",
+    is_flag=True,
+    help="With --from: only test on this spare host that all images and volumes come back.",
+)
 @node_options
 @pass_client
-def restore(
+def restore(  # noqa: PLR0913 - one for each option
     client: EngineClient,
     file: Path | None,
     *,
@@ -93,6 +108,8 @@ def restore(
     credentials: Json,
     snapshot: str,
     keep_root: bool,
+    is_all_lost: bool,
+    is_rehearsal: bool,
     node: Json,
 ) -> None:
     """Restore a cluster from FILE or from an off-site backup.
@@ -101,8 +118,12 @@ def restore(
     those with volumes wait until it is known where their newest data is. Stop the former managers
     first, as they cannot rejoin. Workers reconnect if they find a manager at an address they know;
     otherwise they must join again.
+
+    A rehearsal makes no cluster, and only reads the destination. It runs the restore test of each
+    volume, in containers without a network, and nothing else. Its exit code is 1 if something would
+    not come back.
     """
-    has_offsite_options = bool(source or snapshot or any(credentials.values()))
+    has_offsite_options = any((source, snapshot, is_all_lost, is_rehearsal, *credentials.values()))
     is_from_file = file is not None and not has_offsite_options
     is_from_offsite = file is None and bool(source)
     if not (is_from_file or is_from_offsite):
@@ -117,7 +138,10 @@ def restore(
     if source:
         request["Source"] = offsite.destination_of(source, passphrase, credentials)
         request["Generation"] = snapshot
-        node_id = offsite.restore_cluster(client, request)
+        if is_rehearsal:
+            offsite_cluster.rehearse(client, request)
+            return
+        node_id = offsite_cluster.restore_cluster(client, request)
     else:
         with open_file(str(file)) as backup:
             node_id = client.restore(backup.read(), request)
@@ -125,12 +149,28 @@ def restore(
     kept = "those of the backup" if keep_root else "new"
     say(f"The root certificate and the join tokens are {kept}: see 'stack cluster token worker'.")
     nodes = client.nodes({})
-    _print_restored_access(client, [one for one in nodes if one["ID"] != node_id])
+    former = [one for one in nodes if one["ID"] != node_id]
+    if is_all_lost:
+        former = _remove_lost(client, former)
+    _print_restored_access(client, former)
+    if former:
+        say(_MAY_WAIT)
     say(_AFTERWARDS)
     follow_restore(client, nodes)
     print_address_warnings(node, client.info())
     if source:
-        offsite.wait_for_volumes(client)
+        offsite_cluster.finish_restore(client, node_id, is_all_lost=is_all_lost)
+
+
+def _remove_lost(client: EngineClient, nodes: list[Node]) -> list[Node]:
+    """Remove the former nodes, and return those that have come back after all."""
+    lost = [one for one in nodes if one["Status"]["State"] == "down"]
+    for one in lost:
+        with contextlib.suppress(NotFound):  # this host has taken its place
+            client.remove_node(one["ID"], force=True)
+    if lost:
+        say(f"Removed the former nodes: {', '.join(sorted(map(node_name, lost)))}")
+    return [one for one in nodes if one not in lost]
 
 
 def _print_restored_access(client: EngineClient, nodes: list[Node]) -> None:

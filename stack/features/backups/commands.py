@@ -1,4 +1,4 @@
-"""``stack backup``: lists, runs, verifies, restores and removes the backups of volumes.
+"""``stack backup``: lists, runs, verifies and removes the backups of volumes.
 
 `stack.features.backups.offsite` and `stack.features.backups.cluster` have its two subgroups.
 
@@ -6,7 +6,7 @@ A backup is stale if backup runs no longer update it; the API then has ``IsRenew
 """
 
 import math
-from collections.abc import Callable, Sequence
+from collections.abc import Sequence
 from http import HTTPStatus
 from typing import Final
 from urllib.parse import quote
@@ -16,42 +16,29 @@ import click
 from stack.console.command_context import if_unsupported, pass_client, print_warnings
 from stack.console.confirmation import confirm, yes_option
 from stack.console.duration_type import duration
-from stack.console.option_groups import text_option
 from stack.console.output.tables import Listing, list_options
 from stack.console.terminal import say
 from stack.console.volume_jobs import follow_job
 from stack.engine.client import EngineClient
-from stack.engine.payloads import Json
 from stack.engine_api.backup_policy import CAN_KEEP, LONGEST_KEEP_S, RATE_LABEL, rate_of
 from stack.errors import NotFound, StackError, UsageError
 from stack.features.backups.cluster import cluster
-from stack.features.backups.offsite import FORMER_OPTIONS, offsite, restore_volumes, snapshot_option
-from stack.features.backups.other_volume import choice_of, restore_into
+from stack.features.backups.offsite import offsite
+from stack.features.backups.options import id_option, volumes_argument
 from stack.features.backups.output import all_backups, backup_warnings, backups_text, show_backups
+from stack.features.backups.restore import restore
 
 _MAX_RATE_MB_PER_S: Final = 100_000
 """More than any network carries; the limit catches a rate that was given in bytes."""
 
-_volumes_argument = click.argument("names", nargs=-1, required=True, metavar="VOLUME...")
 
-
-def _id_option(verb: str) -> Callable[[Callable[..., None]], Callable[..., None]]:
-    def check(_context: click.Context, _option: click.Parameter, value: str | None) -> str:
-        if value is not None and not value.isalnum():  # an empty ID must not mean all backups
-            raise click.BadParameter(f"{value!r} is not an ID from 'stack backup ls'")
-        return value or ""
-
-    text = f"{verb} the backup with this ID in 'stack backup ls'."
-    return click.option("--id", "backup_id", metavar="ID", callback=check, help=text)
-
-
-@click.group(commands=[offsite, cluster])
+@click.group(commands=[offsite, cluster, restore])
 def backup() -> None:
     """Back up and restore volumes and the cluster.
 
-    A volume with 'x-stack: {backups: 1}' in its compose file is backed up to another node at
-    regular intervals, and its backups are verified every night. With 'offsite: true' it is also
-    backed up to a destination outside the cluster.
+    With 'x-stack: {volumes: {backups: 1}}' at the top of its compose file, a stack is backed up to
+    another node at regular intervals, and its backups are verified every night. With 'offsite:
+    true' it is also backed up to a destination outside the cluster.
     """
 
 
@@ -80,7 +67,7 @@ def ls(client: EngineClient, names: tuple[str, ...], *, listing: Listing) -> Non
 
 
 @backup.command("run")
-@_volumes_argument
+@volumes_argument
 @click.option(
     "--keep",
     "keep_s",
@@ -108,131 +95,50 @@ def run(client: EngineClient, names: tuple[str, ...], *, keep_s: float | None) -
     if keep_s and not can_keep:
         raise StackError(f"--keep: {cannot_keep}")
     query = {"keep": None if keep_s is None else str(math.ceil(keep_s))}
-    for name in dict.fromkeys(names):
+    waiting = list(dict.fromkeys(names))
+    while waiting:  # older managers take one volume at a time
+        name, *others = waiting
+        query["with"] = ",".join(others) or None
         path = f"/stackyard/volumes/{quote(name, safe='')}/backup"
         with if_unsupported(StackError(too_old)):
-            job_id = client.request("POST", path, query)["ID"]
-        follow_job(client, name, job_id)
+            job = client.request("POST", path, query)
+        follow_job(client, name, job["ID"])
+        waiting = [other for other in others if other not in job.get("Volumes", ())]
     if keep_s is None and not can_keep:
         print_warnings([f"the next backup may replace this one, as {cannot_keep}"])
 
 
 @backup.command("verify")
 @click.argument("name", metavar="VOLUME")
+@click.option(
+    "--offsite", "is_offsite", is_flag=True, help="Download and test the newest snapshot."
+)
 @pass_client
-def verify(client: EngineClient, name: str) -> None:
+def verify(client: EngineClient, name: str, *, is_offsite: bool) -> None:
     """Run a restore test of the backups of a volume now.
 
-    The cluster does the same every night. It reads all files of the backups. Then it starts the
-    service on a clone of the newest backup, without a network, and waits until it is healthy. The
-    exit code is 1 if the test fails.
+    The cluster does the same every night, and off-site every week. It reads all files of the
+    backups. Then it starts the service on a clone of the newest backup, without a network, and
+    waits until it is healthy. The exit code is 1 if the test fails.
     """
-    follow_job(client, name, client.start_volume_job(name, "prove"))
+    with if_unsupported(
+        StackError("this cluster has no such test: upgrade stackd on the managers")
+    ):
+        job_id = client.start_volume_job(name, "verify-offsite" if is_offsite else "prove")
+    follow_job(client, name, job_id)
 
 
-@backup.command("restore", context_settings=FORMER_OPTIONS)
-@_volumes_argument
-@_id_option("Restore")
-@click.option("--from", "source", default="", metavar="NODE", help="Use the backup on this node.")
-@click.option("--dry-run", is_flag=True, help="Only show which backup would be used.")
-@click.option("--no-backup", is_flag=True, help="With --id: do not back up the present data first.")
-@click.option("--offsite", "is_offsite", is_flag=True, help="Restore from an off-site snapshot.")
-@snapshot_option
-@click.option("--to", "target", metavar="VOLUME", help="Fill this volume from the backup instead.")
-@text_option(
-    "--node NODE", "With --offsite or --to: the node to restore to, if the volume is new or lost."
-)
-@yes_option
-@pass_client
-def restore(  # noqa: PLR0913 - one for each option
-    client: EngineClient,
-    names: tuple[str, ...],
-    *,
-    backup_id: str,
-    source: str,
-    dry_run: bool,
-    no_backup: bool,
-    is_offsite: bool,
-    snapshot: str,
-    target: str | None,
-    node: str,
-    yes: bool,
-) -> None:
-    """Restore volumes from a backup on a node, or off-site.
-
-    With --id, that backup replaces the data of one VOLUME, and the other volumes of its services go
-    back to the same moment. Nothing changes until all data has arrived and was checked. The present
-    data is backed up first; if that fails, the restore warns and goes on.
-
-    Without an option, the newest backup replaces one VOLUME whose node is lost. Its services
-    continue on the node with the backup, and their other volumes are restored with it. Data that
-    was written after the backup is lost. If the old node comes back, its containers are stopped
-    and its volume is set aside under another name.
-
-    With --offsite, a snapshot replaces the data of the volumes. 'stack backup offsite snapshots'
-    lists those of the first VOLUME. Nothing changes until all data has arrived. Then the services
-    that use the volumes stop for a moment.
-
-    With --to, the newest or the chosen backup of VOLUME replaces the data of another volume, which
-    is created if necessary. VOLUME and its services are left alone. If the other volume exists, a
-    script needs --yes.
-    """
-    if no_backup and (not backup_id or target is not None):
-        raise UsageError("--no-backup is only for --id without --to: no other restore makes one")
-    if target is not None:
-        choice = choice_of(names, backup_id, source, snapshot, is_offsite=is_offsite)
-        restore_into(client, choice, target, node=node, dry_run=dry_run, yes=yes)
-        return
-    if is_offsite:
-        if source or dry_run or backup_id:
-            raise UsageError(
-                "--id, --from and --dry-run are for backups on nodes, not for --offsite"
-            )
-        restore_volumes(client, names, snapshot=snapshot, node=node, yes=yes)
-        return
-    if snapshot or node:
-        raise UsageError("--snapshot requires --offsite, and --node requires --offsite or --to")
-    name, *others = names
-    if others:
-        raise UsageError("name one volume: the other volumes of its services are restored with it")
-    if backup_id:
-        plan = _on_backup(client, "GET", name, backup_id, source, no_backup=no_backup)
-    else:
-        plan = client.volume_recovery(name, source)
-    for sentence in plan["Consequences"]:
-        say(sentence)
-    if not dry_run:
-        there = plan.get("Target", plan["Node"])
-        confirm(f"Restore {', '.join(plan['Volumes'])} on {there}?", yes=yes)
-        if backup_id:
-            rest = f"{backup_id}/restore"
-            job = _on_backup(client, "POST", name, rest, plan["NodeID"], no_backup=no_backup)
-            job_id = job["ID"]
-        else:
-            job_id = client.start_volume_job(name, "recover", plan["NodeID"])
-        follow_job(client, name, job_id)
-
-
-def _on_backup(
-    client: EngineClient,
-    method: str,
-    name: str,
-    rest: str,
-    node: str = "",
-    *,
-    no_backup: bool = False,
-) -> Json:
-    """Send a request about one backup; `rest` begins with its ID."""
-    path = f"/stackyard/volumes/{quote(name, safe='')}/backups/{quote(rest)}"
+def _remove_one(client: EngineClient, name: str, backup_id: str) -> list[str]:
+    """Remove a backup, and return the nodes that had it."""
+    path = f"/stackyard/volumes/{quote(name, safe='')}/backups/{quote(backup_id)}"
     too_old = "this cluster keeps no older backups: upgrade stackd on the managers"
-    query = {"node": node or None, "no_backup": 1 if no_backup else None}
     with if_unsupported(StackError(too_old)):
-        return dict(client.request(method, path, query))
+        return list(client.request("DELETE", path)["Nodes"])
 
 
 @backup.command("rm")
-@_volumes_argument
-@_id_option("Remove only")
+@volumes_argument
+@id_option("Remove only")
 @click.option("--stale", is_flag=True, help="Remove only the backups that are no longer updated.")
 @yes_option
 @pass_client
@@ -284,7 +190,7 @@ def remove_backups(
     for name in descriptions:
         try:
             if backup_id:
-                nodes = _on_backup(client, "DELETE", name, backup_id)["Nodes"]
+                nodes = _remove_one(client, name, backup_id)
             else:
                 nodes = client.remove_backups(name, only_stale=only_stale)
             say(f"{subject} of {name} on {', '.join(nodes)}")

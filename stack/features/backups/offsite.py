@@ -1,4 +1,4 @@
-"""``stack backup offsite``: manages the off-site destination, and restores volumes from it.
+"""``stack backup offsite``: manages the off-site destination.
 
 The API calls off-site backups "elsewhere", and their snapshots "generations".
 """
@@ -16,17 +16,15 @@ from stack.console.option_groups import option_group, text_option
 from stack.console.output.tables import Listing, list_options
 from stack.console.terminal import say
 from stack.console.volume_jobs import follow_job
-from stack.deploy.poller import Poller
 from stack.engine.client import EngineClient
-from stack.engine.payloads import Json, node_name
+from stack.engine.payloads import Json
 from stack.errors import StackError, UsageError
 
-_PATH = "/stackyard/elsewhere"
+OFFSITE_PATH = "/stackyard/elsewhere"
 PASSPHRASE_VARIABLE = "STACK_BACKUP_PASSPHRASE"  # noqa: S105 - its variable
 _SLOW_S = 900.0
 """The time limit of requests in which the server waits for the destination."""
 
-_POLL_S = 0.5
 _SHORT_ID_LENGTH = 8
 """restic shows as many characters of a snapshot's ID."""
 _S3_VARIABLES = ("AWS_ACCESS_KEY_ID", "AWS_SECRET_ACCESS_KEY", "AWS_DEFAULT_REGION")
@@ -57,7 +55,7 @@ def ask_destination(
     client: EngineClient, method: str, path: str, query: Json | None = None, body: object = None
 ) -> Any:
     """Send a request to the routes of off-site backups, as `slow_request` does."""
-    return slow_request(client, method, _PATH + path, query, body)
+    return slow_request(client, method, OFFSITE_PATH + path, query, body)
 
 
 def slow_request(
@@ -151,12 +149,14 @@ def _retention_rules(keep: str) -> dict[str, int]:
 @pass_client
 def ls(client: EngineClient, *, listing: Listing) -> None:
     """List what is backed up off-site, with the last backup time."""
-    answer = client.request("GET", _PATH)
+    answer = client.request("GET", OFFSITE_PATH)
     if listing.form == "table" and not listing.quiet:
         keep = ",".join(f"{rule}={count}" for rule, count in answer["Keep"].items())
         say(f"Destination: {answer['Url']}\nKeep: {keep}\n")
     rows = [_row(saved, is_paused=answer["IsPaused"]) for saved in answer["Saved"]]
     listing.show(rows, _COLUMNS, "Volume")
+    if not listing.quiet:
+        print_warnings(answer.get("Warnings", ()))
 
 
 def _row(saved: Json, *, is_paused: bool) -> Json:
@@ -168,6 +168,8 @@ def _row(saved: Json, *, is_paused: bool) -> Json:
         notes.append("paused")
     if saved["Error"]:
         notes.append(saved["Error"])
+    if not saved.get("HasPassed", True):
+        notes.append("its restore test failed")
     if not notes:
         notes.append("saved" if saved["Time"] else "not saved yet")
     return {**saved, "Volume": saved["Volume"] or "(cluster)", "State": ", ".join(notes)}
@@ -230,7 +232,7 @@ def forget(
     query = {"volume": name, "generations": ",".join(ids) or None, "all": 1 if is_all else None}
     too_old = "this cluster cannot delete snapshots: upgrade stackd on the managers"
     with if_unsupported(StackError(too_old)):
-        job = client.request("DELETE", f"{_PATH}/generations", query)
+        job = client.request("DELETE", f"{OFFSITE_PATH}/generations", query)
     follow_job(client, name or "cluster", job["ID"])
 
 
@@ -238,14 +240,14 @@ def forget(
 @pass_client
 def pause(client: EngineClient) -> None:
     """Pause off-site backups; running ones still finish."""
-    client.request("POST", f"{_PATH}/pause")
+    client.request("POST", f"{OFFSITE_PATH}/pause")
 
 
 @offsite.command("resume")
 @pass_client
 def resume(client: EngineClient) -> None:
     """Resume off-site backups after a pause or a cluster restore."""
-    client.request("POST", f"{_PATH}/resume")
+    client.request("POST", f"{OFFSITE_PATH}/resume")
 
 
 @offsite.command("rm")
@@ -254,56 +256,4 @@ def resume(client: EngineClient) -> None:
 def rm(client: EngineClient, *, yes: bool) -> None:
     """Forget the destination and its credentials; snapshots stay."""
     confirm("Stop making off-site backups?", yes=yes)
-    client.request("DELETE", _PATH)
-
-
-def restore_volumes(
-    client: EngineClient, names: tuple[str, ...], *, snapshot: str, node: str, yes: bool
-) -> None:
-    """Replace the data of volumes with an off-site snapshot, and print the steps."""
-    shown = ", ".join(names)
-    confirm(f"Replace all data in volume {shown}?", yes=yes)
-    query = {"volumes": ",".join(names), "generation": snapshot, "node": node}
-    follow_job(client, shown, ask_destination(client, "POST", "/restore", query)["ID"])
-
-
-def restore_cluster(client: EngineClient, request: Json) -> str:
-    """Restore the cluster from a destination, and print the steps; return the manager's ID."""
-    job = ask_destination(client, "POST", "/restore-cluster", {"job": 1}, request)
-    if isinstance(job, str):  # earlier releases respond when they are done
-        return job
-    if not job["IsNew"]:
-        say("An earlier command has begun this restore.")
-    follow_job(client, "cluster", job["ID"], f"{_PATH}/restore-cluster")
-    return str(client.info()["Swarm"]["NodeID"])
-
-
-def wait_for_volumes(client: EngineClient) -> None:
-    """Print the volumes of a restored cluster as they are restored.
-
-    Raises:
-        StackError: some cannot be restored for now.
-    """
-    poller = Poller()
-    restored: set[str] = set()
-    saved = client.request("GET", _PATH)["Saved"]
-    if names := [one["Volume"] for one in saved if one["IsAwaited"]]:
-        say(f"Restoring volume {', '.join(names)}; that goes on if this command is interrupted.")
-    while True:
-        saved = client.request("GET", _PATH)["Saved"]
-        for one in saved:
-            name = one["Volume"]  # empty for the cluster's state
-            if name and not one["IsAwaited"] and name not in restored:
-                restored.add(name)
-                say(f"{name}: back as of {one['Time']}")
-        awaited = [one for one in saved if one["IsAwaited"]]
-        if all(one["Error"] for one in awaited):  # also if none is left
-            break
-        poller.sleep(_POLL_S)
-    away = [node_name(one) for one in client.nodes({}) if one["Status"]["State"] == "down"]
-    if away and restored:
-        print_warnings([f"nodes that are not back may have newer data: {', '.join(sorted(away))}"])
-    say("This cluster writes nothing to the destination until 'stack backup offsite resume'.")
-    if awaited:
-        reasons = "".join(f"\n  {one['Volume']}: {one['Error']}" for one in awaited)
-        raise StackError(f"services wait for these volumes, which are tried again:{reasons}")
+    client.request("DELETE", OFFSITE_PATH)

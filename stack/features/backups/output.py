@@ -32,7 +32,7 @@ def show_backups(listing: Listing, answer: Json, now_s: float) -> None:
     rows = []
     for backups in answer.get("Copies", ()):
         test = tests.get(backups["Name"]) if backups.get("IsVerified", True) else None
-        entries = _entries(backups, verified_text(test, now_s))
+        entries = _entries(backups, verified_text(test, now_s), now_s)
         if listing.quiet:  # it prints each volume's name once
             entries = entries[:1]
         rows += [_row(backups["Name"], entry, listing.form, now_s) for entry in entries]
@@ -48,7 +48,7 @@ class _Entry(NamedTuple):
     verified: str = ""
 
 
-def _entries(backups: Json, verified: str) -> list[_Entry]:
+def _entries(backups: Json, verified: str, now_s: float) -> list[_Entry]:
     """Return the backups of a volume on nodes, then the off-site one.
 
     `verified` is the result of the restore test. It applies to the backups that are still updated,
@@ -69,8 +69,22 @@ def _entries(backups: Json, verified: str) -> list[_Entry]:
         entries.append(_Entry(location="", backup={}, state="none yet"))
     if offsite := backups.get("Elsewhere"):
         state = _offsite_state(offsite, is_enough=is_enough)
-        entries.append(_Entry(location="off-site", backup=offsite, state=state))
+        entries.append(
+            _Entry(
+                location="off-site",
+                backup=offsite,
+                state=state,
+                verified=_offsite_test(offsite, now_s),
+            )
+        )
     return entries
+
+
+def _offsite_test(offsite: Json, now_s: float) -> str:
+    if "TestedAt" not in offsite:
+        return ""
+    when = age(offsite["TestedAt"], now_s)
+    return when if offsite["HasPassed"] else f"FAILED {when}"
 
 
 def _offsite_state(offsite: Json, *, is_enough: bool) -> str:

@@ -8,7 +8,7 @@ from typing import Final
 
 from stack.engine_api.proxy import HAND_OVER, HTTP_PORT
 from stack.features.migrate.facts import Facts
-from stack.features.migrate.plan import ColocatedServices, Kind, MigrationPlan, MountPoint, Storage
+from stack.features.migrate.plan import ColocatedServices, Kind, MigrationPlan, Storage
 from stack.project_files.names import relative_path
 from stack.project_files.uses import has_replicas
 
@@ -50,7 +50,11 @@ def advice(facts: Facts, plan: MigrationPlan, nodes: int) -> Iterator[str]:
     """Yield the lines that end a migration; `nodes` is the size of the cluster."""
     yield f"From now on deploy it with this command, in {facts.directory} or a copy with its files:"
     yield _deploy_command(facts)
-    steps = [*_backups(plan.storage), *_without_backups(plan.storage), *_spreading(facts, plan)]
+    steps = [
+        *_backups(facts, plan.storage),
+        *_without_backups(plan.storage),
+        *_spreading(facts, plan),
+    ]
     if HTTP_PORT in plan.ports:
         steps.append(f"# For a domain with HTTPS, {HAND_OVER}. It begins with:")
         steps.append("stack proxy up --standby")
@@ -87,44 +91,23 @@ def _placement(group: ColocatedServices) -> str:
     return f"{names} stays on one node, with {reasons}"
 
 
-def _backups(storage: Sequence[Storage]) -> Iterator[str]:
-    """Yield a compose file that turns on the backups that are missing."""
-    lacking = [one for one in storage if one.has_data and not one.has_backups]
-    paths = [one for one in lacking if one.kind not in {"named", "anonymous"}]
-    named = [one for one in lacking if one.kind == "named"]
-    if paths or named:
-        yield "# This data has no backups. Merge these lines into the compose file, and deploy:"
-    mounts: dict[str, list[str]] = {}
-    for one in paths:
-        place = one.places[0]
-        mounts.setdefault(place.service, []).append(_backed_up_mount(place))
-    if mounts:
-        yield "services:"
-    for service, lines in mounts.items():
-        yield from (f"  {service}:", "    volumes:", *lines)
-    if named:
-        yield "volumes:"
-    yield from (f"  {one.shown}: {{x-stack: {{backups: 1}}}}" for one in named)
+def _backups(facts: Facts, storage: Sequence[Storage]) -> Iterator[str]:
+    """Yield the block that turns on the backups that are missing."""
+    is_lacking = any(one.has_data and not one.has_backups for one in storage)
+    if not is_lacking or facts.compose.volume_defaults.backups:
+        return
+    yield "# This data has no backups. Merge these lines into the compose file, and deploy:"
+    yield "x-stack:"
+    yield "  volumes: {backups: 1, every: 5m, before_deploy: true}"
+    yield "# Add `failover_after: 2m` there, and the site comes back by itself if its server dies."
+    yield "# It then lacks the last minutes of writes, and it stops while most managers are down."
 
 
 def _without_backups(storage: Sequence[Storage]) -> Iterator[str]:
-    """Yield advice on the data that the lines of `_backups` do not cover."""
-    others = (one for one in storage if one.has_data and one.kind != "anonymous")
-    covered = {place.service for one in others for place in one.places}
+    """Yield advice on the data that the block of `_backups` does not cover."""
     for one in storage:
         if one.kind == "host" and one.is_binding:
             yield f"# {one.shown} is a path of the server: back it up yourself, or use a volume."
-        if one.kind == "anonymous" and one.places[0].service not in covered:
-            yield f"# {one.shown} is anonymous: it has no backups, and is given up with its node."
-            yield "# If that data matters, save it, and load it into a named volume:"
-            yield f"stack volume save {one.volume} -o {one.volume}.tar"
-
-
-def _backed_up_mount(place: MountPoint) -> str:
-    keys = f"type: bind, source: {json.dumps(place.source)}, target: {json.dumps(place.target)}"
-    if not place.is_written:
-        keys += ", read_only: true"
-    return f"      - {{{keys}, x-stack: {{backups: 1}}}}"
 
 
 def _spreading(facts: Facts, plan: MigrationPlan) -> Iterator[str]:

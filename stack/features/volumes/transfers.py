@@ -32,6 +32,7 @@ from stack.deploy.volume_upload import send_archive
 from stack.engine.client import EngineClient
 from stack.engine.engine_volumes import engine_archives
 from stack.engine.payloads import Json
+from stack.engine_api.docker_phrases import PAGE_NOT_FOUND
 from stack.engine_api.volume_archive import (
     END_OF_TAR,
     NO_CHECKSUM,
@@ -239,15 +240,24 @@ def _open_output(output: str | None) -> Iterator[IO[bytes]]:
     is_flag=True,
     help="Accept a tar or tar.gz archive without a checksum, as from 'tar -C DIRECTORY -c .'.",
 )
+@click.option("--dry-run", is_flag=True, help="Only say what would be replaced.")
 @yes_option
 @pass_client
 def load(
-    client: EngineClient, name: str, *, source: str | None, node: str, plain: bool, yes: bool
+    client: EngineClient,
+    name: str,
+    *,
+    source: str | None,
+    node: str,
+    plain: bool,
+    dry_run: bool,
+    yes: bool,
 ) -> None:
     """Replace a volume's data with an archive from 'stack volume save' or from tar.
 
     Nothing changes until all data has arrived and its checksum is right. Then the services that use
-    the volume stop for a moment.
+    the volume stop for a moment. The present data is set aside for three days, and the command
+    prints how to bring it back.
     """
     if source is None and sys.stdin.isatty():
         raise UsageError("no archive: name a file with -i, or use a pipe")
@@ -256,6 +266,9 @@ def load(
         chunks = plain_chunks(file) if plain else saved_chunks(file)
         try:
             first = next(chunks, b"")
+            _say_consequences(client, name, node)
+            if dry_run:
+                return
             if source is not None:
                 confirm(f"Replace all data in volume {name}?", yes=yes)
             job_id = client.start_volume_job(name, "load", node)
@@ -263,6 +276,17 @@ def load(
         except DamagedArchive as error:
             raise StackError(f"volume {name} was not loaded: {error}") from None
     follow_job(client, name, job_id)
+
+
+def _say_consequences(client: EngineClient, name: str, node: str) -> None:
+    try:
+        sentences = client.load_consequences(name, node)
+    except NotFound as error:
+        if PAGE_NOT_FOUND not in str(error):
+            raise
+        sentences = [f"Any data in volume {name} is deleted: older managers set nothing aside."]
+    for sentence in sentences:
+        say(sentence)
 
 
 CHUNK_BYTES = 4 * 1024 * 1024

@@ -6,19 +6,18 @@ from typing import Any
 
 from cluster.dispatcher.node_requests import NodeRequests
 from cluster.features.backups.convert import backups_json
+from cluster.features.backups.leader.offsite_tests import OffsiteTests
 from cluster.features.backups.leader.pinned_runs import PinnedRuns
 from cluster.features.backups.leader.recovery import VolumeRecovery
+from cluster.features.backups.leader.repositories import Repositories
 from cluster.features.backups.leader.restore_tests import RestoreTests
-from cluster.features.backups.leader.restores import (
-    BackupRestores,
-    RestorePlan,
-    node_with_data,
-    plan_restore,
-)
+from cluster.features.backups.leader.restores import Restores
 from cluster.features.backups.leader.runs import BackupRuns
+from cluster.features.backups.leader.staging import Staging
 from cluster.features.backups.rules.data_rollbacks import Target
 from cluster.features.backups.rules.groups import BackupGroup
 from cluster.features.backups.rules.lost_volumes import lost_with
+from cluster.features.backups.rules.own_backups import plan_revision
 from cluster.features.volumes.leader.control import VolumeControl
 from cluster.features.volumes.leader.transfers import Report
 from cluster.locality.homes import check_free
@@ -42,6 +41,7 @@ class BackupControl:
         store: ClusterStore,
         requests: NodeRequests,
         volumes: VolumeControl,
+        repositories: Repositories,
         clock: Clock,
         new_id: NewId,
     ) -> None:
@@ -51,15 +51,19 @@ class BackupControl:
         self.runs = BackupRuns(store, requests, clock, new_id)
         self._pinned_runs = PinnedRuns(store, self.runs, clock, new_id)
         self._tests = RestoreTests(store, requests, self.runs, clock, new_id)
-        self.restores = BackupRestores(store, requests, volumes.transfers, self.runs)
-        self.recovery = VolumeRecovery(store, requests, volumes.transfers, clock)
+        self.repositories = repositories
+        self._offsite_tests = OffsiteTests(
+            store, requests, repositories, self._tests, self.runs.turns, clock, new_id
+        )
+        self.restores = Restores(store, volumes, self.runs, Staging(store, requests, repositories))
+        self.recovery = VolumeRecovery(store, requests, self.restores, clock)
         volumes.loops += partial(self.recovery.run, self._fail_over), self._tests.run, self.runs.run
-        volumes.loops.append(self._pinned_runs.run)
+        volumes.loops += self._pinned_runs.run, self._offsite_tests.run
         volumes.listings.append(_listing)
 
-    def back_up(self, name: str, keep_s: int | None = None) -> str:
-        """Begin a backup run for a volume's group; its backups stay for `keep_s` or the default."""
-        return self._volumes.start((), partial(self._pinned_runs.run_manual, name, keep_s))
+    def back_up(self, names: Sequence[str], keep_s: int | None = None) -> str:
+        """Begin to back up the groups of volumes, and keep that for `keep_s` or the default."""
+        return self._volumes.start((), partial(self._pinned_runs.run_manual, names, keep_s))
 
     def back_up_revision(
         self,
@@ -84,7 +88,10 @@ class BackupControl:
 
     def restore_revision(self, target: Target, token: DeployToken | None) -> str:
         """Begin to restore the backups of a revision, whose stack the caller has stopped."""
-        work = partial(self.restores.restore_revision, target)
+
+        async def work(report: Report) -> None:
+            await self.restores.replace(plan_revision(self._store.view(), target), report)
+
         purpose = f"restore {target.pin.id} for {token.id if token else ''}"
         return self._volumes.start(tuple(target.pin.moments), work, purpose, token=token)
 
@@ -92,29 +99,19 @@ class BackupControl:
         """Begin a restore test of the newest backups of a volume."""
         return self._volumes.start((), partial(self._tests.verify, name))
 
+    def verify_offsite(self, name: str) -> str:
+        """Begin a restore test of the newest off-site snapshot of a volume."""
+        return self._volumes.start((), partial(self._offsite_tests.verify, name))
+
     def _fail_over(self, name: str) -> None:
+        names = self.recovery.due_with(name)
+
         async def work(report: Report) -> None:
-            async with self.runs.turns.failovers.turn((name,)):
-                await self.recovery.recover(name, None, report, is_automatic=True)
+            async with self.runs.turns.failovers.turn(names):
+                await self.recovery.fail_over(names, report)
 
-        self._volumes.start(lost_with(self._store.view(), name), work)
-
-    def plan(self, name: str, backup_id: str, node: Node | None, *, backs_up: bool) -> RestorePlan:
-        """Return the backups that `restore` would take, their target, and what a user must know."""
         state = self._store.view()
-        if backup_id and node_with_data(state, name):
-            return plan_restore(state, name, backup_id, node, backs_up=backs_up)
-        chosen, consequences = self.recovery.plan(name, node, backup_id)
-        return RestorePlan(chosen, chosen.node, consequences)
-
-    def restore(self, name: str, backup_id: str, node: Node, *, backs_up: bool) -> str:
-        """Begin to restore a backup on `node` as planned; without an ID only of a lost volume."""
-        state = self._store.view()
-        if backup_id and node_with_data(state, name):
-            work = partial(self.restores.restore, name, backup_id, node, backs_up=backs_up)
-        else:
-            work = partial(self.recovery.recover, name, node, backup_id=backup_id)
-        return self._volumes.start(lost_with(state, name), work)
+        self._volumes.start(tuple(one for first in names for one in lost_with(state, first)), work)
 
     async def remove(self, name: str, *, only_left: bool, backup_id: str = "") -> list[Node]:
         """Remove a volume's backups, one of them, or those that no run renews; return their nodes.

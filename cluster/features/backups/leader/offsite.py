@@ -1,8 +1,7 @@
 """Makes off-site backups of volumes, the cluster's state and its images, and restores them.
 
-The leader alone has the administrator's password. It creates repositories, saves the cluster's
-state and the images, and removes old snapshots. A node gets, with each step, a password for one
-volume only, and a worker reaches the destination through `relay`. `rules.offsite` decides.
+The leader creates the `repositories`, saves the cluster's state and the images, and removes old
+snapshots. Nodes save their volumes. `rules.offsite` decides.
 
 A *line* is the series of snapshots that one cluster writes, and is identified by the time at which
 it began. A restored cluster begins a newer line. `CLUSTER` is the name of the repository for the
@@ -21,34 +20,37 @@ from typing import Any, Final
 from msgspec.structs import replace
 
 from cluster.api.local_node import NodeDirectories
-from cluster.dispatcher.node_requests import NodeRequests, time_limit
-from cluster.errors import ClusterError, FailedPrecondition, NotFound, Unauthenticated, Unavailable
+from cluster.dispatcher.node_requests import NodeRequests
+from cluster.errors import ClusterError, FailedPrecondition, NotFound, Unavailable
 from cluster.features.backups import steps
-from cluster.features.backups.leader.recovery import expect_data, follow_dumps, leave_behind
-from cluster.features.backups.leader.relay import relay
-from cluster.features.backups.leader.runs import BackupRuns, Frozen
+from cluster.features.backups.leader.control import BackupControl
+from cluster.features.backups.leader.freezes import Failures, Frozen
+from cluster.features.backups.leader.restores import expect_data
 from cluster.features.backups.leader.turns import silent
 from cluster.features.backups.node.restic import Restic
 from cluster.features.backups.rules import offsite as rules
-from cluster.features.backups.rules.anonymous import anonymous_with
 from cluster.features.backups.rules.groups import (
-    BackupGroup,
     backed_up_names,
-    below_dumps,
-    restoring_service,
+    by_run,
 )
 from cluster.features.backups.rules.plans import error_text
+from cluster.features.backups.rules.restore_plan import RestorePlan
 from cluster.features.backups.rules.retention import offsite_shrinking
+from cluster.features.backups.rules.snapshot_restores import node_for, snapshot_parts
+from cluster.features.backups.rules.stack_runs import are_peers
 from cluster.features.registry.storage.image_store import ImageStore
 from cluster.features.volumes.leader.control import VolumeControl
-from cluster.features.volumes.leader.pipes import TRANSFER_TIMEOUT_S
 from cluster.features.volumes.leader.transfers import Report
-from cluster.features.volumes.rules import companions, why_not_on
-from cluster.features.volumes.steps import TransferStep
-from cluster.locality.homes import homes_of
-from cluster.locality.restored import await_reports, name_for_commands
+from cluster.locality.restored import await_reports
 from cluster.model.node import Node
-from cluster.model.offsite import CLUSTER, Destination, Offsite, OffsiteSnapshot, Saved
+from cluster.model.offsite import (
+    CLUSTER,
+    SNAPSHOT_ID_CHARACTERS,
+    Destination,
+    Offsite,
+    OffsiteSnapshot,
+    Saved,
+)
 from cluster.model.units import Timestamp
 from cluster.model.volume import VolumeBackup
 from cluster.replication.backup_file import decrypt_backup, encrypt_backup
@@ -64,15 +66,12 @@ from stack.engine_api.backup_policy import rate_of
 LOOK_S: Final = 2.0
 CHECK_TIMEOUT_S: Final = 30.0
 PRUNE_EVERY_S: Final = 24 * 3600.0
-SNAPSHOT_ID_CHARACTERS: Final = 8  # as restic shows them
 
 _BACKUP: Final = "cluster.backup"  # the file with the cluster's state in a snapshot
 _FORMAT: Final = 2  # the first stored format with a destination
 _KEY_BYTES: Final = 32  # of the key from which the passwords for nodes are derived
 _POLL_S: Final = 0.2  # while one job waits for another
 _ERROR_CHARACTERS: Final = 600  # the cluster object stores an error for each volume
-_REASONS_CHARACTERS: Final = 300  # of why each node is unfit, so that an error has room for them
-_MOST_NAMED: Final = 3  # nodes in an error, which has a command for each
 
 
 async def fetch_cluster(
@@ -93,7 +92,6 @@ async def fetch_cluster(
         state_dir.images.mkdir(mode=0o700, exist_ok=True)
         report("fetching the images")
         await restic.fetch(chosen, state_dir.images)
-        report("starting the manager")
     except BaseException:
         shutil.rmtree(state_dir.images, ignore_errors=True)
         raise
@@ -108,7 +106,7 @@ class OffsiteBackups:
         store: ClusterStore,
         requests: NodeRequests,
         volumes: VolumeControl,
-        runs: BackupRuns,
+        control: BackupControl,
         images: ImageStore,
         state_dir: NodeDirectories,
         clock: Clock,
@@ -116,11 +114,13 @@ class OffsiteBackups:
         self._store = store
         self._requests = requests
         self._volumes = volumes
-        self._runs = runs
+        self._runs = control.runs
+        self._restores = control.restores
+        self._repositories = control.repositories
         self._images = images
         self._state_dir = state_dir  # has the files of the images
         self._clock = clock
-        self._turns = runs.turns
+        self._turns = control.runs.turns
         self._busy: set[str] = set()  # names whose repositories are in use
         self._retries: dict[str, rules.Retry] = {}  # by the first name of a job
         self._saved_places: object = None  # `rules.places_of` the state that was saved last
@@ -158,28 +158,33 @@ class OffsiteBackups:
         and returned with its hint. Otherwise the result is "".
         """
         setting = rules.offsite_of(self._store.view())
-        names = job.names
-        retry = self._retries.pop(names[0], rules.Retry())
+        failures: Mapping[tuple[str, ...], ClusterError] = {}
+        retries = {
+            names: self._retries.pop(names[0], rules.Retry()) for names in rules.units_of(job)
+        }
         try:
-            match job:
-                case BackupGroup():
-                    await self._save_group(job, report, is_ordered=is_ordered)
-                case rules.ClusterBackup():
-                    await self._save_cluster(is_ordered=is_ordered)
-                case rules.Fetch():
-                    await self._bring_back(names)
-        except (ClusterError, OSError) as error:
-            failure = error if isinstance(error, ClusterError) else Unavailable(str(error))
-            text = _printable(error_text([failure]))
-            log.warning("an off-site backup failed", volumes=",".join(names), error=text)
-            self._retries[names[0]] = retry.after_failure(self._clock.monotonic_s())
-            with suppress(ClusterError):
-                if setting is not None:
-                    await self._note(setting, names, error=text)
-            return _printable(str(failure))
+            try:
+                match job:
+                    case rules.Save():
+                        failures = await self._save(job, report, is_ordered=is_ordered)
+                    case rules.ClusterBackup():
+                        await self._save_cluster(is_ordered=is_ordered)
+                    case rules.Fetch():
+                        await self._bring_back(job.names)
+            except (ClusterError, OSError) as error:
+                failure = error if isinstance(error, ClusterError) else Unavailable(str(error))
+                failures = dict.fromkeys(retries, failure)
+            now_s = self._clock.monotonic_s()
+            for names, failure in failures.items():
+                text = _printable(error_text([failure]))
+                log.warning("an off-site backup failed", volumes=",".join(names), error=text)
+                self._retries[names[0]] = retries[names].after_failure(now_s)
+                with suppress(ClusterError):
+                    if setting is not None:
+                        await self._note(setting, names, error=text)
         finally:
-            self._busy.difference_update(names)
-        return ""
+            self._busy.difference_update(job.names)
+        return "; ".join(dict.fromkeys(_printable(str(failure)) for failure in failures.values()))
 
     async def _note(self, setting: Offsite, names: Sequence[str], **outcome: Any) -> None:
         """Store the outcome of an off-site backup for each of the names."""
@@ -193,7 +198,7 @@ class OffsiteBackups:
         """Open or create the repository at a destination; return the setting to store."""
         await self._store.update(lambda tx: use_format(tx, _FORMAT, "off-site backups"))
         state = self._store.view()
-        restic = self._restic(destination, CLUSTER)
+        restic = self._repositories.restic(destination, CLUSTER)
         assert state.cluster is not None
         await restic.create()
         found = await restic.snapshots()
@@ -248,7 +253,8 @@ class OffsiteBackups:
             report(f"uploading {what}")
             return await self._attempt(job, report, is_ordered=True)
 
-        errors = await results_of(map(save, rules.groups_with(self._store.view(), names)))
+        runs = by_run(rules.groups_with(self._store.view(), names))
+        errors = await results_of(save(rules.Save(tuple(peers))) for peers in runs)
         if not names:
             errors.append(await save(rules.ClusterBackup()))
         if any(errors):
@@ -269,7 +275,7 @@ class OffsiteBackups:
         try:
             setting = rules.the_offsite(self._store.view(), writes=True)
             await self._pause_if_replaced(setting)
-            restic = self._restic(setting.destination, name)
+            restic = self._repositories.restic(setting.destination, name)
             found = await restic.snapshots()
             chosen = rules.choose_to_delete(self._store.view(), name, found, wanted)
             await restic.delete(chosen)
@@ -280,67 +286,12 @@ class OffsiteBackups:
             self._busy.discard(name)
         report(f"deleted {len(chosen)} of {len(found)} snapshots")
 
-    async def snapshots(self, name: str) -> list[OffsiteSnapshot]:
-        """Return the snapshots of a volume or of `CLUSTER`, the newest last."""
-        destination = rules.the_offsite(self._store.view()).destination
-        try:
-            return await self._restic(destination, name).snapshots()
-        except NotFound:
-            await self._restic(destination, CLUSTER).open()
-            raise NotFound(f"{destination.url} has no volume {name}") from None
-
-    async def choose(self, names: Sequence[str], wanted: str) -> dict[str, OffsiteSnapshot]:
-        """Return the snapshot to restore for each volume, as `rules.choose` does."""
-        return rules.choose({name: await self.snapshots(name) for name in names}, wanted)
-
-    async def with_anonymous(
-        self, chosen: Mapping[str, OffsiteSnapshot]
-    ) -> dict[str, OffsiteSnapshot]:
-        """Return `chosen` plus the snapshots of the same moment of related anonymous volumes."""
-        state = self._store.view()
-        found = dict(chosen)
-        for name, snapshot in chosen.items():
-            for anonymous in anonymous_with(state, name).keys() - found.keys():
-                with suppress(NotFound):  # it was never saved
-                    snapshots = await self.snapshots(anonymous)
-                    by_time = {other.at: other for other in snapshots}
-                    if snapshot.at in by_time:
-                        found[anonymous] = by_time[snapshot.at]
-        return found
-
-    def restore(self, chosen: Mapping[str, OffsiteSnapshot], node: Node) -> str:
-        """Begin to restore snapshots on a node, and return the ID of the job."""
-        return self._volumes.start(tuple(chosen), partial(self._fetch, chosen, node))
-
-    async def stage(
-        self,
-        chosen: Mapping[str, OffsiteSnapshot],
-        name: str,
-        node: Node,
-        report: Report,
-        into: TransferStep,
-    ) -> None:
-        """Fetch the chosen snapshot of a volume into the staging directory that a step has made."""
-        state = self._store.view()
-        setting = rules.the_offsite(state)
-        short_id = chosen[name].id[:SNAPSHOT_ID_CHARACTERS]
-        report(f"fetching snapshot {short_id} of {name} to {node.shown_name}")
-        await self._admit_nodes(replace(setting, saved={}), name)
-        fetch = steps.FetchOffsite(
-            volume=into.volume,
-            transfer_id=into.transfer_id,
-            repository=setting.for_node(name),
-            snapshot=chosen[name],
-            service=restoring_service(state, into.volume),
-        )
-        await self._carry_out(node, fetch)
-
     # -- saving ------------------------------------------------------------------------------
 
     async def _save_cluster(self, *, is_ordered: bool) -> None:
         """Save the cluster's state and its images."""
         setting = rules.the_offsite(self._store.view(), writes=True)
-        restic = self._restic(setting.destination, CLUSTER)
+        restic = self._repositories.restic(setting.destination, CLUSTER)
         await self._pause_if_replaced(setting)
         state = self._store.view()
         now = self._clock.now()
@@ -358,33 +309,52 @@ class OffsiteBackups:
             raise FailedPrecondition(f"the leader lacks image {lacking[0]}: see `stack image ls`")
         await self._forget(setting, CLUSTER, setting.line, is_ordered=is_ordered)
 
-    async def _save_group(self, group: BackupGroup, report: Report, *, is_ordered: bool) -> None:
-        """Save the volumes of a group as they are at one moment, and forget old snapshots."""
+    async def _save(self, job: rules.Save, report: Report, *, is_ordered: bool) -> Failures:
+        """Save groups of volumes as they are at one moment, and forget old snapshots."""
 
         async def take_turn() -> None:
-            await held.enter_async_context(self._turns.uploads.turn(group.names, report))
+            await held.enter_async_context(self._turns.uploads.turn(job.names, report))
             if rules.the_offsite(self._store.view()).destination != setting.destination:
                 raise Unavailable("the destination has changed meanwhile")
 
-        async with self._turns.offsite_runs.turn(group.names, report), AsyncExitStack() as held:
+        failures = Failures()
+        lines: dict[str, Timestamp] = {}
+        async with self._turns.offsite_runs.turn(job.names, report), AsyncExitStack() as held:
             setting = rules.the_offsite(self._store.view(), writes=True)
-            for name in group.names:
-                await self._admit_nodes(setting, name)
-            lines = {}
+            for group in job.groups:
+                with failures.of(group):
+                    for name in group.names:
+                        await self._repositories.admit_nodes(setting, name)
             # A volume's lasting mirror (its local snapshot) serves one run at a time. If backups
             # on nodes need it, use a separate one, so that they never wait for the destination.
-            is_shared = backed_up_names(self._store.view()).isdisjoint(group.names)
-            async with self._runs.frozen(group, take_turn, is_shared=is_shared) as frozen:
-                # Reports of nodes can push `taken_at` into the future, which would upset retention.
-                at = min(frozen.taken_at, self._clock.now())
-                for name, record in frozen.records.items():
-                    if record.is_empty and not is_ordered:
-                        _check_may_be_empty(setting, record)
-                    lines[name] = Timestamp(max(setting.line, record.generation))
-                    new = OffsiteSnapshot(at=at, line=lines[name], is_dump=record.is_dump)
-                    await self._upload(setting, frozen, name, new)
-            for name, line in lines.items():
-                await self._forget(setting, name, line, is_ordered=is_ordered)
+            unshared = backed_up_names(self._store.view())
+            async with self._runs.freezer.frozen(job.groups, failures, take_turn, unshared) as run:
+                now = self._clock.now()
+                for frozen in run:
+                    with failures.of(frozen.group):
+                        lines |= await self._upload_group(
+                            setting, frozen, now, is_ordered=is_ordered
+                        )
+            for group in failures.spared(job.groups):
+                with failures.of(group):
+                    for name in group.names:
+                        await self._forget(setting, name, lines[name], is_ordered=is_ordered)
+        return failures
+
+    async def _upload_group(
+        self, setting: Offsite, frozen: Frozen, now: Timestamp, *, is_ordered: bool
+    ) -> dict[str, Timestamp]:
+        """Save the frozen volumes of a group, and return the line of each."""
+        # Reports of nodes can push `taken_at` into the future, which would upset retention.
+        at = min(frozen.taken_at, now)
+        lines = {}
+        for name, record in frozen.records.items():
+            if record.is_empty and not is_ordered:
+                _check_may_be_empty(setting, record)
+            lines[name] = Timestamp(max(setting.line, record.generation))
+            new = OffsiteSnapshot(at=at, line=lines[name], is_dump=record.is_dump)
+            await self._upload(setting, frozen, name, new)
+        return lines
 
     async def _upload(
         self, setting: Offsite, frozen: Frozen, name: str, new: OffsiteSnapshot
@@ -397,7 +367,7 @@ class OffsiteBackups:
             snapshot=new,
             bytes_per_s=self._rate(),
         )
-        await self._carry_out(frozen.source, step)
+        await self._repositories.carry_out(frozen.source, step)
         record = frozen.records[name]
         size_bytes = 0 if record.is_empty else max(1, record.size_bytes)  # 0 stands for no files
         outcome = offsite_shrinking(setting.saved.get(name, Saved()), new, size_bytes)
@@ -411,25 +381,10 @@ class OffsiteBackups:
 
     async def _pause_if_replaced(self, setting: Offsite) -> None:
         """Pause and raise if the destination has a newer line, which a restored cluster writes."""
-        found = await self._restic(setting.destination, CLUSTER).snapshots()
+        found = await self._repositories.restic(setting.destination, CLUSTER).snapshots()
         if any(snapshot.line > setting.line for snapshot in found):
             await self._store.update(lambda tx: rules.pause(tx, is_replaced=True))
             raise FailedPrecondition("a cluster that was restored from here writes there now")
-
-    async def _admit_nodes(self, setting: Offsite, name: str) -> None:
-        """Make sure that a volume has a repository that the password for nodes opens.
-
-        Nothing is checked if the volume's last backup has succeeded.
-        """
-        if name in setting.saved and not setting.saved[name].error:
-            return
-        try:
-            await Restic(setting.for_node(name), self._state_dir.tasks).open()
-        except (NotFound, Unauthenticated):
-            await self._restic(setting.destination, CLUSTER).open()  # a share may not be mounted
-            restic = self._restic(setting.destination, name)
-            await restic.create()
-            await restic.add_password(setting.for_node(name).password)
 
     async def _forget(
         self, setting: Offsite, name: str, line: Timestamp, *, is_ordered: bool
@@ -443,7 +398,9 @@ class OffsiteBackups:
         prunes = not is_ordered and now_s - self._pruned_s[name] >= PRUNE_EVERY_S
         if prunes and name != CLUSTER:
             await self._pause_if_replaced(setting)
-        await self._restic(setting.destination, name).forget(line, setting.keep, prunes=prunes)
+        await self._repositories.restic(setting.destination, name).forget(
+            line, setting.keep, prunes=prunes
+        )
         if prunes:
             self._pruned_s[name] = now_s
 
@@ -451,16 +408,27 @@ class OffsiteBackups:
 
     async def _bring_back(self, names: tuple[str, ...]) -> None:
         """Fetch the newest snapshots of volumes that a restored cluster lacks, as a job."""
+        url = rules.the_offsite(self._store.view()).destination.url
+
+        def check(tx: Transaction) -> None:
+            if names not in rules.awaited(tx.state):
+                raise FailedPrecondition(f"volume {names[0]} was replaced meanwhile")
+
+        def end(tx: Transaction) -> None:
+            await_reports(tx, names)
+            for name, snapshot in chosen.items():
+                rules.note(tx, url, name, at=snapshot.at, error="", is_dump=snapshot.is_dump)
 
         async def work(report: Report) -> None:
+            plan = RestorePlan(snapshot_parts(self._store.view(), chosen, node))
             try:
-                await self._fetch(chosen, node, report, is_awaited=True)
+                await self._restores.replace(plan, report, check, end)
             except ClusterError as error:  # drop the hint, which is for a user's command
                 raise FailedPrecondition(error_text([error])) from error
 
-        _node_for(self._store.view(), names)  # raises before the wait for a turn if no node fits
+        node_for(self._store.view(), names)  # raises before the wait for a turn if no node fits
         async with self._turns.uploads.turn(names):
-            chosen = await self.choose(names, "")
+            chosen = await self._of_last_run(names)
             node = await self._store.update(lambda tx: _begin_restore(tx, names))
             job_id = self._volumes.start(names, work)
             while not (job := self._volumes.job(job_id)).is_done:  # noqa: ASYNC110
@@ -468,59 +436,17 @@ class OffsiteBackups:
         if job.error:
             raise FailedPrecondition(job.error)
 
-    async def _fetch(
-        self,
-        chosen: Mapping[str, OffsiteSnapshot],
-        node: Node,
-        report: Report,
-        *,
-        is_awaited: bool = False,
-    ) -> None:
-        """Make snapshots the data of their volumes on a node.
-
-        With `is_awaited`, no user has asked for this: a restored cluster lacks the volumes.
-        """
+    async def _of_last_run(self, names: Sequence[str]) -> dict[str, OffsiteSnapshot]:
+        """Return the snapshots of a group's volumes from the last run that its whole stack has."""
         state = self._store.view()
-        setting = rules.the_offsite(state)
-        dumps = [name for name, snapshot in chosen.items() if snapshot.is_dump]
-
-        async def fill(into: TransferStep) -> None:
-            name = into.volume
-            await self.stage(chosen, name, node, report, into)
-            if is_awaited and tuple(chosen) not in rules.awaited(self._store.view()):
-                raise FailedPrecondition(f"volume {name} was replaced meanwhile")
-
-        def end(tx: Transaction) -> None:
-            leave_behind(tx, tuple(chosen), node)
-            follow_dumps(tx, dumps, node)
-            if is_awaited:
-                for name, snapshot in chosen.items():
-                    rules.note(tx, setting.destination.url, name, at=snapshot.at, error="")
-
-        labels = {name: rules.labels_of(state, name) for name in chosen}
-        await self._volumes.transfers.replace(labels, node, fill, report, end)
-        if is_awaited:
-            await self._store.update(lambda tx: await_reports(tx, tuple(chosen)))
-        report(f"restored on {node.shown_name}")
-        anonymous = {volume for name in chosen for volume in anonymous_with(state, name)}
-        for name in sorted(anonymous - {*chosen, *below_dumps(state, dumps)}):
-            report(f"warning: volume {name} has no snapshot of that time, and is unchanged")
-
-    def _restic(self, destination: Destination, name: str) -> Restic:
-        return Restic(destination.repository(name), self._state_dir.tasks)
-
-    async def _carry_out(self, node: Node, step: steps.OffsiteStep) -> None:
-        """Have a node save or fetch a snapshot; only this method hands out credentials."""
-        if not rules.needs_relay(self._store.view(), node):
-            await self._requests.carry_out(node, step, timeout_s=TRANSFER_TIMEOUT_S)
-            return
-        there = step.repository
-        new = step.snapshot if isinstance(step, steps.SaveOffsite) else None
-        if new is not None:
-            await Restic(there, self._state_dir.tasks).unlock()
-        step = replace(step, repository=replace(there, credentials={}), is_relayed=True)
-        async with time_limit(node, TRANSFER_TIMEOUT_S), self._requests.open(node, step) as request:
-            await relay(request, there, new, self._state_dir.tasks)
+        group = rules.groups_with(state, names)[0]
+        peers = [other for other in rules.groups_with(state, ()) if are_peers(group, other)]
+        if len(peers) > 1:
+            with suppress(NotFound):  # a peer's snapshots do not match
+                chosen = await self._repositories.choose_for_stack(peers, "")
+                if chosen.keys() >= set(names):
+                    return {name: chosen[name] for name in names}
+        return await self._repositories.choose(names, "")
 
 
 def _forget_upgraded_nodes(tx: Transaction) -> None:
@@ -546,49 +472,6 @@ def _begin_restore(tx: Transaction, names: Sequence[str]) -> Node:
     """Choose a node, and record that what a failure leaves there is not the volumes' data."""
     if tuple(names) not in rules.awaited(tx.state):
         raise FailedPrecondition(f"volume {names[0]} was replaced meanwhile")
-    node = _node_for(tx.state, names)
+    node = node_for(tx.state, names)
     expect_data(tx, names, node)
     return node
-
-
-def _node_for(state: ClusterState, names: Sequence[str]) -> Node:
-    """Return the node to which volumes are fetched, among those where their services may run.
-
-    Raises:
-        FailedPrecondition: there is none, or a node has one of the volumes already.
-    """
-    homes = homes_of(state)
-    ready = [node for node in state.nodes if node.status.state == "ready"]
-    tried = {node_id for name in names if name in homes for node_id in homes[name].former_nodes}
-    _check_not_on(state, [node for node in ready if node.id not in tried], names)
-    reported = [node for node in ready if node.volumes is not None]
-    reasons = {node.id: why_not_on(state, node, names) for node in reported}
-    fitting = [node for node in reported if not reasons[node.id]]
-    if not fitting:
-        why = "; ".join(f"{node.shown_name}: {reasons[node.id]}" for node in reported)
-        raise FailedPrecondition(
-            f"no node can run its services: add one ({why[:_REASONS_CHARACTERS]})"
-        )
-    with_companions = {homes[name].node_id for name in companions(state, names[0]) if name in homes}
-
-    def rank(node: Node) -> tuple[bool, bool, int, str]:
-        lacks_other_volumes = node.id not in with_companions
-        was_tried = node.id in tried  # it may lack room
-        return lacks_other_volumes, was_tried, len(node.volumes or ()), node.id
-
-    return min(fitting, key=rank)
-
-
-def _check_not_on(state: ClusterState, nodes: Sequence[Node], names: Sequence[str]) -> None:
-    """Leave the choice to the user if one of the nodes has one of the volumes."""
-    for name in names:
-        holders = [name_for_commands(state, node) for node in nodes if node.has_volume(name)]
-        if not holders:
-            continue
-        named = holders[:_MOST_NAMED]
-        commands = " or ".join(f"`stack volume use {name} {holder}`" for holder in named)
-        raise FailedPrecondition(
-            f"volume {name} is on {', '.join(named)}, where it may be newer: use it with"
-            f" {commands}, or overwrite it with `stack backup restore --offsite {' '.join(names)}"
-            f" --node {named[0]}`"
-        )

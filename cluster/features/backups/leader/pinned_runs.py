@@ -60,8 +60,8 @@ class PinnedRuns:
                         await self._store.update(end)
             await asyncio.sleep(_LOOK_EVERY_S)
 
-    async def run_manual(self, name: str, keep_s: int | None, report: Report) -> None:
-        """Back up a volume for a user, and keep the backup for `keep_s`.
+    async def run_manual(self, names: Sequence[str], keep_s: int | None, report: Report) -> None:
+        """Back up volumes for a user, and keep the backup for `keep_s`.
 
         Without `keep_s` it is kept for the default time if that is possible, and else only made.
 
@@ -72,20 +72,21 @@ class PinnedRuns:
         obstacle = ""
         if keep_s != 0:
             try:
-                pins.check_manual_pin(self._store.view(), name, now)
+                for name in names:
+                    pins.check_manual_pin(self._store.view(), name, now)
             except ClusterError as error:
                 if keep_s is not None:
                     raise
                 obstacle = str(error)
         if obstacle or keep_s == 0:
-            await self._runs.run_now(name, report)
+            await self._runs.run_now(names, report)
             if obstacle:
                 report(f"warning: the next backup may replace this one, as {obstacle}")
             return
         until = after(now, (keep_s or DEFAULT_KEEP_S) * SECOND_NS)
         pin = BackupPin(id=self._new_id(), occasion="manual", made_at=now, until=until)
         could_go_back = format_of(self._store.view()) < pins.FORMAT
-        await self._runs.run_now(name, report, partial(self._pin, pin))
+        await self._runs.run_now(names, report, partial(self._pin, pin))
         if could_go_back:
             report(_NO_DOWNGRADE)
         report(f"the backup is kept until {time_text(until)}")
@@ -109,8 +110,8 @@ class PinnedRuns:
             id=pin_id, occasion=occasion, made_at=now, until=until, stack=revision.stack
         )
         try:
-            for name in names:
-                await self._runs.run_now(name, report, partial(self._pin, pin))
+            if names:
+                await self._runs.run_now(names, report, partial(self._pin, pin))
         except ClusterError:
             with contextlib.suppress(ClusterError):  # the pin expires anyway
                 await self._store.update(lambda tx: pins.drop_pins(tx, [pin_id]))

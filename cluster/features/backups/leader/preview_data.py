@@ -1,7 +1,7 @@
 """Fills the volumes of a new preview from the backups of another stack; runs on the leader.
 
 `rules.preview_data` makes the plan. Each moment of the source's backups becomes one restore into
-other volumes (`other_volume`), which only reads the backups.
+other volumes (`restores`), which only reads the backups.
 """
 
 from collections.abc import Sequence
@@ -9,9 +9,8 @@ from contextlib import suppress
 from functools import partial
 
 from cluster.errors import ClusterError, FailedPrecondition
-from cluster.features.backups.leader.other_volume import OtherVolumeRestores
-from cluster.features.backups.rules.groups import BackupSet
-from cluster.features.backups.rules.other_volume import OtherVolumePlan, VolumePair
+from cluster.features.backups.leader.restores import Restores
+from cluster.features.backups.rules.other_volume import VolumePair, plan_pairs, source_on_node
 from cluster.features.backups.rules.preview_data import (
     Copy,
     CopyGroup,
@@ -21,10 +20,10 @@ from cluster.features.backups.rules.preview_data import (
     check_still_filling,
     end_filling,
 )
+from cluster.features.backups.rules.restore_plan import RestoreOptions
 from cluster.features.volumes.leader.control import VolumeControl
 from cluster.features.volumes.leader.transfers import Report
 from cluster.features.volumes.rules import lack_of_room
-from cluster.features.volumes.steps import TransferStep
 from cluster.locality.homes import homes_of
 from cluster.model.node import Node
 from cluster.model.stack import Preview
@@ -35,9 +34,7 @@ from cluster.store.transaction import ClusterStore
 class PreviewData:
     """Runs the jobs that fill previews."""
 
-    def __init__(
-        self, store: ClusterStore, volumes: VolumeControl, restores: OtherVolumeRestores
-    ) -> None:
+    def __init__(self, store: ClusterStore, volumes: VolumeControl, restores: Restores) -> None:
         self._store = store
         self._volumes = volumes
         self._restores = restores
@@ -57,8 +54,7 @@ class PreviewData:
         for group in plan.groups:
             node = await self._node_with_room(group)
             for copies in _by_moment(group.copies):
-                restore = OtherVolumePlan(tuple(copy.part for copy in copies), node)
-                await self._restore(name, begun, copies[0].backups, restore, report)
+                await self._restore(name, begun, copies, node, report)
         await self._store.update(lambda tx: end_filling(tx, name, begun, plan.parts))
 
     async def _node_with_room(self, group: CopyGroup) -> Node:
@@ -73,20 +69,18 @@ class PreviewData:
         raise FailedPrecondition(f"no node has room for {', '.join(names)} ({last}: {refusal})")
 
     async def _restore(
-        self, name: str, begun: Preview, backups: BackupSet, plan: OtherVolumePlan, report: Report
+        self, name: str, begun: Preview, copies: Sequence[Copy], node: Node, report: Report
     ) -> None:
         """Restore the backups of one moment, unless the preview is removed meanwhile."""
-        reader = self._restores.reader_of(plan.parts[0].source, backups, plan.parts)
-
-        async def fetch(volume: str, node: Node, report: Report, into: TransferStep) -> None:
-            await reader.fetch(volume, node, report, into)
-            check_still_filling(self._store.view(), name, begun)  # before any data is replaced
-
-        check_still_filling(self._store.view(), name, begun)
+        pairs = [copy.part for copy in copies]
+        plan = plan_pairs(source_on_node(pairs[0].source, copies[0].backups), pairs, node)
+        plan = plan._replace(options=RestoreOptions(keeps_former=False))  # of a fill that failed
         try:
-            await self._restores.restore(reader._replace(fetch=fetch), plan, report)
+            await self._restores.replace(
+                plan, report, lambda tx: check_still_filling(tx.state, name, begun)
+            )
         except ClusterError:
-            await self._remove_remains(name, begun, plan.parts, plan.node)
+            await self._remove_remains(name, begun, pairs, node)
             raise
 
     async def _remove_remains(

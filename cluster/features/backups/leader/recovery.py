@@ -1,20 +1,19 @@
-"""Restores lost volumes from their backups, by hand or as a failover; runs on the leader.
+"""Fails lost volumes over, and settles what their nodes bring back; runs on the leader.
 
-One log entry changes the homes, ends the tasks on the old node, and records what was left there.
-When that node is back, its volumes are set aside under other names, or removed if no container has
-written to them. `rules.lost_volumes` chooses the backup, and `rules.failover` the time.
+In `restores`, one log entry changes the homes, ends the tasks on the old node, and records what was
+left there. When that node is back, its volumes are set aside under other names, or removed if no
+container has written to them. `rules.lost_volumes` chooses the backup, and `rules.failover` the
+time.
 
-A volume's *home* is the node that has its current data, and its *companions* are the volumes that
-are recovered with it. A *lease* is a node's permission, for a limited time, to run the containers
-of a volume with `failover_after` (`node.fences`).
+A volume's *home* is the node that has its current data. A *lease* is a node's permission, for a
+limited time, to run the containers of a volume with `failover_after` (`node.fences`).
 """
 
 import asyncio
 import contextlib
-import time
 from collections.abc import Callable, Sequence
 from functools import partial
-from shlex import quote
+from itertools import islice
 from typing import Final
 
 from msgspec.structs import replace
@@ -23,36 +22,25 @@ from cluster.ca.identity import NodeIdentity
 from cluster.dispatcher.node_requests import NodeRequests
 from cluster.errors import ClusterError, FailedPrecondition, Unavailable
 from cluster.features.backups import steps
+from cluster.features.backups.leader.restores import Restores
 from cluster.features.backups.rules import failover, lost_volumes
-from cluster.features.backups.rules.groups import BackupSet, below_dumps, restoring_service
-from cluster.features.backups.rules.obstacles import lacking_with, shown_name
-from cluster.features.volumes.leader.pipes import silence_limit_s
-from cluster.features.volumes.leader.transfers import Report, VolumeTransfers
-from cluster.features.volumes.rules import why_not_on
-from cluster.features.volumes.steps import TransferStep
-from cluster.locality.homes import home_node, homes_of, left_volumes, set_home
-from cluster.locality.left_volumes import with_left
+from cluster.features.backups.rules.restore_plan import joined
+from cluster.features.backups.rules.stack_runs import were_together
+from cluster.features.volumes.leader.transfers import Report
+from cluster.locality.homes import homes_of, left_volumes, set_home
 from cluster.model.audit import CLUSTER_ITSELF
-from cluster.model.ids import NodeId
 from cluster.model.node import Node
-from cluster.model.task_state import TaskState
-from cluster.model.units import SECOND_NS, Timestamp
-from cluster.model.volume import VolumeBackup, VolumeHome
 from cluster.model.volume_recovery import Lease, LeftVolume
-from cluster.orchestrator.slots import with_desired_state
 from cluster.runtime.clock import Clock
 from cluster.runtime.log import log
 from cluster.runtime.task_group import run_beside
 from cluster.store.audit_log import record_volume
-from cluster.store.formats import use_format
-from cluster.store.state import ClusterState
 from cluster.store.transaction import ClusterStore, Transaction
 
 LOOK_S: Final = 1.0
 RETRY_S: Final = 15.0
 ASIDE_TIMEOUT_S: Final = 60.0
 _ERROR_CHARACTERS: Final = 300  # the tasks that wait show the error of a failover
-_FORMAT: Final = 2  # the first stored format that records the volumes left on a node
 
 Start = Callable[[str], object]
 """Begins the job of a volume's failover."""
@@ -62,11 +50,11 @@ class VolumeRecovery:
     """Recovers volumes on the leader."""
 
     def __init__(
-        self, store: ClusterStore, requests: NodeRequests, transfers: VolumeTransfers, clock: Clock
+        self, store: ClusterStore, requests: NodeRequests, restores: Restores, clock: Clock
     ) -> None:
         self._store = store
         self._requests = requests
-        self._transfers = transfers
+        self._restores = restores
         self._clock = clock
         self._down_s: failover.SeenDown = {}
         self._tried_s: dict[object, float] = {}  # when each recent piece of work was begun
@@ -92,88 +80,49 @@ class VolumeRecovery:
 
         return await self._store.update(work)
 
-    def plan(
-        self, name: str, node: Node | None, backup_id: str = ""
-    ) -> tuple[BackupSet, list[str]]:
-        """Return the backups that `recover` would take and what a user must know, or raise."""
+    def due_with(self, name: str) -> list[str]:
+        """Return a volume, and one of each group of its stack that fails over together with it."""
         state = self._store.view()
-        now = self._clock.now()
-        chosen = lost_volumes.choose_backups(state, name, node, now, backup_id)
-        lost_volumes.check_lost(state, name, chosen.names, chosen.node)
-        return chosen, _consequences(state, chosen, now)
+        now_s = self._clock.monotonic_s()
+        found = [name]
+        for peer in were_together(state, name):
+            due = (one for one in peer.names if failover.is_due(state, one, self._down_s, now_s))
+            found += islice(due, 1)
+        return found
 
-    async def recover(
-        self,
-        name: str,
-        node: Node | None,
-        report: Report,
-        *,
-        is_automatic: bool = False,
-        backup_id: str = "",
-    ) -> None:
-        """Make the newest backups, or those on `node`, the data of a volume and its companions.
+    async def fail_over(self, names: Sequence[str], report: Report) -> None:
+        """Restore the groups of lost volumes in one step, or if that fails, each that can be.
 
-        Raises:
-            ClusterError: their services wait as before.
+        Their services wait as before if it fails, and their tasks show why.
         """
-        lost_homes: dict[str, VolumeHome] = {}
-
-        def check(tx: Transaction, chosen: BackupSet) -> None:
-            lost_volumes.check_lost(tx.state, name, chosen.names, chosen.node)
-            now_s = self._clock.monotonic_s()
-            if is_automatic and not failover.is_due(tx.state, name, self._down_s, now_s):
-                raise Unavailable(f"the node of volume {name} was back or drained meanwhile")
-
-        def begin(tx: Transaction) -> BackupSet:
-            chosen = lost_volumes.choose_backups(tx.state, name, node, tx.now, backup_id)
-            check(tx, chosen)
-            use_format(tx, _FORMAT, "recoveries")
-            if is_automatic:
-                failover.check_target(tx.state, chosen)
-            expect_data(tx, chosen.names, chosen.node)
-            return chosen
-
-        async def fill(into: TransferStep) -> None:
-            volume = into.volume
-            backup = chosen.backups[chosen.names.index(into.volume)]
-            report(f"checking and cloning the backup of {volume} on {chosen.node.shown_name}")
-            service = restoring_service(self._store.view(), volume)
-            paths = failover.mounted_paths(self._store.view(), volume) if is_automatic else ()
-            step = steps.RestoreBackup(
-                volume=volume,
-                transfer_id=into.transfer_id,
-                record=backup,
-                service=service,
-                paths=paths,
-            )
-            await self._requests.carry_out(
-                chosen.node, step, timeout_s=silence_limit_s(backup.size_bytes)
-            )
-
-        def leave(tx: Transaction) -> None:
-            check(tx, chosen)
-            lost_homes.update(homes_of(tx.state))
-            leave_behind(tx, chosen.names, chosen.node)
-            follow_dumps(tx, chosen.dumps, chosen.node)
-
-        def end(tx: Transaction) -> None:
-            for backup in chosen.backups:
-                home = homes_of(tx.state)[backup.volume]
-                old_copies = _old_copies(lost_homes[backup.volume], backup, chosen.node)
-                set_home(tx, backup.volume, replace(home, origin=backup, former_nodes=old_copies))
-                if is_automatic:
-                    _record(tx, "volume recover", backup.volume, chosen.node)
-
-        try:
-            chosen = await self._store.update(begin)
-            labels = {backup.volume: backup.labels for backup in chosen.backups}
-            await self._transfers.replace(labels, chosen.node, fill, report, leave, settled=end)
-        except ClusterError as error:
-            if is_automatic:  # nobody reads its job
+        if len(names) > 1:
+            with contextlib.suppress(ClusterError):
+                await self._restore(names, report)
+                return
+        errors = []
+        for name in names:
+            try:
+                await self._restore([name], report)
+            except ClusterError as error:  # nobody reads the job
                 await self._store.update(partial(_note_failure, name=name, text=error.text))
-            raise
-        log.warning("volume recovered from a backup", volume=name, node=chosen.node.id)
-        report(f"recovered on {chosen.node.shown_name}")
+                errors.append(error)
+        if errors:
+            raise errors[0]
+
+    async def _restore(self, names: Sequence[str], report: Report) -> None:
+        def check(tx: Transaction) -> None:
+            for name in names:
+                if not failover.is_due(tx.state, name, self._down_s, self._clock.monotonic_s()):
+                    raise Unavailable(f"the node of volume {name} was back or drained meanwhile")
+
+        def record(tx: Transaction) -> None:
+            for part in plan.parts:
+                _record(tx, failover.ACTION, part.volume, part.node)
+
+        state = self._store.view()
+        plan = joined([failover.plan_failover(state, name, self._clock.now()) for name in names])
+        await self._restores.replace(plan, report, check, record)
+        log.warning("volumes recovered from backups", volumes=",".join(plan.targets))
 
     async def _start_due_failovers(self, start: Start) -> None:
         while True:
@@ -227,103 +176,6 @@ class VolumeRecovery:
                 _record(tx, "volume set aside", left.aside, node)
 
         await self._store.update(end)
-
-
-def _old_copies(lost: VolumeHome, backup: VolumeBackup, target: Node) -> tuple[NodeId, ...]:
-    """Return the nodes whose old copies stay dispensable when a backup replaces a lost volume.
-
-    The next restore may overwrite those. If the backup is from before the last move, a copy may
-    have writes that it lacks, and so counts as other data from now on.
-    """
-    if (backup.source, backup.generation) != (lost.node_name, lost.generation):
-        return ()
-    return tuple(node_id for node_id in lost.former_nodes if node_id != target.id)
-
-
-def _consequences(state: ClusterState, chosen: BackupSet, now: Timestamp) -> list[str]:
-    """Return what a user must know before backups are restored, a sentence each."""
-    name = chosen.names[0]
-    there = chosen.node.shown_name
-    age = lost_volumes.age_of(chosen.taken_at, now).text
-    home = homes_of(state).get(name)
-    at = time.strftime("%Y-%m-%d %H:%M:%S UTC", time.gmtime(chosen.taken_at // SECOND_NS))
-    sentences = [
-        f"The backup on {there} dates from {at}, {age} old. What was written since is not in it."
-    ]
-    old = state.node(home.node_id) if home is not None else None
-    if old is not None and old.status.state == "down":
-        sentences.append(
-            f"If {old.shown_name} is only unreachable, the service may still run and write there"
-            " until the node is back. Then it is stopped, and the volume is set aside, not merged."
-        )
-    if reason := why_not_on(state, chosen.node, chosen.names):
-        sentences.append(
-            f"The service cannot start on {there}, as {reason}: move the volume to another node."
-        )
-    for storage in lacking_with(state, chosen):
-        shown = shown_name(state, storage)
-        use = f"`stack volume use {quote(storage.name)} {there}`"
-        way_out = f"load it, or start empty with {use}"
-        if storage.kind == "path":
-            way_out = f"put its files at {storage.name} on {there}, then run {use}"
-        sentences.append(f"There is no backup of {shown}, and the service waits for it: {way_out}.")
-    return sentences + kept_directories(state, chosen.names)
-
-
-def kept_directories(state: ClusterState, names: Sequence[str]) -> list[str]:
-    """Return a sentence for each directory that ceases to be the data of one of these volumes."""
-    sentences = []
-    for name in names:
-        node = home_node(state, name)
-        if node is None:
-            continue
-        sentences += [
-            f"The directory {volume.directory} on {node.shown_name} stays as it is, but is no"
-            f" longer the data of {name}."
-            for volume in node.volumes or ()
-            if volume.name == name and volume.directory
-        ]
-    return sentences
-
-
-def expect_data(tx: Transaction, names: Sequence[str], node: Node) -> None:
-    """Record that whatever a failed restore leaves in these volumes of a node is an old copy."""
-    for name, home in homes_of(tx.state).items():
-        if name in names and node.id not in (home.node_id, *home.former_nodes):
-            set_home(tx, name, replace(home, former_nodes=(*home.former_nodes, node.id)))
-
-
-def leave_behind(tx: Transaction, names: Sequence[str], target: Node) -> None:
-    """Record that the volumes on their former home are to be set aside, and stop its tasks.
-
-    So the tasks do not go on with the old data when that node is back.
-    """
-    for name in names:
-        home = homes_of(tx.state)[name]
-        if home.node_id in ("", target.id):
-            continue
-        assert tx.state.cluster is not None
-        tx.update(with_left(tx.state.cluster, name, home.node_id, home.node_name, tx.now))
-        node = tx.state.node(home.node_id)
-        if node is None:
-            continue
-        for task in list(lost_volumes.users_of(tx.state, node, [name])):
-            if task.is_wanted:
-                tx.update(with_desired_state(task, TaskState.SHUTDOWN, tx.now))
-
-
-def follow_dumps(tx: Transaction, dumps: Sequence[str], target: Node) -> None:
-    """Give the anonymous volumes that are mounted below these dumps an empty start on `target`.
-
-    The dumps contain their data.
-    """
-    homes = homes_of(tx.state)
-    below = below_dumps(tx.state, dumps)
-    on_other_nodes = [name for name in below if name in homes and homes[name].node_id != target.id]
-    leave_behind(tx, on_other_nodes, target)
-    home = VolumeHome(node_id=target.id, node_name=target.shown_name, may_create=True)
-    for name in below:
-        set_home(tx, name, home)
 
 
 def _note_failure(tx: Transaction, name: str, text: str) -> None:

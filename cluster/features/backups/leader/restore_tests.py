@@ -9,7 +9,6 @@ A *group* is the volumes that are backed up at one moment, and a *set* is their 
 
 import asyncio
 import math
-from collections.abc import Iterator, Sequence
 from functools import partial
 from typing import Final, NamedTuple
 
@@ -19,10 +18,17 @@ from msgspec.structs import replace
 from cluster.dispatcher.node_requests import NodeRequests
 from cluster.errors import ClusterError, FailedPrecondition, Unavailable
 from cluster.features.backups import steps
-from cluster.features.backups.leader.runs import BackupRuns, watch_command
+from cluster.features.backups.leader.freezes import watch_command
+from cluster.features.backups.leader.runs import BackupRuns
 from cluster.features.backups.leader.turns import silent
 from cluster.features.backups.rules.groups import BackupGroup, BackupSet, backup_sets
 from cluster.features.backups.rules.health import backed_up_group, gap_in, max_age_ns
+from cluster.features.backups.rules.restore_test_orders import (
+    first_fitting,
+    judge_start,
+    order_for,
+    tested_slots,
+)
 from cluster.features.backups.rules.restore_tests import (
     due_restore_tests,
     note_restore_test,
@@ -31,32 +37,21 @@ from cluster.features.backups.rules.restore_tests import (
 )
 from cluster.features.volumes.leader.pipes import TRANSFER_TIMEOUT_S
 from cluster.features.volumes.leader.transfers import Report
-from cluster.features.volumes.paths import next_task
-from cluster.locality.host_names import naming_of
-from cluster.locality.places import suits
-from cluster.locality.storage import storage_map
-from cluster.model.anonymous_volumes import anonymous_mounts
-from cluster.model.hooks import has_project_files
-from cluster.model.ids import ConfigId, NewId, SecretId
+from cluster.model.ids import NewId
 from cluster.model.node import Node
 from cluster.model.restore_test import RestoreTestOrder, RestoreTestResult
-from cluster.model.service import Service, TaskSpec
+from cluster.model.service import Service
 from cluster.model.volume import RestoreTest
-from cluster.model.volume_mounts import volumes_of_slot
 from cluster.runtime.clock import Clock
 from cluster.runtime.computation import compute
 from cluster.runtime.log import log
 from cluster.runtime.task_group import TaskGroup, run_beside
-from cluster.store.state import ClusterState
 from cluster.store.transaction import ClusterStore
-from stack.engine_api.host_paths import normal_path
-from stack.engine_api.project_files import FEATURE as FILES
 
 LOOK_EVERY_S: Final = 5.0
 _REPORT_S: Final = 1.0  # nodes report a change of their backups within this time
 _PART_BYTES: Final = 64 * 1024  # an order is sent in parts, as its secrets and configs may be large
 _STAGES: Final = ("checksums", "started", "healthy")  # how far a test can get, in this order
-_NO_CHECK: Final = "it has no health check: it ran without failing, but may not have read its data"
 
 
 class _Subject(NamedTuple):
@@ -142,7 +137,7 @@ class RestoreTests:
         try:
             async with self._runs.turns.reads.turn(group.names, report):
                 damage = await self._verify(sets, report)
-            test = damage or await self._start(group, sets, report)
+            test = damage or await self.start_services(group, sets, report)
             test = replace(test, taken_at=test.taken_at or sets[0].taken_at)
             await self._store.update(partial(note_restore_test, backups=sets[0].backups, test=test))
         finally:
@@ -163,7 +158,7 @@ class RestoreTests:
                     errors.append(f"the backup of {backup.volume} on {there} is damaged: {files}")
         return RestoreTest(error="; ".join(errors)) if errors else None
 
-    async def _start(
+    async def start_services(
         self, group: BackupGroup, sets: list[BackupSet], report: Report
     ) -> RestoreTest:
         """Start each service of a group; the result is that of the one that got least far."""
@@ -177,7 +172,7 @@ class RestoreTests:
                 reached="checksums", note="no service was started: it has verify: false"
             )
         tests = []
-        for service, slot in _slots(self._store.view(), group):
+        for service, slot in tested_slots(self._store.view(), group):
             test = await self._start_slot(group, sets, service, slot, report)
             if test.error:
                 return test
@@ -189,25 +184,18 @@ class RestoreTests:
     ) -> RestoreTest:
         """Start one slot of a service on a clone of the newest backups whose node may run it."""
         name = service.spec.name
-        chosen = _first_fitting(sets, service.spec.task_template)
+        chosen = first_fitting(sets, service.spec.task_template)
         if chosen is None:  # other nodes must not get its secrets
             note = f"{name} was not started: it may run on no node that has a backup"
             return RestoreTest(reached="checksums", note=note)
         there = chosen.node.shown_name
         report(f"starting {name} on a clone of the backup on {there}")
-        order = _order(self._store.view(), group, chosen, service, slot, self._new_id())
+        order = order_for(self._store.view(), group, chosen, service, slot, self._new_id())
         watches = (
             watch_command(self._store, volume, command) for volume, command in order.restore.items()
         )
         result = await run_beside(self._ask(chosen.node, order, time_limit_s(chosen)), *watches)
-        if result.error or result.reached == "nothing":
-            return RestoreTest(error=f"{name} on a clone of the backup on {there}: {result.error}")
-        note = ""
-        if all(backup.is_empty for backup in chosen.backups):
-            note = "the backup is empty"
-        elif result.reached == "started":
-            note = f"{name}: {_NO_CHECK}"
-        return RestoreTest(reached=result.reached, note=note, taken_at=chosen.taken_at)
+        return judge_start(self._store.view(), service, chosen, result)
 
     async def _ask(self, node: Node, order: RestoreTestOrder, limit_s: float) -> RestoreTestResult:
         """Send a node the order for a test, and return its result."""
@@ -228,79 +216,3 @@ class RestoreTests:
 
 def _ids(sets: list[BackupSet]) -> set[tuple[str, str]]:
     return {(kept.node.id, backup.id) for kept in sets for backup in kept.backups}
-
-
-def _first_fitting(sets: Sequence[BackupSet], spec: TaskSpec) -> BackupSet | None:
-    """Return the first backups whose node may run a task with this spec."""
-    for backups in sets:
-        node = backups.node
-        lacks_files = has_project_files(spec) and not node.supports(FILES)
-        if node.accepts_tasks and suits(spec, node) and not lacks_files:
-            return backups
-    return None
-
-
-def _slots(state: ClusterState, group: BackupGroup) -> Iterator[tuple[Service, int]]:
-    """Yield a slot of a service for each volume of a group, none twice."""
-    seen = set()
-    for name, desired in group.members.items():
-        service = desired.service
-        slot = _slot_with(state, service, name)
-        if slot is None:
-            raise Unavailable(f"service {service.spec.name} has changed meanwhile")
-        if (service.id, slot) not in seen:
-            seen.add((service.id, slot))
-            yield service, slot
-
-
-def _slot_with(state: ClusterState, service: Service, name: str) -> int | None:
-    """Return the first slot of a service that mounts a volume."""
-    for slot in storage_map(state).slots_of(service):
-        if any(volume.name == name for volume in volumes_of_slot(service, slot)):
-            return slot
-    return None
-
-
-def _with_anonymous(service: Service, slot: int, spec: TaskSpec) -> TaskSpec:
-    """Return a spec that mounts a slot's anonymous volumes by name, so that they get clones."""
-    named = {normal_path(mount.target): mount for mount in anonymous_mounts(service, slot)}
-    others = (mount for mount in spec.container.mounts if normal_path(mount.target) not in named)
-    container = replace(spec.container, mounts=(*others, *named.values()))
-    return replace(spec, container_spec=container)
-
-
-def _order(
-    state: ClusterState,
-    group: BackupGroup,
-    chosen: BackupSet,
-    service: Service,
-    slot: int,
-    task_id: str,
-) -> RestoreTestOrder:
-    """Return all that a node needs to start a slot of a service on clones of `chosen`."""
-    container = service.spec.task_template.container
-    secrets = [state.secrets.get(SecretId(used.secret_id)) for used in container.secrets]
-    configs = [state.configs.get(ConfigId(used.config_id)) for used in container.configs]
-    if not all((*secrets, *configs)):
-        raise Unavailable(f"service {service.spec.name} has changed meanwhile")
-    mounted = {volume.name for volume in volumes_of_slot(service, slot)}
-    task = next_task(service, slot, task_id)
-    spec = _with_anonymous(service, slot, task.spec)
-    naming = naming_of(state, task)
-    return RestoreTestOrder(
-        task=replace(task, spec=spec, anonymous_targets=(), node_id=chosen.node.id, naming=naming),
-        generations={
-            backup.volume: backup.generation
-            for backup in chosen.backups
-            if backup.volume in mounted
-        },
-        taken_at=chosen.taken_at,
-        restore={
-            name: desired.policy.restore
-            for name, desired in group.members.items()
-            if name in mounted
-        },
-        secrets={secret.id: secret.spec for secret in secrets if secret},
-        configs={config.id: config.spec for config in configs if config},
-        auth=service.registry_auth,
-    )

@@ -1,12 +1,12 @@
 """Backs up volumes to other nodes, on schedule or at once; runs on the leader.
 
-A *group* is the volumes that are backed up at one moment. A backup run *freezes* them: it brings
-their *mirrors*, local snapshots beside the volumes, to that moment. A *lasting* mirror is kept from
-one run to the next. The run sends the mirrors to each target node, which receives them beside its
-earlier backups. When all have arrived and their checksums are those of the source, they become
-complete backups. Only then are older ones removed. So whatever dies, a node that had a backup of
-all volumes at one moment still has one. `rules.plans` and `rules.retention` decide, and
-`node.steps` is the nodes' side.
+A *group* is the volumes that tasks need on one node, and a run has the groups of a stack that share
+an interval (`rules.stack_runs`). `freezes` brings their *mirrors*, local snapshots beside the
+volumes, to one moment. The run sends the mirrors to each target node, which receives them beside
+its earlier backups. When those of a group have arrived with the right checksums, they become
+complete backups. Older ones are removed only at the end of the run. So whatever dies, a node that
+had a backup of all volumes at one moment still has one. `rules.plans` and `rules.retention` decide,
+and `node.steps` is the nodes' side.
 
 A *turn* is a place in one of the queues of `turns`, which limit how much work runs at a time.
 """
@@ -17,58 +17,58 @@ from collections import defaultdict
 from collections.abc import AsyncIterator, Awaitable, Callable, Mapping, Sequence
 from contextlib import AsyncExitStack, asynccontextmanager
 from functools import partial
-from typing import Final, NamedTuple
+from typing import Final
 
 from msgspec.structs import replace
 
 from cluster.dispatcher.node_requests import NodeRequests
 from cluster.errors import RUN_AGAIN, ClusterError, FailedPrecondition, NotFound, Unavailable
 from cluster.features.backups import steps
+from cluster.features.backups.leader.freezes import Failures, Freezer, Frozen
+from cluster.features.backups.leader.staging import examine_backup
 from cluster.features.backups.leader.turns import Turns, silent
 from cluster.features.backups.rules import plans, retention
 from cluster.features.backups.rules.groups import (
     BackupGroup,
     BackupSet,
     backups_with_id,
-    group_of,
     removable_backups,
+    volumes_in,
 )
-from cluster.features.backups.rules.health import INCOMPLETE, gap_in, with_data
-from cluster.features.backups.rules.pauses import Pause, long_pause
+from cluster.features.backups.rules.health import INCOMPLETE, gap_in
+from cluster.features.backups.rules.pauses import long_pause
+from cluster.features.backups.rules.restore_plan import OnNode
+from cluster.features.backups.rules.stack_runs import last_whole_run
 from cluster.features.volumes.leader.pipes import (
     NODE_TIMEOUT_S,
-    TRANSFER_TIMEOUT_S,
     pipe,
     silence_limit_s,
 )
 from cluster.features.volumes.leader.transfers import Report
 from cluster.features.volumes.rules import common_source
-from cluster.features.volumes.steps import Freeze, KeepMirror, Measure, Push, TransferStep
-from cluster.locality.homes import check_free, homes_of
+from cluster.features.volumes.steps import Measure, Push
 from cluster.model.audit import CLUSTER_ITSELF
 from cluster.model.ids import NewId, NodeId
 from cluster.model.node import Node
-from cluster.model.units import SECOND_NS, Timestamp
+from cluster.model.units import Timestamp
 from cluster.model.volume import (
-    BACKUPS_FEATURE,
     BLOCKS_FEATURE,
-    FrozenVolume,
+    STACK_BACKUPS_FEATURE,
     Measures,
     VolumeBackup,
 )
 from cluster.runtime.clock import Clock
 from cluster.runtime.computation import compute
 from cluster.runtime.log import log
-from cluster.runtime.task_group import TaskGroup, run_beside
+from cluster.runtime.task_group import TaskGroup
 from cluster.store.audit_log import record_volume
 from cluster.store.state import ClusterState
 from cluster.store.transaction import ClusterStore, Transaction
-from stack.engine_api.backup_policy import rate_of
+from stack.engine_api.backup_policy import ID_CHARACTERS, rate_of
 
 LOOK_EVERY_S: Final = 1.0
 _REPORT_POLL_S: Final = 0.1  # a user waits for the nodes' reports
 _BURST_S: Final = 0.1  # a transfer may catch up on so much time in which nothing was sent
-_MIRROR_INTERVALS: Final = 2  # a lasting mirror outlives a missed run
 
 SPARE_TARGETS: Final = 2
 """So many nodes may fail in a run, and the next ones are tried."""
@@ -85,26 +85,8 @@ Pin = Callable[[Sequence[str], Timestamp], Awaitable[None]]
 """Stores that the backups of these volumes at this moment must be kept."""
 
 
-class Frozen(NamedTuple):
-    """Volumes at one moment on their node; steps with the transfer ID `run_id` read them."""
-
-    source: Node
-    run_id: str
-    taken_at: Timestamp
-    records: Mapping[str, VolumeBackup]
-
-
-async def watch_command(store: ClusterStore, name: str, command: tuple[str, ...]) -> None:
-    """Raise `Unavailable` once `command` is no longer a volume's `dump` or `restore`.
-
-    It runs beside the command, so that deploying another one ends a command that hangs.
-    """
-    while True:
-        await asyncio.sleep(LOOK_EVERY_S)
-        group = group_of(store.view(), name)
-        policy = group.members[name].policy if group else None
-        if policy is None or command not in (policy.dump, policy.restore):
-            raise Unavailable(f"the commands of volume {name} have changed meanwhile", RUN_AGAIN)
+_Made = dict[NodeId, list[VolumeBackup]]
+"""The backups of a group that a run has made or renewed on each node."""
 
 
 class BackupRuns:
@@ -116,50 +98,70 @@ class BackupRuns:
         self._store = store
         self._requests = requests
         self._clock = clock
-        self._new_id = new_id
         self.turns = Turns(self._store)
         self._locks = defaultdict[str, asyncio.Lock](asyncio.Lock)  # by volume
         self._last: dict[tuple[str, ...], plans.LastRun] = {}  # by group
-        self._mirrored: dict[str, NodeId] = {}  # where volumes have a lasting mirror
-        self.pauses: dict[str, Pause] = {}  # the last one of each volume
+        self.freezer = Freezer(store, requests, clock, new_id)
+        self._examined: set[tuple[NodeId, str, str]] = set()  # damaged backups that runs have read
         self._rate_used_until_s = 0.0  # when the bytes sent so far are within the rate limit
         self.being_read: list[BackupSet] = []  # by a restore or its test, so they stay
 
     async def run(self) -> None:
         """Begin the backup runs that are due, until cancelled."""
         self._last.clear()  # of an earlier term
-        self.pauses.clear()
+        self.freezer.pauses.clear()
+        self._examined.clear()
         async with TaskGroup() as tasks:
             while True:
-                for group in await self._due_groups():
-                    tasks.create_task(self._run_due(group), name="backup run")
+                for due in await self._due_runs():
+                    tasks.create_task(self._run_due(due), name="backup run")
                 for name in await self._unused_mirrors():
-                    tasks.create_task(self._remove_mirror(name, self._mirrored.pop(name)))
+                    tasks.create_task(self._remove_mirror(name, self.freezer.mirrored.pop(name)))
                 await asyncio.sleep(LOOK_EVERY_S)
 
-    async def run_now(self, name: str, report: Report, pin: Pin | None = None) -> None:
-        """Back up a volume and the rest of its group, after any run of theirs that is under way.
+    async def run_now(self, names: Sequence[str], report: Report, pin: Pin | None = None) -> None:
+        """Back up the groups of volumes in one run, after any run of theirs that is under way.
 
-        `pin` is called once a node has the backups, before any other run could replace them.
+        The rest of their stack joins the run if it can, but its failure is no error. `pin` is
+        called for each named group once a node has its backups, before another run could replace
+        them.
 
         Raises:
             ClusterError: no run can begin, or it has failed.
         """
-        group = plans.group_to_back_up(self._store.view(), name, self._clock.now())
-        async with self.suspended(group.names, report), self.turns.runs.turn(group.names, report):
-            await self._until_reported(group)  # this run builds on the backups of the last one
-            present = plans.group_to_back_up(self._store.view(), name, self._clock.now())
-            if present.names != group.names:
+        asked = plans.groups_to_back_up(self._store.view(), names, self._clock.now())
+        volumes = volumes_in(asked)
+
+        async def pin_asked(group: Sequence[str], moment: Timestamp) -> None:
+            if pin is not None and group[0] in volumes:
+                await pin(group, moment)
+
+        async with self.suspended(volumes, report), self.turns.runs.turn(volumes, report):
+            await self._until_reported(asked)  # this run builds on the backups of the last one
+            asked = plans.groups_to_back_up(self._store.view(), names, self._clock.now())
+            if volumes_in(asked) != volumes:
                 raise Unavailable("the volumes of the service have changed meanwhile", RUN_AGAIN)
-            if error := await self._run_and_record(present, report, plans.requested_targets, pin):
-                raise FailedPrecondition(f"the backup of volume {name} failed: {error}")
-            await self._until_reported(present)  # the user's next command must see them
-        if pause := long_pause(self._store.view(), present, self.pauses):
+            async with self._with_peers(asked) as groups:
+                errors = await self._run_and_record(
+                    groups, report, plans.requested_targets, pin_asked
+                )
+                for group in asked:
+                    if error := errors[group.names]:
+                        name = next(name for name in names if name in group.members)
+                        raise FailedPrecondition(f"the backup of volume {name} failed: {error}")
+                # The user's next command must see them.
+                await self._until_reported([one for one in groups if not errors[one.names]])
+        for group in asked:
+            self._warn(group, report)
+
+    def _warn(self, group: BackupGroup, report: Report) -> None:
+        state = self._store.view()
+        if pause := long_pause(state, group, self.freezer.pauses):
             report(f"warning: {pause.text}: {pause.remedy}")
-        for volume in present.names:
-            if gap := gap_in(self._store.view(), volume):
+        for volume in group.names:
+            if gap := gap_in(state, volume):
                 report(f"warning: volume {volume} {INCOMPLETE}: {gap}")
-            if warning := retention.shrink_warning(self._store.view(), present, volume):
+            if warning := retention.shrink_warning(state, group, volume):
                 report(f"warning: volume {volume} {warning.problem}: {warning.remedy}")
 
     async def add_backup(self, name: str, report: Report) -> str:
@@ -173,11 +175,15 @@ class BackupRuns:
         """
         group = plans.group_to_back_up(self._store.view(), name, self._clock.now())
         turn = self.turns.transfers.turn(group.names, report)
-        await self._until_reported(group)
+        await self._until_reported([group])
+        failures = Failures()
         async with (
             AsyncExitStack() as held,
-            self.frozen(group, partial(held.enter_async_context, turn)) as frozen,
+            self.freezer.frozen([group], failures, partial(held.enter_async_context, turn)) as run,
         ):
+            if failures:
+                raise failures[group.names]
+            [frozen] = run
             nodes = plans.requested_targets(self._store.view(), group, frozen.source)
             errors = []
             for node in nodes[: 1 + SPARE_TARGETS]:
@@ -201,97 +207,6 @@ class BackupRuns:
             for name in sorted(names):  # so two never wait for each other
                 await held.enter_async_context(self._locks[name])
             yield
-
-    @asynccontextmanager
-    async def frozen(
-        self,
-        group: BackupGroup,
-        take_turn: Callable[[], Awaitable[None]],
-        *,
-        is_shared: bool = True,
-    ) -> AsyncIterator[Frozen]:
-        """Keep the volumes of a group at one moment, or their dumps, until the context ends.
-
-        `take_turn` is awaited after the dumps, which may never end, and before any file is read.
-        With `is_shared`, the volumes' lasting mirrors are used. They are quickly brought up to
-        date, but other work has to wait for them.
-
-        Raises:
-            ClusterError: the volumes cannot be frozen, or their data must not replace a backup.
-        """
-        if not group.dumps:
-            await take_turn()
-        state = self._store.view()
-        source = _source_of(state, group, self._clock.now())
-        tasks = {name: plans.dumping_task(state, group, name, source) for name in group.dumps}
-        run_id = self._new_id()
-        async with AsyncExitStack() as mirrors:
-            taken_at = plans.next_moment(state, group, self._clock.now())
-            for name, task_id in tasks.items():
-                mirror = KeepMirror(volume=name, transfer_id=run_id)
-                await mirrors.enter_async_context(self._requests.begun(source, mirror))
-                await self._dump(source, run_id, name, task_id, group.members[name].policy.dump)
-            if group.dumps:
-                await take_turn()
-            await self._freeze_files(group, source, run_id, mirrors, is_shared=is_shared)
-            records = {}
-            for name in group.names:
-                allows_blocks = name not in group.dumps and plans.managers_know_blocks(state)
-                found = await self._describe(source, name, run_id, allows_blocks=allows_blocks)
-                record = VolumeBackup(
-                    volume=name,
-                    id=run_id,
-                    taken_at=taken_at,
-                    same_since=taken_at,
-                    source=source.shown_name,
-                    labels=next(v.labels for v in source.volumes or () if v.name == name),
-                    is_dump=name in group.dumps,
-                )
-                home = homes_of(state)[name]
-                accept = partial(plans.accept, before=home, frozen=found, backup=record)
-                records[name] = await self._store.update(accept)
-            yield Frozen(source, run_id, taken_at, records)
-
-    async def _describe(
-        self, source: Node, name: str, run_id: str, *, allows_blocks: bool
-    ) -> FrozenVolume:
-        step = steps.Describe(volume=name, transfer_id=run_id, allows_blocks=allows_blocks)
-        return await self._requests.ask(source, step, FrozenVolume, timeout_s=TRANSFER_TIMEOUT_S)
-
-    async def _dump(
-        self, source: Node, run_id: str, name: str, task_id: str, command: tuple[str, ...]
-    ) -> None:
-        """Have a task write the dump of a volume; give up if the volume gets another command."""
-        step = steps.Dump(volume=name, transfer_id=run_id, task_id=task_id, command=command)
-        dumping = self._requests.ask(source, step, int, timeout_s=TRANSFER_TIMEOUT_S)
-        await run_beside(dumping, watch_command(self._store, name, command))
-
-    async def _freeze_files(
-        self,
-        group: BackupGroup,
-        source: Node,
-        run_id: str,
-        mirrors: AsyncExitStack,
-        *,
-        is_shared: bool,
-    ) -> None:
-        """Freeze the volumes that are not dumped, in mirrors that last as long as `mirrors`."""
-        names = tuple(name for name in group.names if name not in group.dumps)
-        if not names:
-            return
-        for name in names:
-            mirror: TransferStep
-            if is_shared:
-                self._mirrored[name] = source.id
-                keep_s = _MIRROR_INTERVALS * group.every_ns / SECOND_NS + NODE_TIMEOUT_S
-                mirror = steps.LendMirror(volume=name, transfer_id=run_id, keep_s=keep_s)
-            else:
-                mirror = KeepMirror(volume=name, transfer_id=run_id)
-            await mirrors.enter_async_context(self._requests.begun(source, mirror))
-        pause_s = max(group.members[name].policy.max_pause_s for name in names)
-        freeze = Freeze(volumes=names, transfer_id=run_id, pause_s=pause_s)
-        paused_s = await self._requests.ask(source, freeze, float, timeout_s=TRANSFER_TIMEOUT_S)
-        self.pauses.update(dict.fromkeys(names, Pause(source.id, paused_s)))
 
     async def remove(self, name: str, *, only_left: bool, backup_id: str = "") -> list[Node]:
         """Remove a volume's backups, one of them, or those that no run renews; return their nodes.
@@ -318,115 +233,185 @@ class BackupRuns:
             await self._drop(node, backup)
         return list({node.id: node for node, _ in found}.values())
 
-    async def _due_groups(self) -> list[BackupGroup]:
-        """Return the groups whose run is to begin, unless one has begun during the computation."""
+    async def _due_runs(self) -> list[list[BackupGroup]]:
+        """Return the runs that are to begin, unless one has begun during the computation."""
         state = self._store.view()
         now = self._clock.now()
         now_s = self._clock.monotonic_s()
         last_runs = dict(self._last)
         busy = self._busy_volumes()
-        due = await compute(lambda: list(plans.due_groups(state, last_runs, busy, now, now_s)))
+        due = await compute(lambda: plans.due_runs(state, last_runs, busy, now, now_s))
         busy_by_now = self._busy_volumes()
-        return [group for group in due if busy_by_now.isdisjoint(group.names)]
+        return [groups for groups in due if busy_by_now.isdisjoint(volumes_in(groups))]
 
     def _busy_volumes(self) -> set[str]:
         return {name for name, lock in self._locks.items() if lock.locked()}
 
     async def _unused_mirrors(self) -> list[str]:
         """Return the volumes whose lasting mirror is to be removed."""
-        mirrored = dict(self._mirrored)
+        mirrored = dict(self.freezer.mirrored)
         if not mirrored:
             return []
         unused = await compute(partial(plans.unused_mirrors, self._store.view(), mirrored))
-        return [name for name in unused if self._mirrored.get(name) == mirrored[name]]
+        return [name for name in unused if self.freezer.mirrored.get(name) == mirrored[name]]
 
-    async def _run_due(self, group: BackupGroup) -> None:
-        async with self.suspended(group.names, silent), self.turns.runs.turn(group.names):
-            state = self._store.view()  # a deployment may have changed the group while it waited
-            present = group_of(state, group.names[0])
-            if present is None or not present.backups:
-                return
-            present = with_data(state, present)
-            if present.names == group.names:
-                await self._run_and_record(present, silent, plans.targets)
+    async def _run_due(self, due: Sequence[BackupGroup]) -> None:
+        names = volumes_in(due)
+        async with self.suspended(names, silent), self.turns.runs.turn(names):
+            await self._until_reported(
+                [one for one in due if plans.is_sound(self._store.view(), one)]
+            )
+            # A deployment may have changed the groups while they waited.
+            if groups := plans.still_wanted(self._store.view(), due):
+                await self._run_and_record(groups, silent, plans.targets)
 
-    async def _until_reported(self, group: BackupGroup) -> None:
-        last = self._last.get(group.names)
-        while plans.is_settling(self._store.view(), group, last, self._clock.monotonic_s()):  # noqa: ASYNC110
-            await asyncio.sleep(_REPORT_POLL_S)
+    @asynccontextmanager
+    async def _with_peers(self, asked: Sequence[BackupGroup]) -> AsyncIterator[list[BackupGroup]]:
+        """Add to groups the others of their run that no other work has, and keep such work out."""
+        peers = plans.joining(self._store.view(), asked, self._busy_volumes())
+        async with self.suspended(volumes_in(peers), silent):
+            await self._until_reported(peers)
+            yield [*asked, *peers]
+
+    async def _until_reported(self, groups: Sequence[BackupGroup]) -> None:
+        for group in groups:
+            last = self._last.get(group.names)
+            while plans.is_settling(self._store.view(), group, last, self._clock.monotonic_s()):  # noqa: ASYNC110
+                await asyncio.sleep(_REPORT_POLL_S)
 
     async def _run_and_record(
-        self, group: BackupGroup, report: Report, targets: Targets, pin: Pin | None = None
-    ) -> str:
+        self,
+        groups: Sequence[BackupGroup],
+        report: Report,
+        targets: Targets,
+        pin: Pin | None = None,
+    ) -> dict[tuple[str, ...], str]:
         state = self._store.view()
-        began_at = plans.next_moment(state, group, self._clock.now())
-        lacks_nodes = not plans.has_targets(state, group)
-        error = await self._back_up(group, report, targets, pin)
-        noted = error
-        if lacks_nodes and not error:  # a backup on the volumes' own node does not end that lack
-            noted = plans.lack_of_nodes(state, group, 0)
-        with contextlib.suppress(Unavailable, FailedPrecondition):  # the next run tries again
-            await self._store.update(lambda tx: plans.note_error(tx, group, noted))
-        before = self._last.get(group.names)
-        self._last[group.names] = plans.ended_run(
-            group, before, error, began_at, self._clock.monotonic_s(), lacked_nodes=lacks_nodes
-        )
-        return error
+        began_at = max(plans.next_moment(state, group, self._clock.now()) for group in groups)
+        errors = await self._back_up(groups, report, targets, pin)
+        ended_s = self._clock.monotonic_s()
+        for group in groups:
+            lacks_nodes = not plans.has_targets(state, group)
+            error = errors[group.names]
+            noted = error
+            if (
+                lacks_nodes and not error
+            ):  # a backup on the volumes' own node does not end that lack
+                noted = plans.lack_of_nodes(state, group, 0)
+            with contextlib.suppress(Unavailable, FailedPrecondition):  # the next run tries again
+                await self._store.update(partial(plans.note_error, group=group, error=noted))
+            before = self._last.get(group.names)
+            self._last[group.names] = plans.ended_run(
+                group, before, error, began_at, ended_s, lacked_nodes=lacks_nodes
+            )
+        return errors
 
     async def _back_up(
         self,
-        group: BackupGroup,
+        groups: Sequence[BackupGroup],
         report: Report,
         targets: Targets = plans.targets,
         pin: Pin | None = None,
-    ) -> str:
-        """Renew the backups of a group; return what has gone wrong."""
-        errors: list[ClusterError] = []
-        kept: dict[NodeId, list[VolumeBackup]] = {}
-        held = AsyncExitStack()  # keeps the turn for transfers once `frozen` has taken it
-        turn = self.turns.transfers.turn(group.names, report)
-        try:
-            state = self._store.view()
-            source = common_source(state, group.names, self._clock.now())
-            if not targets(state, group, source):
-                return plans.lack_of_nodes(state, group, 0)
-            async with self.frozen(group, partial(held.enter_async_context, turn)) as frozen:
-                nodes = targets(self._store.view(), group, frozen.source)
-                if not nodes:
-                    return plans.lack_of_nodes(self._store.view(), group, 0)
-                for node in nodes[: group.backups + SPARE_TARGETS]:
-                    if len(kept) >= group.backups:
-                        break
-                    try:
-                        kept[node.id] = await self._deliver_making_room(group, frozen, node, report)
-                        report(plans.delivery_text(group, frozen.source, node))
-                    except ClusterError as error:
-                        log.warning("a node got no backup", node=node.shown_name, error=str(error))
-                        errors.append(error)
-            if pin is not None and kept:
-                await pin(group.names, frozen.taken_at)
-            # Remove nothing if a volume was moved meanwhile, perhaps to a node with its backup.
-            for name, record in frozen.records.items():
-                plans.check_home(self._store.view(), name, frozen.source.id, record.generation)
-            if len(kept) >= group.backups:
-                errors.clear()  # spare nodes have stood in for those that failed
-            await self._drop_surplus(group, kept, frozen.taken_at)
-            await self._free_full_disks(group, report)
-        except ClusterError as error:
-            errors.append(error)
-        finally:
-            await held.aclose()
-        if text := plans.error_text(errors):
-            log.warning("a backup run failed", volumes=",".join(group.names), error=text)
-        return text
+    ) -> dict[tuple[str, ...], str]:
+        """Renew the backups of groups; return what has gone wrong with each, "" if nothing has."""
+        failures = Failures()
+        for group in groups:
+            with failures.of(group):
+                state = self._store.view()
+                if not targets(state, group, common_source(state, group.names, self._clock.now())):
+                    raise FailedPrecondition(plans.lack_of_nodes(state, group, 0))
+        if possible := failures.spared(groups):
+            turn = self.turns.transfers.turn(volumes_in(possible), report)
+            async with AsyncExitStack() as held:  # keeps the turn once the freezer has taken it
+                take_turn = partial(held.enter_async_context, turn)
+                async with self.freezer.frozen(possible, failures, take_turn) as run:
+                    made = await self._deliver_run(run, failures, report, targets)
+                for frozen in run:
+                    with failures.of(frozen.group):
+                        await self._conclude(frozen, made, report, pin)
+            for group in failures.spared(possible):
+                await self._repair(group, made[group.names], report)
+            for names, error in failures.items():
+                log.warning("a backup run failed", volumes=",".join(names), error=error.text)
+        errors = {names: plans.error_text([error]) for names, error in failures.items()}
+        return {group.names: errors.get(group.names, "") for group in groups}
 
-    async def _drop_surplus(
-        self, group: BackupGroup, made: Mapping[NodeId, Sequence[VolumeBackup]], taken_at: Timestamp
+    async def _deliver_run(
+        self, run: Sequence[Frozen], failures: Failures, report: Report, targets: Targets
+    ) -> dict[tuple[str, ...], _Made]:
+        """Send frozen groups to their targets; those of one node stay together if they may."""
+        made: dict[tuple[str, ...], _Made] = {}
+        state = self._store.view()
+        possible = {one.group.names: targets(state, one.group, one.source) for one in run}
+        for frozen in run:
+            group = frozen.group
+            together = [one.group.names for one in run if one.source.id == frozen.source.id]
+            taken = [node_id for names in together for node_id in made.get(names, ())]
+            own = targets(self._store.view(), group, frozen.source)
+            nodes = plans.common_first(own, [possible[names] for names in together], taken)
+            made[group.names] = {}
+            with failures.of(group):
+                await self._deliver_group(frozen, nodes, made[group.names], report)
+        return made
+
+    async def _deliver_group(
+        self, frozen: Frozen, nodes: Sequence[Node], made: _Made, report: Report
     ) -> None:
-        """Remove the earlier backups that are not needed beside those of the run at `taken_at`."""
-        for node, backup in retention.surplus(self._store.view(), group, made):
-            if backup.taken_at < taken_at and not self._is_being_read(node, backup):
+        """Add to `made` the backups on the first nodes that take them, or raise."""
+        group = frozen.group
+        if not nodes:
+            raise FailedPrecondition(plans.lack_of_nodes(self._store.view(), group, 0))
+        errors = []
+        for node in nodes[: group.backups + SPARE_TARGETS]:
+            try:
+                made[node.id] = await self._deliver_making_room(group, frozen, node, report)
+                report(plans.delivery_text(group, frozen.source, node))
+            except ClusterError as error:
+                log.warning("a node got no backup", node=node.shown_name, error=str(error))
+                errors.append(error)
+            if len(made) >= group.backups:
+                return  # spare nodes have stood in for those that failed
+        if errors:
+            raise FailedPrecondition(plans.error_text(errors))
+
+    async def _conclude(
+        self, frozen: Frozen, made: Mapping[tuple[str, ...], _Made], report: Report, pin: Pin | None
+    ) -> None:
+        """Pin the new backups of a group, and remove the earlier ones that are not needed."""
+        group = frozen.group
+        if pin is not None and made[group.names]:
+            await pin(group.names, frozen.taken_at)
+        state = self._store.view()
+        # Remove nothing if a volume was moved meanwhile, perhaps to a node with its backup.
+        for name, record in frozen.records.items():
+            plans.check_home(state, name, frozen.source.id, record.generation)
+        whole_run = last_whole_run(state, group, {names for names in made if made[names]})
+        for node, backup in retention.surplus(state, group, made[group.names]):
+            is_in_use = self._is_being_read(node, backup) or (whole_run and backup.shows(whole_run))
+            if backup.taken_at < frozen.taken_at and not is_in_use:
                 await self._drop(node, backup)
+        await self._free_full_disks(group, report)
+
+    async def _repair(self, group: BackupGroup, made: _Made, report: Report) -> None:
+        """Have nodes repair their damaged backups from a new one; each is tried once in a term."""
+        for node in filter(None, map(self._store.view().node, made)):
+            damaged = (
+                one for one in node.backups if one.is_damaged and one.volume in group.members
+            )
+            for backup in damaged if node.supports(STACK_BACKUPS_FEATURE) else ():
+                key = (node.id, backup.volume, backup.id)
+                if key in self._examined:
+                    continue
+                subject = (
+                    f"backup {backup.id[:ID_CHARACTERS]} of {backup.volume} on {node.shown_name}"
+                )
+                with contextlib.suppress(ClusterError):  # the run itself has not failed
+                    damage = await examine_backup(self._requests, OnNode(node, backup))
+                    if damage.count:
+                        self._examined.add(key)
+                        report(f"warning: {subject} stays damaged: {damage.summary}")
+                    else:
+                        report(f"repaired {subject}")
 
     async def _deliver_making_room(
         self, group: BackupGroup, frozen: Frozen, node: Node, report: Report
@@ -538,7 +523,7 @@ class BackupRuns:
             has_plain_files = basis is not None and not basis.is_blockwise
             if not has_plain_files or await self._room_on(node) >= record.size_bytes:
                 return record
-        plain = await self._describe(source, record.volume, record.id, allows_blocks=False)
+        plain = await self.freezer.describe(source, record.volume, record.id, allows_blocks=False)
         return replace(record, digest=plain.digest)
 
     async def _send(
@@ -597,22 +582,6 @@ class BackupRuns:
                 step = steps.RemoveMirror(volume=name)
                 async with self.turns.transfers.turn((name,)):
                     await self._requests.carry_out(node, step, timeout_s=NODE_TIMEOUT_S)
-
-
-def _source_of(state: ClusterState, group: BackupGroup, now: Timestamp) -> Node:
-    """Return the node that has the volumes of a group.
-
-    Raises:
-        ClusterError: they cannot be frozen there now.
-    """
-    source = common_source(state, group.names, now)
-    if not source.supports(BACKUPS_FEATURE):
-        raise FailedPrecondition(f"node {source.shown_name} makes no backups: upgrade it")
-    for name in group.names:
-        check_free(state, name)
-        if name not in homes_of(state):
-            raise Unavailable(f"no task has used volume {name} yet")
-    return source
 
 
 def _record_full_disk(name: str, node: Node, tx: Transaction) -> None:

@@ -14,6 +14,7 @@ from dataclasses import dataclass, field
 from typing import Final, NamedTuple
 
 from cluster.features.backups.rules.groups import group_of, owner_of
+from cluster.features.backups.rules.stack_runs import peers_of
 from cluster.features.volumes.leader.transfers import Report
 from cluster.store.transaction import ClusterStore
 from stack.engine_api.wording import counted
@@ -74,7 +75,8 @@ class Turns:
             rate = "" if is_offsite else ", or `stack backup rate`"
             return f"{wait}: raise x-stack.every of those volumes{rate}"
         group = group_of(self._store.view(), name)
-        dumps = group.dumps if group else ()
+        peers = [group, *peers_of(self._store.view(), group)] if group else []
+        dumps = [dump for peer in peers for dump in peer.dumps if runs.has_turn(dump)]
         if dumps and runs.has_turn(name) and not transfers.has_turn(name):
             return f"the dump of {', '.join(dumps)} still runs: if it hangs, deploy another command"
         return ""

@@ -24,7 +24,7 @@ from collections import Counter, defaultdict
 from collections.abc import Collection, Iterator
 from itertools import chain, count, islice
 from pathlib import Path
-from typing import Final, NamedTuple
+from typing import Final, NamedTuple, Self
 
 from cluster.engine.directory_trees import remove_tree
 from cluster.features.backups.node import segments
@@ -82,6 +82,42 @@ class Segment:
         with self._read_ahead() as file:
             data = segments.read_blocks(file, [index.slots[position] for position in positions])
         return Blocks(positions, data)
+
+    def read_or_zeros(self) -> Blocks:
+        """Return the blocks as they are, and none if the segment cannot be read."""
+        try:
+            return self.read()
+        except OSError:
+            return Blocks([], b"")
+
+    def repair(self, donor: Self) -> None:
+        """Take what is damaged from another backup's version of the segment, if that has it.
+
+        A crash leaves the segment no worse: only blocks with a wrong digest are written.
+        """
+        try:
+            index = _read_index(self.index_path)
+            bad = segments.differing(index.digests, segments.with_blocks(ZERO_DIGESTS, self.read()))
+        except OSError:
+            if donor.digest == self.digest and donor.check():
+                self._replace_by(donor)
+            return
+        given = donor.read()
+        unlike = segments.differing(index.digests, segments.with_blocks(ZERO_DIGESTS, given))
+        wanted = set(bad).difference(unlike)
+        with _locked(self.blocks_path) as file:
+            for at, position in enumerate(given.positions):
+                if position in wanted:
+                    block = given.data[at * BLOCK_BYTES : (at + 1) * BLOCK_BYTES]
+                    segments.write_blocks(file, [index.slots[position]], block)
+            os.fsync(file)
+
+    def _replace_by(self, same: Self) -> None:
+        with _locked(same.blocks_path):  # so that none of its slots is freed meanwhile
+            self.index_path.unlink(missing_ok=True)
+            self.blocks_path.unlink(missing_ok=True)
+            self.blocks_path.hardlink_to(same.blocks_path)
+            self.index_path.hardlink_to(same.index_path)
 
     def copy_to(self, target: int, number: int) -> None:
         """Make this the segment `number` of a file; on one XFS or btrfs they share the blocks."""

@@ -160,12 +160,12 @@ async def receive_changes(incoming: Path, basis: StoredBackup | None, other: Mes
 
 
 async def send_whole(backup: StoredBackup, other: Messages) -> None:
-    """Send the large files of a backup to `receive_whole`."""
-    files = await in_thread(backup.large_files)
+    """Send the large files of a backup to `receive_whole`, whose caller finds any damage."""
+    files = await in_thread(backup.readable_large_files)
     await _send_descriptions(files, other)
     for file in files:
         for digest in file.segments.values():
-            await other.send(await in_thread(backup.segment(digest).read))
+            await other.send(await in_thread(backup.segment(digest).read_or_zeros))
 
 
 async def receive_whole(root: Path, other: Messages) -> None:

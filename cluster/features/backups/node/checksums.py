@@ -74,13 +74,7 @@ def list_files(
                 content = large(name, path, status)
                 large_sizes[status.st_ino] = status.st_blocks * _BLOCK_BYTES
             elif is_file:
-                changed_ns = status.st_ctime_ns if is_written else 0
-                key = b"%x %x %x %x" % (
-                    status.st_ino,
-                    status.st_size,
-                    status.st_mtime_ns,
-                    changed_ns,
-                )
+                key = _key(status, is_written=is_written)
                 if key not in sums:  # further hard links are neither read nor counted
                     sums[key] = known.get(key) or _content(path)
                     size_bytes += status.st_blocks * _BLOCK_BYTES
@@ -112,10 +106,33 @@ def read_listing(path: Path) -> Listing:
 
 def damaged_files(root: Path, checksums: Path, large: Large | None = None) -> list[str]:
     """Read all files below `root`, and return those that differ from the list, or are missing."""
-    expected = read_listing(checksums).files
-    found = list_files(root, {}, large=large).files
-    names = sorted(name for name in {*expected, *found} if expected.get(name) != found.get(name))
-    return [name.removeprefix(b"./").decode(errors="replace") for name in names]
+    names = differing_names(read_listing(checksums), list_files(root, {}, large=large))
+    return list(map(shown_file_name, names))
+
+
+def differing_names(expected: Listing, found: Listing) -> list[bytes]:
+    """Return the names that only one of two lists has, or that have different checksums."""
+    names = {*expected.files, *found.files}
+    return sorted(name for name in names if expected.files.get(name) != found.files.get(name))
+
+
+def shown_file_name(name: bytes) -> str:
+    """Return a name of a list for users."""
+    return name.removeprefix(b"./").decode(errors="replace")
+
+
+def has_listed_content(path: Path, listing: Listing) -> bool:
+    """Read a small file of a backup, and return whether it is as it was when it was listed."""
+    status = path.lstat()
+    known = listing.known.get(_key(status, is_written=False))
+    return (
+        stat.S_ISREG(status.st_mode) and known is not None and known == _content(os.fsencode(path))
+    )
+
+
+def _key(status: os.stat_result, *, is_written: bool) -> bytes:
+    changed_ns = status.st_ctime_ns if is_written else 0
+    return b"%x %x %x %x" % (status.st_ino, status.st_size, status.st_mtime_ns, changed_ns)
 
 
 def _content(path: bytes) -> bytes:

@@ -4,7 +4,7 @@
                                           /copy.json   a `VolumeBackup`
 
 A backup is received under a name that begins with a dot and gets its ID by a rename, and one that
-is removed is renamed first: a directory without a dot is complete. Its data is never written
+is removed is renamed first: a directory without a dot is complete. Only `repairs` writes its data
 again. Files and blocks that have not changed are shared with the previous backup, and take no room.
 """
 
@@ -66,6 +66,10 @@ class BackupDirectories:
             raise InvalidArgument(f"{volume!r} and {backup_id!r} do not name a backup")
         return await self.top() / volume / backup_id
 
+    async def incoming(self, volume: str, transfer_id: str) -> Path:
+        """Return the directory of a backup that is not complete yet, or is only fetched."""
+        return (await self.directory(volume, transfer_id)).with_name(f".new-{transfer_id}")
+
     async def list(self, volume: str = "*") -> tuple[VolumeBackup, ...]:
         """Return the complete backups, of each volume the oldest first."""
         return await in_thread(_records, await self.top(), volume)
@@ -90,12 +94,18 @@ class BackupDirectories:
         await in_thread(_write, await self.directory(backup.volume, backup.id), backup)
         self.on_change()
 
-    async def mark_shared_damage(self, volume: str) -> None:
-        """Mark the backups that share damaged blocks with another one; none may be `held`."""
+    async def mark_shared_damage(
+        self, volume: str, has_bad_file: Callable[[StoredBackup], bool] = lambda _: False
+    ) -> None:
+        """Mark the backups that share damage with another one; none may be `held`."""
+
+        def is_affected(stored: StoredBackup) -> bool:
+            return has_bad_file(stored) or stored.shares_damage()
+
         for backup in await self.list(volume):
             with suppress(NotFound, OSError):  # its own restore test or restore finds the damage
                 async with self.held(volume, backup.id) as (record, stored):
-                    if not record.is_damaged and await in_thread(stored.shares_damage):
+                    if not record.is_damaged and await in_thread(is_affected, stored):
                         await self.write(replace(record, is_damaged=True))
 
     async def publish(self, incoming: Path, backup: VolumeBackup) -> None:

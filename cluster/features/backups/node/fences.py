@@ -21,12 +21,14 @@ from typing import Final, NamedTuple
 
 from cluster.errors import ClusterError, Unavailable
 from cluster.features.backups.rules.lease_limits import limits_of
+from cluster.locality.policies import policies_of
 from cluster.model.ids import TaskId
 from cluster.model.observed_container import ObservedContainer
 from cluster.model.task import Task
 from cluster.model.volume_recovery import LEASE_VOLUMES, Lease
 from cluster.runtime.log import log
 from cluster.runtime.task_group import run_beside
+from stack.engine_api.backup_policy import defaults_in
 
 LOOK_S: Final = 1.0
 RENEW_S: Final = 2.0
@@ -82,8 +84,10 @@ class VolumeFences:
         """Track a container's state: renew its lease while it runs, and end the lease with it.
 
         A running container that has no lease gets one, as an earlier release may have started it.
+        The first container of a slot gets its lease here too if it has only anonymous volumes: no
+        task names them before the node has reported their data.
         """
-        if container is None or not limits_of(task):
+        if container is None or not _limit_s(task) or not (container.has_volume or limits_of(task)):
             return
         if container.phase in {"ended", "removed"}:
             self.end(task.id)
@@ -97,7 +101,7 @@ class VolumeFences:
         """Return the reason if the guard has killed a task's container, else ""."""
         if not (self._directory / f"{task.id}~killed").exists():
             return ""
-        limit_s = min(limits_of(task).values(), default=0)
+        limit_s = _limit_s(task)
         return f"its node has stopped it after {limit_s}s without a manager (failover_after)"
 
     def end(self, task_id: TaskId) -> None:
@@ -114,8 +118,7 @@ class VolumeFences:
                 path.unlink(missing_ok=True)
 
     def _add(self, task: Task, container_id: str) -> _Fenced:
-        limits = limits_of(task)
-        self._fenced[task.id] = _Fenced(container_id, frozenset(limits), min(limits.values()))
+        self._fenced[task.id] = _Fenced(container_id, frozenset(limits_of(task)), _limit_s(task))
         self._has_any.set()
         return self._fenced[task.id]
 
@@ -168,6 +171,13 @@ class VolumeFences:
                 timeout=GUARD_START_S,
                 check=True,
             )
+
+
+def _limit_s(task: Task) -> int:
+    """Return for how long a task with volumes may run without a manager; 0 for ever."""
+    if any(policy.is_wanted for _, policy in policies_of(task)):
+        return min(limits_of(task).values(), default=0)
+    return defaults_in(task.service_labels).failover_after_s
 
 
 def _since_boot_s() -> float:

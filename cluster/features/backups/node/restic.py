@@ -195,10 +195,14 @@ class Restic:
         await self.unlock()
         await self._run("forget", "--quiet", "--prune", "--", *(one.id for one in snapshots))
 
-    async def fetch(self, snapshot: OffsiteSnapshot, directory: Path) -> None:
-        """Fill an empty directory with that of a snapshot, and write it to the disk."""
+    async def fetch(
+        self, snapshot: OffsiteSnapshot, directory: Path, *, is_test: bool = False
+    ) -> None:
+        """Fill an empty directory with that of a snapshot; a test takes nothing from the cache."""
         await self.open()
         options = ["--quiet", "--no-lock", "--target=/", f"--include={DIRECTORY}"]
+        if is_test:
+            options.append("--no-cache")
         if b"--sparse" in await self._run("restore", "--help"):  # since restic 0.15
             options.append("--sparse")
         await self._run(

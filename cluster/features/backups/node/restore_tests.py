@@ -26,14 +26,17 @@ from cluster.executor.observed_container import without_secrets
 from cluster.executor.payloads.template_context import TemplateContext
 from cluster.features.backups.node.directories import BackupDirectories, Held
 from cluster.features.backups.node.dumps import read_dump
-from cluster.features.backups.node.stored_backup import StoredBackup
+from cluster.features.backups.node.repairs import examine
+from cluster.features.backups.node.restic import Restic
+from cluster.features.backups.node.stored_backup import FILES, StoredBackup
 from cluster.features.backups.steps import RunRestoreTest, VerifyChecksums
 from cluster.features.volumes.node.files import empty_directory, in_thread
-from cluster.features.volumes.node.handlers import plain, streaming
+from cluster.features.volumes.node.handlers import plain, streaming, watch_room
 from cluster.model.container import Driver, Mount, VolumeOptions
 from cluster.model.hooks import extensions_of
 from cluster.model.host_names import compose_name, data_mounts
 from cluster.model.ids import ConfigId, SecretId, ServiceId, TaskId
+from cluster.model.offsite import OffsiteSnapshot
 from cluster.model.registry_login import RegistryAuth
 from cluster.model.restore_test import (
     CLONE_LABEL,
@@ -48,15 +51,26 @@ from cluster.model.task import Task
 from cluster.model.units import Timestamp
 from cluster.model.volume import DUMP_FILE, PENDING_DUMP, VolumeBackup
 from cluster.model.volume_mounts import mounts_of
+from cluster.runtime.task_group import run_beside
 from stack.engine_api.anonymous_volumes import KEEPS_LABEL
 from stack.engine_api.extensions import ContainerExtensions
-from stack.engine_api.wording import name_some
 
 STEADY_S: Final = 10.0
 """A container without a health check must not fail for so long."""
 
 _POLL_S: Final = 0.2
-_NAMED_FILES: Final = 3  # in an error; the other damaged ones are counted
+
+
+class _Unready(FailedPrecondition):
+    """The container of a test has started on files, and was unhealthy or has exited."""
+
+
+async def fetch_for_test(restic: Restic, snapshot: OffsiteSnapshot, incoming: Path) -> None:
+    """Download an off-site snapshot to where an order with `fetched` finds it."""
+    files = incoming / FILES
+    await in_thread(files.mkdir)
+    fetching = restic.fetch(snapshot, files, is_test=True)
+    await run_beside(fetching, watch_room(incoming, incoming.parent.name))
 
 
 class RestoreTests:
@@ -70,34 +84,32 @@ class RestoreTests:
         self.running: set[TaskId] = set()
         self.actions = (
             plain(VerifyChecksums, self._verify),
-            streaming(RunRestoreTest, lambda _, data, _send: self._run_test(data)),
+            streaming(RunRestoreTest, lambda _, data, _send: self._receive_and_run(data)),
         )
 
     async def _verify(self, step: VerifyChecksums) -> str:
         """Return what is damaged in a backup of a volume, "" if nothing is."""
-        directories = self._directories
         generations = {step.volume: step.record.generation}
-        async with _held_at(directories, generations, step.record.taken_at) as tested:
-            backup, stored = tested[step.volume]
-            try:
-                names = await in_thread(stored.damaged_files)
-            except OSError as error:
-                names = [f"a file that cannot be read ({error.strerror})"]
-            if not names:
-                return ""
-            await directories.write(replace(backup, is_damaged=True))
-        await directories.mark_shared_damage(step.volume)
-        return name_some(names, _NAMED_FILES)
+        [backup] = (
+            await _backups_at(self._directories, generations, step.record.taken_at)
+        ).values()
+        try:
+            return (await examine(self._directories, step.volume, backup.id)).summary
+        except NotFound:
+            raise Unavailable(f"it has no backup of {step.volume} any more") from None
+        except OSError as error:
+            return f"a file that cannot be read ({error.strerror})"
 
-    async def _run_test(self, received: AsyncIterator[bytes]) -> RestoreTestResult:
+    async def _receive_and_run(self, received: AsyncIterator[bytes]) -> RestoreTestResult:
+        data = b"".join([part async for part in received])
+        return await self.run_test(msgspec.msgpack.decode(data, type=RestoreTestOrder))
+
+    async def run_test(self, order: RestoreTestOrder) -> RestoreTestResult:
         """Start the container of a `RestoreTestOrder` on clones of the backups, and remove it.
 
         Raises:
             Unavailable: nothing is known about the backups; try again.
         """
-        order = msgspec.msgpack.decode(
-            b"".join([part async for part in received]), type=RestoreTestOrder
-        )
         task = _isolated(order.task, await self._host_name(order))
         node = replace(self._node, source=_OrderSource(order))
         controller = ContainerController(task, node, lambda: None)
@@ -111,7 +123,7 @@ class RestoreTests:
         except ClusterError as error:
             contents = (secret.data for secret in order.secrets.values())
             text = without_secrets(str(error), task.spec.container.env, contents)
-            return RestoreTestResult(error=text)
+            return RestoreTestResult(error=text, is_unready=isinstance(error, _Unready))
         finally:
             try:
                 with contextlib.suppress(ClusterError):  # the agent removes it later, as a leftover
@@ -128,7 +140,7 @@ class RestoreTests:
         if task.naming is None:
             return fill(task.spec.container.hostname, "hostname") or task.id
         targets = {fill(mount.source, "source"): mount.target for mount in data_mounts(task.spec)}
-        async with _held_at(self._directories, order.generations, order.taken_at) as tested:
+        async with _held_for(self._directories, order) as tested:
             directories = [
                 DataDirectory(stored.tree, volume, targets[volume])
                 for volume, (_, stored) in tested.items()
@@ -144,7 +156,12 @@ class RestoreTests:
         async with contextlib.AsyncExitStack() as opened:
             dumps = await self._load_backups(order, opened)
             await controller.start()
-            has_check = await self._wait_ready(controller)
+            try:
+                has_check = await self._wait_ready(controller)
+            except FailedPrecondition as error:
+                if dumps:
+                    raise
+                raise _Unready(error.text) from error
             for volume, dump in dumps.items():
                 if not order.restore.get(volume):
                     raise FailedPrecondition(
@@ -170,7 +187,7 @@ class RestoreTests:
         """
         dumps: dict[str, BinaryIO] = {}
         sources = {}
-        async with _held_at(self._directories, order.generations, order.taken_at) as tested:
+        async with _held_for(self._directories, order) as tested:
             for volume, (backup, stored) in tested.items():
                 if backup.is_dump:
                     dumps[volume] = opened.enter_context(_within(stored.tree, DUMP_FILE).open("rb"))
@@ -310,11 +327,17 @@ def _mount_for_test(mount: Mount, filled: Container[str]) -> Mount | None:
 
 
 @contextlib.asynccontextmanager
-async def _held_at(
-    directories: BackupDirectories, generations: Mapping[str, int], at: Timestamp
+async def _held_for(
+    directories: BackupDirectories, order: RestoreTestOrder
 ) -> AsyncIterator[dict[str, Held]]:
-    """Hold the backups that `_backups_at` chooses, by volume."""
-    chosen = await _backups_at(directories, generations, at)
+    """Hold the backups that an order is about, by volume."""
+    if order.fetched:
+        yield {
+            one.volume: Held(one, StoredBackup(await directories.incoming(one.volume, one.id)))
+            for one in order.fetched
+        }
+        return
+    chosen = await _backups_at(directories, order.generations, order.taken_at)
     async with contextlib.AsyncExitStack() as holds:
         held = {}
         for volume, backup in sorted(chosen.items()):  # so two never wait for each other

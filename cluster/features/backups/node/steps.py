@@ -38,7 +38,9 @@ from cluster.features.backups.node.large_files import create_empty
 from cluster.features.backups.node.mirror_digests import MirrorDigests
 from cluster.features.backups.node.recovery import set_aside, take_backup
 from cluster.features.backups.node.relay import relayed
+from cluster.features.backups.node.repairs import examine
 from cluster.features.backups.node.restic import Restic, check_restic
+from cluster.features.backups.node.restore_tests import fetch_for_test
 from cluster.features.backups.node.segments import LARGE_BYTES
 from cluster.features.backups.node.stored_backup import FILES, TREE, StoredBackup
 from cluster.features.volumes.node.files import disk_usage, in_thread, room_at
@@ -98,6 +100,8 @@ class BackupSteps:
             plain(steps.RenewBackup, self._renew),
             plain(steps.DropBackup, lambda step: self.directories.remove(step.record)),
             plain(steps.MeasureBackups, self._measure),
+            plain(steps.ExamineBackup, self._examine),
+            streaming(steps.FetchForTest, self._fetch_for_test),
             plain(steps.RestoreBackup, self._restore),
             streaming(steps.SendLargeFiles, self._send_large_files),
             streaming(steps.StageLargeFiles, self._stage_large_files),
@@ -242,7 +246,9 @@ class BackupSteps:
     async def _expect(self, step: steps.ExpectBackups, _: Received, send: Send) -> None:
         check_rsync()
         (await self.directories.top()).mkdir(mode=0o700, exist_ok=True)
-        directories = [await self._incoming(name, step.transfer_id) for name in step.volumes]
+        directories = [
+            await self.directories.incoming(name, step.transfer_id) for name in step.volumes
+        ]
         try:
             for directory in directories:
                 directory.mkdir(parents=True)
@@ -253,7 +259,7 @@ class BackupSteps:
     async def _receive_blocks(
         self, step: steps.ReceiveBlocks, received: Received, send: Send
     ) -> None:
-        incoming = await self._incoming(step.volume, step.transfer_id)
+        incoming = await self.directories.incoming(step.volume, step.transfer_id)
         basis = await self._basis(step.volume, step.replaces)
         if basis is None:
             _check_room(f"a backup of {step.volume}", step.record.size_bytes, incoming)
@@ -263,7 +269,7 @@ class BackupSteps:
         await run_beside(work, watch_room(incoming, step.volume))
 
     async def _receive(self, step: steps.ReceiveBackup, received: Received, send: Send) -> None:
-        incoming = await self._incoming(step.volume, step.transfer_id)
+        incoming = await self.directories.incoming(step.volume, step.transfer_id)
         is_blockwise = step.record.is_blockwise
         tree = incoming / (TREE if is_blockwise else FILES)
         await in_thread(remove_tree, tree)
@@ -285,7 +291,7 @@ class BackupSteps:
 
     async def _write_checksums(self, step: steps.SumBackup) -> str:
         """Store the checksums of a backup that has arrived, and return their digest."""
-        incoming = StoredBackup(await self._incoming(step.volume, step.transfer_id))
+        incoming = StoredBackup(await self.directories.incoming(step.volume, step.transfer_id))
         basis = await self._basis(step.volume, step.replaces)
         known: Known = {}
         if step.record.is_dump:
@@ -304,7 +310,7 @@ class BackupSteps:
 
     async def _publish(self, step: steps.PublishBackup) -> None:
         await self.directories.publish(
-            await self._incoming(step.volume, step.transfer_id), step.record
+            await self.directories.incoming(step.volume, step.transfer_id), step.record
         )
 
     async def _renew(self, step: steps.RenewBackup) -> None:
@@ -318,10 +324,16 @@ class BackupSteps:
         paths = [await self.directories.directory(one.volume, one.id) for one in step.records]
         return await in_thread(own_bytes, paths)
 
-    async def _incoming(self, volume: str, transfer_id: str) -> Path:
-        """Return the directory of a backup that is not complete yet."""
-        directory = await self.directories.directory(volume, transfer_id)
-        return directory.with_name(f".new-{transfer_id}")
+    async def _examine(self, step: steps.ExamineBackup) -> steps.Damage:
+        return await examine(self.directories, step.volume, step.record.id)
+
+    async def _fetch_for_test(
+        self, step: steps.FetchForTest, received: Received, send: Send
+    ) -> None:
+        incoming = await self.directories.incoming(step.volume, step.transfer_id)
+        async with relayed(received, send) if step.is_relayed else _DIRECT as relay:
+            restic = Restic(step.repository, self._state_dir, relay)
+            await fetch_for_test(restic, step.snapshot, incoming)
 
     # -- restores ----------------------------------------------------------------------------
 

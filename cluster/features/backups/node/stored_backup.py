@@ -10,7 +10,6 @@ Only a backup with large files has format 2. Releases that know only format 1 li
 lacks `files`, so they never take the holes for data.
 """
 
-import contextlib
 import os
 from pathlib import Path
 from typing import Final
@@ -56,6 +55,32 @@ class StoredBackup:
         """Return the files that are stored block-wise."""
         return read_list(self.directory / LARGE_FILES) if self.is_blockwise else []
 
+    def readable_large_files(self) -> list[LargeFile]:
+        """Return the `large_files`; none if their list is damaged, which damages them all."""
+        try:
+            return self.large_files()
+        except OSError:
+            return []
+
+    def present_listing(self) -> Listing:
+        """Read the whole backup, and list what a restore of it would yield."""
+        if not self.is_blockwise:
+            return list_files(self.tree, {})
+        contents: dict[bytes, bytes] = {}
+        for file in self.readable_large_files():
+            contents |= dict.fromkeys(file.names, self._present_content(file))
+        zeros = segments.content_digest({})
+        return list_files(self.tree, {}, large=lambda name, *_: contents.get(name, zeros))
+
+    def _present_content(self, file: LargeFile) -> bytes:
+        found = {}
+        for number, digest in file.segments.items():
+            blocks = self.segment(digest).read_or_zeros()
+            digests = segments.with_blocks(segments.ZERO_DIGESTS, blocks)
+            if digests != segments.ZERO_DIGESTS:
+                found[number] = segments.segment_digest(digests)
+        return segments.content_digest(found)
+
     def segment(self, digest: bytes) -> Segment:
         """Return a segment of the large files."""
         return Segment(self.directory, digest)
@@ -71,9 +96,7 @@ class StoredBackup:
         """Read the whole backup, and return the files that differ from their checksums."""
         if not self.is_blockwise:
             return damaged_files(self.tree, self.checksums)
-        files = []
-        with contextlib.suppress(OSError):  # then all large files are damaged
-            files = self.large_files()
+        files = self.readable_large_files()
         damaged = {digest for digest in _digests(files) if not self.segment(digest).check()}
         contents = _contents([file for file in files if damaged.isdisjoint(file.segments.values())])
         return damaged_files(self.tree, self.checksums, lambda name, *_: contents.get(name, b""))

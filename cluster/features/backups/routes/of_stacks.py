@@ -14,7 +14,7 @@ from aiohttp import web
 from cluster.api.context import RequestContext
 from cluster.api.error_response import json_response
 from cluster.api.payloads.decoding import decode_body
-from cluster.api.query import read_number
+from cluster.api.query import lenient_flag, read_number
 from cluster.api.request import ApiRequest
 from cluster.api.routing import Routes
 from cluster.commands.access.name_owners import OtherStacks
@@ -26,7 +26,7 @@ from cluster.errors import RUN_AGAIN, ClusterError, FailedPrecondition, Unavaila
 from cluster.features.backups.leader.control import BackupControl
 from cluster.features.backups.rules import data_rollbacks, deployments, plans
 from cluster.features.backups.rules.data_rollbacks import Target
-from cluster.features.backups.rules.groups import BackupGroup, group_of
+from cluster.features.backups.rules.groups import group_of, volumes_in
 from cluster.features.volumes.routes import job_begun
 from cluster.features.volumes.rules import common_source
 from cluster.model.backup_pin import Occasion
@@ -43,6 +43,7 @@ class _BackupRequest(SpecStruct, frozen=True, kw_only=True, gc=False):
     """The sources of the mounts whose volumes are backed up, and the token of the lease."""
 
     volumes: tuple[str, ...] = ()
+    optional: tuple[str, ...] = ()  # no deployed service asks for their backups yet
     lease: str = ""
 
 
@@ -53,6 +54,7 @@ class _RollbackRequest(SpecStruct, frozen=True, kw_only=True, gc=False):
     revision: int = 0
     backup: str = ""  # the ID in the plan that the user has confirmed
     no_backup: bool = False  # of the present data
+    partial: bool = False  # volumes without a backup of the revision may stay as they are
 
 
 @ROUTES.add("POST", "/stacks/{name}/backups", audit="backup run", tokens="stack")
@@ -62,9 +64,13 @@ async def back_up_stack(api: RequestContext, request: ApiRequest) -> web.StreamR
     stack = request.parameter("name")
     wanted = await request.decoded(decode_body, _BackupRequest)
     state = _leased_state(api, stack, wanted.lease)
-    names = await compute(partial(_own_volumes_with_data, api, state, stack, wanted.volumes))
+    with_data = partial(_own_volumes_with_data, api, state, stack)
+    anonymous = await compute(partial(deployments.protected_by_defaults, state, stack))
+    names = await compute(partial(with_data, (*wanted.volumes, *anonymous)))
+    passed_over = await compute(partial(with_data, wanted.optional))
+    more = {"PassedOver": passed_over} if passed_over else {}
     if not names:
-        return json_response({"ID": ""})
+        return json_response({"ID": "", **more})
     if not has_services(state, stack):
         raise FailedPrecondition(
             f"volume {names[0]} has data, and cannot be backed up while stack {stack} is removed"
@@ -80,7 +86,7 @@ async def back_up_stack(api: RequestContext, request: ApiRequest) -> web.StreamR
     revision = find_revision(state, stack, number)
     occasion: Occasion = "retry" if deployments.is_retry(state, stack) else "deploy"
     job_id = control.back_up_revision(revision, groups, occasion, api.new_id(), api.caller.token)
-    return await job_begun(api, job_id, _volumes_of(groups), None)
+    return await job_begun(api, job_id, volumes_in(groups), None, more)
 
 
 @ROUTES.add("GET", "/stacks/{name}/data-rollback", tokens="stack")
@@ -90,6 +96,8 @@ async def plan_data_rollback(api: RequestContext, request: ApiRequest) -> web.St
     number = read_number("revision", request.query.get("revision", "0"), "a number")
     state = api.node.store().view()
     target = _own_target(api, state, stack, number)
+    if not lenient_flag(request.query, "partial"):
+        data_rollbacks.check_is_whole(state, target)
     return json_response(
         {
             "Revision": target.revision.number,
@@ -115,6 +123,8 @@ async def begin_data_rollback(api: RequestContext, request: ApiRequest) -> web.S
     if target.pin.id != wanted.backup:
         raise Unavailable(f"stack {stack} was deployed meanwhile", RUN_AGAIN)
     data_rollbacks.parts_of(state, target.pin)
+    if not wanted.partial:
+        data_rollbacks.check_is_whole(state, target)
     number = target.revision.number
     await store.rehearse(  # the last step must not be refused when the data is replaced
         lambda tx: roll_back_stack(tx, stack, number, api.new_id, author="", lease=wanted.lease)
@@ -144,7 +154,7 @@ async def back_up_present_data(api: RequestContext, request: ApiRequest) -> web.
     groups = deployments.groups_to_back_up(state, data_rollbacks.volumes_to_back_up(state, target))
     left = find_revision(state, stack, begun.left_revision)
     job_id = control.back_up_revision(left, groups, "rollback", begun.undo_pin_id, api.caller.token)
-    return await job_begun(api, job_id, _volumes_of(groups), None)
+    return await job_begun(api, job_id, volumes_in(groups), None)
 
 
 @ROUTES.add("POST", "/stacks/{name}/data-rollback/restore", audit="backup restore", tokens="stack")
@@ -221,7 +231,3 @@ def _check_can_back_up(api: RequestContext, state: ClusterState, target: Target)
             hint = f"start the databases with `stack start` and run this again, or {hint}"
         text = f"the present data cannot be backed up: {error.text}"
         raise FailedPrecondition(text, hint) from error
-
-
-def _volumes_of(groups: Iterable[BackupGroup]) -> list[str]:
-    return [name for group in groups for name in group.names]

@@ -1,7 +1,7 @@
 """Serves the API's routes for off-site backups, an extension that only administrators may use."""
 
 import hashlib
-from collections.abc import Mapping
+from collections.abc import Awaitable, Callable, Mapping
 from functools import partial
 from http import HTTPStatus
 from typing import Final
@@ -12,23 +12,35 @@ from msgspec.structs import replace
 from cluster.api.context import RequestContext
 from cluster.api.convert.objects import rfc3339
 from cluster.api.error_response import empty_response, json_response
-from cluster.api.local_node import already_in_swarm
+from cluster.api.local_node import NodeDirectories, already_in_swarm
 from cluster.api.payloads.decoding import decode_body
 from cluster.api.payloads.swarm import decode_restore_from
 from cluster.api.query import lenient_flag
 from cluster.api.request import ApiRequest
 from cluster.api.routing import NOT_AUDITED, Routes
-from cluster.errors import InvalidArgument, NotFound, Unavailable
+from cluster.errors import FailedPrecondition, InvalidArgument, NotFound
+from cluster.features.backups.convert import offsite_test_json
+from cluster.features.backups.leader.control import BackupControl
 from cluster.features.backups.leader.offsite import OffsiteBackups, fetch_cluster
+from cluster.features.backups.rehearsal.rehearsal import Rehearsal
+from cluster.features.backups.rehearsal.spare_node import spare_node
 from cluster.features.backups.rules import offsite as rules
+from cluster.features.backups.rules.groups import restoring_service
 from cluster.features.backups.rules.health import offsite_statuses
-from cluster.features.volumes.routes import job_begun, named_node
-from cluster.locality.homes import homes_of, load_target
+from cluster.features.backups.rules.offsite_gaps import (
+    OFFSITE_ADVICE,
+    forgotten_warnings,
+    offsite_gaps,
+)
+from cluster.features.volumes.leader.transfers import Report
+from cluster.features.volumes.routes import job_begun
+from cluster.locality.homes import homes_of
 from cluster.model.offsite import CLUSTER, Destination, Saved
 from cluster.model.spec_struct import Json, SpecStruct
 from cluster.model.units import SECOND_NS, Timestamp
 from cluster.model.volume import VolumeJob
 from cluster.runtime.log import log
+from cluster.store.state import ClusterState
 
 ROUTES = Routes()
 _JOB_ID_CHARACTERS: Final = 25  # as in all other IDs
@@ -53,8 +65,19 @@ async def show(api: RequestContext, request: ApiRequest) -> web.StreamResponse:
             "Keep": dict(setting.keep),
             "IsPaused": setting.is_paused,
             "Saved": [
-                _saved_json(name, saved[name], is_awaited=name in awaited) for name in sorted(saved)
+                _saved_json(state, name, saved[name], is_awaited=name in awaited)
+                for name in sorted(saved)
             ],
+            "NotSaved": [
+                {
+                    "Name": gap.name,
+                    "Kind": gap.kind,
+                    "HasData": gap.has_data,
+                    "NodeID": homes[gap.name].node_id if gap.name in homes else "",
+                }
+                for gap in offsite_gaps(state)
+            ],
+            "Warnings": _gap_warnings(state),
         }
     )
 
@@ -67,7 +90,9 @@ async def set_destination(api: RequestContext, request: ApiRequest) -> web.Strea
     rules.check_destination(given.destination, given.keep)
     setting = await control.prepare(given.destination, given.keep)
     await api.store.update(lambda tx: rules.write_offsite(tx, setting))
-    return json_response({"Warnings": await control.check_nodes()})
+    return json_response(
+        {"Warnings": [*await control.check_nodes(), *_gap_warnings(api.store.view())]}
+    )
 
 
 @ROUTES.add("DELETE", "/stackyard/elsewhere", audit="cluster elsewhere rm")
@@ -110,7 +135,9 @@ async def save(api: RequestContext, request: ApiRequest) -> web.StreamResponse:
 async def list_snapshots(api: RequestContext, request: ApiRequest) -> web.StreamResponse:
     """List the snapshots of the first of ``volumes``, or of the cluster; the newest is last."""
     names = _volumes(request)
-    found = await api.node.leading_part(OffsiteBackups).snapshots(names[0] if names else CLUSTER)
+    found = await api.node.leading_part(BackupControl).repositories.snapshots(
+        names[0] if names else CLUSTER
+    )
     return json_response([{"ID": snapshot.id, "Time": rfc3339(snapshot.at)} for snapshot in found])
 
 
@@ -125,27 +152,6 @@ async def delete_snapshots(api: RequestContext, request: ApiRequest) -> web.Stre
     setting = rules.the_offsite(api.store.view(), writes=True)
     setting.destination.repository(name)  # an invalid name must not reach the audit log
     return await job_begun(api, control.begin_delete(name, wanted), [name or "(cluster)"], None)
-
-
-@ROUTES.add("POST", "/stackyard/elsewhere/restore", audit="volume restore")
-async def restore(api: RequestContext, request: ApiRequest) -> web.StreamResponse:
-    """Begin to replace the data of ``volumes`` by the snapshot ``generation``, or the newest."""
-    state = api.store.view()
-    names = _volumes(request)
-    if not names:
-        raise InvalidArgument("volumes: name at least one")
-    control = api.node.leading_part(OffsiteBackups)
-    chosen = await control.choose(names, request.query.get("generation", ""))
-    chosen = await control.with_anonymous(chosen)
-    node = named_node(state, request)
-    for name in chosen:
-        node = load_target(state, name, node)
-    assert node is not None
-    if node.status.state != "ready":
-        raise Unavailable(
-            f"node {node.shown_name} is {node.status.state}: name another with --node"
-        )
-    return await job_begun(api, control.restore(chosen, node), names, node)
 
 
 @ROUTES.add("POST", "/stackyard/elsewhere/restore-cluster", audit="cluster restore")
@@ -169,26 +175,34 @@ async def restore_cluster(api: RequestContext, request: ApiRequest) -> web.Strea
     if is_member:
         raise already_in_swarm()
     rules.check_destination(wanted.source, {})
-    read = partial(fetch_cluster, wanted.source, wanted.generation)
+    fetch = partial(fetch_cluster, wanted.source, wanted.generation)
+
+    async def read(report: Report, directories: NodeDirectories) -> ClusterState:
+        state = await fetch(report, directories)
+        report("starting the manager")
+        return state
+
     if not is_job:
         restoring = api.node.restore(wanted, partial(read, lambda _: None))
         return json_response(await api.run_to_completion(restoring))
+    return _begin_job(api, job_id, lambda report: api.node.restore(wanted, partial(read, report)))
 
-    def report(step: str) -> None:
-        api.jobs[job_id] = VolumeJob(steps=(*api.jobs[job_id].steps, step))
 
-    async def work() -> None:
-        failure = ""
-        try:
-            await api.node.restore(wanted, partial(read, report))
-        except Exception as error:  # noqa: BLE001 - the client is told, and the API goes on
-            failure = str(error) or type(error).__name__
-            log.warning("the cluster was not restored", error=failure)
-        api.jobs[job_id] = replace(api.jobs[job_id], error=failure, is_done=True)
+@ROUTES.add("POST", "/stackyard/elsewhere/rehearsal", audit=NOT_AUDITED, owner="node")
+async def rehearse_restore(api: RequestContext, request: ApiRequest) -> web.StreamResponse:
+    """Begin to test on this node, which is in no cluster, all that a destination has."""
+    wanted = await request.decoded(decode_restore_from)
+    source = wanted.source
+    assert source is not None
+    if api.node.info().local_state != "inactive":
+        raise FailedPrecondition("this node is in a cluster: rehearse on a spare host")
+    rules.check_destination(source, {})
 
-    api.jobs[job_id] = VolumeJob()
-    api.group.create_task(work(), name="restore the cluster")
-    return json_response({"ID": job_id, "IsNew": True}, status=HTTPStatus.CREATED)
+    async def work(report: Report) -> None:
+        async with api.node.as_spare_host() as host, spare_node(host) as node:
+            await Rehearsal(node, source, api.clock, api.new_id, report).run(wanted.generation)
+
+    return _begin_job(api, api.new_id(), work)
 
 
 @ROUTES.add("GET", "/stackyard/elsewhere/restore-cluster/{id}", owner="node")
@@ -202,7 +216,33 @@ async def show_restore(api: RequestContext, request: ApiRequest) -> web.StreamRe
     return json_response({"Steps": list(job.steps), "Error": job.error, "IsDone": job.is_done})
 
 
-def _saved_json(name: str, saved: Saved, *, is_awaited: bool) -> Json:
+def _gap_warnings(state: ClusterState) -> list[str]:
+    return [f"{text}: {OFFSITE_ADVICE}" for text in forgotten_warnings(state).values()]
+
+
+def _begin_job(
+    api: RequestContext, job_id: str, work: Callable[[Report], Awaitable[object]]
+) -> web.Response:
+    """Run work on this node beyond the request, as a job that `show_restore` shows."""
+
+    def report(step: str) -> None:
+        api.jobs[job_id] = VolumeJob(steps=(*api.jobs[job_id].steps, step))
+
+    async def run() -> None:
+        failure = ""
+        try:
+            await work(report)
+        except Exception as error:  # noqa: BLE001 - the client is told, and the API goes on
+            failure = str(error) or type(error).__name__
+            log.warning("the cluster was not restored", error=failure)
+        api.jobs[job_id] = replace(api.jobs[job_id], error=failure, is_done=True)
+
+    api.jobs[job_id] = VolumeJob()
+    api.group.create_task(run(), name="restore the cluster")
+    return json_response({"ID": job_id, "IsNew": True}, status=HTTPStatus.CREATED)
+
+
+def _saved_json(state: ClusterState, name: str, saved: Saved, *, is_awaited: bool) -> Json:
     whole_second = Timestamp(saved.at - saved.at % SECOND_NS)
     return {
         "Volume": name,
@@ -210,6 +250,8 @@ def _saved_json(name: str, saved: Saved, *, is_awaited: bool) -> Json:
         "Size": saved.size_bytes,
         "Error": saved.error,
         "IsAwaited": is_awaited,
+        "DumpReader": restoring_service(state, name) if saved.is_dump else "",
+        **offsite_test_json(saved),
     }
 
 

@@ -1,9 +1,8 @@
-"""Handles requests about the backups on other nodes: run, verify, restore and remove."""
+"""Handles requests about the backups on other nodes: run, verify and remove."""
 
 from aiohttp import web
 
 from cluster.api.context import RequestContext
-from cluster.api.convert.objects import rfc3339
 from cluster.api.error_response import json_response
 from cluster.api.query import lenient_flag, read_number
 from cluster.api.request import ApiRequest
@@ -11,8 +10,7 @@ from cluster.api.routing import Routes
 from cluster.errors import NotFound, Unavailable
 from cluster.features.backups.leader.control import BackupControl
 from cluster.features.backups.leader.offsite import OffsiteBackups
-from cluster.features.backups.leader.restores import RestorePlan
-from cluster.features.volumes.routes import job_begun, named_node, record
+from cluster.features.volumes.routes import job_begun, record
 from cluster.locality.homes import homes_of
 from stack.engine_api.backup_policy import LONGEST_KEEP_S
 
@@ -36,54 +34,35 @@ async def delete_backups(api: RequestContext, request: ApiRequest) -> web.Stream
     return json_response({"Nodes": [node.shown_name for node in nodes]})
 
 
-@ROUTES.add("GET", "/stackyard/volumes/{name}/recovery")
-@ROUTES.add("GET", "/stackyard/volumes/{name}/backups/{id}")
-async def plan_recovery(api: RequestContext, request: ApiRequest) -> web.StreamResponse:
-    """Say which backups a restore would take, by default the newest, and what that means."""
-    chosen, target, consequences = _recovery(api, request)
-    return json_response(
-        {
-            "Volumes": list(chosen.names),
-            "NodeID": chosen.node.id,
-            "Node": chosen.node.shown_name,
-            "Target": target.shown_name,
-            "TakenAt": rfc3339(chosen.taken_at),
-            "Consequences": consequences,
-        }
-    )
-
-
-@ROUTES.add("POST", "/stackyard/volumes/{name}/recover", audit="volume recover")
-@ROUTES.add("POST", "/stackyard/volumes/{name}/backups/{id}/restore", audit="backup restore")
-async def restore_backup(api: RequestContext, request: ApiRequest) -> web.StreamResponse:
-    """Begin to replace the data of a volume and its group by the backups of one moment.
-
-    Data that is not lost is backed up first, unless the request has ``no_backup``.
-    """
-    chosen, target, _ = _recovery(api, request)
-    control = api.node.leading_part(BackupControl)
-    name = request.parameter("name")
-    job_id = control.restore(name, _backup_id(request), chosen.node, backs_up=_backs_up(request))
-    return await job_begun(api, job_id, chosen.names, target)
-
-
 @ROUTES.add("POST", "/stackyard/volumes/{name}/prove", audit="volume prove")
 async def verify_volume(api: RequestContext, request: ApiRequest) -> web.StreamResponse:
     """Begin to check the newest backups of a volume, and to start its service on a clone."""
-    name = _used_volume(api, request)
+    name = _used_volume(api, request.parameter("name"))
     return await job_begun(api, api.node.leading_part(BackupControl).verify(name), [name], None)
+
+
+@ROUTES.add("POST", "/stackyard/volumes/{name}/verify-offsite", audit="backup verify --offsite")
+async def verify_snapshot(api: RequestContext, request: ApiRequest) -> web.StreamResponse:
+    """Begin to download the newest off-site snapshot of a volume, and to test it likewise."""
+    name = _used_volume(api, request.parameter("name"))
+    job_id = api.node.leading_part(BackupControl).verify_offsite(name)
+    return await job_begun(api, job_id, [name], None)
 
 
 @ROUTES.add("POST", "/stackyard/volumes/{name}/backup", audit="backup run", dashboard="act")
 async def back_up_volume(api: RequestContext, request: ApiRequest) -> web.StreamResponse:
-    """Begin to back up a volume on other nodes now, and keep that backup for ``keep`` seconds."""
-    name = _used_volume(api, request)
+    """Begin to back up a volume on other nodes now, and keep that backup for ``keep`` seconds.
+
+    The volumes in ``with`` are kept with it, at the same moment.
+    """
+    others = filter(None, request.query.get("with", "").split(","))
+    names = [_used_volume(api, name) for name in (request.parameter("name"), *others)]
     keep_s = None
     if "keep" in request.query:
         expected = "seconds, up to a year"
         keep_s = read_number("keep", request.query["keep"], expected, high=LONGEST_KEEP_S)
-    job_id = api.node.leading_part(BackupControl).back_up(name, keep_s)
-    return await job_begun(api, job_id, [name], None)
+    job_id = api.node.leading_part(BackupControl).back_up(names, keep_s)
+    return await job_begun(api, job_id, names, None, {"Volumes": names})
 
 
 @ROUTES.add(
@@ -91,27 +70,15 @@ async def back_up_volume(api: RequestContext, request: ApiRequest) -> web.Stream
 )
 async def back_up_offsite(api: RequestContext, request: ApiRequest) -> web.StreamResponse:
     """Begin to back up one volume off-site now, with those that are backed up together with it."""
-    name = _used_volume(api, request)
+    name = _used_volume(api, request.parameter("name"))
     job_id = api.node.leading_part(OffsiteBackups).begin_save([name])
     return await job_begun(api, job_id, [name], None)
 
 
-def _used_volume(api: RequestContext, request: ApiRequest) -> str:
-    name = request.parameter("name")
+def _used_volume(api: RequestContext, name: str) -> str:
     if name not in homes_of(api.store.view()):
         raise NotFound(f"volume {name} not found, or no service with one task has used it")
     return name
-
-
-def _recovery(api: RequestContext, request: ApiRequest) -> RestorePlan:
-    node = named_node(api.store.view(), request)
-    control = api.node.leading_part(BackupControl)
-    name = request.parameter("name")
-    return control.plan(name, _backup_id(request), node, backs_up=_backs_up(request))
-
-
-def _backs_up(request: ApiRequest) -> bool:
-    return not lenient_flag(request.query, "no_backup")
 
 
 def _backup_id(request: ApiRequest) -> str:

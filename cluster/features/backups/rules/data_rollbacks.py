@@ -24,7 +24,12 @@ from cluster.commands.deployments.leases import check_lease, held_lease
 from cluster.commands.deployments.stacks import find_revision, was_removed
 from cluster.commands.stack_revisions import record_revision, services_of_stack, stack_object
 from cluster.errors import RUN_AGAIN, FailedPrecondition, NotFound, Unavailable
-from cluster.features.backups.rules.deployments import groups_to_back_up, revision_pins
+from cluster.features.backups.rules.deployments import (
+    groups_to_back_up,
+    has_data,
+    revision_pins,
+    volumes_named,
+)
 from cluster.features.backups.rules.groups import BackupSet, below_dumps, removable_backups
 from cluster.features.backups.rules.pins import drop_pins, find_pin, note_success
 from cluster.locality.homes import check_free, home_node, homes_of
@@ -34,12 +39,13 @@ from cluster.model.backup_pin import BackupPin, DataRollback
 from cluster.model.cron import time_text
 from cluster.model.diagnosis import Finding, finding
 from cluster.model.ids import NewId, NodeId
+from cluster.model.mount_policy import policy_of
 from cluster.model.node import Node
 from cluster.model.service import Service
 from cluster.model.stack import Stack, StackRevision
 from cluster.model.units import SECOND_NS, Timestamp
 from cluster.model.volume import VolumeBackup
-from cluster.model.volume_mounts import volumes_of_service
+from cluster.model.volume_mounts import mounts_of, volumes_of_service
 from cluster.store.backup_pins import data_rollback_of, has_backups, pinned_backups, pins_in
 from cluster.store.state import ClusterState
 from cluster.store.transaction import Transaction
@@ -100,13 +106,14 @@ def choose_target(state: ClusterState, stack: str, number: int, now: Timestamp) 
         subject = f"revision {number} of stack {stack}" if number else f"stack {stack}"
         raise NotFound(
             f"{subject} has no backup from before a deployment: `stack history {stack}` lists such"
-            " backups, and a volume gets them with x-stack: {backups: 1, before_deploy: true}"
+            " backups, and a new image or a job makes one of the volumes with `before_deploy`"
         )
     if target is None:
         newest = found[0]
         target = next((one for one in found if one.pin.occasion != "retry"), newest)
         if not number:
             _check_is_meant(target, newest)
+            _check_passes_no_release(state, target)
     if not number:
         _check_is_recent(target, now)
     return target
@@ -136,6 +143,53 @@ def _check_is_meant(first: Target, newest: Target) -> None:
         raise FailedPrecondition(
             f"name a revision, as no backup is known to be from just before the last release:"
             f" `{command}` returns to {time_text(first.pin.made_at)}"
+        )
+
+
+def _check_passes_no_release(state: ClusterState, target: Target) -> None:
+    """Refuse to choose a backup for the user if a later release began without one."""
+    stack = target.revision.stack
+    number = target.revision.number
+    last_pinned = max(revision.number for revision, _ in revision_pins(state, stack))
+    since = [one.services for one in state.revisions_of(stack) if one.number > number]
+    left = [one for one in state.revisions_of(stack) if one.number >= number]
+    present = tuple(service.spec for service in services_of_stack(state, stack))
+    known: set[str] = set()  # a return to an earlier image is no release
+    for revision, following in zip(left, (*since, present), strict=True):
+        known.update(spec.image for spec in revision.services)
+        new = [spec.name for spec in following if spec.image not in known]
+        if new and revision.number > last_pinned:  # the pins of earlier retries may be gone
+            raise FailedPrecondition(
+                f"name a revision, as {new[0]} got a new image after revision {revision.number}"
+                f" without a backup: `{data_rollback_command(stack, number)}` also undoes the"
+                f" release before that, and gives up all since {time_text(target.pin.made_at)}"
+            )
+
+
+def check_is_whole(state: ClusterState, target: Target) -> None:
+    """Refuse a rollback that would leave the data of a volume with `before_deploy` as it is.
+
+    A volume that the revision does not mount does not count. The user has accepted the lack already
+    if the rollback has begun, or undoes another one.
+    """
+    stack = target.revision.stack
+    begun = data_rollback_of(state, stack)
+    if target.pin.occasion == "rollback" or (begun is not None and begun.pin_id == target.pin.id):
+        return
+    then = [mount for spec in target.revision.services for mount in mounts_of(spec.task_template)]
+    now = [
+        mount
+        for one in services_of_stack(state, stack)
+        for mount in mounts_of(one.spec.task_template)
+    ]
+    protected = {mount.source for mount in (*then, *now) if policy_of(mount).before_deploy}
+    names = volumes_named(state, stack, sorted(protected & {mount.source for mount in then}))
+    left = (name for name in names if name not in target.pin.moments and has_data(state, name))
+    if lacking := [name for name in left if not is_renewable(state, name)]:
+        command = data_rollback_command(stack, target.revision.number)
+        raise FailedPrecondition(
+            f"revision {target.revision.number} has no backup of {', '.join(lacking)}, so nothing"
+            f" was stopped: `{command} --partial` leaves that data as it is"
         )
 
 

@@ -9,7 +9,8 @@ from typing import Final
 
 from cluster.commands.stack_revisions import services_of_stack
 from cluster.errors import FailedPrecondition
-from cluster.features.backups.rules.groups import BackupGroup, group_of
+from cluster.features.backups.rules.anonymous import anonymous_with
+from cluster.features.backups.rules.groups import BackupGroup, group_of, groups_of
 from cluster.features.backups.rules.health import backed_up_group
 from cluster.features.backups.rules.lost_volumes import users_of
 from cluster.locality.homes import home_node, homes_of
@@ -40,6 +41,17 @@ def volumes_named(state: ClusterState, stack: str, sources: Sequence[str]) -> li
             if use.storage.kind == "volume" and use.mount.source in found:
                 found[use.mount.source].add(use.storage.name)
     return sorted({name for source, names in found.items() for name in names or (source,)})
+
+
+def protected_by_defaults(state: ClusterState, stack: str) -> list[str]:
+    """Return the volumes with `before_deploy` in groups that have only anonymous ones."""
+    own = (group for group in groups_of(state) if group.stack == stack and group.backups)
+    unnamed = (
+        one for one in own if one.members.keys() <= anonymous_with(state, one.names[0]).keys()
+    )
+    return [
+        name for group in unnamed for name, one in group.members.items() if one.policy.before_deploy
+    ]
 
 
 def has_data(state: ClusterState, name: str) -> bool:

@@ -17,9 +17,12 @@ from typing import Final, Literal
 from cluster.errors import FailedPrecondition
 from cluster.features.backups.rules.anonymous import holds_no_data
 from cluster.features.backups.rules.groups import BackupSet
-from cluster.features.backups.rules.lost_volumes import stops_after_s
+from cluster.features.backups.rules.lost_volumes import choose_backups, stops_after_s
 from cluster.features.backups.rules.obstacles import lacking_with
+from cluster.features.backups.rules.own_backups import plan_lost
+from cluster.features.backups.rules.restore_plan import USUAL_OPTIONS, RestorePlan
 from cluster.features.volumes.rules import users_on, why_not_on
+from cluster.locality.exchanges import exchanges_on
 from cluster.locality.homes import home_node, homes_of
 from cluster.locality.restored import doubt_about
 from cluster.locality.storage import Storage, storage_map
@@ -31,6 +34,9 @@ from cluster.model.units import Timestamp
 from cluster.model.volume_mounts import mounts_of, volumes_of
 from cluster.model.volume_recovery import LeftVolume
 from cluster.store.state import ClusterState
+
+ACTION: Final = "volume recover"
+"""In the audit log."""
 
 DRIFT: Final = 1.05
 MARGIN_S: Final = 5.0
@@ -69,6 +75,19 @@ def is_due(state: ClusterState, name: str, seen: SeenDown, now_s: float) -> bool
     return lease_s > 0 and lease_s * DRIFT < down_s - MARGIN_S
 
 
+def plan_failover(state: ClusterState, name: str, now: Timestamp) -> RestorePlan:
+    """Plan to restore a lost volume and its group, where their services can start.
+
+    Raises:
+        ClusterError: there is no such backup.
+    """
+    chosen = choose_backups(state, name, None, now)
+    plan = plan_lost(state, name, chosen, USUAL_OPTIONS, now)
+    check_target(state, chosen)
+    paths = mounted_paths(state, name)
+    return plan._replace(parts=[part._replace(paths=paths) for part in plan.parts])
+
+
 def check_target(state: ClusterState, chosen: BackupSet) -> None:
     """Check that the services of some volumes can start on the node with their backups.
 
@@ -100,6 +119,8 @@ def fate_of(state: ClusterState, left: LeftVolume, node: Node) -> Fate:
     home = homes_of(state).get(left.name)
     if node.status.state != "ready" or (home is not None and home.hold is not None):
         return "wait"
+    if any(exchange.volume == left.name for exchange in exchanges_on(state, node)):
+        return "wait"  # some of its data may lie beside the volume
     if home is not None and node.id in (home.node_id, *home.former_nodes):
         return "keep"  # a user has chosen this node since
     names = (left.name, left.aside)  # it gets the second name when it is set aside

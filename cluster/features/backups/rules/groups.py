@@ -10,7 +10,7 @@ of its mount. A *renewable* volume is one that any node can make anew without lo
 
 import functools
 from collections import Counter
-from collections.abc import Collection, Iterator, Mapping, Sequence
+from collections.abc import Collection, Iterable, Iterator, Mapping, Sequence
 from typing import Final, NamedTuple
 
 from msgspec.structs import replace
@@ -42,6 +42,7 @@ from stack.engine_api.anonymous_volumes import SERVICE_LABEL, SLOT_LABEL, is_ano
 from stack.engine_api.backup_policy import (
     BACKUPS_LABEL,
     BEFORE_DEPLOY_LABEL,
+    DEFAULTS_LABEL,
     KEEP_LABEL,
     BackupPolicy,
 )
@@ -115,6 +116,11 @@ class BackupSet(NamedTuple):
         """The volumes whose backups are dumps."""
         return tuple(backup.volume for backup in self.backups if backup.is_dump)
 
+    @property
+    def is_damaged(self) -> bool:
+        """Whether damage was found in one of the backups."""
+        return any(backup.is_damaged for backup in self.backups)
+
 
 def check_backups(tx: Writer, spec: ServiceSpec) -> None:
     """Accept a service that asks for backups only if every manager would make them.
@@ -151,6 +157,19 @@ def group_of(state: ClusterState, name: str) -> BackupGroup | None:
     return groups.by_volume.get(name)
 
 
+def by_run(groups: Iterable[BackupGroup]) -> list[list[BackupGroup]]:
+    """Divide groups into those that share a backup run: of one stack, with the same interval."""
+    runs: dict[object, list[BackupGroup]] = {}
+    for group in groups:
+        runs.setdefault((group.stack or group.names, group.every_ns), []).append(group)
+    return list(runs.values())
+
+
+def volumes_in(groups: Iterable[BackupGroup]) -> tuple[str, ...]:
+    """Return the names of all volumes of some groups."""
+    return tuple(name for group in groups for name in group.names)
+
+
 class _Groups(NamedTuple):
     all: Sequence[BackupGroup]
     by_volume: Mapping[str, BackupGroup]
@@ -164,7 +183,7 @@ def _groups(services: Table[Service], storage: StorageMap, unadopted: frozenset[
     release.
     """
     members: dict[str, DesiredBackup] = {}
-    asking = (service for service in services if _has_label(service.spec, BACKUPS_LABEL))
+    asking = (service for service in services if _may_ask(service))
     for service in sorted(asking, key=lambda service: (_is_job(service), service.spec.name)):
         uses = (use for slot in storage.slots_of(service) for use in uses_of(service, slot))
         for use in uses:
@@ -257,10 +276,15 @@ def restorable_sets(
     Anonymous volumes are not essential, because they may have got their first data only after the
     last backup. Neither are renewable volumes, which need no backup.
     """
-    anonymous = anonymous_with(state, names[0])
-    needed = [name for name in names if name not in anonymous and not is_renewable(state, name)]
+    needed = essential_volumes(state, names)
     found = backup_sets(state, names, former=former) or backup_sets(state, needed, former=former)
     return [with_anonymous(state, backups) for backups in found]
+
+
+def essential_volumes(state: ClusterState, names: Sequence[str]) -> list[str]:
+    """Return those volumes of a group that are neither anonymous nor renewable."""
+    anonymous = anonymous_with(state, names[0])
+    return [name for name in names if name not in anonymous and not is_renewable(state, name)]
 
 
 def with_anonymous(state: ClusterState, chosen: BackupSet) -> BackupSet:
@@ -403,6 +427,10 @@ def with_backups(state: ClusterState, node: Node, reported: Sequence[VolumeBacku
     # The older backups of one volume must not take the place of another's newest.
     kept = sorted(range(len(accepted)), key=lambda index: ranks[index])[:MOST_BACKUPS]
     return replace(node, backups=tuple(accepted[index] for index in sorted(kept, reverse=True)))
+
+
+def _may_ask(service: Service) -> bool:
+    return DEFAULTS_LABEL in service.spec.labels or _has_label(service.spec, BACKUPS_LABEL)
 
 
 def _is_job(service: Service) -> bool:

@@ -13,9 +13,11 @@ from typing import Final, NamedTuple
 
 from cluster.errors import FailedPrecondition, NotFound
 from cluster.features.backups.rules import groups
-from cluster.features.backups.rules.health import max_age_ns
+from cluster.features.backups.rules.anonymous import anonymous_with
+from cluster.features.backups.rules.health import max_age_ns, with_data
 from cluster.features.backups.rules.lease_limits import limits_of
 from cluster.features.backups.rules.obstacles import shown_name, stranded
+from cluster.features.backups.rules.stack_runs import common_moment, sets_at, were_together
 from cluster.features.volumes.rules import why_not_on
 from cluster.locality.homes import check_free, home_node, homes_of
 from cluster.locality.storage import Storage, storage_map
@@ -23,6 +25,7 @@ from cluster.model.node import Node
 from cluster.model.task import Task
 from cluster.model.task_state import TaskState
 from cluster.model.units import SECOND_NS, Timestamp
+from cluster.model.volume import DAMAGE_HINT, STACK_BACKUPS_FEATURE
 from cluster.model.volume_mounts import volumes_of
 from cluster.model.volume_recovery import FEATURE
 from cluster.store.state import ClusterState
@@ -82,11 +85,18 @@ def check_lost(state: ClusterState, name: str, names: Sequence[str], target: Nod
 
 
 def choose_backups(
-    state: ClusterState, name: str, node: Node | None, now: Timestamp, backup_id: str = ""
+    state: ClusterState,
+    name: str,
+    node: Node | None,
+    now: Timestamp,
+    backup_id: str = "",
+    *,
+    allows_damage: bool = False,
 ) -> groups.BackupSet:
     """Return the newest backups of a volume and those that are lost with it, or those on `node`.
 
-    With `backup_id` they are those of that backup's moment.
+    With `backup_id` they are those of that backup's moment. Otherwise a run that the node did not
+    finish for all volumes of the stack is passed over.
 
     Raises:
         NotFound: there are none.
@@ -100,12 +110,14 @@ def choose_backups(
     elif node is not None:
         found = [kept for kept in (*current, *every) if kept.node.id == node.id][:1]
     else:
-        found = [kept for kept in current if kept.taken_at == current[0].taken_at]
+        newest = [kept for kept in current if kept.taken_at == current[0].taken_at]
+        found = _of_common_run(state, name, names) or newest
     for volume in names:
         check_free(state, volume)
-    if usable := [kept for kept in found if not _obstacle(state, kept)]:
-        # A node on which the services can start comes first.
-        return min(usable, key=lambda kept: bool(why_not_on(state, kept.node, kept.names)))
+    if usable := [
+        kept for kept in found if not obstacle_on_keeper(state, kept, allows_damage=allows_damage)
+    ]:
+        return best_place(state, name, usable)
     others = _alternative(state, name, current or every, now)
     if not found:
         where = ""
@@ -117,8 +129,40 @@ def choose_backups(
     which = "backup" if node is not None or backup_id else "newest backup"
     raise FailedPrecondition(
         f"the {which} of volume {name} is on {found[0].node.shown_name},"
-        f" {_obstacle(state, found[0])}{others}"
+        f" {obstacle_on_keeper(state, found[0], allows_damage=allows_damage)}{others}",
+        DAMAGE_HINT if found[0].is_damaged and not allows_damage else "",
     )
+
+
+def best_place(
+    state: ClusterState, name: str, usable: Sequence[groups.BackupSet]
+) -> groups.BackupSet:
+    """Choose among the nodes with a lost volume's backups, so that its stack stays together."""
+    homes = homes_of(state)
+    peers = were_together(state, name)
+
+    def can_join(peer: groups.BackupGroup, kept: groups.BackupSet) -> bool:
+        first = peer.names[0]
+        if homes[first].node_id != homes[name].node_id:  # it is restored already
+            return homes[first].node_id == kept.node.id
+        has_backup = any(b.volume == first and b.shows(kept.taken_at) for b in kept.node.backups)
+        return has_backup and not why_not_on(state, kept.node, peer.names)
+
+    def rank(kept: groups.BackupSet) -> tuple[bool, bool, int]:
+        cannot_start = bool(why_not_on(state, kept.node, kept.names))
+        return kept.is_damaged, cannot_start, -sum(can_join(peer, kept) for peer in peers)
+
+    return usable[0] if len(usable) == 1 else min(usable, key=rank)
+
+
+def _of_common_run(state: ClusterState, name: str, names: Sequence[str]) -> list[groups.BackupSet]:
+    """Return the backups of the last run that has all of the stack's volumes from a lost node."""
+    group = groups.group_of(state, name)
+    peers = were_together(state, name)
+    if group is None or not peers:
+        return []
+    moment = common_moment(state, [with_data(state, group), *peers])
+    return sets_at(state, names, moment) if moment else []
 
 
 def stops_after_s(state: ClusterState, name: str) -> int:
@@ -158,9 +202,9 @@ def offer_for(state: ClusterState, name: str, now: Timestamp) -> Offer | None:
     sets = groups.restorable_sets(state, lost_with(state, name)) if has_backups else []
     if not sets:
         return _offsite_offer(state, name, now)
-    newest = min(sets, key=lambda kept: (-kept.taken_at, bool(_obstacle(state, kept))))
+    newest = min(sets, key=lambda kept: (-kept.taken_at, bool(obstacle_on_keeper(state, kept))))
     age = age_of(newest.taken_at, now)
-    obstacle = _obstacle(state, newest)
+    obstacle = obstacle_on_keeper(state, newest)
     home = home_node(state, name)
     is_lost_too = bool(obstacle) and all(kept.node == home for kept in sets)
     offsite = _offsite_offer(state, name, now) if is_lost_too else None
@@ -189,7 +233,7 @@ def _alternative(
 ) -> str:
     """Return the end of an error that names the first of `sets` that can be restored, or ""."""
     for kept in sets:
-        if not _obstacle(state, kept):
+        if not obstacle_on_keeper(state, kept):
             there = kept.node.shown_name
             return (
                 f"; one that is {age_of(kept.taken_at, now).text} old is on {there}:"
@@ -237,7 +281,8 @@ def _against_failover(
         if volume.name in names:
             for writer in volume.writers:
                 yield f"container {writer} is not a task and may still write"
-    if not node.supports(FEATURE):
+    is_anonymous = group.members.keys() <= anonymous_with(state, name).keys()
+    if not node.supports(STACK_BACKUPS_FEATURE if is_anonymous else FEATURE):
         yield f"{node.shown_name} has an older stackd"
     if not any(limits_of(task) for task in users):
         yield f"it is not known what runs on {node.shown_name}"
@@ -275,11 +320,13 @@ def _stopped(tasks: Sequence[Task]) -> list[Task]:
     return [task for task in last.values() if task.status.state is TaskState.SHUTDOWN]
 
 
-def _obstacle(state: ClusterState, backups: groups.BackupSet) -> str:
+def obstacle_on_keeper(
+    state: ClusterState, backups: groups.BackupSet, *, allows_damage: bool = False
+) -> str:
     """Return why backups cannot be restored, as words that follow their node's name, if any."""
     node = backups.node
     homes = homes_of(state)
-    if any(backup.is_damaged for backup in backups.backups):
+    if backups.is_damaged and not allows_damage:
         return "and is damaged"
     if node.status.state != "ready":
         return f"which is {node.status.state}"

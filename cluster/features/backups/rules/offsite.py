@@ -18,10 +18,13 @@ from cluster.errors import FailedPrecondition, InvalidArgument, NotFound
 from cluster.features.backups.rules.anonymous import anonymous_with
 from cluster.features.backups.rules.groups import (
     BackupGroup,
+    by_run,
     desired_backups,
     groups_of,
     is_starting,
+    volumes_in,
 )
+from cluster.locality.exchanges import unfinished_volumes
 from cluster.locality.homes import homes_of, set_home
 from cluster.locality.paths import path_homes
 from cluster.locality.restored import doubt_about, unreported_nodes
@@ -90,8 +93,19 @@ class Fetch(NamedTuple):
     names: tuple[str, ...]
 
 
-Job = BackupGroup | ClusterBackup | Fetch
-"""Work on the repositories of some `names`; a group is backed up."""
+class Save(NamedTuple):
+    """The job that backs up groups of one stack in one run."""
+
+    groups: tuple[BackupGroup, ...]
+
+    @property
+    def names(self) -> tuple[str, ...]:
+        """The names of the volumes."""
+        return volumes_in(self.groups)
+
+
+Job = Save | ClusterBackup | Fetch
+"""Work on the repositories of some `names`."""
 
 
 class Retry(NamedTuple):
@@ -276,7 +290,7 @@ def due_jobs(
     `saved_places` is the result of `places_of` for the state that was saved last, if the leader
     knows it.
     """
-    jobs: list[Job] = [*due_groups(state, now)]
+    jobs: list[Job] = [*_due_saves(state, retries, busy, now, now_s)]
     expected = (node.status for node in unreported_nodes(state) if not node.status.has_left)
     may_nodes_return = any(0 <= now - status.since < RETURN_NS for status in expected)
     if not may_nodes_return:
@@ -285,6 +299,27 @@ def due_jobs(
         jobs.append(ClusterBackup())
     free = (job for job in jobs if busy.isdisjoint(job.names))
     return [job for job in free if retries.get(job.names[0], Retry()).until_s <= now_s]
+
+
+def units_of(job: Job) -> list[tuple[str, ...]]:
+    """Return the names of a job, divided into those that fail and are retried together."""
+    return [group.names for group in job.groups] if isinstance(job, Save) else [job.names]
+
+
+def _due_saves(
+    state: ClusterState, retries: Mapping[str, Retry], busy: Set[str], now: Timestamp, now_s: float
+) -> Iterator[Save]:
+    """Yield the runs that are due. Groups that have failed are retried apart from the others."""
+    due = [group for group in due_groups(state, now) if busy.isdisjoint(group.names)]
+    failed = [group for group in due if group.names[0] in retries]
+    for peers in by_run(one for one in failed if retries[one.names[0]].until_s <= now_s):
+        yield Save(tuple(peers))
+    if len(due) == len(failed):
+        return
+    ready = (one for one in _ready_groups(state, now) if busy.isdisjoint(one.names))
+    for peers in by_run(group for group in ready if group.names[0] not in retries):
+        if any(group in due for group in peers):
+            yield Save(tuple(peers))
 
 
 def circumstances(state: ClusterState) -> object:
@@ -339,7 +374,15 @@ def groups_with(state: ClusterState, names: Sequence[str]) -> list[BackupGroup]:
 
 
 def due_groups(state: ClusterState, now: Timestamp) -> Iterator[BackupGroup]:
-    """Yield the groups that are to be saved; those that no task has made yet are not."""
+    """Yield the groups that are to be saved."""
+    for group in _ready_groups(state, now):
+        saved = [the_offsite(state).saved.get(name, Saved()) for name in group.names]
+        if not all(not last.error and 0 <= now - last.at < group.every_ns for last in saved):
+            yield group
+
+
+def _ready_groups(state: ClusterState, now: Timestamp) -> Iterator[BackupGroup]:
+    """Yield the groups that could be saved now; those that no task has made yet cannot."""
     setting = offsite_of(state)
     homes = homes_of(state)
     if setting is None or setting.is_paused:
@@ -355,8 +398,7 @@ def due_groups(state: ClusterState, now: Timestamp) -> Iterator[BackupGroup]:
         is_overdue = all(0 < last.at < overdue_before for last in saved)
         if not is_overdue and is_starting(state, group, nodes[0]):
             continue  # a database that is half set up makes no good backup
-        is_fresh = all(not last.error and 0 <= now - last.at < group.every_ns for last in saved)
-        if not is_fresh:
+        if unfinished_volumes(state).isdisjoint(group.names):
             yield group
 
 

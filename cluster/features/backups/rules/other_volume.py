@@ -2,16 +2,23 @@
 
 The *source* is the volume that was backed up, and the *target* the volume that gets its data. The
 anonymous volumes below the source's mount hold a part of that data, so they go along.
-`leader.other_volume` carries the plan out.
+`leader.restores` carries the plan out.
 """
 
-from collections.abc import Collection, Iterator, Mapping
+from collections.abc import Collection, Iterable, Iterator, Mapping, Set
 from typing import NamedTuple
 
 from cluster.errors import FailedPrecondition, InvalidArgument, NotFound, Unavailable
 from cluster.features.backups.rules import groups
 from cluster.features.backups.rules.anonymous import anonymous_with
 from cluster.features.backups.rules.lost_volumes import lost_with
+from cluster.features.backups.rules.restore_plan import (
+    AtDestination,
+    DataSource,
+    OnNode,
+    RestorePart,
+    RestorePlan,
+)
 from cluster.features.volumes.rules import companions, why_not_on
 from cluster.locality.homes import check_free, check_homes, homes_of
 from cluster.locality.places import VolumePlaces
@@ -22,12 +29,14 @@ from cluster.model.container import Mount
 from cluster.model.cron import time_text
 from cluster.model.ids import VOLUME_NAME
 from cluster.model.node import Node
+from cluster.model.offsite import SNAPSHOT_ID_CHARACTERS, OffsiteSnapshot
 from cluster.model.service import Service
 from cluster.model.spec_struct import Labels
 from cluster.model.units import Timestamp
+from cluster.model.volume import DAMAGE_HINT
 from cluster.model.volume_mounts import has_own_data
 from cluster.store.state import ClusterState
-from stack.engine_api.backup_policy import without_policy
+from stack.engine_api.backup_policy import ID_CHARACTERS, without_policy
 
 
 class Source(NamedTuple):
@@ -38,6 +47,7 @@ class Source(NamedTuple):
     ids: Mapping[str, str]  # of each volume's backup or snapshot, as users see it
     dumps: Collection[str]
     keeper: Node | None  # None if they are off-site
+    data: Mapping[str, DataSource]  # by volume
 
 
 class VolumePair(NamedTuple):
@@ -49,18 +59,6 @@ class VolumePair(NamedTuple):
     dump_reader: str = ""  # the service that reads a dump, if it does not exist yet
 
 
-class OtherVolumePlan(NamedTuple):
-    """The volumes that get other data, the one that a user has named first, and their node."""
-
-    parts: tuple[VolumePair, ...]
-    node: Node
-
-    @property
-    def targets(self) -> tuple[str, ...]:
-        """The names of the volumes that change."""
-        return tuple(part.target for part in self.parts)
-
-
 class _Mounting(NamedTuple):
     service: Service
     mount: Mount
@@ -68,7 +66,12 @@ class _Mounting(NamedTuple):
 
 
 def choose_backups(
-    state: ClusterState, name: str, backup_id: str, keeper: Node | None
+    state: ClusterState,
+    name: str,
+    backup_id: str,
+    keeper: Node | None,
+    *,
+    allows_damage: bool = False,
 ) -> groups.BackupSet:
     """Return the backup with an ID, or else the newest that can be read, with those of its moment.
 
@@ -91,20 +94,55 @@ def choose_backups(
             f"volume {name} has no backup of its current data{where}",
             f"run `stack backup run {name}`, or choose one of `stack backup ls` with --id",
         )
-    for kept in found:
-        if kept.node.status.state == "ready" and not _is_damaged(kept):
+    for kept in sorted(found, key=lambda kept: (-kept.taken_at, kept.is_damaged)):
+        if kept.node.status.state == "ready" and (allows_damage or not kept.is_damaged):
             return kept
     node = found[0].node
-    reason = "and is damaged" if _is_damaged(found[0]) else f"which is {node.status.state}"
+    reason = f"which is {node.status.state}"
+    hint = f"choose another one of `stack backup ls {name}` with --id"
+    if found[0].is_damaged and not allows_damage:
+        reason = "and is damaged"
+        hint += f"; {DAMAGE_HINT}"
     raise FailedPrecondition(
         f"the backup of volume {name} is on {node.shown_name}, {reason}",
-        f"choose another one of `stack backup ls {name}` with --id",
+        hint,
     )
+
+
+def source_on_node(name: str, chosen: groups.BackupSet) -> Source:
+    """Describe the backups of a set that has the volume `name`."""
+    ids = {backup.volume: backup.id[:ID_CHARACTERS] for backup in chosen.backups}
+    data = {backup.volume: OnNode(chosen.node, backup) for backup in chosen.backups}
+    return Source(name, chosen.taken_at, ids, chosen.dumps, chosen.node, data)
+
+
+def source_at_destination(name: str, chosen: Mapping[str, OffsiteSnapshot]) -> Source:
+    """Describe the off-site snapshots of one moment, among them that of the volume `name`."""
+    ids = {volume: snapshot.id[:SNAPSHOT_ID_CHARACTERS] for volume, snapshot in chosen.items()}
+    dumps = [volume for volume, snapshot in chosen.items() if snapshot.is_dump]
+    data = {volume: AtDestination(volume, snapshot) for volume, snapshot in chosen.items()}
+    return Source(name, chosen[name].at, ids, dumps, None, data)
+
+
+def plan_pairs(source: Source, pairs: Iterable[VolumePair], node: Node) -> RestorePlan:
+    """Plan to give the target of each pair the backup of its source, on one node."""
+    parts = [
+        RestorePart(
+            pair.target,
+            node,
+            pair.labels,
+            source.data[pair.source],
+            source.taken_at,
+            dump_reader=pair.dump_reader or None,
+        )
+        for pair in pairs
+    ]
+    return RestorePlan(parts)
 
 
 def plan_restore(
     state: ClusterState, source: Source, target: str, node: Node | None
-) -> OtherVolumePlan:
+) -> RestorePlan:
     """Plan to give `target` the data of a backup; `node` is a user's choice of its place.
 
     Raises:
@@ -118,25 +156,24 @@ def plan_restore(
     if source.volume in source.dumps and mountings:
         _check_reads_dump(state, source.volume, target)
     named = VolumePair(source.volume, target, _labels(mountings))
-    plan = OtherVolumePlan(
-        (named, *_parts_below(state, source, target)), _node(state, source, target, node)
-    )
+    pairs = (named, *_parts_below(state, source, target))
+    plan = plan_pairs(source, pairs, _node(state, source, target, node))
     for name in plan.targets:
         check_free(state, name)
         check_certain(state, name)
-    return plan
+    return plan._replace(notes=_notes(state, source, plan, {pair.source for pair in pairs}))
 
 
-def has_data(state: ClusterState, plan: OtherVolumePlan) -> bool:
+def has_data(state: ClusterState, plan: RestorePlan) -> bool:
     """Whether the restore replaces a volume that exists."""
     places = VolumePlaces(state, Timestamp(0))
     return any(places.reported_on(name) or name in homes_of(state) for name in plan.targets)
 
 
-def consequences(state: ClusterState, source: Source, plan: OtherVolumePlan) -> list[str]:
+def _notes(state: ClusterState, source: Source, plan: RestorePlan, copied: Set[str]) -> list[str]:
     """Return what a user must know before the restore, a sentence each."""
-    target = plan.targets[0]
-    there = plan.node.shown_name
+    target = plan.parts[0].volume
+    there = plan.parts[0].node.shown_name
     data = f"the data that {source.volume} had at {time_text(source.taken_at)}"
     sentences = [f"Volume {target} is created on {there}, with {data}."]
     services = sorted({mounting.service.spec.name for mounting in _mountings(state, target)})
@@ -144,12 +181,10 @@ def consequences(state: ClusterState, source: Source, plan: OtherVolumePlan) -> 
         sentences = [f"Volume {', '.join(plan.targets)} on {there} gets {data}."]
         if services:
             sentences.append(f"The services that use it stop for a moment: {', '.join(services)}.")
-        sentences.append(_about_present_data(state, target))
     if not services:
         sentences.append(f"No service uses volume {target} yet.")
         if source.volume in source.dumps:
             sentences.append("The backup is a dump: the service needs dump and restore in x-stack.")
-    copied = {part.source for part in plan.parts}
     for name in _needed_with(state, source.volume, source.dumps):
         if name in copied:
             continue
@@ -158,10 +193,6 @@ def consequences(state: ClusterState, source: Source, plan: OtherVolumePlan) -> 
             sentence += f" Its backup of the same moment has the ID {source.ids[name]}."
         sentences.append(sentence)
     return sentences
-
-
-def _is_damaged(kept: groups.BackupSet) -> bool:
-    return any(backup.is_damaged for backup in kept.backups)
 
 
 def _check_apart(state: ClusterState, source: str, target: str) -> None:
@@ -273,15 +304,6 @@ def _new_place(state: ClusterState, source: Source, target: str) -> Node:
         return node.id not in with_companions, not is_keeper, len(node.volumes or ()), node.id
 
     return min(fitting, key=rank)
-
-
-def _about_present_data(state: ClusterState, target: str) -> str:
-    kept = groups.backup_sets(state, [target])
-    if not kept:
-        save = f"stack volume save {target} -o FILE"
-        return f"Its present data is deleted, and has no backup on a node: `{save}` saves it first."
-    then = time_text(kept[0].taken_at)
-    return f"Its present data is deleted. Its backups stay as stale ones; the newest is of {then}."
 
 
 def _needed_with(state: ClusterState, name: str, dumps: Collection[str]) -> list[str]:

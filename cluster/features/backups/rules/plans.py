@@ -13,7 +13,8 @@ them as protection. Scheduled runs make no such backups.
 This module matches text of older nodes, tar and rsync.
 """
 
-from collections.abc import Iterable, Iterator, Mapping, Set
+from collections import Counter
+from collections.abc import Collection, Iterable, Iterator, Mapping, Sequence, Set
 from typing import Final, NamedTuple
 
 from msgspec.structs import replace
@@ -23,14 +24,19 @@ from cluster.features.backups.rules.groups import (
     BackupGroup,
     backed_up_names,
     backup_sets,
+    by_run,
+    group_of,
     groups_of,
     is_current,
     is_starting,
+    volumes_in,
 )
 from cluster.features.backups.rules.health import backed_up_group, good_sets, own_sets, with_data
 from cluster.features.backups.rules.pauses import SHORTER_PAUSES
 from cluster.features.backups.rules.retention import current_on
+from cluster.features.backups.rules.stack_runs import peers_of
 from cluster.features.volumes.rules import common_source
+from cluster.locality.exchanges import unfinished_volumes
 from cluster.locality.homes import check_free, home_node, homes_of, set_home
 from cluster.locality.policies import policies_of
 from cluster.locality.restored import check_certain, doubt_about
@@ -127,6 +133,78 @@ def due_groups(
                 yield group
 
 
+def due_runs(
+    state: ClusterState,
+    last_runs: Mapping[tuple[str, ...], LastRun],
+    busy: Set[str],
+    now: Timestamp,
+    now_s: float,
+) -> list[list[BackupGroup]]:
+    """Return the groups of each run that is to begin: a group that is due takes its stack along.
+
+    Groups that have failed are retried apart, so that they neither pause nor hold up the others.
+    """
+    due = list(due_groups(state, last_runs, busy, now, now_s))
+    sound = by_run(group for group in due if is_sound(state, group))
+    failed = by_run(group for group in due if not is_sound(state, group))
+    return [[*groups, *joining(state, groups, busy)] for groups in sound] + failed
+
+
+def is_sound(state: ClusterState, group: BackupGroup) -> bool:
+    """Whether the last run of a group has worked, and another node can take its backups."""
+    homes = homes_of(state)
+    has_failed = any(name not in homes or homes[name].backup_error for name in group.names)
+    return not has_failed and has_targets(state, group)
+
+
+def joining(
+    state: ClusterState, groups: Sequence[BackupGroup], busy: Set[str]
+) -> list[BackupGroup]:
+    """Return the other groups of the same stack and interval that can join a run now."""
+    taken = {*busy, *volumes_in(groups)}
+    peers = (peer for run in by_run(groups) for peer in peers_of(state, run[0]))
+    return [peer for peer in peers if taken.isdisjoint(peer.names) and _can_join(state, peer)]
+
+
+def _can_join(state: ClusterState, group: BackupGroup) -> bool:
+    try:
+        source = common_source(state, group.names, Timestamp(0))
+        for name in group.names:
+            check_free(state, name)
+        for name in group.dumps:
+            dumping_task(state, group, name, source)
+    except ClusterError:
+        return False
+    return is_sound(state, group) and not is_starting(state, group, source.id)
+
+
+def still_wanted(state: ClusterState, groups: Sequence[BackupGroup]) -> list[BackupGroup]:
+    """Return those of some groups that still have the same volumes, with their present policies."""
+    found = []
+    for group in groups:
+        present = group_of(state, group.names[0])
+        if (
+            present is not None
+            and present.backups
+            and with_data(state, present).names == group.names
+        ):
+            found.append(with_data(state, present))
+    return found
+
+
+def common_first(
+    nodes: Sequence[Node], of_all: Sequence[Sequence[Node]], taken: Collection[NodeId]
+) -> list[Node]:
+    """Order the targets of a group so that the groups of its node could fail over together.
+
+    `of_all` has the targets of each of those groups, and the `taken` nodes have got some already.
+    """
+    suited = Counter(node.id for possible in of_all for node in possible)
+    return sorted(
+        nodes, key=lambda node: (bool(node.full_disks), node.id not in taken, -suited[node.id])
+    )
+
+
 def _wait_s(
     state: ClusterState, group: BackupGroup, last: LastRun, now: Timestamp, now_s: float
 ) -> float:
@@ -174,6 +252,14 @@ def group_to_back_up(state: ClusterState, name: str, now: Timestamp) -> BackupGr
     return group
 
 
+def groups_to_back_up(
+    state: ClusterState, names: Iterable[str], now: Timestamp
+) -> list[BackupGroup]:
+    """Return the `group_to_back_up` of each volume, none twice."""
+    groups = (group_to_back_up(state, name, now) for name in names)
+    return list({group.names: group for group in groups}.values())
+
+
 def unused_mirrors(state: ClusterState, mirrored: Mapping[str, NodeId]) -> list[str]:
     """Return the volumes that get no more backups from the node that has their mirror."""
     wanted = {name for group in groups_of(state) for name in group.names}
@@ -193,6 +279,8 @@ def is_due(state: ClusterState, group: BackupGroup, now: Timestamp) -> bool:
     homes = [homes_of(state)[name] for name in group.names]
     source = state.node(homes[0].node_id)
     if source is None or source.status.state != "ready" or any(home.hold for home in homes):
+        return False
+    if not unfinished_volumes(state).isdisjoint(group.names):
         return False
     if not can_use_format(state, _BACKUPS_FORMAT):  # an older leader has stored the label
         return False

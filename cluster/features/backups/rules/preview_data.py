@@ -16,7 +16,9 @@ from cluster.commands.deployments.stacks import Deployment, deploy_stack
 from cluster.commands.stack_revisions import has_services, services_of_stack
 from cluster.errors import FailedPrecondition, NotFound
 from cluster.features.backups.rules import groups
+from cluster.features.backups.rules.health import with_data
 from cluster.features.backups.rules.other_volume import VolumePair, choose_backups
+from cluster.features.backups.rules.stack_runs import common_moment, peers_of, sets_at
 from cluster.features.volumes.first_fills import FirstFill, plan_first_fill
 from cluster.locality.homes import homes_of
 from cluster.locality.storage import Storage, Use, storage_map, uses_of
@@ -150,6 +152,10 @@ def plan_data(state: ClusterState, wanted: WantedData, now: Timestamp, new_id: N
     for copy in copies:
         _check_target(state, wanted.preview, copy)
     omissions += _unused_backups(state, wanted, of_source, parts)
+    if len({copy.backups.taken_at for copy in copies}) > 1:
+        omissions.append(
+            f"the backups of {wanted.source} are of different moments, and may not match"
+        )
     return DataPlan(list(_grouped(state, wanted, copies, now, new_id)), omissions)
 
 
@@ -322,7 +328,9 @@ def _why_not_copied(
     if part.source not in chosen:
         hint = f"run `stack backup run {part.source}`, and deploy again"
         try:
-            backups = choose_backups(state, part.source, "", None)
+            backups = _of_whole_run(state, part.source) or choose_backups(
+                state, part.source, "", None
+            )
         except NotFound as error:
             if part.source in groups.backed_up_names(state):  # the data would be incomplete
                 text = f"--data-from: volume {part.source} has no backup yet"
@@ -336,6 +344,19 @@ def _why_not_copied(
     if stack_of(kept.backups[kept.names.index(part.source)].labels) not in {"", source}:
         return f"{part.source} was made for another stack"
     return ""
+
+
+def _of_whole_run(state: ClusterState, name: str) -> groups.BackupSet | None:
+    """Return a volume's backups from the last run that has the rest of its stack too, if any."""
+    group = groups.group_of(state, name)
+    if group is None or name not in homes_of(state):
+        return None
+    group = with_data(state, group)
+    peers = peers_of(state, group)
+    moment = common_moment(state, [group, *peers]) if peers else None
+    found = sets_at(state, group.names, moment) if moment else []
+    ready = (kept for kept in found if kept.node.status.state == "ready" and name in kept.names)
+    return next((kept for kept in ready if not kept.is_damaged), None)
 
 
 def _is_written_by_others(state: ClusterState, stack: str, volume: str) -> bool:

@@ -8,19 +8,26 @@ from typing import Final
 
 from msgspec.structs import replace
 
-from cluster.features.backups.rules import groups
+from cluster.features.backups.rules import groups, offsite
 from cluster.features.backups.rules.anonymous import anonymous_with, unadopted_volumes
 from cluster.features.backups.rules.obstacles import adoption_advice
 from cluster.locality.homes import homes_of, set_home
+from cluster.locality.places import suits
+from cluster.locality.storage import Storage, storage_map
 from cluster.model.cron import next_time, schedule_problem
+from cluster.model.node import Node
+from cluster.model.offsite import Saved
 from cluster.model.units import SECOND_NS, Timestamp
-from cluster.model.volume import RestoreTest, VolumeBackup
+from cluster.model.volume import STACK_BACKUPS_FEATURE, RestoreTest, VolumeBackup
 from cluster.store.state import ClusterState
 from cluster.store.transaction import Transaction
 from stack.engine_api.backup_policy import BackupPolicy
 
 LEAST_PAUSE_NS: Final = 3000 * SECOND_NS
 """Between two restore tests that nobody has asked for: each reads all data."""
+
+OFFSITE_PAUSE_NS: Final = 156 * 3600 * SECOND_NS
+"""Downloads may cost money. With a nightly schedule, these six and a half days make a week."""
 
 RETRY_S: Final = 300.0  # after a test that has stored no result
 LATE_NS: Final = 6 * 3600 * SECOND_NS  # the doctor reports a test that is overdue for so long
@@ -77,6 +84,46 @@ def next_restore_test(
         since = home.restore_test.at + LEAST_PAUSE_NS
     if since > now + LATE_NS:  # the clock was wrong then
         return now
+    return _scheduled_after(desired, since)
+
+
+def due_offsite_tests(state: ClusterState, now: Timestamp) -> list[str]:
+    """Return a volume of each group whose off-site snapshots are to be tested."""
+    saved = offsite.groups_with(state, ())
+    return [group.names[0] for group in saved if 0 < next_offsite_test(state, group, now) <= now]
+
+
+def next_offsite_test(state: ClusterState, group: groups.BackupGroup, now: Timestamp) -> Timestamp:
+    """Return when the snapshots of a group are or were to be verified; 0 if it has none."""
+    setting = offsite.offsite_of(state)
+    name = group.names[0]
+    home = homes_of(state).get(name)
+    if setting is None or setting.is_paused or home is None or not home.generation:
+        return Timestamp(0)
+    if not all(setting.saved.get(volume, Saved()).at for volume in group.names):
+        return Timestamp(0)
+    last = setting.saved[name].restore_test
+    if last is None:
+        return _scheduled_after(group.members[name], max(setting.line, home.generation))
+    if last.at > now + LATE_NS:  # the clock was wrong then
+        return now
+    pause_ns = LEAST_PAUSE_NS if last.error else OFFSITE_PAUSE_NS
+    return _scheduled_after(group.members[name], last.at + pause_ns)
+
+
+def nodes_for_offsite_test(state: ClusterState, group: groups.BackupGroup) -> list[Node]:
+    """Return the nodes that may get the data and the secrets of a group, its own node last."""
+    services = storage_map(state).group_of(Storage("volume", group.names[0])).services
+    able = (
+        node for node in state.nodes if node.accepts_tasks and node.supports(STACK_BACKUPS_FEATURE)
+    )
+    fitting = (
+        node for node in able if all(suits(one.spec.task_template, node) for one in services)
+    )
+    return sorted(fitting, key=lambda node: (node.has_volume(group.names[0]), node.id))
+
+
+def _scheduled_after(desired: groups.DesiredBackup, since: int) -> Timestamp:
     schedule = desired.policy.verify_at
     if schedule_problem(schedule):
         schedule = BackupPolicy().verify_at
@@ -97,10 +144,23 @@ def unreached_data(state: ClusterState, group: groups.BackupGroup) -> str:
 
 def note_restore_test(tx: Transaction, backups: Iterable[VolumeBackup], test: RestoreTest) -> None:
     """Store a result, unless the volumes have got other data meanwhile."""
-    error = " ".join(test.error.split())[:_MOST_CHARACTERS]
     for backup in backups:
         home = homes_of(tx.state).get(backup.volume)
         if home is not None and groups.is_current(backup, home):
-            before = home.restore_test or RestoreTest()
-            result = replace(before, error=error) if error else replace(test, worked_at=tx.now)
-            set_home(tx, backup.volume, replace(home, restore_test=replace(result, at=tx.now)))
+            result = _with_result(home.restore_test, test, tx.now)
+            set_home(tx, backup.volume, replace(home, restore_test=result))
+
+
+def note_offsite_test(
+    tx: Transaction, url: str, group: groups.BackupGroup, test: RestoreTest
+) -> None:
+    """Store the result for the snapshots of a group, if the destination is still `url`."""
+    for name in group.names:
+        before = offsite.the_offsite(tx.state).saved.get(name, Saved()).restore_test
+        offsite.note(tx, url, name, restore_test=_with_result(before, test, tx.now))
+
+
+def _with_result(before: RestoreTest | None, test: RestoreTest, now: Timestamp) -> RestoreTest:
+    if error := " ".join(test.error.split())[:_MOST_CHARACTERS]:
+        return replace(before or RestoreTest(), at=now, error=error)
+    return replace(test, at=now, worked_at=now)

@@ -101,8 +101,14 @@ def _unneeded(
     """Return those of a node's `own` backups that no kept moment needs beside the `others`."""
     kept = [moment.at for moment in kept_moments(state, group, own + others)]
     kept += _pinned_moments(state, group)
-    needed = [at for at in kept if _restorable(own, at) - _restorable(others, at)]
-    return [backup for backup in own if not any(_can_restore(backup, at) for at in needed)]
+    intact = [at for at in kept if _restorable(own, at) - _restorable(others, at)]
+
+    def is_needed(backup: VolumeBackup, at: int) -> bool:
+        if backup.is_damaged:  # its other files may exist nowhere else
+            return backup.volume not in _restorable(own + others, at)
+        return at in intact
+
+    return [one for one in own if not any(one.shows(at) and is_needed(one, at) for at in kept)]
 
 
 def expendable(state: ClusterState, group: BackupGroup, node: Node) -> list[list[VolumeBackup]]:
@@ -134,7 +140,7 @@ def reasons_of(state: ClusterState, group: BackupGroup) -> dict[tuple[NodeId, st
         is_behind = own and own[-1].taken_at < freshest[-1].taken_at
         moments = kept_moments(state, group, own + freshest if is_behind else own)
         for backup in own:
-            reasons = (moment.reason for moment in moments if _can_restore(backup, moment.at))
+            reasons = (moment.reason for moment in moments if backup.shows(moment.at))
             found[node_id, backup.volume, backup.id] = list(dict.fromkeys(reasons))
     return found
 
@@ -142,13 +148,25 @@ def reasons_of(state: ClusterState, group: BackupGroup) -> dict[tuple[NodeId, st
 def kept_moments(
     state: ClusterState, group: BackupGroup, backups: Sequence[VolumeBackup]
 ) -> list[Moment]:
-    """Return the moments that are kept of these backups of a group."""
+    """Return the moments that are kept of these backups of a group.
+
+    A damaged backup stays for its time, but takes the place of no intact one.
+    """
     intact = [backup for backup in backups if not backup.is_damaged]
-    days = _last_of_days(intact, group.keep_days + 1)
+    moments = _moments_of_group(state, group, intact)
+    if len(intact) < len(backups):
+        moments += _moments_of_group(state, group, backups)
+    return moments
+
+
+def _moments_of_group(
+    state: ClusterState, group: BackupGroup, backups: Sequence[VolumeBackup]
+) -> list[Moment]:
+    days = _last_of_days(backups, group.keep_days + 1)
     found = [Moment(at, KEPT_AS_NEWEST) for at in days[:1]]
     found += (Moment(at, "daily", is_expendable=True) for at in days[1:])
     for name in group.names:
-        own = [backup for backup in intact if backup.volume == name]
+        own = [backup for backup in backups if backup.volume == name]
         home = homes_of(state).get(name)
         if own and home is not None:
             found += _moments_of_volume(own, home)

@@ -2,7 +2,7 @@
 
 Each log has a directory that is named after its container, and that only root can enter::
 
-    record.json       the `LogRecord`
+    record.json       the `LogRecord`, with a checksum as a further member
     0.log, 1.log ...  hard links to the engine's files, the newest first
     log.gz            takes their place once the engine has removed its own names; its header has a
                       copy of the record
@@ -17,6 +17,7 @@ import os
 import shutil
 import sys
 import tempfile
+import zlib
 from collections.abc import Callable, Iterable, Iterator, Sequence
 from contextlib import ExitStack
 from pathlib import Path
@@ -36,12 +37,18 @@ from cluster.system.durable_files import TEMPORARY_SUFFIX, closing_descriptor, r
 RECORD: Final = "record.json"
 COMPRESSED: Final = "log.gz"
 
+_CHECKSUM: Final = b',"crc32":'
 _ABANDONED_NS: Final = 60 * SECOND_NS  # nothing works on a directory for so long
+_REPORTED_NS: Final = 7 * 24 * 3600 * SECOND_NS  # so long do searches say that a log was lost
 _SECTOR_BYTES: Final = 512  # the unit of `st_blocks`
 
 
 class _Format(msgspec.Struct):
     format: int
+
+
+class _Checksum(msgspec.Struct):
+    crc32: int | None = None  # earlier releases wrote none
 
 
 class LogDirectory:
@@ -61,7 +68,7 @@ class LogDirectory:
                 with contextlib.suppress(FileNotFoundError):  # the engine has just rotated it
                     os.link(path, temporary / f"{number}{ending}")
             if any(temporary.iterdir()):
-                replace_file(temporary / RECORD, [msgspec.json.encode(record)])
+                replace_file(temporary / RECORD, [_encoded_record(record)])
                 self.remove(record.container_id)
                 temporary.rename(self.path / record.container_id)
         finally:
@@ -84,6 +91,20 @@ class LogDirectory:
     def records(self) -> Iterator[LogRecord]:
         """Iterate over the records of all logs."""
         return filter(None, map(self.record, self._names()))
+
+    def damaged_records(self) -> set[str]:
+        """Return the containers whose record is damaged; `record` may still find its copy."""
+        damaged = set()
+        for name in self._names():
+            try:
+                is_whole = _decoded_record((self.path / name / RECORD).read_bytes(), name)
+            except FileNotFoundError:  # the log is being removed
+                continue
+            except OSError:
+                is_whole = None
+            if not (is_whole or name.endswith(TEMPORARY_SUFFIX) or self._is_newer(name)):
+                damaged.add(name)
+        return damaged
 
     def stored(self) -> list[StoredLog]:
         """Return all logs with their sizes."""
@@ -132,7 +153,7 @@ class LogDirectory:
                 stack.callback(unfinished.unlink, missing_ok=True)
                 files = last_bytes(self.open(record.container_id, stack), max_bytes)
                 blocks = selected(files, LineQuery(since=record.deleted_until))
-                members = compressed(msgspec.json.encode(record), checked(blocks))
+                members = compressed(_encoded_record(record), checked(blocks))
                 replace_file(directory / COMPRESSED, members)
         for path in self._links(record.container_id):
             path.unlink()
@@ -148,20 +169,30 @@ class LogDirectory:
         shutil.rmtree(self.path / name, ignore_errors=True)
 
     def remove_unreadable(self, readable: set[str], now: Timestamp) -> None:
-        """Remove what a crash has left without a valid record, since nobody could delete it."""
-        for name in set(self._names()) - readable:
-            with contextlib.suppress(FileNotFoundError):
-                is_abandoned = abs(now - (self.path / name).stat().st_mtime_ns) > _ABANDONED_NS
-                if is_abandoned and self._is_damaged(name):
-                    self.remove(name)
+        """Remove the lines of logs without a valid record, since nobody could find or delete them.
 
-    def _is_damaged(self, name: str) -> bool:
+        A damaged record itself stays for a while, so that searches report the loss.
+        """
+        for name in set(self._names()) - readable:
+            directory = self.path / name
+            with contextlib.suppress(FileNotFoundError):
+                age_ns = abs(now - directory.stat().st_mtime_ns)
+                if age_ns <= _ABANDONED_NS or self._is_newer(name) or self.record(name):
+                    continue
+                has_record = (directory / RECORD).exists() and not name.endswith(TEMPORARY_SUFFIX)
+                files = [path for path in directory.iterdir() if path.name != RECORD]
+                if not has_record or (not files and age_ns > _REPORTED_NS):
+                    self.remove(name)
+                    continue
+                for path in files:
+                    path.unlink()
+
+    def _is_newer(self, name: str) -> bool:
         try:
             text = (self.path / name / RECORD).read_bytes()
-            is_newer = msgspec.json.decode(text, type=_Format).format > FORMAT
-        except (FileNotFoundError, msgspec.DecodeError, UnicodeError):
-            is_newer = False
-        return not is_newer and self.record(name) is None
+            return msgspec.json.decode(text, type=_Format).format > FORMAT
+        except (OSError, msgspec.DecodeError, UnicodeError):
+            return False
 
     def _names(self) -> list[str]:
         try:
@@ -198,6 +229,14 @@ def open_files(paths: Iterable[Path], stack: ExitStack) -> list[LogFile]:
 def _decoded_record(text: bytes, container_id: str) -> LogRecord | None:
     with contextlib.suppress(msgspec.DecodeError, UnicodeError):
         record = msgspec.json.decode(text, type=LogRecord)
-        if record.format == FORMAT and record.container_id == container_id:
+        checksum = msgspec.json.decode(text, type=_Checksum).crc32
+        is_whole = checksum in (None, zlib.crc32(text.rpartition(_CHECKSUM)[0]))
+        if is_whole and record.format == FORMAT and record.container_id == container_id:
             return record
     return None
+
+
+def _encoded_record(record: LogRecord) -> bytes:
+    """Return a record as JSON whose last member is the checksum of all that comes before it."""
+    members = msgspec.json.encode(record).removesuffix(b"}")
+    return b"%b%b%d}" % (members, _CHECKSUM, zlib.crc32(members))

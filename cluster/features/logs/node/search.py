@@ -30,7 +30,7 @@ from cluster.features.logs.node.directory import LogDirectory, open_files
 from cluster.features.logs.node.entries import decoded, selected
 from cluster.features.logs.node.files import BLOCK_BYTES, LogFile
 from cluster.features.logs.node.keeper import LogKeeper
-from cluster.features.logs.record import LogRecord
+from cluster.features.logs.record import FORMAT, LogRecord
 from cluster.features.logs.rules import is_selected
 from cluster.features.logs.steps import LineQuery, NodePart, SearchLogs
 from cluster.model.logs import ALL_LINES
@@ -57,6 +57,9 @@ TURN_BLOCKS: Final = 128
 
 _SLACK_NS: Final = 60 * SECOND_NS
 """A container's first line may be older than the start that the engine records."""
+
+_UNKNOWN: Final = LogRecord(format=FORMAT, container_id="", name="a removed container")
+"""Stands for a log whose record is lost."""
 
 
 class LogSearches:
@@ -142,6 +145,14 @@ class LogSearches:
             return is_new and is_selected(record, step.wanted, step.scope)
 
         records = await self._turn(lambda: list(filter(is_wanted, directory.records())))
+        for container_id in sorted(await self._turn(directory.damaged_records)):
+            copy = await self._turn(partial(directory.record, container_id))
+            if copy is None or is_wanted(copy):
+                await send(
+                    msgspec.json.encode(
+                        NodePart(source=source_of(copy or _UNKNOWN), is_damaged=True)
+                    )
+                )
         sent: Counter[str] = Counter()
         for record in sorted(records, key=lambda one: -one.ended_at):
             query = replace(step.query, since=max(step.query.since, record.deleted_until))

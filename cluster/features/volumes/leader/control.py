@@ -24,6 +24,7 @@ from cluster.errors import ClusterError, FailedPrecondition, NotFound, NotLeader
 from cluster.features.volumes.first_fills import FillPlan, FirstFill, plan_first_fill, unfinished_on
 from cluster.features.volumes.leader import fill_quotas
 from cluster.features.volumes.leader.pipes import Write
+from cluster.features.volumes.leader.replacements import NewData, Replacement, VolumeReplacements
 from cluster.features.volumes.leader.take_overs import TakeOvers
 from cluster.features.volumes.leader.transfers import Report, VolumeTransfers
 from cluster.features.volumes.rules import companions, lack_of_room, node_to_compare
@@ -84,9 +85,10 @@ class VolumeControl:
         self._clock = clock
         self._new_id = new_id
         self.transfers = VolumeTransfers(store, requests, clock, new_id)
+        self.replacements = VolumeReplacements(store, requests, self.transfers, clock, new_id)
         self.take_overs = TakeOvers(store, requests, clock, self.transfers)
         self._quotas = fill_quotas.FillQuotas(clock)
-        self.loops: list[Callable[[], Coroutine[Any, Any, None]]] = []
+        self.loops: list[Callable[[], Coroutine[Any, Any, None]]] = [self.replacements.run]
         self.listings: list[Listing] = []
         self._group: TaskGroup | None = None
         self._jobs: dict[str, _Job] = {}
@@ -174,7 +176,13 @@ class VolumeControl:
     def load(self, name: str, node: Node) -> str:
         """Begin to load a volume, and return the ID of the job, which waits for data."""
         data: BoundedStream[bytes] = BoundedStream(MAX_CHUNKS)
-        return self.start((name,), partial(self.transfers.load, name, node, data), data=data)
+        part = NewData(name, node, {}, partial(self.transfers.receive, node, data))
+
+        async def work(report: Report) -> None:
+            await self.replacements.replace(Replacement([part]), report)
+            report("loaded")
+
+        return self.start((name,), work, data=data)
 
     async def first_fill(self, fill: FirstFill, *, is_trial: bool) -> BegunFill | None:
         """Begin to make a volume of a client's archive.

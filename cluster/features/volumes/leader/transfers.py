@@ -1,4 +1,4 @@
-"""Moves volumes to another node, saves them as archives, and loads them from archives.
+"""Moves volumes to another node, saves them as archives, and makes new ones from archives.
 
 The data stays intact on its node until a transfer is complete. That node keeps a mirror of each
 volume, and all slow work reads the mirror. The target node receives the data in a staging directory
@@ -14,7 +14,7 @@ its services need on the same node.
 """
 
 import asyncio
-from collections.abc import AsyncIterator, Awaitable, Callable, Mapping, Sequence
+from collections.abc import AsyncIterator, Callable, Sequence
 from contextlib import AsyncExitStack, asynccontextmanager
 from functools import partial
 from typing import Final
@@ -24,11 +24,9 @@ from cluster.errors import RUN_AGAIN, ClusterError, FailedPrecondition, NotLeade
 from cluster.features.volumes import rules, steps
 from cluster.features.volumes.first_fills import begin_first_fill
 from cluster.features.volumes.leader.pipes import TRANSFER_TIMEOUT_S, Write, pass_on, pipe, relay
-from cluster.features.volumes.paused_updates import end_paused_updates
 from cluster.locality.homes import (
     begin_transfer,
     check_free,
-    claim_home,
     close_hold,
     hold_volume,
     release_volume,
@@ -36,7 +34,7 @@ from cluster.locality.homes import (
 from cluster.locality.places import VolumePlaces
 from cluster.model.ids import NewId
 from cluster.model.node import Node
-from cluster.model.node_step import NodeStep, check_release
+from cluster.model.node_step import NodeStep
 from cluster.model.spec_struct import Labels
 from cluster.model.task_state import TaskState
 from cluster.model.volume import Measures, SaveOptions, VolumeHold
@@ -120,14 +118,14 @@ class VolumeTransfers:
                 await self._copy_while_running(move, transfer_id, is_mirrored=is_mirrored)
                 report("stopping the service")
                 await self._stop_services(move, transfer_id)
-                async with self._limited_outage(began_s):
+                async with self.limited_outage(began_s):
                     await self._finish(move, transfer_id, report, is_mirrored=is_mirrored)
                 await self._store.update(lambda tx: _end_move(tx, move, transfer_id))
             for part in move.parts:  # the user's next command must find them there
                 await self.until_reported(move.target, part.name)
             report(f"moved to {target_name}")
             for part in move.parts:
-                _report_directory(part.name, part.source, report)
+                report_directory(part.name, part.source, report)
         finally:
             await self._release(move.names, transfer_id)
 
@@ -150,7 +148,7 @@ class VolumeTransfers:
         held = self.held(names, node, "is being saved")
         async with AsyncExitStack() as stack:
             if is_stopped:
-                self._check_can_hold(names, node)
+                self.check_can_hold(names, node)
             if is_mirrored:
                 otherwise = f"the containers are {options.when} until all data is read"
                 rules.check_mirror(node, await self.measure(node, names), otherwise)
@@ -162,7 +160,7 @@ class VolumeTransfers:
                 if pause_s := await self._freeze(node, freeze(pause_s=options.pause_s)):
                     report(f"paused for {pause_s:.2f} s")
                 if is_stopped:
-                    async with held, self._limited_outage(began_s):
+                    async with held, self.limited_outage(began_s):
                         await self._freeze(node, freeze(is_final=True))
                 send = archives(is_mirrored=True)
             else:
@@ -173,23 +171,6 @@ class VolumeTransfers:
                 send = archives(pause_s=options.pause_s, is_final=is_stopped)
             async with self._requests.open(node, send) as request:
                 await pass_on(request.chunks(), write, CLIENT_TIMEOUT_S)
-
-    async def load(self, name: str, node: Node, data: AsyncIterator[bytes], report: Report) -> None:
-        """Replace the data of a volume by an archive.
-
-        Nothing changes before the whole archive has arrived undamaged.
-
-        Args:
-            name: the volume; it is created if necessary.
-            node: where its data is to be from now on.
-            data: the archive.
-            report: gets a text for each step.
-
-        Raises:
-            ClusterError: the volume is as it was.
-        """
-        await self.replace({name: {}}, node, partial(self._receive, node, data, report), report)
-        report("loaded")
 
     async def load_new(
         self, name: str, labels: Labels, node: Node, data: AsyncIterator[bytes], report: Report
@@ -206,79 +187,22 @@ class VolumeTransfers:
         try:
             await self._store.update(lambda tx: begin_first_fill(tx, name, node, transfer_id))
             async with self._requests.begun(node, create):
-                await self._receive(node, data, report, create)
+                await self.receive(node, data, report, create)
                 await self._carry_out(node, place)
                 await self.until_reported(node, name)
                 await self._store.update(lambda tx: make_home(tx, [name], transfer_id, node))
         finally:
             await self._release([name], transfer_id)
 
-    async def _receive(
+    async def receive(
         self, node: Node, data: AsyncIterator[bytes], report: Report, target: steps.TransferStep
     ) -> None:
+        """Unpack a client's archive into the staging directory that the step `target` has made."""
         report("receiving")
         step = steps.ReceiveArchive(volume=target.volume, transfer_id=target.transfer_id)
         async with time_limit(node, TRANSFER_TIMEOUT_S), self._requests.open(node, step) as to:
             await relay(data, to, CLIENT_TIMEOUT_S)
             await to.result()
-
-    async def replace(
-        self,
-        volumes: Mapping[str, Labels],
-        node: Node,
-        fill: Callable[[steps.TransferStep], Awaitable[None]],
-        report: Report,
-        settle: Callable[[Transaction], None] = lambda _: None,
-        *,
-        settled: Callable[[Transaction], None] = lambda _: None,
-    ) -> None:
-        """Give volumes other data on a node, which becomes the home of all in one log entry.
-
-        Nothing changes before the data of all is there.
-
-        Args:
-            volumes: their names, each with its labels in case it is created.
-            node: where their data is to be from now on.
-            fill: fills the staging directory of one volume; it gets the step that has made it.
-            report: gets a text for each step.
-            settle: runs in the last transaction, before the homes change; it may refuse.
-            settled: runs in the same transaction, after the homes have changed.
-
-        Raises:
-            ClusterError: the homes are as they were.
-        """
-        names = tuple(volumes)
-        check_release(node)
-        self._check_can_hold(names, node)
-        for name in names:
-            rules.check_no_bind_mount(self._store.view(), name, node)
-        for name in names:
-            await self._store.update(partial(claim_home, name=name))
-        transfer_id = self._new_id()
-        began_s = self._clock.monotonic_s()
-        async with AsyncExitStack() as begun:
-            for name, labels in volumes.items():
-                create = steps.Create(volume=name, transfer_id=transfer_id, labels=labels)
-                await begun.enter_async_context(self._requests.begun(node, create))
-                await fill(create)
-            if any(rules.users_on(self._store.view(), name, node.id) for name in names):
-                report("stopping the service")
-            async with self.held(names, node, "is being loaded") as hold_id:
-                report("replacing the data")
-                async with self._limited_outage(began_s):
-                    for name in names:
-                        place = steps.PutInPlace(volume=name, transfer_id=transfer_id)
-                        await self._carry_out(node, place)
-
-                def end(tx: Transaction) -> None:
-                    settle(tx)
-                    make_home(tx, names, hold_id, node)
-                    end_paused_updates(tx, names)
-                    settled(tx)
-
-                await self._store.update(end)
-        for name in names:
-            _report_directory(name, node, report)
 
     # -- parts of a move ---------------------------------------------------------------------
 
@@ -436,12 +360,15 @@ class VolumeTransfers:
         step = steps.Measure(volumes=names, is_move=is_move)
         return await self._requests.ask(node, step, Measures, timeout_s=TRANSFER_TIMEOUT_S)
 
-    async def until_reported(self, node: Node, name: str, directory: str = "") -> None:
-        """Wait a moment for a node to report a new volume, which its tasks would miss otherwise."""
+    async def until_reported(self, node: Node, name: str, directory: str | None = "") -> None:
+        """Wait a moment for a node to report a new volume, which its tasks would miss otherwise.
+
+        The volume must have taken over `directory`, unless that is None.
+        """
         deadline_s = self._clock.monotonic_s() + REPORTING_S
         while self._clock.monotonic_s() < deadline_s:
             volumes = (self._store.view().node(node.id) or node).volumes or ()
-            if any(one.name == name and one.directory == directory for one in volumes):
+            if any(one.name == name and directory in (None, one.directory) for one in volumes):
                 return
             await asyncio.sleep(_POLL_S)
 
@@ -453,7 +380,7 @@ class VolumeTransfers:
         return await self._requests.carry_out(node, step, timeout_s=TRANSFER_TIMEOUT_S)
 
     @asynccontextmanager
-    async def _limited_outage(self, began_s: float) -> AsyncIterator[None]:
+    async def limited_outage(self, began_s: float) -> AsyncIterator[None]:
         """Limit the work for which services are stopped; its preparation began at `began_s`."""
         preparing_s = self._clock.monotonic_s() - began_s
         limit_s = STOPPED_S + STOPPED_PER_PREPARING * preparing_s
@@ -464,7 +391,7 @@ class VolumeTransfers:
             text = f"the transfer has not ended {limit_s:.0f} s after the services were stopped"
             raise Unavailable(text, RUN_AGAIN) from None
 
-    def _check_can_hold(self, names: Sequence[str], node: Node) -> None:
+    def check_can_hold(self, names: Sequence[str], node: Node) -> None:
         """Check that no transfer holds the volumes, and that their tasks may be stopped."""
         for name in names:
             check_free(self._store.view(), name)
@@ -473,7 +400,7 @@ class VolumeTransfers:
     @asynccontextmanager
     async def held(self, names: Sequence[str], node: Node, reason: str) -> AsyncIterator[str]:
         """Stop the tasks that use volumes on `node` until the end; yield the ID of the hold."""
-        self._check_can_hold(names, node)
+        self.check_can_hold(names, node)
         hold = VolumeHold(id=self._new_id(), reason=reason)
 
         def begin(tx: Transaction) -> None:
@@ -519,7 +446,7 @@ def _is_worth_another_pass(sent_bytes: int, previous_bytes: int | None) -> bool:
     return sent_bytes > SMALL_BYTES and is_shrinking
 
 
-def _report_directory(name: str, before: Node, report: Report) -> None:
+def report_directory(name: str, before: Node, report: Report) -> None:
     """Tell the user that a directory of the node `before` is no longer the volume's data."""
     if directory := rules.directory_of(before, name):
         report(f"{directory} on {before.shown_name} stays as it is, and is no longer used")

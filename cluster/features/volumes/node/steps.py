@@ -16,7 +16,7 @@ import time
 from collections.abc import Awaitable, Callable
 from pathlib import Path
 from threading import Lock
-from typing import Any, Final
+from typing import Any, Final, TypeVar
 
 import msgspec
 
@@ -28,6 +28,7 @@ from cluster.errors import RUN_AGAIN, ClusterError, FailedPrecondition, NotFound
 from cluster.features.volumes import steps
 from cluster.features.volumes.node.confinement import closed_directory
 from cluster.features.volumes.node.container_pauses import ContainerPauses
+from cluster.features.volumes.node.exchange_files import READY_PREFIX, data_of_aside
 from cluster.features.volumes.node.files import (
     digest,
     disk_usage,
@@ -53,6 +54,8 @@ from cluster.runtime.task_group import run_beside
 from cluster.system.durable_files import closing_descriptor
 from stack.engine_api.host_paths import DIRECTORY_LABEL
 from stack.engine_api.well_known import TASK_ID_LABEL
+
+T = TypeVar("T")
 
 RETRY_S: Final = 1.0
 REMOVAL_TRIES: Final = 10
@@ -199,11 +202,14 @@ class VolumeSteps:
             await self._engine.remove_volume(volume)
             return
         top = data_directory(inspected)
+        data = await in_thread(data_of_aside, top)
         try:
             await in_thread(volume_directory.detach, top)
             await self._engine.remove_volume(volume)
         finally:
             await in_thread(volume_directory.attach_again, top)
+        if data != top:
+            await in_thread(remove_tree, data.parent)
 
     async def _remove_unless_running(self, container: str) -> None:
         for _ in range(REMOVAL_TRIES):  # the agent may be removing it, too
@@ -356,7 +362,7 @@ class VolumeSteps:
     async def _remove_unloaded(self, volume: str, root: Path, made: os.stat_result) -> None:
         """Remove a volume that was made for a load, if it is still that empty directory."""
         with log.warning_on(ClusterError, OSError, event="cannot clean up after a transfer"):
-            if await in_thread(lambda: os.path.samestat(root.lstat(), made) and _is_empty(root)):
+            if await in_thread(_is_unloaded, root, made):
                 await self._engine.remove_volume(volume)  # fails if a container has it by now
 
     async def _keep_staged(self, root: Path, step: steps.Create, send: Send) -> None:
@@ -389,6 +395,15 @@ class VolumeSteps:
         self._receiving[step.volume] = task
         await run_beside(write(staged), watch_room(staged.parent, step.volume))
         return staged
+
+    async def change(self, name: str, work: Callable[[], T]) -> T:
+        """Do blocking work on a volume's directories, after all earlier work on them has ended."""
+
+        def locked() -> T:
+            with self._changing.setdefault(name, Lock()):
+                return work()
+
+        return await in_thread(locked)
 
     async def _unpack(self, step: steps.ReceiveArchive, received: Received, _: Send) -> None:
         await self.fill(step, lambda staged: unpack(staged, received))
@@ -520,6 +535,11 @@ def _delete_old_copy(root: Path, staged: Path) -> None:
     for one in root.iterdir():
         one.rename(staged / one.name)
     remove_tree(staged)
+
+
+def _is_unloaded(root: Path, made: os.stat_result) -> bool:
+    awaits_exchange = any(root.parent.glob(f"{READY_PREFIX}*"))
+    return not awaits_exchange and os.path.samestat(root.lstat(), made) and _is_empty(root)
 
 
 def _is_empty(root: Path) -> bool:

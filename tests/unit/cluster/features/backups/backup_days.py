@@ -9,15 +9,14 @@ from msgspec.structs import replace
 
 from cluster.features.backups.convert import backups_json
 from cluster.features.backups.findings import backup_findings
-from cluster.features.backups.leader.restores import BackupRestores
 from cluster.features.backups.rules.groups import backup_sets
 from cluster.features.backups.rules.retention import DAY_NS, SHRUNK_FROM_BYTES
-from cluster.features.volumes.leader.transfers import VolumeTransfers
 from cluster.locality.homes import homes_of, set_home
 from cluster.model.container_request import FEATURE as CONTAINERS
 from cluster.model.ids import NodeId
 from cluster.model.units import Timestamp
-from cluster.model.volume import RestoreTest
+from cluster.model.volume import STACK_BACKUPS_FEATURE, RestoreTest
+from cluster.model.volume_exchange import EXCHANGES
 from cluster.model.volume_recovery import FEATURE as RECOVERY
 from cluster.runtime.clock import SystemClock
 from cluster.store.formats import FORMAT_FEATURES
@@ -33,7 +32,7 @@ class Days(SystemClock):
     def __init__(self, lab: Lab) -> None:
         self.lab, self.first = lab, (super().now() // DAY_NS - 100) * DAY_NS
         self.at = self.first
-        lab.runs._clock = lab.store.clock = self
+        lab.runs._clock = lab.runs.freezer._clock = lab.store.clock = self
 
     def now(self) -> Timestamp:
         return Timestamp(self.at)
@@ -58,11 +57,8 @@ class Days(SystemClock):
             for node, one in self.lab.backups()
         }
 
-    async def restore(self, backup_id: str, name: str = "data", *, backs_up: bool = False) -> None:
-        lab = self.lab
-        transfers = VolumeTransfers(lab.store, lab.requests, SystemClock(), lab.new_id)
-        restores = BackupRestores(lab.store, lab.requests, transfers, lab.runs)
-        await restores.restore(name, backup_id, None, lab.said.append, backs_up=backs_up)
+    async def restore(self, backup_id: str, name: str = "data") -> None:
+        await self.lab.restore(self.lab.plan(backup_id, name))
 
     async def verified(self) -> None:
         at = backup_sets(self.lab.store.view(), self.lab.names)[0].taken_at
@@ -96,7 +92,7 @@ def days(lab: Lab, monkeypatch: pytest.MonkeyPatch) -> Days:
     # No power fails here, and each of the many runs would wait for all that the machine writes.
     monkeypatch.setattr("cluster.system.libc.syncfs", lambda *_: None)
     for name in "abc":
-        add_features(lab, name, RECOVERY, *FORMAT_FEATURES)
+        add_features(lab, name, RECOVERY, EXCHANGES, STACK_BACKUPS_FEATURE, *FORMAT_FEATURES)
     return Days(lab)
 
 

@@ -17,7 +17,8 @@ from msgspec.structs import replace
 from cluster.agent.node_lines import NodeLines
 from cluster.dispatcher.node_requests import NodeRequests
 from cluster.features.backups.findings import backup_findings
-from cluster.features.backups.leader.runs import BackupRuns
+from cluster.features.backups.leader.control import BackupControl
+from cluster.features.backups.leader.repositories import Repositories
 from cluster.features.backups.node.stored_backup import StoredBackup
 from cluster.features.backups.rules.groups import (
     BackupGroup,
@@ -25,6 +26,9 @@ from cluster.features.backups.rules.groups import (
     groups_of,
     with_backups,
 )
+from cluster.features.backups.rules.own_backups import WantedBackup, plan_volumes
+from cluster.features.backups.rules.restore_plan import RestoreOptions, RestorePlan
+from cluster.features.volumes.leader.control import VolumeControl
 from cluster.features.volumes.node.direct_links import DirectLinks
 from cluster.model.container import ContainerSpec, Mount, VolumeOptions
 from cluster.model.container_request import FEATURE as CONTAINERS
@@ -34,10 +38,12 @@ from cluster.model.volume import (
     BACKUPS_FEATURE,
     BLOCKS_FEATURE,
     FEATURE,
+    STACK_BACKUPS_FEATURE,
     NodeVolume,
     VolumeBackup,
     VolumeHome,
 )
+from cluster.model.volume_exchange import EXCHANGES
 from cluster.rpc.channel import NodeChannel
 from cluster.rpc.messages import LineOrder
 from cluster.runtime.clock import SystemClock
@@ -49,7 +55,7 @@ from tools.support.builders import counting_ids, make_cluster, make_node, make_s
 from tools.support.identities import credentials
 
 NAMES = ("data", "logs")
-FEATURES = (CONTAINERS, FEATURE, BACKUPS_FEATURE, BLOCKS_FEATURE)
+FEATURES = (CONTAINERS, FEATURE, BACKUPS_FEATURE, BLOCKS_FEATURE, EXCHANGES, STACK_BACKUPS_FEATURE)
 
 
 class Lab:
@@ -60,7 +66,21 @@ class Lab:
         homes = dict.fromkeys(self.names, VolumeHome(node_id=NodeId("a"), node_name="a"))
         self.store = MemoryStore(replace(make_cluster(), volume_homes=homes))
         self.requests = NodeRequests(self.store, self.order_line, counting_ids("o"))
-        self.runs = BackupRuns(self.store, self.requests, SystemClock(), counting_ids("r"))
+        self.volumes = VolumeControl(self.store, self.requests, SystemClock(), counting_ids("j"))
+        self.repositories = Repositories(
+            self.store, self.requests, Mock(tasks=directory / "leader")
+        )
+        loops = list(self.volumes.loops)
+        self.control = BackupControl(
+            self.store,
+            self.requests,
+            self.volumes,
+            self.repositories,
+            SystemClock(),
+            counting_ids("r"),
+        )
+        self.runs = self.control.runs
+        self.volumes.loops = loops  # the tests begin all work on backups themselves
         self.said: list[str] = []
         self.new_id, self.addr, self.sent = counting_ids("l"), "", 0
         self.nodes = {name: self.add_node(name, directory) for name in "abc"}
@@ -112,13 +132,20 @@ class Lab:
 
     async def back_up(self) -> str:
         self.sent = 0
-        error = await self.runs._back_up(self.group, self.said.append)
+        errors = await self.runs._back_up(groups_of(self.store.view()), self.said.append)
         await self.report()
-        return error
+        return "; ".join(filter(None, errors.values()))
+
+    def plan(self, backup_id: str = "", name: str = "data", **options: bool) -> RestorePlan:
+        wanted = WantedBackup(backup_id, None, RestoreOptions(**options))
+        return plan_volumes(self.store.view(), [name], wanted, SystemClock().now())
+
+    async def restore(self, plan: RestorePlan) -> None:
+        await self.control.restores.restore(plan, self.said.append)
 
     async def run_now(self, name: str = "data") -> None:
         """Back up as a user asks for it, while the nodes report."""
-        running = asyncio.ensure_future(self.runs.run_now(name, self.said.append))
+        running = asyncio.ensure_future(self.runs.run_now([name], self.said.append))
         while not (await asyncio.wait([running], timeout=0.05))[0]:
             await self.report()
         await self.report()  # of what the run has removed at its end

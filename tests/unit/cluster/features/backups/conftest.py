@@ -29,3 +29,9 @@ async def lab(tmp_path: Path, names: tuple[str, ...], size_bytes: int) -> AsyncI
     lab = Lab(tmp_path, names, size_bytes)
     async with connected(lab.requests, lab.nodes.values()) as lab.addr:
         yield lab
+
+
+@pytest.fixture(autouse=True)
+def no_wait_for_reports(monkeypatch: pytest.MonkeyPatch) -> None:
+    """These nodes report only when a test says so."""
+    monkeypatch.setattr("cluster.features.volumes.leader.transfers.REPORTING_S", 0)

@@ -6,12 +6,15 @@ import asyncio
 import contextlib
 from collections.abc import AsyncIterator, Callable
 from typing import Any
+from unittest.mock import Mock
 
 from msgspec.structs import replace
 
-from cluster.features.backups.leader.recovery import VolumeRecovery
+from cluster.features.backups.leader.control import BackupControl
 from cluster.features.backups.rules.lost_volumes import offer_for
-from cluster.features.volumes.leader.transfers import VolumeTransfers
+from cluster.features.backups.rules.own_backups import WantedBackup, plan_volumes
+from cluster.features.backups.rules.restore_plan import RestorePlan
+from cluster.features.volumes.leader.control import VolumeControl
 from cluster.locality.homes import homes_of
 from cluster.model.container import ContainerSpec, Mount, VolumeOptions
 from cluster.model.ids import NodeId
@@ -23,6 +26,7 @@ from cluster.model.task_state import TaskState
 from cluster.model.units import SECOND_NS, Timestamp
 from cluster.model.volume import FEATURE as VOLUMES
 from cluster.model.volume import NodeVolume, VolumeBackup, VolumeHome
+from cluster.model.volume_exchange import EXCHANGES
 from cluster.model.volume_recovery import FEATURE
 from cluster.scheduler.schedule import PENDING_TASKS, Scheduler
 from cluster.store.change import ChangePlan
@@ -50,7 +54,10 @@ class World:
         self.clock = ManualClock()
         self.service = database(*volumes, **policy)
         home = VolumeHome(node_id=NodeId("a"), node_name="a", generation=7)
-        nodes = [make_node(one, features=(VOLUMES, FEATURE, *FORMAT_FEATURES)) for one in "abc"]
+        nodes = [
+            make_node(one, features=(VOLUMES, FEATURE, EXCHANGES, *FORMAT_FEATURES))
+            for one in "abc"
+        ]
         self.store = MemoryStore(
             replace(make_cluster(), volume_homes=dict.fromkeys(volumes, home)),
             *(replace(node, volumes=()) for node in nodes),
@@ -65,8 +72,9 @@ class World:
         self.steps: list[tuple[str, str, str]] = []
         self.on_step: Callable[[NodeStep], object] = lambda _: None
         self.started: list[str] = []
-        transfers = VolumeTransfers(self.store, self, self.clock, counting_ids())  # type: ignore[arg-type]
-        self.recovery = VolumeRecovery(self.store, self, transfers, self.clock)  # type: ignore[arg-type]
+        volumes = VolumeControl(self.store, self, self.clock, counting_ids())
+        self.control = BackupControl(self.store, self, volumes, Mock(), self.clock, counting_ids())
+        self.recovery = self.control.recovery
 
     async def carry_out(self, node: Node, step: NodeStep, *, timeout_s: float) -> bytes:
         self.steps.append((node.id, step.action, step.volume))
@@ -110,10 +118,16 @@ class World:
         assert isinstance(task, Task)
         return task.status.error
 
+    def plan(self, node: str = "") -> RestorePlan:
+        wanted = WantedBackup(keeper=self.node(node) if node else None)
+        return plan_volumes(self.store.view(), ["data"], wanted, self.clock.now())
+
     async def recover(self, node: str = "", *, is_automatic: bool = False) -> set[str]:
         """Return the homes afterwards."""
-        source = self.node(node) if node else None
-        await self.recovery.recover("data", source, lambda _: None, is_automatic=is_automatic)
+        if is_automatic:
+            await self.recovery.fail_over(["data"], lambda _: None)
+        else:
+            await self.control.restores.restore(self.plan(node), lambda _: None)
         return {home.node_id for home in homes_of(self.store.view()).values()}
 
     @contextlib.asynccontextmanager

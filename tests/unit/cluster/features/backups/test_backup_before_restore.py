@@ -1,4 +1,4 @@
-"""A restore backs up the data that it replaces, and never fails for that."""
+"""Older nodes set nothing aside, so a restore first backs their data up, if it can."""
 
 from __future__ import annotations
 
@@ -11,8 +11,16 @@ import pytest
 from cluster.features.backups.leader import restores
 from cluster.features.backups.rules.groups import is_current
 from cluster.locality.homes import homes_of
+from cluster.model.volume_recovery import FEATURE as RECOVERY
 from cluster.store.backup_pins import pins_in
-from tests.unit.cluster.features.backups.backup_days import Days, days, names, size_bytes
+from cluster.store.formats import FORMAT_FEATURES
+from tests.unit.cluster.features.backups.backup_days import (
+    Days,
+    add_features,
+    days,
+    names,
+    size_bytes,
+)
 from tests.unit.cluster.features.backups.backup_lab import NAMES, Lab
 
 __all__ = ["days", "names", "size_bytes"]
@@ -23,6 +31,11 @@ pytestmark = [
 ]
 
 
+@pytest.fixture(autouse=True)
+def older_node(lab: Lab, days: Days) -> None:
+    add_features(lab, "a", RECOVERY, *FORMAT_FEATURES)
+
+
 @pytest.mark.parametrize("names", [NAMES])
 async def test_the_printed_command_undoes_a_restore(lab: Lab, days: Days) -> None:
     lab.ask(backups=1, keep_days=0)  # an ordinary run would replace the chosen backup
@@ -31,7 +44,7 @@ async def test_the_printed_command_undoes_a_restore(lab: Lab, days: Days) -> Non
     (lab.a.data("logs") / "late").write_text("in no backup")  # a run would renew that of "data"
     replaced = lab.present()
 
-    await days.restore(chosen, backs_up=True)
+    await days.restore(chosen)
     await lab.report()
     assert lab.present() == before
     home = homes_of(lab.store.view())["data"]
@@ -54,9 +67,9 @@ async def test_a_restore_goes_on_without_a_backup(
         file.unlink()
     if obstacle == "within":
         monkeypatch.setattr(restores, "_BACKUP_MINUTES", 0.001)
-        monkeypatch.setattr(lab.runs, "_describe", lambda *_, **__: asyncio.Event().wait())
+        monkeypatch.setattr(lab.runs.freezer, "describe", lambda *_, **__: asyncio.Event().wait())
 
-    await days.restore(chosen, backs_up=True)
+    await days.restore(chosen)
     assert lab.present() == before
     [warning] = [line for line in lab.said if line.startswith("warning: the present data was not")]
     assert obstacle in warning
@@ -65,7 +78,6 @@ async def test_a_restore_goes_on_without_a_backup(
 async def test_the_question_says_which_writes_are_lost(lab: Lab, days: Days) -> None:
     chosen = await days.run(0)
     for backs_up in (True, False):
-        plan = restores.plan_restore(lab.store.view(), "data", chosen, None, backs_up=backs_up)
-        text = " ".join(plan.consequences)
+        text = " ".join(lab.control.restores.consequences(lab.plan(chosen, keeps_former=backs_up)))
         assert ("is backed up first" in text) == backs_up
-        assert ("after the newest backup is lost" in text) != backs_up
+        assert "is deleted, and a failure may leave only some volumes restored" in text

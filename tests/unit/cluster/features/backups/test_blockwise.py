@@ -21,7 +21,6 @@ import pytest
 from msgspec.structs import replace
 
 from cluster.errors import DiskFull, FailedPrecondition
-from cluster.features.backups.leader.restores import BackupRestores
 from cluster.features.backups.node import block_store, block_transfer, segments
 from cluster.features.backups.node.recovery import take_backup
 from cluster.features.backups.node.restore_tests import RestoreTests
@@ -29,14 +28,12 @@ from cluster.features.backups.node.segments import BLOCK_BYTES, LARGE_BYTES, SEG
 from cluster.features.backups.node.stored_backup import StoredBackup
 from cluster.features.backups.rules import retention
 from cluster.features.backups.steps import RestoreBackup, VerifyChecksums
-from cluster.features.volumes.leader.transfers import VolumeTransfers
 from cluster.features.volumes.node.files import disk_usage
 from cluster.features.volumes.node.mirror import Mirror
 from cluster.model.ids import NodeId
 from cluster.model.node_step import NodeStep
 from cluster.model.volume import BLOCKS_FEATURE, LINK_PORT, VolumeBackup
 from cluster.model.volume_recovery import FEATURE as RECOVERY
-from cluster.runtime.clock import SystemClock
 from cluster.store.formats import FORMAT_FEATURES
 from tests.support.volume_trees import MIB, access_list, digest, fill
 from tests.unit.cluster.features.backups.backup_lab import FEATURES, NAMES, Lab
@@ -116,9 +113,7 @@ async def taken(lab: Lab, backup: VolumeBackup) -> Any:
 
 
 async def restore(lab: Lab, backup: VolumeBackup) -> None:
-    transfers = VolumeTransfers(lab.store, lab.requests, SystemClock(), lab.new_id)
-    restores = BackupRestores(lab.store, lab.requests, transfers, lab.runs)
-    await restores.restore("data", backup.id, None, lab.said.append)
+    await lab.restore(lab.plan(backup.id))
 
 
 async def verify(lab: Lab, backup: VolumeBackup) -> str:

@@ -22,7 +22,7 @@ def pause_for(lab, length_s):
 
 
 def findings(lab):
-    return list(pause_findings(lab.store.view(), lab.runs.pauses))
+    return list(pause_findings(lab.store.view(), lab.runs.freezer.pauses))
 
 
 @pytest.mark.slow

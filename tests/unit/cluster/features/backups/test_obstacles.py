@@ -9,7 +9,7 @@ from msgspec.structs import replace
 
 from cluster.errors import FailedPrecondition
 from cluster.features.backups.findings import volume_findings
-from cluster.features.backups.leader.recovery import follow_dumps
+from cluster.features.backups.leader.restores import follow_dumps
 from cluster.features.backups.rules import failover, offsite
 from cluster.features.backups.rules.groups import group_of
 from cluster.features.backups.rules.lost_volumes import choose_backups, stops_after_s

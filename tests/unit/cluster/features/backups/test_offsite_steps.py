@@ -9,7 +9,7 @@ import msgspec
 import pytest
 from msgspec.structs import replace
 
-from cluster.features.backups.leader import offsite
+from cluster.features.backups.leader import offsite, repositories
 from cluster.features.backups.rules.offsite import write_offsite
 from cluster.features.backups.steps import SaveOffsite
 from cluster.features.volumes.node.handlers import plain
@@ -36,10 +36,12 @@ async def test_a_worker_gets_no_credentials_and_cannot_choose_the_time(
         description = replace(node.description, features=features)
         lab.store.put(replace(node, description=description, backups=ahead))
     # tests/integration/test_offsite_relay.py has the real ones
-    monkeypatch.setattr(offsite, "Restic", lambda *_: AsyncMock())
-    monkeypatch.setattr(offsite, "relay", lambda request, *_: request.result())
+    monkeypatch.setattr(repositories, "Restic", lambda *_: AsyncMock())
+    monkeypatch.setattr(repositories, "relay", lambda request, *_: request.result())
     lab.a.steps.handle(plain(SaveOffsite, save := AsyncMock(return_value=None)))
-    saver = offsite.OffsiteBackups(lab.store, lab.requests, Mock(), lab.runs, Mock(), Mock(), clock)
+    saver = offsite.OffsiteBackups(
+        lab.store, lab.requests, Mock(), lab.control, Mock(), Mock(), clock
+    )
     await saver.save_now(["data"])
     [step] = save.call_args.args
     assert b"hush" not in msgspec.msgpack.encode(step)

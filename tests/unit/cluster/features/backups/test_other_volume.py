@@ -11,11 +11,14 @@ import pytest
 from msgspec.structs import replace
 
 from cluster.errors import ClusterError
-from cluster.features.backups.leader.other_volume import OtherVolumeRestores
-from cluster.features.backups.leader.restores import BackupRestores
-from cluster.features.backups.rules.other_volume import Source, has_data, plan_restore
+from cluster.features.backups.rules.other_volume import (
+    Source,
+    choose_backups,
+    has_data,
+    plan_restore,
+    source_on_node,
+)
 from cluster.features.volumes.leader import transfers
-from cluster.features.volumes.leader.control import VolumeControl
 from cluster.features.volumes.paused_updates import end_paused_updates
 from cluster.locality.homes import homes_of, set_home
 from cluster.model.container import ContainerSpec, Mount, VolumeOptions
@@ -24,7 +27,6 @@ from cluster.model.service import Service, UpdateStatus
 from cluster.model.task_state import TaskState
 from cluster.model.units import Timestamp
 from cluster.model.volume import VolumeHome
-from cluster.runtime.clock import SystemClock
 from stack.engine_api.well_known import NAMESPACE_LABEL, SCRATCH, VOLUME_LABEL
 from tests.support.volume_trees import digest
 from tests.unit.cluster.features.backups.backup_lab import Lab
@@ -32,7 +34,7 @@ from tools.support.builders import make_service, make_task
 
 pytestmark = pytest.mark.skipif(os.geteuid() != 0, reason="needs root: files of other owners")
 
-SOURCE = Source("data", Timestamp(1), {"data": "id"}, dumps=(), keeper=None)
+SOURCE = Source("data", Timestamp(1), {"data": "id"}, dumps=(), keeper=None, data={"data": Mock()})
 
 
 @pytest.fixture
@@ -59,13 +61,9 @@ def add_staging(
 
 
 async def restore(lab: Lab, node: str = "") -> None:
-    volumes = VolumeControl(lab.store, lab.requests, SystemClock(), lab.new_id)
-    own = BackupRestores(lab.store, lab.requests, volumes.transfers, lab.runs)
-    restores = OtherVolumeRestores(lab.store, lab.requests, volumes, lab.runs, own, Mock())
-    reader = restores.on_node("data", "", None)
     state = lab.store.view()
-    plan = plan_restore(state, reader.source, "copy", state.node(NodeId(node)))
-    await restores.restore(reader, plan, lab.said.append)
+    source = source_on_node("data", choose_backups(state, "data", "", None))
+    await lab.restore(plan_restore(state, source, "copy", state.node(NodeId(node))))
 
 
 @pytest.mark.slow
@@ -108,7 +106,7 @@ async def test_a_damaged_backup_leaves_no_volume(lab: Lab) -> None:
 def test_a_new_volume_is_made_where_its_service_may_run_and_with_its_labels(lab: Lab) -> None:
     add_staging(lab, "copy", constraints=("node.hostname==c",))
     plan = plan_restore(lab.store.view(), SOURCE, "copy", None)
-    assert (plan.node.id, plan.parts[0].labels) == ("c", {NAMESPACE_LABEL: "staging"})
+    assert (plan.parts[0].node.id, plan.parts[0].labels) == ("c", {NAMESPACE_LABEL: "staging"})
     assert not has_data(lab.store.view(), plan)
 
 

@@ -43,7 +43,10 @@ def is_due(lab: Lab) -> bool:
 async def test_a_scheduled_run_leaves_the_volume_alone_until_a_node_can_take_it(lab: Lab) -> None:
     lab.ask(*ONLY_A, backups=1)
     for _ in range(8):
-        assert "has 0" in await lab.runs._run_and_record(lab.group, silent, plans.targets)
+        assert (
+            "has 0"
+            in (await lab.runs._run_and_record([lab.group], silent, plans.targets))[lab.names]
+        )
     assert lab.a.actions == []
     assert not is_due(lab)
     lab.ask(backups=1)
@@ -97,7 +100,7 @@ async def test_it_replaces_no_backup_on_another_node_and_a_new_node_takes_over(l
     lab.ask("node.hostname!=b", backups=1)
     assert is_due(lab)
     lab.change()
-    assert await lab.runs._run_and_record(lab.group, silent, plans.targets) == ""
+    assert (await lab.runs._run_and_record([lab.group], silent, plans.targets))[lab.names] == ""
     await lab.report()
     assert [health.sets[0].node.id for health in healths(lab.store.view())] == ["c"]
     assert severities(lab) == {}

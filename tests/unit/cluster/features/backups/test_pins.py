@@ -12,12 +12,11 @@ from msgspec.structs import replace
 
 from cluster.errors import FailedPrecondition
 from cluster.features.backups.leader.pinned_runs import PinnedRuns
-from cluster.features.backups.leader.restores import BackupRestores
 from cluster.features.backups.rules import pins
 from cluster.features.backups.rules.data_rollbacks import Target
 from cluster.features.backups.rules.groups import check_backups, removable_backups
+from cluster.features.backups.rules.own_backups import plan_revision
 from cluster.features.backups.rules.retention import DAY_NS, expendable
-from cluster.features.volumes.leader.transfers import VolumeTransfers
 from cluster.model.ids import NodeId, RevisionId
 from cluster.model.meta import Meta
 from cluster.model.stack import StackRevision
@@ -55,7 +54,7 @@ async def reporting(lab: Lab, work: Coroutine[Any, Any, None]) -> None:
 async def test_a_manual_backup_is_kept_for_the_stated_time(
     lab: Lab, days: Days, pinned: PinnedRuns, keep_s: int | None, kept_days: int
 ) -> None:
-    await reporting(lab, pinned.run_manual("data", keep_s, lab.said.append))
+    await reporting(lab, pinned.run_manual(["data"], keep_s, lab.said.append))
     until = lab.said[-1].removeprefix("the backup is kept until ")
     await days.run(0)
     await days.run(kept_days - 1)
@@ -80,7 +79,7 @@ async def test_only_the_backup_that_prevents_a_downgrade_says_so(
     lab.store.put(replace(lab.store.view().cluster, stored_format=pins.FORMAT - 1))
     for keep_s, has_note in ((0, False), (None, True), (None, False)):
         lab.said.clear()
-        await reporting(lab, pinned.run_manual("data", keep_s, lab.said.append))
+        await reporting(lab, pinned.run_manual(["data"], keep_s, lab.said.append))
         assert any("cannot be downgraded" in line for line in lab.said) == has_note
         assert (lab.store.view().cluster.stored_format == pins.FORMAT) == (keep_s is None)
 
@@ -89,7 +88,7 @@ async def test_only_the_backup_that_prevents_a_downgrade_says_so(
 async def test_a_pinned_backup_stays_on_a_node_that_gets_no_new_ones(
     lab: Lab, days: Days, pinned: PinnedRuns
 ) -> None:
-    await reporting(lab, pinned.run_manual("data", None, lab.said.append))
+    await reporting(lab, pinned.run_manual(["data"], None, lab.said.append))
     await days.run(0)
     lab.ask("node.hostname!=b", backups=1, keep_days=0)
     await days.run(1)
@@ -105,11 +104,11 @@ async def test_a_backup_that_cannot_be_kept_says_so_or_is_refused(
         lab.store.put(make_node("old", role="manager", features=("format 2", "format 3")))
     else:
         monkeypatch.setattr(pins, "MOST_MANUAL_BACKUPS", 1)
-        await reporting(lab, pinned.run_manual("data", None, lab.said.append))
+        await reporting(lab, pinned.run_manual(["data"], None, lab.said.append))
     before = pins_in(lab.store.view())
     with pytest.raises(FailedPrecondition, match=obstacle):
-        await pinned.run_manual("data", 60, lab.said.append)
-    await reporting(lab, pinned.run_manual("data", None, lab.said.append))
+        await pinned.run_manual(["data"], 60, lab.said.append)
+    await reporting(lab, pinned.run_manual(["data"], None, lab.said.append))
     assert lab.said[-1].startswith("warning: the next backup may replace this one")
     assert obstacle in lab.said[-1]
     assert pins_in(lab.store.view()) == before
@@ -127,11 +126,9 @@ async def test_a_revision_gets_back_the_moment_of_its_pin_though_one_volume_has_
     await days.run(0, changes=False)
     await reporting(lab, pinned.run_for_revision(REVISION, ["data"], "rollback", "undo", print))
     now = lab.present()
-    transfers = VolumeTransfers(lab.store, lab.requests, days, lab.new_id)
-    restores = BackupRestores(lab.store, lab.requests, transfers, lab.runs)
     for pin_id, expected in (("p", then), ("undo", now)):
         target = Target(REVISION, pins.find_pin(lab.store.view(), pin_id))
-        await restores.restore_revision(target, print)
+        await lab.control.restores.replace(plan_revision(lab.store.view(), target), print)
         assert lab.present() == expected
         assert not list(removable_backups(lab.store.view())), "--stale must not remove the undo"
 

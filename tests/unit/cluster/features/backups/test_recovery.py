@@ -276,7 +276,7 @@ async def test_no_failover_happens_while_other_storage_of_the_service_would_stay
     world.change("a", volumes=(NodeVolume(name="data"), NodeVolume(name="logs")))
     mount_also(world, mount)
     await assert_left_to_the_user(world, why)
-    assert f"`stack volume use {mount.source} b`" in world.recovery.plan("data", None)[1][-1]
+    assert f"`stack volume use {mount.source} b`" in world.plan().notes[-1]
 
 
 @pytest.mark.parametrize("node", ["b", "c"])

@@ -17,8 +17,8 @@ from msgspec.structs import replace
 
 from cluster.errors import ClusterError, DiskFull, FailedPrecondition
 from cluster.features.backups.convert import backups_json
+from cluster.features.backups.leader.dump_waits import until_read
 from cluster.features.backups.leader.restore_tests import RestoreTests
-from cluster.features.backups.leader.restores import BackupRestores
 from cluster.features.backups.rules import groups, plans
 from cluster.features.backups.rules.groups import check_backups, desired_backups
 from cluster.features.backups.rules.lost_volumes import choose_backups
@@ -306,11 +306,10 @@ async def test_a_full_node_gives_up_the_oldest_of_an_unchanged_volume(lab: Lab, 
 
 @pytest.mark.parametrize("error", ["", "restore exited with 1"])
 async def test_a_restore_ends_as_the_reading_of_its_dump_does(lab: Lab, error: str) -> None:
-    restores = BackupRestores(lab.store, lab.requests, Mock(), lab.runs)
     home = lab.store.view().node(NodeId("a"))
     task = make_task("t", lab.group.members["data"].service, node="a", state=TaskState.STARTING)
     lab.store.put(task)
-    waiting = asyncio.ensure_future(restores.until_read("data", home, lab.said.append))
+    waiting = asyncio.ensure_future(until_read(lab.store, "data", home, lab.said.append))
     await asyncio.sleep(0)
     assert not waiting.done()
     status = TaskStatus(state=TaskState.FAILED if error else TaskState.RUNNING, error=error)

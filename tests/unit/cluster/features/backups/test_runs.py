@@ -36,7 +36,6 @@ from cluster.features.backups.rules.groups import (
 )
 from cluster.features.backups.rules.pauses import SHORTER_PAUSES
 from cluster.features.backups.steps import Dump
-from cluster.features.volumes.leader.control import VolumeControl
 from cluster.features.volumes.node.handlers import plain
 from cluster.features.volumes.steps import Create, Freeze, Push
 from cluster.locality.homes import forget_home, homes_of, set_home
@@ -58,7 +57,7 @@ from cluster.runtime.clock import SystemClock
 from stack.engine_api.backup_policy import RATE_LABEL
 from tests.support.volume_trees import MIB, digest, fill
 from tests.unit.cluster.features.backups.backup_lab import NAMES, Lab
-from tools.support.builders import counting_ids, make_node, make_task
+from tools.support.builders import make_node, make_task
 
 pytestmark = pytest.mark.skipif(os.geteuid() != 0, reason="needs root: files of other owners")
 
@@ -418,18 +417,20 @@ async def test_a_failed_off_site_job_is_stored_without_its_hint(
     )
     await lab.store.update(lambda tx: offsite_rules.write_offsite(tx, setting))
     lab.ask(offsite=True)
-    volumes = VolumeControl(lab.store, lab.requests, SystemClock(), counting_ids("j"))
+    volumes = lab.volumes
     saver = OffsiteBackups(
-        lab.store, lab.requests, volumes, lab.runs, Mock(), Mock(), SystemClock()
+        lab.store, lab.requests, volumes, lab.control, Mock(), Mock(), SystemClock()
     )
-    monkeypatch.setattr(saver, "_admit_nodes", AsyncMock())  # it needs restic
+    monkeypatch.setattr(lab.repositories, "admit_nodes", AsyncMock())  # it needs restic
     if is_restore:
         homes = dict.fromkeys(NAMES, VolumeHome(node_id=NodeId(""), node_name="", is_awaited=True))
         lab.store.put(replace(lab.store.view().cluster, volume_homes=homes))
         for node in lab.store.view().nodes:
             lab.store.put(replace(node, volumes=()))
             lab.nodes[node.id].steps.handle(plain(Create, fail))
-        monkeypatch.setattr(saver, "snapshots", AsyncMock(return_value=[OffsiteSnapshot(id="1")]))
+        monkeypatch.setattr(
+            lab.repositories, "snapshots", AsyncMock(return_value=[OffsiteSnapshot(id="1")])
+        )
         term = asyncio.ensure_future(volumes.run())
         while volumes._group is None:
             await asyncio.sleep(0)
@@ -462,7 +463,7 @@ async def test_a_run_that_took_its_whole_interval_is_followed_once_it_is_reporte
         return any(plans.due_groups(lab.store.view(), {NAMES: last}, set(), later, 101))
 
     last = plans.ended_run(lab.group, None, "", SystemClock().now(), 100)
-    assert await lab.runs._back_up(lab.group, lab.said.append) == ""
+    assert await lab.runs._back_up([lab.group], lab.said.append) == {NAMES: ""}
     assert not is_due()
     await lab.report()
     assert is_due()

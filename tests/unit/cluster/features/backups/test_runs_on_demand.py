@@ -5,6 +5,7 @@ from __future__ import annotations
 import asyncio
 import os
 from typing import Any
+from unittest.mock import Mock
 
 import pytest
 from msgspec.structs import replace
@@ -149,7 +150,9 @@ async def test_a_run_ends_with_the_term_of_its_leader_and_can_be_repeated(
     lab: Lab, node: str, step: type[NodeStep]
 ) -> None:
     volumes = VolumeControl(lab.store, lab.requests, SystemClock(), counting_ids("j"))
-    control = BackupControl(lab.store, lab.requests, volumes, SystemClock(), counting_ids("s"))
+    control = BackupControl(
+        lab.store, lab.requests, volumes, Mock(), SystemClock(), counting_ids("s")
+    )
     volumes.loops.clear()  # only the user's runs
     steps, is_stuck = lab.nodes[node].steps, asyncio.Event()
 

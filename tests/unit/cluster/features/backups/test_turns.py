@@ -186,7 +186,7 @@ async def test_hanging_dumps_of_a_token_stop_no_other_backup(lab: Lab, start: St
     assert lab.a.actions.count("dump") == 8
     assert advice(lab, PREVIEWS[0]).startswith("the dump of pr-0_data still runs")
     assert "pr-3_data, as deploy token ci is limited to 4 backup runs" in advice(lab, PREVIEWS[8])
-    start(lab.runs.run_now(PREVIEWS[8], lab.said.append))
+    start(lab.runs.run_now([PREVIEWS[8]], lab.said.append))
     await until(lambda: lab.said[-1] == advice(lab, PREVIEWS[8]))
 
     begun: list[NodeStep] = []
@@ -239,9 +239,12 @@ async def test_hanging_dumps_of_a_token_stop_no_other_off_site_backup(
     await lab.store.update(lambda tx: offsite.write_offsite(tx, setting))
     deploy(lab.store, *PREVIEWS, offsite=True, **HANGING)
     deploy(lab.store, SHOP, offsite=True)
-    saver = OffsiteBackups(lab.store, lab.requests, Mock(), lab.runs, Mock(), Mock(), SystemClock())
-    for name in ("_admit_nodes", "_carry_out", "_forget"):  # they need restic
-        monkeypatch.setattr(saver, name, AsyncMock())
+    saver = OffsiteBackups(
+        lab.store, lab.requests, Mock(), lab.control, Mock(), Mock(), SystemClock()
+    )
+    for name in ("admit_nodes", "carry_out"):  # they need restic
+        monkeypatch.setattr(lab.repositories, name, AsyncMock())
+    monkeypatch.setattr(saver, "_forget", AsyncMock())
     start(saver.save_now([], lab.said.append))
     await until(lambda: SHOP in offsite.the_offsite(lab.store.view()).saved)
     assert not offsite.the_offsite(lab.store.view()).saved[SHOP].error
@@ -294,12 +297,12 @@ async def test_a_hanging_restore_test_stops_only_its_owner_and_fails_at_its_time
 async def test_the_failovers_of_a_token_leave_room_for_another(lab: Lab, start: Start) -> None:
     deploy(lab.store, *PREVIEWS, SHOP, backups=1)
     volumes = Mock(loops=[], start=lambda _, work: start(work(lab.said.append)))
-    control = BackupControl(lab.store, lab.requests, volumes, SystemClock(), lab.new_id)
-    control.recovery.recover = recover = AsyncMock(side_effect=hang)
+    control = BackupControl(lab.store, lab.requests, volumes, Mock(), SystemClock(), lab.new_id)
+    control.recovery.fail_over = recover = AsyncMock(side_effect=hang)
     for name in (*PREVIEWS, SHOP):
         control._fail_over(name)
     await asyncio.sleep(0)
-    assert [call.args[0] for call in recover.call_args_list] == [*PREVIEWS[:6], SHOP]
+    assert [call.args[0][0] for call in recover.call_args_list] == [*PREVIEWS[:6], SHOP]
 
 
 async def test_a_node_that_removes_a_huge_tree_still_stages_other_volumes(

@@ -27,6 +27,7 @@ from cluster.model.volume import (
     VolumeHome,
     VolumeJob,
 )
+from cluster.model.volume_exchange import EXCHANGES
 from cluster.rpc.messages import LineOrder
 from cluster.runtime.clock import SystemClock
 from tests.support.memory_store import MemoryStore
@@ -37,7 +38,7 @@ from tools.support.builders import counting_ids, make_cluster, make_node, make_s
 class Lab:
     def __init__(self, directory: Path) -> None:
         def node(name: str, *volumes: str) -> Node:
-            described = make_node(name, features=(CONTAINERS, FEATURE))
+            described = make_node(name, features=(CONTAINERS, FEATURE, EXCHANGES))
             return replace(described, volumes=tuple(NodeVolume(name=v) for v in volumes))
 
         home = VolumeHome(node_id=NodeId("a"), node_name="a")

@@ -18,6 +18,7 @@ from cluster.agent.node_lines import NodeLines
 from cluster.dispatcher.node_requests import NodeRequests
 from cluster.errors import NotFound
 from cluster.features.backups.node.steps import BackupSteps
+from cluster.features.volumes.node.exchanges import Exchanges
 from cluster.features.volumes.node.steps import VolumeSteps
 from cluster.model.ids import NodeId
 from cluster.model.node_step import NodeStep
@@ -117,6 +118,7 @@ class FakeNode:
         self.engine.root.mkdir(parents=True)
         self.steps = VolumeSteps(self.engine, directory / name)  # type: ignore[arg-type]
         self.backups = BackupSteps(self.steps, self.engine, directory / name, frozenset())  # type: ignore[arg-type]
+        Exchanges(self.steps, self.engine)  # type: ignore[arg-type]
         identity = credentials(name, "worker")
         self.lines = NodeLines(
             lambda addr: NodeChannel(addr, identity), Mock(), self.carry_out, self.steps.kinds

@@ -1,0 +1,75 @@
+"""Waits until a service has read the dump that a restore has put beside its volume."""
+
+import asyncio
+from collections.abc import Set
+from typing import Final
+
+from cluster.errors import FailedPrecondition
+from cluster.features.backups.rules import groups
+from cluster.features.backups.rules.lost_volumes import users_of
+from cluster.features.volumes.leader.transfers import Report
+from cluster.model.node import Node
+from cluster.model.task import Task
+from cluster.model.volume_mounts import volumes_of
+from cluster.store.state import ClusterState
+from cluster.store.transaction import ClusterStore
+
+_LOOK_S: Final = 0.2
+_IDLE_LOOKS: Final = 100  # after so many polls that find no task, the wait ends
+
+
+async def until_read(store: ClusterStore, name: str, home: Node, report: Report) -> None:
+    """Wait until a task has read the restored dump, which it shows by running.
+
+    Raises:
+        FailedPrecondition: a task has failed, or the service is to run but cannot start.
+    """
+    report(f"waiting until the service has read the dump of {name}")
+    earlier = {task.id for task in users_of(store.view(), home, [name]) if not task.is_wanted}
+    idle_looks = 0
+    while idle_looks < _IDLE_LOOKS:
+        readers = _readers(store.view(), name, home, earlier)
+        if _is_read(name, readers):
+            return
+        if not any(task.is_wanted for task in readers):
+            idle_looks += 1
+        await asyncio.sleep(_LOOK_S)
+    _check_is_stopped(store.view(), name)
+    report(f"no task starts with volume {name}: the first one that does reads the dump")
+
+
+def _check_is_stopped(state: ClusterState, name: str) -> None:
+    service = state.service_by_name(groups.restoring_service(state, name))
+    for task in state.tasks_of_service(service.id) if service is not None else ():
+        if task.is_active and any(volume.name == name for volume in volumes_of(task)):
+            raise FailedPrecondition(
+                f"the dump waits beside volume {name}, as {task.name} does not start:"
+                f" {task.status.error or task.status.message}"
+            )
+
+
+def _readers(state: ClusterState, name: str, home: Node, earlier: Set[str]) -> list[Task]:
+    """Return the tasks that may read the dump of a volume, other than the `earlier` ones."""
+    service = groups.restoring_service(state, name)
+    return [
+        task
+        for task in users_of(state, home, [name])
+        if task.id not in earlier and task.service_name == service and not task.one_off
+    ]
+
+
+def _is_read(name: str, readers: list[Task]) -> bool:
+    """Return whether one of the tasks has read the dump of a volume.
+
+    Raises:
+        FailedPrecondition: none has, and one has failed.
+    """
+    if any(task.running_since for task in readers):
+        return True
+    for task in readers:
+        if task.status.error and task.status.state.is_terminal:
+            raise FailedPrecondition(
+                f"the dump waits beside volume {name}, as {task.name} has failed; the next"
+                f" task tries again: {task.status.error}"
+            )
+    return False

@@ -1,0 +1,254 @@
+"""Brings the volumes of a backup run to one moment, for `runs` and `offsite`; runs on the leader.
+
+To *freeze* a volume is to update its *mirror*, a local snapshot beside it, while its containers are
+paused. A *lasting* mirror is kept from one run to the next. A *group* is the volumes that tasks
+need on one node. Dumps are written first. Then each node freezes all its groups in one pause, the
+nodes of databases before those of their applications.
+"""
+
+import asyncio
+from collections.abc import (
+    AsyncIterator,
+    Awaitable,
+    Callable,
+    Iterable,
+    Iterator,
+    Mapping,
+    Sequence,
+    Set,
+)
+from contextlib import AsyncExitStack, asynccontextmanager, contextmanager
+from functools import partial
+from typing import Final, NamedTuple
+
+from cluster.dispatcher.node_requests import NodeRequests
+from cluster.errors import RUN_AGAIN, ClusterError, FailedPrecondition, Unavailable
+from cluster.features.backups import steps
+from cluster.features.backups.rules import plans
+from cluster.features.backups.rules.groups import BackupGroup, group_of
+from cluster.features.backups.rules.pauses import Pause
+from cluster.features.backups.rules.stack_runs import dependencies_first
+from cluster.features.volumes.leader.pipes import NODE_TIMEOUT_S, TRANSFER_TIMEOUT_S
+from cluster.features.volumes.rules import common_source
+from cluster.features.volumes.steps import Freeze, KeepMirror, TransferStep
+from cluster.locality.homes import check_free, homes_of
+from cluster.model.ids import NewId, NodeId
+from cluster.model.node import Node
+from cluster.model.units import SECOND_NS, Timestamp
+from cluster.model.volume import BACKUPS_FEATURE, FrozenVolume, VolumeBackup
+from cluster.runtime.clock import Clock
+from cluster.runtime.computation import compute
+from cluster.runtime.log import log
+from cluster.runtime.task_group import run_beside
+from cluster.store.state import ClusterState
+from cluster.store.transaction import ClusterStore
+
+LOOK_EVERY_S: Final = 1.0
+_MIRROR_INTERVALS: Final = 2  # a lasting mirror outlives a missed run
+
+
+class Frozen(NamedTuple):
+    """Volumes at one moment on their node; steps with the transfer ID `run_id` read them."""
+
+    group: BackupGroup
+    source: Node
+    run_id: str
+    taken_at: Timestamp
+    records: Mapping[str, VolumeBackup]
+
+
+class Failures(dict[tuple[str, ...], ClusterError]):
+    """Why groups have dropped out of a run, by their names; the run goes on with the others."""
+
+    @contextmanager
+    def of(self, group: BackupGroup) -> Iterator[None]:
+        """Record an error in the work on a group, instead of raising it."""
+        try:
+            yield
+        except ClusterError as error:
+            self[group.names] = error
+
+    def spared(self, groups: Iterable[BackupGroup]) -> list[BackupGroup]:
+        """Return those of some groups that have not failed."""
+        return [group for group in groups if group.names not in self]
+
+
+class _Run(NamedTuple):
+    id: str
+    taken_at: Timestamp
+    state: ClusterState  # at its start
+    mirrors: AsyncExitStack
+    sources: dict[tuple[str, ...], Node]  # by group
+
+
+async def watch_command(store: ClusterStore, name: str, command: tuple[str, ...]) -> None:
+    """Raise `Unavailable` once `command` is no longer a volume's `dump` or `restore`.
+
+    It runs beside the command, so that deploying another one ends a command that hangs.
+    """
+    while True:
+        await asyncio.sleep(LOOK_EVERY_S)
+        group = group_of(store.view(), name)
+        policy = group.members[name].policy if group else None
+        if policy is None or command not in (policy.dump, policy.restore):
+            raise Unavailable(f"the commands of volume {name} have changed meanwhile", RUN_AGAIN)
+
+
+class Freezer:
+    """Freezes the volumes of runs.
+
+    Attributes:
+        mirrored: the nodes on which volumes have a lasting mirror.
+        pauses: the last pause of each volume.
+    """
+
+    def __init__(
+        self, store: ClusterStore, requests: NodeRequests, clock: Clock, new_id: NewId
+    ) -> None:
+        self._store = store
+        self._requests = requests
+        self._clock = clock
+        self._new_id = new_id
+        self.mirrored: dict[str, NodeId] = {}
+        self.pauses: dict[str, Pause] = {}
+
+    @asynccontextmanager
+    async def frozen(
+        self,
+        groups: Sequence[BackupGroup],
+        failures: Failures,
+        take_turn: Callable[[], Awaitable[None]],
+        unshared: Set[str] = frozenset(),
+    ) -> AsyncIterator[list[Frozen]]:
+        """Keep groups at one moment until the context ends; those that fail go to `failures`.
+
+        `take_turn` is awaited after the dumps, which may never end, and before any file is read.
+        Volumes use their lasting mirrors, unless they are `unshared`. Those are quickly brought up
+        to date, but other work has to wait for them.
+        """
+        if len(groups) > 1:
+            groups = await compute(partial(dependencies_first, self._store.view(), groups))
+        has_dumps = any(group.dumps for group in groups)
+        if not has_dumps:
+            await take_turn()
+        state = self._store.view()
+        now = self._clock.now()
+        taken_at = max(plans.next_moment(state, group, now) for group in groups)
+        async with AsyncExitStack() as mirrors:
+            run = _Run(self._new_id(), taken_at, state, mirrors, {})
+            for group in failures.spared(groups):
+                with failures.of(group):
+                    run.sources[group.names] = _source_of(state, group, now)
+                    await self._write_dumps(run, group)
+            if has_dumps and failures.spared(groups):
+                await take_turn()
+            by_node: dict[NodeId, list[BackupGroup]] = {}
+            for group in failures.spared(groups):
+                with failures.of(group):
+                    await self._keep_mirrors(run, group, unshared)
+                    by_node.setdefault(run.sources[group.names].id, []).append(group)
+            for together in by_node.values():
+                await self._freeze_node(run, together, failures)
+            frozen = []
+            for group in failures.spared(groups):
+                with failures.of(group):
+                    frozen.append(await self._accept(run, group))
+            yield frozen
+
+    async def describe(
+        self, source: Node, name: str, run_id: str, *, allows_blocks: bool
+    ) -> FrozenVolume:
+        """Return the digest and the size of a frozen volume."""
+        step = steps.Describe(volume=name, transfer_id=run_id, allows_blocks=allows_blocks)
+        return await self._requests.ask(source, step, FrozenVolume, timeout_s=TRANSFER_TIMEOUT_S)
+
+    async def _dump(
+        self, source: Node, run_id: str, name: str, task_id: str, command: tuple[str, ...]
+    ) -> None:
+        """Have a task write the dump of a volume; give up if the volume gets another command."""
+        step = steps.Dump(volume=name, transfer_id=run_id, task_id=task_id, command=command)
+        dumping = self._requests.ask(source, step, int, timeout_s=TRANSFER_TIMEOUT_S)
+        await run_beside(dumping, watch_command(self._store, name, command))
+
+    async def _write_dumps(self, run: _Run, group: BackupGroup) -> None:
+        source = run.sources[group.names]
+        tasks = {name: plans.dumping_task(run.state, group, name, source) for name in group.dumps}
+        for name, task_id in tasks.items():
+            mirror = KeepMirror(volume=name, transfer_id=run.id)
+            await run.mirrors.enter_async_context(self._requests.begun(source, mirror))
+            await self._dump(source, run.id, name, task_id, group.members[name].policy.dump)
+
+    async def _keep_mirrors(self, run: _Run, group: BackupGroup, unshared: Set[str]) -> None:
+        source = run.sources[group.names]
+        for name in group.names:
+            if name in group.dumps:
+                continue
+            mirror: TransferStep = KeepMirror(volume=name, transfer_id=run.id)
+            if name not in unshared:
+                self.mirrored[name] = source.id
+                keep_s = _MIRROR_INTERVALS * group.every_ns / SECOND_NS + NODE_TIMEOUT_S
+                mirror = steps.LendMirror(volume=name, transfer_id=run.id, keep_s=keep_s)
+            await run.mirrors.enter_async_context(self._requests.begun(source, mirror))
+
+    async def _freeze_node(
+        self, run: _Run, groups: Sequence[BackupGroup], failures: Failures
+    ) -> None:
+        """Freeze the groups of a node in one pause, or if that fails, one after the other."""
+        with_files = [group for group in groups if group.names != group.dumps]
+        if len(with_files) > 1:
+            with log.warning_on(ClusterError, event="cannot freeze a stack in one pause"):
+                await self._freeze(run, with_files)
+                return
+        for group in with_files:
+            with failures.of(group):
+                await self._freeze(run, [group])
+
+    async def _freeze(self, run: _Run, groups: Sequence[BackupGroup]) -> None:
+        """Freeze the volumes that are not dumped, within the shortest of the groups' limits."""
+        source = run.sources[groups[0].names]
+        names: list[str] = []
+        limits_s = []
+        for group in groups:
+            own = [name for name in group.names if name not in group.dumps]
+            names += own
+            limits_s.append(max(group.members[name].policy.max_pause_s for name in own))
+        freeze = Freeze(volumes=tuple(names), transfer_id=run.id, pause_s=min(limits_s))
+        paused_s = await self._requests.ask(source, freeze, float, timeout_s=TRANSFER_TIMEOUT_S)
+        self.pauses.update(dict.fromkeys(names, Pause(source.id, paused_s)))
+
+    async def _accept(self, run: _Run, group: BackupGroup) -> Frozen:
+        """Make the records of a frozen group, or raise if its data must not replace a backup."""
+        source = run.sources[group.names]
+        records = {}
+        for name in group.names:
+            allows_blocks = name not in group.dumps and plans.managers_know_blocks(run.state)
+            found = await self.describe(source, name, run.id, allows_blocks=allows_blocks)
+            record = VolumeBackup(
+                volume=name,
+                id=run.id,
+                taken_at=run.taken_at,
+                same_since=run.taken_at,
+                source=source.shown_name,
+                labels=next(v.labels for v in source.volumes or () if v.name == name),
+                is_dump=name in group.dumps,
+            )
+            home = homes_of(run.state)[name]
+            accept = partial(plans.accept, before=home, frozen=found, backup=record)
+            records[name] = await self._store.update(accept)
+        return Frozen(group, source, run.id, run.taken_at, records)
+
+
+def _source_of(state: ClusterState, group: BackupGroup, now: Timestamp) -> Node:
+    """Return the node that has the volumes of a group.
+
+    Raises:
+        ClusterError: they cannot be frozen there now.
+    """
+    source = common_source(state, group.names, now)
+    if not source.supports(BACKUPS_FEATURE):
+        raise FailedPrecondition(f"node {source.shown_name} makes no backups: upgrade it")
+    for name in group.names:
+        check_free(state, name)
+        if name not in homes_of(state):
+            raise Unavailable(f"no task has used volume {name} yet")
+    return source

@@ -1,0 +1,151 @@
+"""Brings the data of a backup into the staging directory beside a volume, and has it checked.
+
+`restores` calls this for each part of a plan, while the volume's services still run.
+"""
+
+from msgspec.structs import replace
+
+from cluster.dispatcher.node_requests import NodeRequests
+from cluster.errors import FailedPrecondition
+from cluster.features.backups import steps
+from cluster.features.backups.leader.repositories import Repositories
+from cluster.features.backups.rules.groups import restoring_service
+from cluster.features.backups.rules.own_backups import can_receive
+from cluster.features.backups.rules.restore_plan import (
+    AtDestination,
+    OnNode,
+    RestoreOptions,
+    RestorePart,
+)
+from cluster.features.volumes.leader.pipes import pipe, silence_limit_s
+from cluster.features.volumes.leader.transfers import Report
+from cluster.features.volumes.steps import Stage, TransferStep
+from cluster.model.node import Node
+from cluster.model.offsite import SNAPSHOT_ID_CHARACTERS
+from cluster.model.volume import DAMAGE_HINT, STACK_BACKUPS_FEATURE, VolumeBackup
+from cluster.store.transaction import ClusterStore
+
+
+class Staging:
+    """Stages backups from nodes and from the off-site destination."""
+
+    def __init__(
+        self, store: ClusterStore, requests: NodeRequests, repositories: Repositories
+    ) -> None:
+        self._store = store
+        self._requests = requests
+        self._repositories = repositories
+
+    async def fill(
+        self, part: RestorePart, options: RestoreOptions, report: Report, into: TransferStep
+    ) -> None:
+        """Fill the staging directory that the step `into` has made."""
+        reader = part.dump_reader
+        if reader is None:
+            reader = restoring_service(self._store.view(), part.volume)
+        source = part.source
+        if isinstance(source, AtDestination):
+            await self._fetch(source, part.node, reader, report, into)
+            return
+        assert isinstance(source, OnNode), "data that was set aside is not copied"
+        keeper, backup = source
+        report(f"copying and checking the backup of {backup.volume} from {keeper.shown_name}")
+        if options.allows_damage:
+            backup = await self._as_it_is(source, report)
+        is_own = keeper.id == part.node.id and backup.volume == part.volume
+        if is_own and backup == source.backup:
+            step = steps.RestoreBackup(
+                volume=part.volume,
+                transfer_id=into.transfer_id,
+                record=backup,
+                service=reader,
+                paths=part.paths,
+            )
+            await self._requests.carry_out(
+                keeper, step, timeout_s=silence_limit_s(backup.size_bytes)
+            )
+        else:
+            await self._copy(OnNode(keeper, backup), part.node, reader, into)
+
+    async def _fetch(
+        self, source: AtDestination, node: Node, reader: str, report: Report, into: TransferStep
+    ) -> None:
+        short_id = source.snapshot.id[:SNAPSHOT_ID_CHARACTERS]
+        report(f"fetching snapshot {short_id} of {source.volume} to {node.shown_name}")
+        step = steps.FetchOffsite(
+            volume=into.volume,
+            transfer_id=into.transfer_id,
+            repository=await self._repositories.for_node(source.volume),
+            snapshot=source.snapshot,
+            service=reader,
+        )
+        await self._repositories.carry_out(node, step)
+
+    async def _copy(self, source: OnNode, node: Node, reader: str, into: TransferStep) -> None:
+        keeper, backup = source
+        await _send_backup(self._requests, backup, keeper, node, into)
+        check = steps.CheckRestored(
+            volume=into.volume, transfer_id=into.transfer_id, record=backup, service=reader
+        )
+        try:
+            await self._requests.carry_out(
+                node, check, timeout_s=silence_limit_s(backup.size_bytes)
+            )
+        except FailedPrecondition:
+            if not keeper.supports(STACK_BACKUPS_FEATURE):
+                raise
+            # The keeper marks the backup, so that listings show it, and the next run repairs it.
+            damage = await examine_backup(self._requests, source)
+            if not damage.count:
+                raise
+            raise FailedPrecondition(
+                f"the backup of volume {backup.volume} is damaged ({damage.summary}), and nothing"
+                " was changed",
+                f"choose another one in `stack backup ls {backup.volume}`; {DAMAGE_HINT}",
+            ) from None
+
+    async def _as_it_is(self, source: OnNode, report: Report) -> VolumeBackup:
+        """Name the bad files of a backup, and return a record with the digest of what it has."""
+        keeper, backup = source
+        if not keeper.supports(STACK_BACKUPS_FEATURE):
+            raise FailedPrecondition(f"--allow-damaged needs a newer stackd on {keeper.shown_name}")
+        damage = await examine_backup(self._requests, source)
+        for name in damage.files:
+            report(f"warning: damaged or missing in {backup.volume}: {name!r}")
+        if unnamed := damage.count - len(damage.files):
+            report(f"warning: {unnamed} more files of {backup.volume} are damaged or missing")
+        return replace(backup, digest=damage.digest) if damage.count else backup
+
+
+async def examine_backup(requests: NodeRequests, kept: OnNode) -> steps.Damage:
+    """Have a node read a backup and repair what it can; return the damage that is left."""
+    keeper, backup = kept
+    step = steps.ExamineBackup(volume=backup.volume, transfer_id=backup.id, record=backup)
+    return await requests.ask(
+        keeper, step, steps.Damage, timeout_s=silence_limit_s(backup.size_bytes)
+    )
+
+
+async def _send_backup(
+    requests: NodeRequests, backup: VolumeBackup, keeper: Node, node: Node, into: TransferStep
+) -> None:
+    """Send a backup from its keeper to the staging directory of a transfer on `node`.
+
+    Raises:
+        ClusterError: the transfer has failed, or `node` is too old for the backup.
+    """
+    name = backup.volume
+    transfer_id = into.transfer_id
+    if not can_receive(node, backup):
+        raise FailedPrecondition(
+            f"the backup of volume {name} cannot be sent to {node.shown_name} yet",
+            f"upgrade stackd on {node.shown_name}",
+        )
+    idle_s = silence_limit_s(backup.size_bytes)
+    if backup.is_blockwise:
+        large = steps.SendLargeFiles(volume=name, transfer_id=transfer_id, record=backup)
+        stage_large = steps.StageLargeFiles(volume=into.volume, transfer_id=transfer_id)
+        await pipe(requests, (keeper, large), (node, stage_large), idle_s=idle_s)
+    send = steps.SendBackup(volume=name, transfer_id=transfer_id, record=backup)
+    stage = Stage(volume=into.volume, transfer_id=transfer_id)
+    await pipe(requests, (keeper, send), (node, stage), idle_s=idle_s)

@@ -1,0 +1,312 @@
+"""Plans to restore volumes, or a whole stack, from the backups that nodes keep of them.
+
+A volume whose node is ready gets its backup there. A lost volume is restored on the node that keeps
+the backup (`lost_volumes`). A *group* is the volumes that tasks need on one node, and its *peers*
+are the groups that are backed up in the same run (`stack_runs`).
+"""
+
+import contextlib
+from collections.abc import Sequence
+from functools import partial
+from shlex import quote
+from typing import Final, NamedTuple
+
+from cluster.commands.stack_revisions import services_of_stack
+from cluster.errors import FailedPrecondition, NotFound
+from cluster.features.backups.rules import groups, lost_volumes, stack_runs
+from cluster.features.backups.rules.data_rollbacks import Target, parts_of
+from cluster.features.backups.rules.groups import BackupSet
+from cluster.features.backups.rules.obstacles import lacking_with, shown_name
+from cluster.features.backups.rules.restore_plan import (
+    USUAL_OPTIONS,
+    OnNode,
+    RestoreOptions,
+    RestorePlan,
+    about_other_moment,
+    about_replacement,
+    about_unchanged,
+    check_restorable,
+    joined,
+    parts_from,
+)
+from cluster.features.volumes.rules import why_not_on
+from cluster.locality.homes import home_node, homes_of
+from cluster.locality.renewal import is_renewable
+from cluster.locality.restored import check_certain
+from cluster.locality.storage import Storage, storage_map
+from cluster.model.cron import exact_time
+from cluster.model.node import Node
+from cluster.model.units import Timestamp
+from cluster.model.volume import BLOCKS_FEATURE, DAMAGE_HINT, VolumeBackup
+from cluster.model.volume_mounts import volumes_of_service
+from cluster.store.formats import newest_format_of
+from cluster.store.state import ClusterState
+from stack.engine_api.backup_policy import ID_CHARACTERS
+
+_SENDING_FORMAT: Final = 3  # the releases that read this format can send a backup to another node
+
+
+class WantedBackup(NamedTuple):
+    """A user's choice of a backup; empty members leave it to the cluster."""
+
+    backup_id: str = ""
+    keeper: Node | None = None
+    options: RestoreOptions = USUAL_OPTIONS
+
+
+def plan_volumes(
+    state: ClusterState, names: Sequence[str], wanted: WantedBackup, now: Timestamp
+) -> RestorePlan:
+    """Plan to restore the groups of some volumes; without an ID they must be lost.
+
+    Raises:
+        ClusterError: there is no such backup, or it cannot be restored now.
+    """
+    plan = joined([_plan_group(state, name, wanted, now) for name in names])
+    return plan._replace(notes=[*plan.notes, *_about_peers(state, plan)])
+
+
+def plan_stack(
+    state: ClusterState, stack: str, wanted: WantedBackup, now: Timestamp
+) -> RestorePlan:
+    """Plan to restore all volumes of a stack, lost or not, to one run; by default the last one.
+
+    Raises:
+        ClusterError: there is no such run, or one of its backups cannot be restored now.
+    """
+    own = [group for group in groups_of_stack(state, stack) if group.backups]
+    named = _moment_of(state, stack, own, wanted.backup_id) if wanted.backup_id else None
+    plans = []
+    for peers in groups.by_run(own):
+        peers.sort(key=lambda group: -max(stack_runs.moments_of(state, group.names[0]), default=0))
+        moment = named or stack_runs.common_moment(state, peers)
+        for group in peers:
+            found = stack_runs.sets_at(state, group.names, moment) if moment else []
+            if found := found or _last_sets(state, group, before=named):
+                plans.append(_plan_sets(state, found, wanted.options, now))
+    if not plans:
+        raise NotFound(
+            f"stack {stack} has no backup of its current data on a node",
+            "choose one of `stack backup ls` with --id, or add --offsite",
+        )
+    return with_unchanged(state, joined(plans), stack)
+
+
+def plan_revision(state: ClusterState, target: Target) -> RestorePlan:
+    """Plan to restore the backups with which a revision of a stack has last run."""
+    services = {spec.name for spec in target.revision.services}
+    parts = []
+    for chosen, home in parts_of(state, target.pin):
+        for part in parts_from(chosen, home):
+            reader = groups.restoring_service(state, part.volume)
+            # If the rollback removes that service, another one must read a dump.
+            parts.append(part._replace(dump_reader=reader if reader in services else ""))
+    return RestorePlan(parts)
+
+
+def plan_lost(
+    state: ClusterState,
+    name: str,
+    chosen: groups.BackupSet,
+    options: RestoreOptions,
+    now: Timestamp,
+) -> RestorePlan:
+    """Plan to restore a lost volume and its group on the node that keeps these backups."""
+    lost_volumes.check_lost(state, name, chosen.names, chosen.node)
+    parts = parts_from(chosen, chosen.node)
+    homes = homes_of(state)
+    # The rest of its group may be intact, if only this volume was deleted on a ready node.
+    is_node_lost = not any(node_with_data(state, one) for one in chosen.names)
+    parts = [
+        part._replace(is_lost=part.volume == name or (is_node_lost and part.volume in homes))
+        for part in parts
+    ]
+    return RestorePlan(parts, _about_loss(state, chosen, now), options)
+
+
+def groups_of_stack(state: ClusterState, stack: str) -> list[groups.BackupGroup]:
+    """Return the groups of a stack that ask for backups anywhere.
+
+    Raises:
+        NotFound: the stack is not deployed.
+    """
+    if not stack or not services_of_stack(state, stack):
+        raise NotFound(f"stack {stack} not found", "see `stack ls`, or deploy it first")
+    return [group for group in groups.groups_of(state) if group.stack == stack]
+
+
+def with_unchanged(state: ClusterState, plan: RestorePlan, stack: str) -> RestorePlan:
+    """Return the plan for a whole stack with a note on each volume that it does not restore."""
+    mounted = (name for one in services_of_stack(state, stack) for name in volumes_of_service(one))
+    return joined([plan, RestorePlan((), about_unchanged(state, plan, mounted))])
+
+
+def node_with_data(state: ClusterState, name: str) -> Node | None:
+    """Return the node that is ready and has the data of a volume; None if the volume is lost."""
+    node = home_node(state, name)
+    return node if node and node.has_volume(name) and node.status.state == "ready" else None
+
+
+def _plan_group(
+    state: ClusterState, name: str, wanted: WantedBackup, now: Timestamp
+) -> RestorePlan:
+    backup_id, keeper, options = wanted
+    home = node_with_data(state, name)
+    if backup_id and home is not None:
+        names = lost_volumes.lost_with(state, name)
+        found = groups.sets_with_id(state, names, name, backup_id, keeper)
+        return _plan_in_place(state, name, found, home, options)
+    chosen = lost_volumes.choose_backups(
+        state, name, keeper, now, backup_id, allows_damage=options.allows_damage
+    )
+    return plan_lost(state, name, chosen, options, now)
+
+
+def _plan_sets(
+    state: ClusterState, found: Sequence[groups.BackupSet], options: RestoreOptions, now: Timestamp
+) -> RestorePlan:
+    """Plan to restore a group from one of the nodes that have its backups of a moment."""
+    for name in found[0].names:
+        if home := node_with_data(state, name):
+            return _plan_in_place(state, name, found, home, options)
+    name = found[0].names[0]
+    obstacle = partial(lost_volumes.obstacle_on_keeper, state, allows_damage=options.allows_damage)
+    usable = [kept for kept in found if not obstacle(kept)]
+    if not usable:
+        raise FailedPrecondition(
+            f"the backup of volume {name} is on {found[0].node.shown_name}, {obstacle(found[0])}",
+            DAMAGE_HINT if found[0].is_damaged else "",
+        )
+    return plan_lost(state, name, lost_volumes.best_place(state, name, usable), options, now)
+
+
+def _plan_in_place(
+    state: ClusterState,
+    name: str,
+    found: Sequence[groups.BackupSet],
+    home: Node,
+    options: RestoreOptions,
+) -> RestorePlan:
+    def rank(copy: groups.BackupSet) -> tuple[bool, bool, bool]:
+        return bool(_obstacle(copy, home, options)), copy.is_damaged, copy.node.id != home.id
+
+    chosen = min(found, key=rank)
+    if obstacle := _obstacle(chosen, home, options):
+        backup_id = chosen.backups[chosen.names.index(name)].id[:ID_CHARACTERS]
+        raise FailedPrecondition(f"backup {backup_id} of volume {name} {obstacle}")
+    plan = RestorePlan(parts_from(chosen, home), (), options)
+    check_restorable(state, plan.parts)
+    for volume in chosen.names:
+        check_certain(state, volume)
+    notes = about_replacement(chosen.names, home, chosen.taken_at)
+    notes.append("Later backups stay, as stale ones.")
+    notes += about_unchanged(
+        state, plan, storage_map(state).group_of(Storage("volume", name)).volumes
+    )
+    return plan._replace(notes=notes)
+
+
+def _moment_of(
+    state: ClusterState, stack: str, own: Sequence[groups.BackupGroup], backup_id: str
+) -> Timestamp:
+    """Return the moment of a run. A backup keeps its ID for as long as its volume is unchanged."""
+    found = []
+    for name in groups.volumes_in(own):
+        with contextlib.suppress(NotFound):
+            found += [backup for _, backup in groups.backups_with_id(state, name, backup_id)]
+    if len({backup.id for backup in found}) != 1:
+        raise NotFound(f"stack {stack} has no single backup {backup_id}: see `stack backup ls`")
+    return min(backup.taken_at for backup in found)
+
+
+def _last_sets(
+    state: ClusterState, group: groups.BackupGroup, *, before: Timestamp | None
+) -> list[groups.BackupSet]:
+    """Return the newest backups of a group's current data, or of any data `before` a moment."""
+    of_volumes = (stack_runs.moments_of(state, name, former=bool(before)) for name in group.names)
+    moments = {at for own in of_volumes for at in own if before is None or at <= before}
+    found = (stack_runs.sets_at(state, group.names, at) for at in sorted(moments, reverse=True))
+    return next(filter(None, found), [])
+
+
+def _about_peers(state: ClusterState, plan: RestorePlan) -> list[str]:
+    """Name the volumes that were backed up with those of a plan, and that it leaves out."""
+    first = plan.parts[0]
+    group = groups.group_of(state, first.volume)
+    if group is None:
+        return []
+    homes = homes_of(state)
+    lost = []
+    newer = []
+    for peer in stack_runs.peers_of(state, group):
+        name = peer.names[0]
+        origin = homes[name].origin
+        is_restored = first.is_lost and origin is not None and origin.shows(first.taken_at)
+        if name in plan.targets or is_restored or all(is_renewable(state, n) for n in peer.names):
+            continue
+        if node_with_data(state, name):
+            newer += list(peer.names)
+        else:
+            lost.append(name)
+    sentences = []
+    if lost:
+        sentences.append(
+            f"More volumes are lost: `stack backup restore {' '.join(lost)}` restores them."
+        )
+    if newer:
+        backups = (part.source.backup for part in plan.parts if isinstance(part.source, OnNode))
+        backup_id = max(backups, key=lambda backup: backup.same_since).id[:ID_CHARACTERS]
+        sentences.append(about_other_moment(newer, f"--stack {group.stack} --id {backup_id}"))
+    return sentences
+
+
+def _about_loss(state: ClusterState, chosen: BackupSet, now: Timestamp) -> list[str]:
+    """Return what a user must know before backups replace lost volumes, a sentence each."""
+    name = chosen.names[0]
+    there = chosen.node.shown_name
+    age = lost_volumes.age_of(chosen.taken_at, now).text
+    home = homes_of(state).get(name)
+    at = exact_time(chosen.taken_at)
+    sentences = [
+        f"The backup on {there} dates from {at}, {age} old. What was written since is not in it."
+    ]
+    old = state.node(home.node_id) if home is not None else None
+    if old is not None and old.status.state == "down":
+        sentences.append(
+            f"If {old.shown_name} is only unreachable, the service may still run and write there"
+            " until the node is back. Then it is stopped, and the volume is set aside, not merged."
+        )
+    if reason := why_not_on(state, chosen.node, chosen.names):
+        sentences.append(
+            f"The service cannot start on {there}, as {reason}: move the volume to another node."
+        )
+    for storage in lacking_with(state, chosen):
+        shown = shown_name(state, storage)
+        use = f"`stack volume use {quote(storage.name)} {there}`"
+        way_out = f"load it, or start empty with {use}"
+        if storage.kind == "path":
+            way_out = f"put its files at {storage.name} on {there}, then run {use}"
+        sentences.append(f"There is no backup of {shown}, and the service waits for it: {way_out}.")
+    return sentences
+
+
+def _obstacle(backups: groups.BackupSet, home: Node, options: RestoreOptions) -> str:
+    """Return why backups cannot be restored on `home`, as words that follow their ID; else ""."""
+    there = backups.node.shown_name
+    if backups.is_damaged and not options.allows_damage:
+        way_out = f"choose another one in `stack backup ls`; {DAMAGE_HINT}"
+        return f"on {there} is damaged: {way_out}"
+    if backups.node.status.state != "ready":
+        return f"is on {there}, which is {backups.node.status.state}"
+    ends = (backups.node, home)
+    old = [node.shown_name for node in ends if newest_format_of(node) < _SENDING_FORMAT]
+    if not old and not all(can_receive(home, backup) for backup in backups.backups):
+        old = [home.shown_name]
+    if old and backups.node.id != home.id:
+        return f"cannot be sent to {home.shown_name} yet: upgrade stackd on {' and '.join(old)}"
+    return ""
+
+
+def can_receive(node: Node, backup: VolumeBackup) -> bool:
+    """Whether a node knows the format of a backup."""
+    return node.supports(BLOCKS_FEATURE) or not backup.is_blockwise

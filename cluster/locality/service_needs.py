@@ -1,0 +1,72 @@
+"""Finds the other services that a service talks to while it runs.
+
+Many compose files have no `depends_on`, and only name the database in a variable. So an address in
+the environment, the command or the health check counts too. Backups are ordered by this,
+restore tests know by it whether a service can be healthy alone, and new data is placed by it.
+"""
+
+import re
+from typing import Final
+
+from cluster.model.abort_flag import abort_if_asked
+from cluster.model.service import Service
+from cluster.model.stack import stack_of
+from cluster.store.state import ClusterState
+from stack.engine_api.extensions import dependencies_of
+
+_NAME: Final = r"([\w.-]{1,255})"
+_ADDRESSES: Final = (
+    re.compile(rf"(?://|@){_NAME}(?::\d+)?(?![\w.:@-])"),  # in a URL, but not as its user
+    re.compile(rf"(?<![\w.-]){_NAME}:\d{{2,5}}(?![\w@])"),
+    re.compile(rf"(?i:host|hostname|server|addr|address)={_NAME}"),
+)
+
+
+def needed_services(state: ClusterState, service: Service) -> list[Service]:
+    """Return the services that must run for a service to work, by name."""
+    declared = dependencies_of(service.spec.labels)
+    stack = stack_of(service.spec.labels)
+    hosts = _named_hosts(service)
+    found = []
+    for other in state.services.find("stack", stack) if stack else ():
+        name = other.spec.name
+        if other.id == service.id or service.spec.name in dependencies_of(other.spec.labels):
+            continue
+        if name in declared:
+            is_needed = declared[name].condition != "service_completed_successfully"
+        else:
+            is_needed = not hosts.isdisjoint((name, name.removeprefix(f"{stack}_")))
+        if is_needed:
+            found.append(other)
+    return sorted(found, key=lambda other: other.spec.name)
+
+
+def count_needed(state: ClusterState, service: Service) -> int:
+    """Count the services that a service needs, also through others; it has more than they do."""
+    found = {service.id}
+    waiting = [service]
+    while waiting:
+        new = [one for one in needed_services(state, waiting.pop()) if one.id not in found]
+        found.update(one.id for one in new)
+        waiting += new
+    return len(found) - 1
+
+
+def partners_of(state: ClusterState, service: Service) -> list[Service]:
+    """Return the services that a service needs, and those that need it.
+
+    Those with the same image are left out: they are probably replicas, which must stay apart.
+    """
+    stack = stack_of(service.spec.labels)
+    others = state.services.find("stack", stack) if stack else ()
+    dependents = [other for other in others if service in needed_services(state, other)]
+    related = (*needed_services(state, service), *dependents)
+    return [other for other in related if other.spec.image != service.spec.image]
+
+
+def _named_hosts(service: Service) -> set[str]:
+    abort_if_asked()
+    container = service.spec.task_template.container
+    check = container.health_check.test if container.health_check else ()
+    text = "\n".join((*container.env, *container.command, *container.args, *check))
+    return {name for address in _ADDRESSES for name in address.findall(text)}

@@ -1,0 +1,209 @@
+"""``stack backup restore``: asks the managers for a plan, shows it, and has it carried out.
+
+The options only choose the request. Everything after that is the same for all kinds of restore.
+"""
+
+import re
+from collections.abc import Sequence
+from typing import Final, NamedTuple
+from urllib.parse import quote
+
+import click
+
+from stack.console.command_context import if_unsupported, pass_client
+from stack.console.confirmation import can_ask, confirm, yes_option
+from stack.console.option_groups import option_group, text_option
+from stack.console.terminal import say
+from stack.console.volume_jobs import follow_job
+from stack.engine.client import EngineClient
+from stack.engine.payloads import Json
+from stack.errors import StackError, UsageError
+from stack.features.backups.offsite import FORMER_OPTIONS, slow_request, snapshot_option
+from stack.features.backups.options import id_option, volumes_argument
+
+_VOLUME_NAME: Final = re.compile(r"\w[\w.-]*")
+"""Other names, such as "..", could change the path of the request."""
+
+_OFFSITE_PATH: Final = "/stackyard/elsewhere/restore"
+
+
+class _Choice(NamedTuple):
+    """The options that say what is restored from where."""
+
+    is_stack: bool
+    backup_id: str
+    keeper: str
+    is_offsite: bool
+    snapshot: str
+    is_undo: bool
+    target: str | None
+    node: str
+    allow_damaged: bool
+    no_backup: bool
+
+
+class _Request(NamedTuple):
+    """Where to GET the plan of a restore, and where to POST it."""
+
+    plan_path: str
+    begin_path: str
+    query: Json
+    ability: str  # what a cluster without these routes cannot do
+
+
+_choice_options = option_group(
+    "choice",
+    _Choice,
+    click.option(
+        "--stack", "is_stack", is_flag=True, help="Restore all volumes of the stack with this name."
+    ),
+    id_option("Restore"),
+    text_option("--from NODE", "Use the backup on this node.", "keeper"),
+    click.option(
+        "--offsite", "is_offsite", is_flag=True, help="Restore from an off-site snapshot."
+    ),
+    snapshot_option,
+    click.option(
+        "--undo", "is_undo", is_flag=True, help="Bring back the data that a restore replaced."
+    ),
+    click.option(
+        "--to", "target", metavar="VOLUME", help="Fill this volume from the backup instead."
+    ),
+    text_option(
+        "--node NODE",
+        "With --offsite or --to: the node to restore to, if the volume is new or lost.",
+    ),
+    click.option(
+        "--allow-damaged", is_flag=True, help="Restore a damaged backup, and name its bad files."
+    ),
+    click.option(
+        "--no-backup", is_flag=True, help="Delete the present data instead of setting it aside."
+    ),
+)
+
+
+@click.command("restore", context_settings=FORMER_OPTIONS)
+@volumes_argument
+@_choice_options
+@click.option("--dry-run", is_flag=True, help="Only say what would be restored, and what is lost.")
+@yes_option
+@pass_client
+def restore(
+    client: EngineClient, names: tuple[str, ...], *, choice: _Choice, dry_run: bool, yes: bool
+) -> None:
+    """Restore volumes or a stack from backups on nodes, or off-site.
+
+    Nothing changes until all data has arrived and was checked. Then the services stop for a moment,
+    and all volumes get their data, or none. The present data is set aside for three days, and the
+    command prints how --undo brings it back.
+
+    With --stack, all volumes of a stack go back to the same backup run: the last one, or that of
+    --id or --snapshot.
+
+    With --id, that backup replaces the data of one VOLUME, and the other volumes of its services go
+    back to the same moment. With --offsite, snapshots replace the data of the named volumes.
+
+    Without an option, the newest backup replaces volumes whose node is lost. Their services
+    continue on the node with the backup. If the old node comes back, its containers are stopped
+    and its volumes are set aside.
+
+    With --to, the newest or the chosen backup of VOLUME replaces the data of another volume, which
+    is created if necessary. VOLUME and its services are left alone. If the other volume exists, a
+    script needs --yes.
+    """
+    _check(names, choice)
+    request = _request_for(names, choice)
+    query = {name: value or None for name, value in request.query.items()}
+    query |= {name: 1 for name in ("no_backup", "allow_damaged") if getattr(choice, name)}
+    too_old = StackError(
+        f"this cluster cannot {request.ability}, and nothing was changed: upgrade stackd on the"
+        " managers"
+    )
+    plan: Json = {"Volumes": names, "Consequences": []}
+    try:
+        with if_unsupported(too_old):
+            plan = slow_request(client, "GET", request.plan_path, query)
+    except StackError as error:
+        # Older managers restore snapshots, but show no plan for that.
+        if error is not too_old or dry_run or request.plan_path != _OFFSITE_PATH:
+            raise
+    for sentence in plan["Consequences"]:
+        say(sentence)
+    if dry_run:
+        return
+    if "NodeID" in plan and "Choice" not in plan:  # so older managers keep to their plan
+        query["node"] = plan["NodeID"]
+    query |= _confirmed(plan, choice, yes=yes)
+    with if_unsupported(too_old):
+        job = slow_request(client, "POST", request.begin_path, query)
+    follow_job(client, choice.target or ", ".join(names), job["ID"])
+
+
+def _check(names: Sequence[str], choice: _Choice) -> None:
+    """Refuse options that do not go together."""
+    has_target = choice.target is not None
+    has_source = any((choice.backup_id, choice.keeper, choice.is_offsite, choice.allow_damaged))
+    if choice.is_undo and (has_source or has_target or choice.is_stack):
+        raise UsageError("--undo takes the data that was set aside: name only that volume")
+    if choice.is_offsite and (choice.backup_id or choice.keeper or choice.allow_damaged):
+        raise UsageError(
+            "--allow-damaged, --id and --from are for backups on nodes, not for --offsite"
+        )
+    if choice.snapshot and not choice.is_offsite:
+        raise UsageError("--snapshot requires --offsite")
+    if choice.node and not (choice.is_offsite or has_target):
+        raise UsageError("--node requires --offsite or --to")
+    if choice.is_stack and (has_target or choice.keeper or len(names) > 1):
+        raise UsageError("--stack takes the name of one stack, and neither --to nor --from")
+    if len(names) > 1 and has_target:
+        raise UsageError("--to takes the backup of one volume: name one VOLUME")
+    if len(names) > 1 and (choice.backup_id or choice.is_undo):
+        raise UsageError("name one volume: the other volumes of its services are restored with it")
+    if choice.target is not None and not _VOLUME_NAME.fullmatch(choice.target):
+        raise UsageError(
+            f"--to {choice.target!r} is not the name of a volume: see 'stack volume ls'"
+        )
+
+
+def _request_for(names: Sequence[str], choice: _Choice) -> _Request:
+    subject = quote(",".join(names), safe="")
+    volume = f"/stackyard/volumes/{subject}"
+    source = {
+        "id": choice.backup_id or choice.snapshot,
+        "from": choice.keeper,
+        "offsite": int(choice.is_offsite),
+        "node": choice.node,
+    }
+    if choice.is_undo:
+        return _Request(f"{volume}/undo", f"{volume}/undo", {}, "undo a restore")
+    if choice.is_stack:
+        path = f"/stackyard/stack-restores/{subject}"
+        return _Request(path, path, source, "restore a whole stack")
+    if choice.target is not None:
+        path = f"{volume}/restore-to/{quote(choice.target, safe='')}"
+        return _Request(path, path, source, "restore a backup into another volume")
+    if choice.is_offsite:
+        query = {"volumes": ",".join(names), "generation": choice.snapshot, "node": choice.node}
+        return _Request(_OFFSITE_PATH, _OFFSITE_PATH, query, "plan an off-site restore")
+    keeper = {"node": choice.keeper}
+    if choice.backup_id:
+        path = f"{volume}/backups/{quote(choice.backup_id)}"
+        return _Request(path, f"{path}/restore", keeper, "restore older backups")
+    return _Request(f"{volume}/recovery", f"{volume}/recover", keeper, "restore backups")
+
+
+def _confirmed(plan: Json, choice: _Choice, *, yes: bool) -> Json:
+    """Ask a person at a terminal, and return the parameters that say what was agreed to.
+
+    A script must pass `yes` to replace another volume that exists, because two swapped names would
+    overwrite production.
+    """
+    volumes = ", ".join(plan["Volumes"])
+    if choice.target is not None:
+        if plan["ReplacesData"]:
+            confirm(f"Replace all data in volume {volumes}?", yes=yes)
+        return {"replace": 1} if yes or (plan["ReplacesData"] and can_ask()) else {}
+    there = plan.get("Target", plan.get("Node"))
+    confirm(f"Restore {volumes} on {there}?" if there else f"Restore {volumes}?", yes=yes)
+    # While a person thinks, a newer backup may be made of data that is already damaged.
+    return {"choice": plan.get("Choice")} if can_ask() and not yes else {}
