@@ -48,7 +48,6 @@ LINKED: Final = b"+"
 
 MAX_PAUSE_S: Final = 30.0
 MAX_PAUSE_WITHOUT_MIRROR_S: Final = 3600.0
-DAMAGE_HINT: Final = "--allow-damaged restores it anyway, and names the bad files"
 MAX_PAUSE_HINT: Final = "allow more with --max-pause"
 
 _Bytes = Annotated[int, msgspec.Meta(ge=0, le=2**63 - 1)]

@@ -65,6 +65,9 @@ WAYS_OUT: Final = ("`stack volume ", "`stack backup ", "`stack node rm ", "--wit
 RESTORE_COMMAND: Final = Phrase("`stack backup restore ", released.RESTORE_COMMAND)
 """In the error of a task that waits for a lost volume, if that volume has a backup."""
 
+IS_DAMAGED: Final = Phrase("is damaged", released.IS_DAMAGED)
+"""A node refuses to restore a backup that differs from its checksums."""
+
 NOT_SHARED: Final = Phrase("do not share", released.NOT_SHARED)
 """In the managers' warning about replicas that each have a volume of their own."""
 

@@ -207,6 +207,12 @@ _DATA_ROLLBACK = (
     "e2e/managers/test_data_rollback.py::test_one_command_brings_back_the_column_and_the_image"
 )
 _YESTERDAY = "e2e/backups/test_backups.py::test_a_ruined_volume_goes_back_to_yesterday"
+_WHOLE_STACK = (
+    "e2e/backups/test_stack_backups.py::test_one_block_brings_back_all_storage_of_a_stack"
+)
+_REHEARSAL = (
+    "e2e/backups/test_offsite_backups.py::test_a_rehearsal_says_what_one_command_brings_back"
+)
 _STAGING = "e2e/backups/test_restore_to.py::test_staging_gets_files_and_dumps_and_production_notices_nothing"
 _RECOVERY = "e2e/backups/test_recovery.py::test_a_database_and_files_have_all_writes_from_before_their_backups"
 _PATHS = (
@@ -302,6 +308,14 @@ OWN_OPERATIONS: dict[str, str] = {
     "GET /stackyard/volumes/{name}/backups/{id}": _YESTERDAY,
     "POST /stackyard/volumes/{name}/backups/{id}/restore": _YESTERDAY,
     "DELETE /stackyard/volumes/{name}/backups/{id}": _YESTERDAY,
+    "GET /stackyard/stack-restores/{name}": _WHOLE_STACK,
+    "POST /stackyard/stack-restores/{name}": _WHOLE_STACK,
+    "GET /stackyard/volumes/{name}/undo": _WHOLE_STACK,
+    "POST /stackyard/volumes/{name}/undo": _WHOLE_STACK,
+    "GET /stackyard/volumes/{name}/load": _VOLUMES,
+    "GET /stackyard/elsewhere/restore": _REHEARSAL,
+    "POST /stackyard/elsewhere/rehearsal": _REHEARSAL,
+    "POST /stackyard/volumes/{name}/verify-offsite": _REHEARSAL,
     "GET /stackyard/volumes/{name}/restore-to/{target}": _STAGING,
     "POST /stackyard/volumes/{name}/restore-to/{target}": _STAGING,
     "POST /stacks/{name}/data-from/{source}/try": "unit/cluster/api/test_preview_data_trial.py::test_a_dry_run_checks_the_backups",

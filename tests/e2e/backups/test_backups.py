@@ -108,7 +108,7 @@ def test_a_ruined_volume_goes_back_to_yesterday(cluster: Cluster, soak: BackupSo
 
     (data / "rows").write_text("in no backup")
     said = cluster.stack("backup", "restore", "--yes", VOLUMES[0], "--id", yesterday)
-    undo = said.stdout.partition(" --id ")[2].partition("`")[0]
+    undo = said.stdout.partition(" --undo ")[2].partition("`")[0]
     assert (data / "rows").read_bytes() == rows
     assert [task.host for task in cluster.wait_running("kept_app", 1)] == [soak.source]
     assert cluster.container_ids("kept_app") != containers
@@ -117,7 +117,7 @@ def test_a_ruined_volume_goes_back_to_yesterday(cluster: Cluster, soak: BackupSo
     cluster.stack("backup", "rm", "--yes", VOLUMES[0], "--id", ruined)
     wait_for("the backup to go", lambda: ruined not in ids(""))
     assert yesterday in ids("")
-    cluster.stack("backup", "restore", "--yes", VOLUMES[0], "--id", undo, "--no-backup")
+    cluster.stack("backup", "restore", "--yes", "--undo", undo, "--no-backup")
     assert (data / "rows").read_text() == "in no backup"
 
 

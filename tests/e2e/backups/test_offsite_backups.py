@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import contextlib
+import json
 import os
 import shlex
 import signal
@@ -378,3 +379,110 @@ def test_each_remedy_works_after_a_restore_on_a_surviving_worker(
     follow("stack backup offsite resume")
     assert sorted(one["Hostname"] for one in cluster.rows("node", "ls")) == ["h2", "h3"]
     assert "backup recorded" not in stack("cluster doctor")
+
+
+WHOLE = """
+x-stack: {volumes: {offsite: true}}
+x-service: &service
+  image: stackyard/small:1
+  network_mode: none
+  stop_grace_period: 1s
+  command: [sh, -c, 'touch /data/started; sleep 100000 & wait']
+  healthcheck: {test: 'true', interval: 1s}
+services:
+  db: {<<: *service, volumes: [rows:/data]}
+  web: {<<: *service, volumes: [uploads:/data]}
+volumes:
+  uploads: {}
+  rows:
+    x-stack:
+      dump: [sh, -c, 'cat /data/file || echo whole']
+      restore: [sh, -c, 'tee /data/file | grep whole']
+"""
+OTHER = """
+x-service: &service
+  image: stackyard/small:1
+  network_mode: none
+  stop_grace_period: 1s
+  command: [sh, -c, 'mkdir -p /data; touch /data/started; sleep 100000 & wait']
+services:
+  worker: {<<: *service}
+  cache: {<<: *service, volumes: [/data]}
+  notes: {<<: *service, volumes: [notes:/data]}
+volumes:
+  notes: {x-stack: {%s}}
+"""
+
+
+def test_a_rehearsal_says_what_one_command_brings_back(
+    hosts_with_bucket: Cluster, tmp_path: Path
+) -> None:
+    cluster, lab, spare = hosts_with_bucket, hosts_with_bucket.lab, NEW_MANAGER
+    cluster.hosts = (OLD_MANAGER,)
+    url = f"s3:http://{cluster.address(STORAGE)}:9000/bucket/shop"
+    rehearse = f"backup cluster restore --from {url} --rehearse"
+
+    def stack(line: str, code: int | None = 0, host: int | None = None) -> str:
+        done = cluster.stack(*shlex.split(line), code=code, host=host, env=SECRETS)
+        print(done.stdout + done.stderr)
+        return done.stdout + done.stderr
+
+    stack(f"cluster init --advertise-addr {cluster.address(OLD_MANAGER)}")
+    import_small(lab, OLD_MANAGER)
+    lab.enter(
+        OLD_MANAGER, "stack", "-H", f"unix://{lab.host(1).stackd_socket}", "image", "push", SMALL
+    )
+    stack(f"deploy -c {cluster.compose_file(OTHER % '')} --stable 0 other")
+    for command in (f"backup offsite set {url}", "backup offsite ls", "cluster doctor"):
+        assert "the data of other_notes is not backed up off-site" in stack(command, None)
+    create_cheap_repositories(cluster, tmp_path / "s3/bucket/shop", "shop_rows", "shop_uploads")
+    stack(f"deploy -c {cluster.compose_file(WHOLE)} --stable 0 shop")
+    stack("service create -d --name vanished --replicas 0 --resolve-image never 127.0.0.1:1/gone:1")
+    stack("exec shop_db sh -c 'echo cut > /data/file'")
+    stack("exec shop_web sh -c 'echo photo > /data/file'")
+    stack("backup offsite run")
+    assert "restore exited with 1" in stack("backup verify --offsite shop_rows", 1)
+    assert "stack backup verify --offsite shop_rows" in stack("cluster doctor", None)
+    assert "the dump waits beside volume" in stack("backup restore --offsite shop_rows", 1)
+    stack("backup restore --undo shop_rows")
+    packs = list((tmp_path / "s3/bucket/shop/volumes/shop_uploads/data").glob("*/*"))
+    contents = {pack: pack.read_bytes() for pack in packs}
+    for pack, content in contents.items():
+        pack.write_bytes(bytes(len(content)))
+    assert "spare host" in stack(rehearse, 1)
+    failed = stack(rehearse, 1, spare).splitlines()[-1]
+    assert all(name in failed for name in ("gone:1", "shop_rows", "shop_uploads", "other_notes"))
+
+    for pack, content in contents.items():
+        pack.write_bytes(content)
+    stack("service rm vanished")
+    stack(f"deploy -c {cluster.compose_file(OTHER % 'offsite: false')} --stable 0 other")
+    cluster.wait_running("shop_db", 1)
+    stack("exec shop_db sh -c 'echo whole > /data/file'")
+    stack("backup offsite run")
+    stack("backup verify --offsite shop_rows")
+    assert "off-site" not in json.dumps(cluster.problems())
+    planned = stack("backup restore --stack shop --offsite --dry-run")
+    assert "shop_rows, shop_uploads is set aside" in planned
+    assert "different moments" not in planned
+    assert stack(rehearse, host=spare).count("its service is healthy") == 2
+    window = ("--since", "0", "--until", "0s", "--filter", "event=start")
+    started = lab.enter(
+        spare, "docker", "events", *window, "--format", "{{.Actor.Attributes.name}}"
+    )
+    assert {name.partition(".")[0] for name in started.stdout.split()} == {"shop_db", "shop_web"}
+    assert cluster.swarm_state(spare)["LocalNodeState"] == "inactive"
+    assert not lab.engine(spare, "GET", "/containers/json?all=1")
+    assert not lab.engine(spare, "GET", "/volumes")["Volumes"]
+
+    lab.poweroff(OLD_MANAGER)
+    cluster.asked, cluster.hosts = spare, (spare,)
+    said = stack(
+        f"backup cluster restore --from {url} --all-lost --advertise-addr {cluster.address(spare)}"
+    )
+    assert "other_notes has no off-site backup" in said
+    assert stack("exec shop_db cat /data/file") == "whole\n", "the command has waited for the dump"
+    for service in ("shop_web", "other_cache", "other_worker"):
+        cluster.wait_running(service, 1)
+    assert stack("exec shop_web cat /data/file") == "photo\n"
+    stack("backup offsite run shop_uploads")

@@ -104,7 +104,8 @@ def test_staging_gets_files_and_dumps_and_production_notices_nothing(cluster: Cl
 
     with cluster.unchanged("staging_db"):
         said = restore(cluster, "files", "staging", "--dry-run")
-        assert "for a moment: staging_db.\nIts present data is deleted" in said
+        assert "for a moment: staging_db.\n" in said
+        assert "is set aside for 3 days" in said
         assert "add --yes" in restore(cluster, "files", "staging", code=1)
         for stack in ("shop", "staging"):
             assert f"deploy token {stack} " in as_token(cluster, stack).stderr

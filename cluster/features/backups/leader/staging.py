@@ -12,6 +12,7 @@ from cluster.features.backups.leader.repositories import Repositories
 from cluster.features.backups.rules.groups import restoring_service
 from cluster.features.backups.rules.own_backups import can_receive
 from cluster.features.backups.rules.restore_plan import (
+    DAMAGE_HINT,
     AtDestination,
     OnNode,
     RestoreOptions,
@@ -19,11 +20,12 @@ from cluster.features.backups.rules.restore_plan import (
 )
 from cluster.features.volumes.leader.pipes import pipe, silence_limit_s
 from cluster.features.volumes.leader.transfers import Report
-from cluster.features.volumes.steps import Stage, TransferStep
+from cluster.features.volumes.steps import Clean, Stage, TransferStep
 from cluster.model.node import Node
 from cluster.model.offsite import SNAPSHOT_ID_CHARACTERS
-from cluster.model.volume import DAMAGE_HINT, STACK_BACKUPS_FEATURE, VolumeBackup
+from cluster.model.volume import STACK_BACKUPS_FEATURE, VolumeBackup
 from cluster.store.transaction import ClusterStore
+from stack.engine_api.phrases import IS_DAMAGED
 
 
 class Staging:
@@ -52,20 +54,15 @@ class Staging:
         report(f"copying and checking the backup of {backup.volume} from {keeper.shown_name}")
         if options.allows_damage:
             backup = await self._as_it_is(source, report)
-        is_own = keeper.id == part.node.id and backup.volume == part.volume
-        if is_own and backup == source.backup:
-            step = steps.RestoreBackup(
-                volume=part.volume,
-                transfer_id=into.transfer_id,
-                record=backup,
-                service=reader,
-                paths=part.paths,
-            )
-            await self._requests.carry_out(
-                keeper, step, timeout_s=silence_limit_s(backup.size_bytes)
-            )
-        else:
-            await self._copy(OnNode(keeper, backup), part.node, reader, into)
+        try:
+            await self._stage(part, source, backup, reader, into)
+        except FailedPrecondition as error:
+            if not (IS_DAMAGED.is_in(error.text) and keeper.supports(STACK_BACKUPS_FEATURE)):
+                raise
+            backup = await self._repaired(source)
+            clean = Clean(volume=into.volume, transfer_id=into.transfer_id)
+            await self._requests.carry_out(part.node, clean, timeout_s=silence_limit_s(0))
+            await self._stage(part, source, backup, reader, into)
 
     async def _fetch(
         self, source: AtDestination, node: Node, reader: str, report: Report, into: TransferStep
@@ -81,28 +78,45 @@ class Staging:
         )
         await self._repositories.carry_out(node, step)
 
-    async def _copy(self, source: OnNode, node: Node, reader: str, into: TransferStep) -> None:
-        keeper, backup = source
-        await _send_backup(self._requests, backup, keeper, node, into)
-        check = steps.CheckRestored(
-            volume=into.volume, transfer_id=into.transfer_id, record=backup, service=reader
-        )
-        try:
-            await self._requests.carry_out(
-                node, check, timeout_s=silence_limit_s(backup.size_bytes)
+    async def _stage(
+        self,
+        part: RestorePart,
+        source: OnNode,
+        backup: VolumeBackup,
+        reader: str,
+        into: TransferStep,
+    ) -> None:
+        """Clone or send a backup, and have it compared with the digest in the record `backup`."""
+        step: steps.BackupStep
+        is_local = source.keeper.id == part.node.id and backup.volume == part.volume
+        if is_local and not backup.is_damaged:
+            step = steps.RestoreBackup(
+                volume=into.volume,
+                transfer_id=into.transfer_id,
+                record=backup,
+                service=reader,
+                paths=part.paths,
             )
-        except FailedPrecondition:
-            if not keeper.supports(STACK_BACKUPS_FEATURE):
-                raise
-            # The keeper marks the backup, so that listings show it, and the next run repairs it.
-            damage = await examine_backup(self._requests, source)
-            if not damage.count:
-                raise
+        else:
+            await _send_backup(self._requests, backup, source.keeper, part.node, into)
+            step = steps.CheckRestored(
+                volume=into.volume, transfer_id=into.transfer_id, record=backup, service=reader
+            )
+        await self._requests.carry_out(
+            part.node, step, timeout_s=silence_limit_s(backup.size_bytes)
+        )
+
+    async def _repaired(self, source: OnNode) -> VolumeBackup:
+        """Have a backup repaired and return its record, or raise with its bad files."""
+        name = source.backup.volume
+        damage = await examine_backup(self._requests, source)
+        if damage.count:
             raise FailedPrecondition(
-                f"the backup of volume {backup.volume} is damaged ({damage.summary}), and nothing"
-                " was changed",
-                f"choose another one in `stack backup ls {backup.volume}`; {DAMAGE_HINT}",
-            ) from None
+                f"the backup of volume {name} is damaged ({damage.summary}), and nothing was"
+                " changed",
+                f"choose another one in `stack backup ls {name}`; {DAMAGE_HINT}",
+            )
+        return replace(source.backup, digest=damage.digest)
 
     async def _as_it_is(self, source: OnNode, report: Report) -> VolumeBackup:
         """Name the bad files of a backup, and return a record with the digest of what it has."""
@@ -114,7 +128,7 @@ class Staging:
             report(f"warning: damaged or missing in {backup.volume}: {name!r}")
         if unnamed := damage.count - len(damage.files):
             report(f"warning: {unnamed} more files of {backup.volume} are damaged or missing")
-        return replace(backup, digest=damage.digest) if damage.count else backup
+        return replace(backup, digest=damage.digest, is_damaged=bool(damage.count))
 
 
 async def examine_backup(requests: NodeRequests, kept: OnNode) -> steps.Damage:

@@ -7,9 +7,11 @@ beside the backup, so that damage can be found later.
 In a *block-wise* list, the checksum of a large file is made from those of its blocks (`segments`).
 """
 
+import contextlib
 import hashlib
 import os
 import stat
+from collections import defaultdict
 from collections.abc import Callable, Mapping
 from pathlib import Path
 from typing import Final, NamedTuple
@@ -19,6 +21,7 @@ import msgspec
 from cluster.features.backups.node import segments
 from cluster.features.volumes.node.confinement import closed_directory, path_of
 from cluster.features.volumes.node.files import next_data, walk
+from cluster.model.units import SECOND_NS
 from cluster.model.volume import BLOCKWISE
 from cluster.system.durable_files import closing_descriptor
 
@@ -128,6 +131,24 @@ def has_listed_content(path: Path, listing: Listing) -> bool:
     return (
         stat.S_ISREG(status.st_mode) and known is not None and known == _content(os.fsencode(path))
     )
+
+
+def restore_times(root: Path, expected: Listing, found: Listing) -> None:
+    """Give small files their exact times back, where a copy of the backup has rounded them.
+
+    The keys of `expected.known` have the times, and a file's checksum shows which one is its own.
+    """
+    times = defaultdict[tuple[bytes, int], set[int]](set)  # by content and second
+    for key, content in expected.known.items():
+        with contextlib.suppress(ValueError, IndexError):  # the list is damaged
+            time_ns = int(key.split()[2], 16)
+            times[content, time_ns - time_ns % SECOND_NS].add(time_ns)
+    for name, path, status, facts in walk(os.fsencode(root)):
+        content = found.known.get(_key(status, is_written=False), b"")
+        for time_ns in times.get((content, status.st_mtime_ns), ()):
+            exact = facts.replace(b", %d, " % status.st_mtime_ns, b", %d, " % time_ns)
+            if hashlib.sha256(exact + content).digest() == expected.files.get(name):
+                os.utime(path, ns=(time_ns, time_ns), follow_symlinks=False)
 
 
 def _key(status: os.stat_result, *, is_written: bool) -> bytes:

@@ -19,13 +19,12 @@ from cluster.engine.volume_directory import data_directory
 from cluster.errors import RUN_AGAIN, FailedPrecondition, NotFound
 from cluster.features.backups.node.directories import BackupDirectories
 from cluster.features.backups.node.dumps import stage_dump
-from cluster.features.backups.node.repairs import examine
 from cluster.features.backups.node.stored_backup import StoredBackup
 from cluster.features.backups.steps import RestoreBackup
 from cluster.features.volumes.node.files import in_thread
 from cluster.model.stack import stack_of
-from cluster.model.volume import DAMAGE_HINT
 from cluster.model.volume_recovery import ASIDE_LABEL
+from stack.engine_api.phrases import IS_DAMAGED
 from stack.engine_api.well_known import NAMESPACE_LABEL, TASK_ID_LABEL
 from stack.engine_api.wording import name_some
 
@@ -49,12 +48,11 @@ async def take_backup(directories: BackupDirectories, step: RestoreBackup, stage
             with contextlib.suppress(OSError):
                 await directories.write(replace(backup, is_damaged=True))
     if names:
-        with contextlib.suppress(OSError):
-            await examine(directories, step.volume, backup.id)
+        await directories.mark_shared_damage(step.volume)
         damaged = name_some((repr(name[:_SHOWN_NAME_CHARACTERS]) for name in names), 1)
         raise FailedPrecondition(
-            f"the backup of volume {step.volume} is damaged ({damaged}), and nothing was changed",
-            f"{RUN_AGAIN}, which names other backups; {DAMAGE_HINT}",
+            f"the backup of volume {step.volume} {IS_DAMAGED} ({damaged}), and nothing was changed",
+            f"{RUN_AGAIN}, which names other backups",
         )
     if backup.is_dump:
         await in_thread(stage_dump, staged, step.service)

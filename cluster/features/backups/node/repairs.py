@@ -8,6 +8,7 @@ still has.
 
 import contextlib
 import os
+import stat
 from collections.abc import Mapping, Sequence, Set
 from functools import partial
 from pathlib import Path
@@ -22,6 +23,7 @@ from cluster.features.backups.node.large_files import LargeFile
 from cluster.features.backups.node.stored_backup import StoredBackup
 from cluster.features.backups.steps import Damage
 from cluster.features.volumes.node.files import in_thread
+from cluster.model.units import SECOND_NS
 from cluster.model.volume import VolumeBackup
 
 _MOST_NAMED: Final = 200  # files in a result; the leader keeps the lines of a job in memory
@@ -43,8 +45,9 @@ async def examine(directories: BackupDirectories, volume: str, backup_id: str) -
         except OSError:
             await directories.write(replace(record, is_damaged=True))
             raise
-        if record.is_damaged != bool(after):
-            await directories.write(replace(record, is_damaged=bool(after)))
+        judged = replace(record, is_damaged=bool(after), digest=record.digest if after else digest)
+        if judged != record:
+            await directories.write(judged)
     if before or after:
         await directories.mark_shared_damage(volume, partial(_has_one_of, before))
     files = (checksums.shown_file_name(name)[:_NAME_CHARACTERS] for name in after[:_MOST_NAMED])
@@ -65,6 +68,10 @@ def _repair(stored: StoredBackup, record: VolumeBackup, donors: Sequence[StoredB
         if bad:  # only the list of checksums is damaged
             checksums.write_listing(stored.checksums, found)
         return _Outcome({}, [], record.digest)
+    if _has_rounded_time(stored.tree):
+        found = _undo_rounding(stored, expected, found)
+        expected = checksums.read_listing(stored.checksums)
+        bad = checksums.differing_names(expected, found)
     inodes = {name: _inode(stored, name) for name in bad}
     large = [file for file in stored.readable_large_files() if inodes.keys() & set(file.names)]
     for file in large:
@@ -76,6 +83,31 @@ def _repair(stored: StoredBackup, record: VolumeBackup, donors: Sequence[StoredB
     write_out(stored.directory)
     found = stored.present_listing()
     return _Outcome(inodes, checksums.differing_names(expected, found), _digest(found, record))
+
+
+def _undo_rounding(
+    stored: StoredBackup, expected: checksums.Listing, found: checksums.Listing
+) -> checksums.Listing:
+    """Mend a backup that a program such as tar has copied with whole seconds, and list it anew.
+
+    Files get their exact times back. Those of directories are stored nowhere, so the directories
+    are accepted as they are, if everything else has its checksum.
+    """
+    checksums.restore_times(stored.tree, expected, found)
+    for file in stored.readable_large_files():
+        with contextlib.suppress(FileNotFoundError):
+            times = (file.mtime_ns, file.mtime_ns)
+            os.utime(_path(stored, file.names[0]), ns=times, follow_symlinks=False)
+    found = stored.present_listing()
+    bad = (_path(stored, name) for name in checksums.differing_names(expected, found))
+    if found.files.keys() == expected.files.keys() and all(map(_has_rounded_time, bad)):
+        checksums.write_listing(stored.checksums, found)
+    return found
+
+
+def _has_rounded_time(directory: Path) -> bool:
+    status = directory.lstat()
+    return stat.S_ISDIR(status.st_mode) and not status.st_mtime_ns % SECOND_NS
 
 
 def _repair_large(stored: StoredBackup, file: LargeFile, donors: Sequence[StoredBackup]) -> None:

@@ -58,6 +58,7 @@ from cluster.features.volumes.node.programs import Send, check_rsync, push, take
 from cluster.features.volumes.node.steps import VolumeSteps
 from cluster.model.volume import DUMP_FILE, FrozenVolume
 from cluster.runtime.task_group import run_beside, unavailable_after
+from stack.engine_api.phrases import IS_DAMAGED
 from stack.engine_api.well_known import TASK_ID_LABEL
 from stack.engine_api.wording import format_size
 
@@ -366,7 +367,7 @@ class BackupSteps:
         if (listing.blockwise_digest if is_blockwise else listing.digest) != step.record.digest:
             name = step.record.volume
             raise FailedPrecondition(
-                f"the backup of volume {name} is damaged, and nothing was changed: choose another"
+                f"the backup of volume {name} {IS_DAMAGED}, and nothing was changed: choose another"
                 f" one in `stack backup ls {name}`"
             )
         if step.record.is_dump:

@@ -17,6 +17,7 @@ from cluster.features.backups.rules.anonymous import anonymous_with
 from cluster.features.backups.rules.health import max_age_ns, with_data
 from cluster.features.backups.rules.lease_limits import limits_of
 from cluster.features.backups.rules.obstacles import shown_name, stranded
+from cluster.features.backups.rules.restore_plan import DAMAGE_HINT
 from cluster.features.backups.rules.stack_runs import common_moment, sets_at, were_together
 from cluster.features.volumes.rules import why_not_on
 from cluster.locality.homes import check_free, home_node, homes_of
@@ -25,7 +26,7 @@ from cluster.model.node import Node
 from cluster.model.task import Task
 from cluster.model.task_state import TaskState
 from cluster.model.units import SECOND_NS, Timestamp
-from cluster.model.volume import DAMAGE_HINT, STACK_BACKUPS_FEATURE
+from cluster.model.volume import STACK_BACKUPS_FEATURE
 from cluster.model.volume_mounts import volumes_of
 from cluster.model.volume_recovery import FEATURE
 from cluster.store.state import ClusterState

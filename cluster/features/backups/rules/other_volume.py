@@ -13,6 +13,7 @@ from cluster.features.backups.rules import groups
 from cluster.features.backups.rules.anonymous import anonymous_with
 from cluster.features.backups.rules.lost_volumes import lost_with
 from cluster.features.backups.rules.restore_plan import (
+    DAMAGE_HINT,
     AtDestination,
     DataSource,
     OnNode,
@@ -33,7 +34,6 @@ from cluster.model.offsite import SNAPSHOT_ID_CHARACTERS, OffsiteSnapshot
 from cluster.model.service import Service
 from cluster.model.spec_struct import Labels
 from cluster.model.units import Timestamp
-from cluster.model.volume import DAMAGE_HINT
 from cluster.model.volume_mounts import has_own_data
 from cluster.store.state import ClusterState
 from stack.engine_api.backup_policy import ID_CHARACTERS, without_policy

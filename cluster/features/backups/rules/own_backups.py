@@ -18,6 +18,7 @@ from cluster.features.backups.rules.data_rollbacks import Target, parts_of
 from cluster.features.backups.rules.groups import BackupSet
 from cluster.features.backups.rules.obstacles import lacking_with, shown_name
 from cluster.features.backups.rules.restore_plan import (
+    DAMAGE_HINT,
     USUAL_OPTIONS,
     OnNode,
     RestoreOptions,
@@ -37,7 +38,7 @@ from cluster.locality.storage import Storage, storage_map
 from cluster.model.cron import exact_time
 from cluster.model.node import Node
 from cluster.model.units import Timestamp
-from cluster.model.volume import BLOCKS_FEATURE, DAMAGE_HINT, VolumeBackup
+from cluster.model.volume import BLOCKS_FEATURE, VolumeBackup
 from cluster.model.volume_mounts import volumes_of_service
 from cluster.store.formats import newest_format_of
 from cluster.store.state import ClusterState

@@ -21,6 +21,8 @@ from cluster.model.units import Timestamp
 from cluster.model.volume import VolumeBackup
 from cluster.store.state import ClusterState
 
+DAMAGE_HINT: Final = "--allow-damaged restores it anyway, and names the bad files"
+
 
 class OnNode(NamedTuple):
     """A backup that the node `keeper` has."""

@@ -48,6 +48,8 @@ def test_some_requests_have_an_effect_although_their_method_reads() -> None:
         "GET /stackyard/volumes",  # with sizes, for which all nodes count their files
         "GET /stackyard/volumes/{name}/archive",
         "GET /stackyard/volumes/{name}/restore-to/{target}",  # may run restic
+        "GET /stackyard/elsewhere/restore",  # as do these two
+        "GET /stackyard/stack-restores/{name}",
         "GET /swarm",  # an entry in the audit log
         "GET /swarm/unlockkey",
     }

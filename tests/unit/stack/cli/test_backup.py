@@ -98,7 +98,7 @@ def test_a_command_and_its_former_name_do_the_same(cli, requests, line, former, 
 
 def test_each_volume_is_backed_up_once(cli: Cli, requests: list[str]) -> None:
     assert cli("backup", "run", "a", "b", "a") == "a: done\nb: done\n"
-    assert requests == ["POST volumes/a/backup", "POST volumes/b/backup"]
+    assert requests == ["POST volumes/a/backup with=b", "POST volumes/b/backup"]
 
 
 def test_the_time_to_keep_a_backup_reaches_only_a_leader_that_follows_it(
@@ -139,13 +139,13 @@ def test_a_backup_run_asks_to_upgrade_an_older_leader(cli: Cli) -> None:
 @pytest.mark.parametrize(
     "words",
     [
-        "a b",
+        "a b --id c",
         "a --snapshot 1f",
         "a --node h2",
-        "a --offsite --dry-run",
+        "a --offsite --allow-damaged",
         "a --offsite --from h2",
-        "a --no-backup",
-        "a --id b --to c --no-backup",
+        "a --undo --id b",
+        "a --stack --to c",
     ],
 )
 def test_a_restore_with_options_of_the_other_kind_changes_nothing(cli, requests, words) -> None:

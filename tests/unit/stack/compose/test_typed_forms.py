@@ -84,7 +84,8 @@ def test_a_schedule_is_sent_in_the_form_that_managers_know(typed: str, usual: st
     ],
 )
 def test_a_typed_duration_gives_the_same_policy(typed: str, usual: str) -> None:
-    assert loaded(volume=typed).compose == loaded(volume=usual).compose
+    [first], [second] = (loaded(volume=keys).compose.volumes.values() for keys in (typed, usual))
+    assert first.policy == second.policy
 
 
 def test_less_than_a_second_does_not_turn_failover_off() -> None:

@@ -130,22 +130,18 @@ def test_a_single_file_is_data_if_a_container_may_have_written_it(
 
 def test_the_printed_lines_turn_on_all_missing_backups() -> None:
     lines = advised(running(SHOP, PATHS))
-    start = lines.index("services:")
+    start = lines.index("x-stack:")
     end = next(at for at in range(start, len(lines)) if lines[at].startswith("#"))
     snippet = "\n".join(lines[start:end])
-    assert "db:" not in snippet
-    compose = load_texts(SHOP, snippet).compose
-    assert compose.volumes["uploads"].policy.backups == 1
-    [web] = [one for one in compose.services if one.name == "web"]
-    [path] = [one.project for one in web.mounts if one.project]
-    assert (path.source, path.policy.backups) == ("/srv/shop/data", 1)
+    defaults = load_texts(SHOP, snippet).compose.volume_defaults
+    assert (defaults.backups, defaults.every_s, defaults.before_deploy) == (1, 300, True)
+    assert "failover_after" in lines[end]
 
 
 def test_the_steps_say_what_keeps_the_web_services_on_one_node() -> None:
     lines = advised(running(SHOP, PATHS))
     assert "# web cannot use other servers because of uploads, ./data." in lines
     assert '      - "./nginx.conf:/etc/nginx.conf:ro"' in lines
-    assert any(line.startswith("stack volume save shop_redis.1-data-") for line in lines)
     assert not any("worker" in line or "node add" in line for line in lines)
 
 

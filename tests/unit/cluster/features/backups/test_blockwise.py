@@ -6,10 +6,12 @@ Files, rsync and connections are real, engines are not.
 from __future__ import annotations
 
 import asyncio
+import hashlib
 import os
 import random
 import shutil
 import socket
+import subprocess
 from collections.abc import AsyncIterator
 from pathlib import Path
 from subprocess import run
@@ -23,13 +25,27 @@ from msgspec.structs import replace
 from cluster.errors import DiskFull, FailedPrecondition
 from cluster.features.backups.node import block_store, block_transfer, segments
 from cluster.features.backups.node.recovery import take_backup
+from cluster.features.backups.node.repairs import examine
 from cluster.features.backups.node.restore_tests import RestoreTests
 from cluster.features.backups.node.segments import BLOCK_BYTES, LARGE_BYTES, SEGMENT_BYTES
 from cluster.features.backups.node.stored_backup import StoredBackup
 from cluster.features.backups.rules import retention
+from cluster.features.backups.rules.other_volume import (
+    VolumePair,
+    choose_backups,
+    plan_pairs,
+    source_on_node,
+)
+from cluster.features.backups.rules.restore_plan import (
+    OnNode,
+    RestoreOptions,
+    RestorePart,
+    RestorePlan,
+)
 from cluster.features.backups.steps import RestoreBackup, VerifyChecksums
 from cluster.features.volumes.node.files import disk_usage
 from cluster.features.volumes.node.mirror import Mirror
+from cluster.model.backup_pin import BackupPin
 from cluster.model.ids import NodeId
 from cluster.model.node_step import NodeStep
 from cluster.model.volume import BLOCKS_FEATURE, LINK_PORT, VolumeBackup
@@ -461,3 +477,70 @@ async def test_a_description_creates_nothing_outside_its_directory(
     with pytest.raises((FailedPrecondition, OSError)):
         await block_transfer.receive_whole(root, block_transfer.Messages(received(), AsyncMock()))
     assert list(outside.iterdir()) == [root]
+
+
+@pytest.mark.parametrize("part", ["block", "index", "segment", "small file"])
+async def test_damage_costs_only_its_file_until_the_next_run_repairs_it(
+    lab: Lab, part: str
+) -> None:
+    for name in ("deleted", "small"):
+        (lab.a.data() / name).write_text(name)
+    then = lab.present()
+    first = await back_up(lab)
+    pin = BackupPin(
+        id="p", occasion="manual", made_at=0, until=2**62, moments={"data": first.taken_at}
+    )
+    lab.store.put(replace(lab.store.view().cluster, backup_pins=(pin,), stored_format=4))
+    (lab.a.data() / "deleted").unlink()
+    await back_up(lab)
+    kept = stored(lab, first)
+    segment = kept.segment(kept.large_files()[0].segments[0])
+    path = {"index": segment.index_path, "small file": kept.tree / "small"}.get(
+        part, segment.blocks_path
+    )
+    times = path.stat()
+    write(path, 0, b"rot")
+    os.utime(path, ns=(times.st_atime_ns, times.st_mtime_ns))
+    if part == "segment":
+        path.unlink()
+    bad = "small" if part == "small file" else "file"
+    with pytest.raises(FailedPrecondition, match=rf"damaged \({bad}\).*--allow-damaged"):
+        await restore(lab, first)
+    await lab.report()
+    assert lab.backups()[0][1].is_damaged
+
+    state = lab.store.view()
+    source = source_on_node(
+        "data", choose_backups(state, "data", first.id, None, allows_damage=True)
+    )
+    plan = plan_pairs(source, [VolumePair("data", "copy", {})], state.node("a"))
+    await lab.restore(plan._replace(options=RestoreOptions(allows_damage=True)))
+    assert [line for line in lab.said if "warning" in line] == [
+        f"warning: damaged or missing in data: '{bad}'"
+    ]
+    assert (lab.a.data("copy") / "deleted").read_text() == "deleted"
+
+    await examine(lab.b.backups.directories, "data", lab.backups()[-1][1].id)  # as each night
+    await lab.report()
+    await back_up(lab)
+    assert [backup.is_damaged for _, backup in lab.backups()] == [False, False]
+    await restore(lab, first)
+    assert lab.present() == then
+
+
+@pytest.mark.parametrize("node", "ab")
+async def test_the_backups_of_release_0_5_0_are_restored(lab: Lab, node: str) -> None:
+    """Their archives have rounded all times to seconds."""
+    released = Path(__file__).with_name("released_0_5_0")
+    for archive in released.glob("*.tar.xz"):
+        subprocess.run(
+            ["tar", "--xattrs", "-xpf", archive, "-C", lab.b.engine.root.parent], check=True
+        )
+    backups = await lab.b.backups.directories.list()
+    assert sum(backup.is_blockwise for backup in backups) == 2
+    state = lab.store.view()
+    for backup in backups:  # the oldest first
+        part = RestorePart(backup.volume, state.node(node), {}, OnNode(state.node("b"), backup))
+        await lab.restore(RestorePlan([part]))
+    found = hashlib.sha256((lab.nodes[node].data("large_rows") / "big").read_bytes()).hexdigest()
+    assert found == (released / "large.sha256").read_text().split()[0]

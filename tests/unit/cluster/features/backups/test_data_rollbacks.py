@@ -439,3 +439,13 @@ async def test_a_token_reaches_no_backup_of_another_stack(
         status, said = await api(method, path, {"Volumes": [volume]} if volume else None)
     assert status == 403
     assert "may only deploy shop" in said["message"]
+
+
+def test_a_release_without_a_backup_is_passed_over_only_on_request(shop: Shop) -> None:
+    shop.deploy("second")
+    shop.set_image("third", TaskState.RUNNING)
+    with pytest.raises(
+        FailedPrecondition, match=r"after revision 2 without a backup.*shop 1 --with"
+    ):
+        shop.target()
+    assert shop.target(1).revision.number == 1

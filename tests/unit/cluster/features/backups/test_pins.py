@@ -141,7 +141,7 @@ async def test_a_revision_gets_no_pin_unless_all_its_backups_are_made(
         await reporting(
             lab, pinned.run_for_revision(REVISION, ["data", "other"], "deploy", "p", print)
         )
-    assert lab.backups()
+    assert not lab.backups(), "no service is paused for a run that cannot be whole"
     assert not pins_in(lab.store.view())
 
 

@@ -54,7 +54,8 @@ def test_the_doctor_names_the_backup_rather_than_an_earlier_failure() -> None:
 async def test_volumes_of_a_service_are_recovered_together_and_the_old_task_ends() -> None:
     world = World("data", "files")
     assert await world.recover() == {"b"}
-    assert [step[1] for step in world.steps] == ["recover", "recover", "place", "place"]
+    actions = ["recover"] * 2 + ["prepare exchange"] * 2 + ["settle exchange"] * 2
+    assert [step[1] for step in world.steps] == actions
     state = world.store.view()
     assert not world.old_task.is_wanted
     assert homes_of(state)["data"].former_nodes == (), "prune must not take what a has"
@@ -96,7 +97,7 @@ async def test_a_backup_of_former_data_is_not_offered() -> None:
         await world.recover()
 
 
-@pytest.mark.parametrize("action", ["recover", "place"])
+@pytest.mark.parametrize("action", ["recover", "prepare exchange"])
 async def test_a_node_that_returns_before_the_end_keeps_its_newer_data(action: str) -> None:
     world = World()
     world.on_step = lambda step: step.action == action and world.mark("a", "ready")

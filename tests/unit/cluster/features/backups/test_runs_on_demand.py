@@ -164,7 +164,7 @@ async def test_a_run_ends_with_the_term_of_its_leader_and_can_be_repeated(
         term = asyncio.ensure_future(volumes.run())
         while volumes._group is None:
             await asyncio.sleep(0)
-        return term, control.back_up("data")
+        return term, control.back_up(["data"])
 
     usual = steps._actions[step]
     steps.handle(plain(step, stick))
@@ -173,7 +173,7 @@ async def test_a_run_ends_with_the_term_of_its_leader_and_can_be_repeated(
     term.cancel()
     await asyncio.wait([term])
     with pytest.raises(NotLeader):
-        control.back_up("data")
+        control.back_up(["data"])
 
     steps.handle(usual)
     term, job = await lead_and_back_up()

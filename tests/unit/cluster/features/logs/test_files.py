@@ -174,5 +174,6 @@ def test_format_1_opens_a_newer_one_stays_and_a_damaged_record_goes(logs: Logs) 
     assert {name: getattr(record, name) for name in record.__struct_fields__} == json.loads(
         records["c1"]
     )
+    assert logs.directory.damaged_records() == {"c3"}
     logs.directory.remove_unreadable({"c1"}, FAR_FUTURE)
     assert sorted(one.name for one in logs.directory.path.iterdir()) == ["c1", "c2"]

@@ -11,7 +11,7 @@ import pytest
 
 from cluster.features.logs.leader import Search
 from cluster.features.logs.node import search
-from cluster.features.logs.node.directory import COMPRESSED, LogDirectory
+from cluster.features.logs.node.directory import COMPRESSED, RECORD, LogDirectory
 from cluster.features.logs.node.keeper import LogKeeper
 from cluster.features.logs.node.search import MOST_SEARCHES, MOST_SEARCHES_OF_TOKEN, LogSearches
 from cluster.features.logs.record import LogRecord
@@ -209,3 +209,17 @@ async def test_a_search_names_zeros_but_not_a_line_that_is_being_written(node: N
     directory = await node.keeper.directory()
     directory.compress(directory.record("shop"), 1 << 30, lambda: True)
     assert await node.errors() == DAMAGED
+
+
+async def test_a_search_reports_a_damaged_record_and_reads_by_its_copy(node: Node) -> None:
+    directory = await node.keeper.directory()
+    record = directory.record("shop")
+    directory.compress(record, 1 << 30, lambda: True)
+    path = directory.path / "shop" / RECORD
+    path.write_bytes(path.read_bytes().replace(b"web.1", b"wec.1"))  # it is still valid JSON
+    assert directory.record("shop") == record
+    assert await node.errors() == DAMAGED
+    path.with_name(COMPRESSED).write_bytes(bytes(100))
+    directory.remove_unreadable(set(), path.stat().st_mtime_ns + 3600 * 10**9)
+    assert not path.with_name(COMPRESSED).exists()
+    assert await node.errors() == [DAMAGED[0].replace("web.1", "a removed container")]

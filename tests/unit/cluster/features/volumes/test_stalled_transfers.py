@@ -103,7 +103,7 @@ async def test_a_save_that_hangs_lets_the_services_start(lab, hang):
 
 async def test_a_load_that_hangs_lets_the_services_start(lab, hang):
     archive = await lab.save()
-    hang(steps.PutInPlace)
+    hang(steps.PrepareExchange)
     job_id = lab.control.load("data", lab.node("a"))
     await lab.control.write(job_id, 0, archive, is_end=True)
     assert "after the services were stopped" in (await lab.finished(job_id)).error

@@ -1,0 +1,118 @@
+"""A node that dies before any single change to its disk finishes or gives up an exchange whole."""
+
+from __future__ import annotations
+
+import contextlib
+import itertools
+import os
+import subprocess
+from collections.abc import Iterator
+from functools import partial
+from pathlib import Path
+from unittest.mock import Mock
+
+import pytest
+
+from cluster.features.volumes import steps
+from cluster.features.volumes.node import exchange_files
+from cluster.features.volumes.node.pending_dumps import staged_dump
+from cluster.model.volume import PENDING_DUMP
+from tests.unit.cluster.features.volumes.volume_nodes import FakeNode
+
+pytestmark = pytest.mark.skipif(os.geteuid() != 0, reason="needs root: it mounts a disk")
+
+
+class Death(Exception):
+    pass
+
+
+@contextlib.contextmanager
+def dying_at(number: int) -> Iterator[list[Death]]:
+    calls = itertools.count()
+    deaths = []
+
+    def mortal(change):
+        def call(*arguments, **options):
+            if next(calls) >= number:
+                deaths.append(Death())
+                raise deaths[-1]
+            return change(*arguments, **options)
+
+        return call
+
+    with pytest.MonkeyPatch.context() as patch, contextlib.suppress(Death):
+        for name in ("rename", "mkdir", "unlink", "symlink_to"):
+            patch.setattr(Path, name, mortal(getattr(Path, name)))
+        patch.setattr(exchange_files, "exchange", mortal(exchange_files.exchange))
+        yield deaths
+
+
+def put(data: Path, dump: Path, text: str) -> None:
+    for directory in (data, dump):
+        directory.mkdir(parents=True, exist_ok=True)
+        (directory / "file").write_text(text)
+
+
+def found(node: FakeNode, name: str) -> set[str]:
+    data = exchange_files.data_of_aside(node.data(name))
+    return {(one / "file").read_text() for one in (data, data.with_name(PENDING_DUMP))}
+
+
+@contextlib.contextmanager
+def volume_on(node: FakeNode, place: str) -> Iterator[None]:
+    directory = node.data().parent
+    directory.mkdir()
+    with contextlib.ExitStack() as mounted:
+        if place == "its own disk":
+            subprocess.run(["mount", "-t", "tmpfs", "none", directory], check=True)
+            mounted.callback(subprocess.run, ["umount", "--lazy", directory], check=True)
+        if place == "a directory of the host":
+            node.engine.root.with_name("project").mkdir()
+            node.data().symlink_to(node.engine.root.with_name("project"))
+        put(node.data(), node.data().with_name(PENDING_DUMP), "former")
+        yield
+
+
+@pytest.mark.parametrize("place", ["the engine's disk", "its own disk", "a directory of the host"])
+async def test_a_restore_and_its_undo_survive_death_at_each_change(
+    tmp_path: Path, monkeypatch: pytest.MonkeyPatch, place: str
+) -> None:
+    monkeypatch.setattr("cluster.system.libc.syncfs", lambda *_: None)  # no power fails here
+    for number in itertools.count():
+        node = FakeNode(f"n{number}", tmp_path, Mock())
+        await node.steps.recover()
+        with volume_on(node, place):
+            if not await restore_and_undo(node, number):
+                break
+    assert number > 5
+
+
+async def restore_and_undo(node: FakeNode, number: int) -> bool:
+    """Return whether the node has died."""
+    do = partial(node.steps.carry_out, received=Mock(), send=Mock())
+    settle = partial(steps.SettleExchange, volume="data")
+    prepare = steps.PrepareExchange(volume="data", transfer_id="restore", aside="first")
+    staged = await node.steps.staged(prepare)
+    put(staged, staged_dump(staged), "new")
+    await do(prepare)
+    with dying_at(number) as in_exchange:
+        await do(settle(transfer_id="restore", is_decided=True))
+    await do(settle(transfer_id="restore", is_decided=True))
+    assert (found(node, "data"), found(node, "first")) == ({"new"}, {"former"})
+
+    undo = partial(steps.PrepareExchange, volume="data", aside="second", source="first")
+    with dying_at(number) as in_undo:
+        await do(undo(transfer_id="given-up"))
+        await do(settle(transfer_id="given-up"))
+    await do(settle(transfer_id="given-up"))
+    assert (found(node, "data"), found(node, "first")) == ({"new"}, {"former"})
+
+    await do(undo(transfer_id="undo"))
+    await do(settle(transfer_id="undo", is_decided=True))
+    assert (found(node, "data"), found(node, "second")) == ({"former"}, {"new"})
+    await do(steps.Remove(volume="second"))
+    assert [one.name for one in node.engine.root.iterdir()] == ["data"]
+    assert not [
+        one for one in node.files() if one.startswith((".stackyard-ready", ".stackyard-kept"))
+    ]
+    return bool(in_exchange or in_undo)
