@@ -62,10 +62,8 @@ NOT_TYPED: Final = {
         (
             "stack backup offsite set s3:https://s3.example.com/BUCKET/shop --keep daily=7,weekly=4",
             "stack backup offsite ls",
-            "stack backup offsite snapshots shop_data",
-            "stack backup restore --offsite --snapshot ID shop_data",
-            "stack backup cluster restore --from s3:https://s3.example.com/BUCKET/shop --advertise-addr ADDRESS",
-            "stack backup offsite resume",
+            "stack backup cluster restore --from s3:https://s3.example.com/BUCKET/shop --all-lost --advertise-addr ADDRESS",
+            "stack backup cluster restore --from s3:https://s3.example.com/BUCKET/shop --rehearse",
         ),
         "tests/e2e/backups/test_offsite_backups.py does, with a bucket in the lab",
     ),

@@ -19,7 +19,12 @@ pytestmark = pytest.mark.timeout(2400)
 
 POWER_CUTS = 5
 SQL = "mariadb -N -h 127.0.0.1 -uroot -ponly-for-tests wordpress -e"
-CONNECTION = """new mysqli("db", "root", "only-for-tests", "wordpress")"""
+FAULTY_START = """
+echo '<?php (new mysqli("db", "root", "only-for-tests", "wordpress"))
+    ->query("update wp_posts set post_content = 0");' > migrate.php
+(until wget -q -O - http://127.0.0.1/migrate.php; do sleep 0.1; done) &
+exec apache2 -DFOREGROUND
+"""
 UPLOADS = """
 import uuid, xmlrpc.client
 site = xmlrpc.client.ServerProxy("http://wordpress/xmlrpc.php").wp
@@ -68,10 +73,7 @@ def test_a_release_that_damages_a_table_is_undone_with_all_posts(blog: Checkout)
     assert len(written) == 9
     for host in WORKERS:
         blog.cluster.lab.engine(host, "POST", "/images/stackyard/wordpress:1/tag?repo=blog&tag=2")
-    damage = f"""php -r '({CONNECTION})->query("update wp_posts set post_content = 0");'"""
-    describe(
-        blog, block, image="blog:2", command=["sh", "-ec", f"{damage}; exec apache2 -DFOREGROUND"]
-    )
+    describe(blog, block, image="blog:2", command=["sh", "-ec", FAULTY_START])
     blog.deploy()
     assert set(posts(blog)) == {"0"}
     blog.type("stack rollback blog --with-data")

@@ -427,6 +427,11 @@ def test_a_rehearsal_says_what_one_command_brings_back(
         print(done.stdout + done.stderr)
         return done.stdout + done.stderr
 
+    def write(service: str, text: str) -> None:
+        """Try again if the pause of a scheduled backup begins while the command starts."""
+        command = ("exec", service, "sh", "-c", f"echo {text} > /data/file")
+        wait_for("a write", lambda: cluster.stack(*command, code=None).returncode == 0)
+
     stack(f"cluster init --advertise-addr {cluster.address(OLD_MANAGER)}")
     import_small(lab, OLD_MANAGER)
     lab.enter(
@@ -438,8 +443,8 @@ def test_a_rehearsal_says_what_one_command_brings_back(
     create_cheap_repositories(cluster, tmp_path / "s3/bucket/shop", "shop_rows", "shop_uploads")
     stack(f"deploy -c {cluster.compose_file(WHOLE)} --stable 0 shop")
     stack("service create -d --name vanished --replicas 0 --resolve-image never 127.0.0.1:1/gone:1")
-    stack("exec shop_db sh -c 'echo cut > /data/file'")
-    stack("exec shop_web sh -c 'echo photo > /data/file'")
+    write("shop_db", "cut")
+    write("shop_web", "photo")
     stack("backup offsite run")
     assert "restore exited with 1" in stack("backup verify --offsite shop_rows", 1)
     assert "stack backup verify --offsite shop_rows" in stack("cluster doctor", None)
@@ -458,7 +463,7 @@ def test_a_rehearsal_says_what_one_command_brings_back(
     stack("service rm vanished")
     stack(f"deploy -c {cluster.compose_file(OTHER % 'offsite: false')} --stable 0 other")
     cluster.wait_running("shop_db", 1)
-    stack("exec shop_db sh -c 'echo whole > /data/file'")
+    write("shop_db", "whole")
     stack("backup offsite run")
     stack("backup verify --offsite shop_rows")
     assert "off-site" not in json.dumps(cluster.problems())

@@ -259,20 +259,20 @@ services:
       - dumped:/www/dumped
       - cache:/www/cache
       - /www/anonymous
-      - {{type: bind, source: ./data, target: /www/data, x-stack: {{backups: 1, verify: false}}}}
+      - ./data:/www/data
   job:
     image: {SMALL}
     command: [sh, -c, "cat /files/all >/files/seen || true"]
     volumes: ["files:/files"]
     deploy: {{mode: replicated-job}}
+x-stack: {{volumes: {{backups: 1, verify: false}}}}
 volumes:
-  named: {{x-stack: &saved {{backups: 1, verify: false}}}}
-  fixed: {{name: the-rows, x-stack: *saved}}
-  files: {{x-stack: *saved}}
-  cache: {{}}
+  named: {{}}
+  fixed: {{name: the-rows}}
+  files: {{}}
+  cache: {{x-stack: {{backups: 0}}}}
   dumped:
     x-stack:
-      <<: *saved
       dump: [cat, /www/dumped/all]
       restore: [sh, -c, "cat >/www/dumped/all"]
 """
@@ -315,6 +315,7 @@ def test_a_preview_begins_with_the_backups_of_staging(site: Site, tmp_path: Path
         said = site.typed(project, f"{preview} --data-from shop shop-pr-1", host=RUNNER)
         assert "volume shop-pr-1_cache gets no data from shop" in said
         assert rows_of(cluster, "shop-pr-1") == dict.fromkeys(COPIED, "saved")
+        assert "shop-pr-1" not in cluster.stack("backup", "ls").stdout
         seen = "stack -p shop-pr-1 run job cat /files/seen"
         assert site.typed(project, seen).endswith("saved")
 

@@ -88,7 +88,7 @@ def _repair(stored: StoredBackup, record: VolumeBackup, donors: Sequence[StoredB
 def _undo_rounding(
     stored: StoredBackup, expected: checksums.Listing, found: checksums.Listing
 ) -> checksums.Listing:
-    """Mend a backup that a program such as tar has copied with whole seconds, and list it anew.
+    """Repair a backup that a program such as tar has copied with whole seconds, and list it anew.
 
     Files get their exact times back. Those of directories are stored nowhere, so the directories
     are accepted as they are, if everything else has its checksum.

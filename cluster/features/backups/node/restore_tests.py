@@ -169,7 +169,7 @@ class RestoreTests:
                     )
                 code, output = await read_dump(self._engine, name, order.restore[volume], dump)
                 if code:
-                    raise FailedPrecondition(f"restore exited with {code}: {output}")
+                    raise FailedPrecondition(f"restore exited with {code}: {output or 'no output'}")
         if dumps and has_check:  # it was healthy without the data
             code, output = await controller.run_hook(
                 check_command(await self._engine.inspect(name))

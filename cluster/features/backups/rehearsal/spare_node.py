@@ -4,8 +4,8 @@ There is no agent and no manager, so nothing can start a service, a cron job or 
 node can connect. Nothing of the cluster is stored that a restart of stackd would take up.
 """
 
-from collections.abc import AsyncIterator
-from contextlib import AbstractAsyncContextManager, asynccontextmanager
+from collections.abc import Awaitable, Callable
+from contextlib import AbstractAsyncContextManager
 from typing import Final, NamedTuple
 
 from cluster.agent.node_networks import NodeNetworks
@@ -22,7 +22,7 @@ from cluster.features.backups.node.restore_tests import RestoreTests
 from cluster.features.registry.local_images import serving_directory
 from cluster.model.ids import ClusterId
 from cluster.runtime.clock import Clock
-from cluster.runtime.task_group import TaskGroup
+from cluster.runtime.task_group import run_beside
 
 _CLUSTER_ID: Final = ClusterId("rehearsal")  # in the labels of containers
 
@@ -40,9 +40,8 @@ class SpareNode(NamedTuple):
         return serving_directory(self.parts, self.directories.images, clock)
 
 
-@asynccontextmanager
-async def spare_node(host: SpareHost) -> AsyncIterator[SpareNode]:
-    """Run the parts until the context ends; first remove what a killed rehearsal has left."""
+async def run_on_spare_node(host: SpareHost, work: Callable[[SpareNode], Awaitable[None]]) -> None:
+    """Run the parts until `work` ends; first remove what a killed rehearsal has left."""
     engine = Engine(host.engine_socket)
     engine_networks = EngineNetworks(engine, _CLUSTER_ID)
     networks = NodeNetworks(
@@ -59,16 +58,15 @@ async def spare_node(host: SpareHost) -> AsyncIterator[SpareNode]:
         host.forbidden,
     )
     backups = BackupDirectories(engine)
-    async with engine, TaskGroup() as tasks:
+    tests = RestoreTests(executor.parts, backups)
+
+    async def work_when_ready() -> None:
+        await executor.wait_synced()
+        await executor.describe()
+        await work(SpareNode(host.directories, executor.parts, backups, tests))
+
+    async with engine:
         for left in await engine.list_containers({"label": [f"{CLUSTER_LABEL}={_CLUSTER_ID}"]}):
             await engine.remove(left["Id"])
         await backups.tidy()
-        following = tasks.create_task(executor.parts.monitor.run(), name="engine events")
-        try:
-            await executor.wait_synced()
-            await executor.describe()
-            yield SpareNode(
-                host.directories, executor.parts, backups, RestoreTests(executor.parts, backups)
-            )
-        finally:
-            following.cancel()
+        await run_beside(work_when_ready(), executor.parts.monitor.run())

@@ -23,7 +23,7 @@ from cluster.features.backups.convert import offsite_test_json
 from cluster.features.backups.leader.control import BackupControl
 from cluster.features.backups.leader.offsite import OffsiteBackups, fetch_cluster
 from cluster.features.backups.rehearsal.rehearsal import Rehearsal
-from cluster.features.backups.rehearsal.spare_node import spare_node
+from cluster.features.backups.rehearsal.spare_node import SpareNode, run_on_spare_node
 from cluster.features.backups.rules import offsite as rules
 from cluster.features.backups.rules.groups import restoring_service
 from cluster.features.backups.rules.health import offsite_statuses
@@ -199,8 +199,11 @@ async def rehearse_restore(api: RequestContext, request: ApiRequest) -> web.Stre
     rules.check_destination(source, {})
 
     async def work(report: Report) -> None:
-        async with api.node.as_spare_host() as host, spare_node(host) as node:
+        async def rehearse_on(node: SpareNode) -> None:
             await Rehearsal(node, source, api.clock, api.new_id, report).run(wanted.generation)
+
+        async with api.node.as_spare_host() as host:
+            await run_on_spare_node(host, rehearse_on)
 
     return _begin_job(api, api.new_id(), work)
 

@@ -206,12 +206,15 @@ async def test_a_dying_leader_leaves_no_mixture_and_loses_no_data(lab: Lab, sour
     await fail_each_step(lab, source, "leader")
 
 
-@pytest.mark.parametrize("kind", ["node before", "node after"])
 @pytest.mark.parametrize("source", SOURCES)
-async def test_a_dying_node_leaves_no_mixture_and_loses_no_data(
-    lab: Lab, source: Any, kind: str
-) -> None:
-    await fail_each_step(lab, source, kind)
+async def test_a_dying_node_leaves_no_mixture_and_loses_no_data(lab: Lab, source: Any) -> None:
+    await fail_each_step(lab, source, "node before")
+
+
+@pytest.mark.variant(of="test_a_dying_node_leaves_no_mixture_and_loses_no_data")
+@pytest.mark.parametrize("source", SOURCES)
+async def test_a_node_that_dies_before_it_answers_leaves_no_mixture(lab: Lab, source: Any) -> None:
+    await fail_each_step(lab, source, "node after")
 
 
 async def fail_each_step(lab: Lab, source: Any, kind: str) -> None:
