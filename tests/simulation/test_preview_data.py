@@ -67,9 +67,9 @@ def test_volumes_are_paired_by_name_or_by_mount_and_the_rest_is_named(shop: Shop
 def test_a_later_deployment_keeps_the_data_and_says_so(shop: Shop) -> None:
     shop.deploy(COPY)
     own = shop.writes("pr_rows")
-    placed = shop.cluster.seen["steps place"]
+    placed = shop.cluster.seen["steps prepare exchange"]
     assert "pr keeps its data;" in shop.deploy(COPY)
-    assert shop.cluster.seen["steps place"] == placed > 0
+    assert shop.cluster.seen["steps prepare exchange"] == placed > 0
     assert own <= shop.writes("pr_rows")
     shop.deploy("--preview empty")
     assert "keeps its data, which is not from shop" in shop.deploy(
@@ -96,7 +96,7 @@ def test_a_preview_without_services_still_keeps_its_data(shop: Shop) -> None:
     shop.deploy("--preview pr")
     shop.stack("service rm pr_db")
     assert "pr keeps its data" in shop.deploy(COPY)
-    assert not shop.cluster.seen["steps place"]
+    assert not shop.cluster.seen["steps prepare exchange"]
 
 
 def test_a_preview_that_is_removed_during_its_fill_leaves_nothing(shop: Shop) -> None:
@@ -155,4 +155,4 @@ def test_a_volume_that_still_lacks_its_backup_is_refused(shop: Shop) -> None:
 def test_an_ordinary_stack_is_never_filled(shop: Shop) -> None:
     assert "--data-from is for previews" in shop.deploy("--data-from shop other", code=2)
     assert shop.cluster.answer("POST", "/stacks/shop/data-from/shop", b"{}", {}).status >= 400
-    assert not shop.cluster.seen["steps place"]
+    assert not shop.cluster.seen["steps prepare exchange"]

@@ -131,7 +131,8 @@ def restore(
         say(sentence)
     if dry_run:
         return
-    if "NodeID" in plan and "Choice" not in plan:  # so older managers keep to their plan
+    node_means_keeper = not choice.is_offsite and choice.target is None
+    if node_means_keeper and "Choice" not in plan:  # so older managers keep to their plan
         query["node"] = plan["NodeID"]
     query |= _confirmed(plan, choice, yes=yes)
     with if_unsupported(too_old):
