@@ -23,6 +23,10 @@ def test_a_restore_exchanges_all_volumes_or_none(seed_count: int, only_seed: int
         )
 
 
+def test_a_node_that_returns_keeps_its_volume_until_the_restored_one_is_in_place() -> None:
+    assert failure_of(restore_scenario_of(860017), RestoreSimulation) is None
+
+
 def tasks_do_not_wait_for_an_exchange(monkeypatch: pytest.MonkeyPatch) -> None:
     monkeypatch.setattr(places, "unfinished_volumes", lambda _: set())
 

@@ -22,7 +22,7 @@ from cluster.features.backups.rules.obstacles import lacking_with
 from cluster.features.backups.rules.own_backups import plan_lost
 from cluster.features.backups.rules.restore_plan import USUAL_OPTIONS, RestorePlan
 from cluster.features.volumes.rules import users_on, why_not_on
-from cluster.locality.exchanges import exchanges_on
+from cluster.locality.exchanges import exchanges_in, exchanges_on
 from cluster.locality.homes import home_node, homes_of
 from cluster.locality.restored import doubt_about
 from cluster.locality.storage import Storage, storage_map
@@ -123,6 +123,9 @@ def fate_of(state: ClusterState, left: LeftVolume, node: Node) -> Fate:
         return "wait"  # some of its data may lie beside the volume
     if home is not None and node.id in (home.node_id, *home.former_nodes):
         return "keep"  # a user has chosen this node since
+    unfinished_on = {one.node_id for one in exchanges_in(state) if one.volume == left.name}
+    if home is not None and home.node_id in unfinished_on:
+        return "wait"  # the data that replaces it is not in place yet, and may never be
     names = (left.name, left.aside)  # it gets the second name when it is set aside
     there = {volume.name: volume for volume in node.volumes or () if volume.name in names}
     if not there or users_on(state, left.name, node.id):
