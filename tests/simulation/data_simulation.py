@@ -322,10 +322,13 @@ class DataSimulation:
     def use(self) -> None:
         for name in self.user.some(self._storage()):
             host = self.user.pick(self._hosts())
-            if self._stack(f"volume use {name} {self._node(host)}"):
+            used = self.user.stack(f"volume use {name} {self._node(host)}")
+            if used.is_done:
                 self._deployments.edits.note_replaced(name)
+                # A path takes along the one around it, with all that is inside, and says so.
+                chosen = [name, *(one for one in used.printed.splitlines() if _overlap(name, one))]
                 for other in self._storage() if name.startswith("/") else [name]:
-                    if _overlap(name, other):
+                    if any(_overlap(one, other) for one in chosen):
                         self._ledger.accept(other, host.name)
 
     def prune(self) -> None:
