@@ -51,6 +51,7 @@ if TYPE_CHECKING:
 
 S = TaskState
 LATENCY_S = 0.1
+_ROUNDING_S = 1e-6  # the loop runs a timer together with one that is due a moment earlier
 
 
 class Host:
@@ -190,7 +191,7 @@ class Host:
         if one.state is S.RUNNING and not one.is_wanted and not one.stops_at_s:
             one.stops_at_s = now_s + self._stop_s
             self._cluster.loop.call_later(self._stop_s, self.wake.set)
-        elif one.state is S.RUNNING and 0 < one.stops_at_s <= now_s:
+        elif one.state is S.RUNNING and 0 < one.stops_at_s <= now_s + _ROUNDING_S:
             self._end(one, S.SHUTDOWN)
             self.wake.set()  # others may have waited for it
         elif one.state < S.RUNNING and not one.is_wanted:

@@ -374,7 +374,7 @@ class TestKiosk:
     ) -> None:
         servers = kiosk.servers
         said = kiosk.migrate()
-        [lines] = re.findall(r"^services:\n(?:[^#].*\n)+", said, re.MULTILINE)
+        [lines] = re.findall(r"^x-stack:\n(?:[^#].*\n)+", said, re.MULTILINE)
         checkout = servers.hosts.home / kiosk.name
         checkout.mkdir()
         for name, text in {**KIOSK_FILES, "backups.yaml": lines}.items():
