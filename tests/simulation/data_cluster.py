@@ -41,7 +41,7 @@ from cluster.dispatcher import restarts
 from cluster.dispatcher.leader_term import LeaderTerm
 from cluster.dispatcher.node_status import DOWN_MESSAGE
 from cluster.dispatcher.volume_reports import ReportedVolumes
-from cluster.errors import ClusterError, NotFound, NotLeader
+from cluster.errors import ClusterError, NotFound, NotLeader, Unavailable
 from cluster.executor.fills import volume_files
 from cluster.features.backups.leader import recovery, runs
 from cluster.features.backups.leader.control import BackupControl
@@ -364,6 +364,7 @@ class Leader:
         self._term = LeaderTerm(
             store, store.view(), clock, lambda: 0.5, new_id, restarts.never_responds
         )
+        self._has_begun = False
         self.reports = ReportedVolumes(store)
         self.reports.additions.append(lambda state, node, r: with_backups(state, node, r.backups))
         volumes = VolumeControl(store, requests, clock, new_id)
@@ -382,6 +383,8 @@ class Leader:
         self.tasks = [cluster.spawn(duty) for duty in (*duties, *of_features)]
 
     async def register(self, host: Host, running: Iterable[TaskId]) -> None:
+        if not self._has_begun:  # the real dispatcher refuses such a session too
+            raise Unavailable("the term has not begun")
         request = SessionRequest(description=_description(host.name), running=frozenset(running))
         await self._term.register(host.node_id, request)
 
@@ -402,6 +405,7 @@ class Leader:
     async def _dispatch(self) -> None:
         async with self.store.subscribe() as feed:
             await self._term.begin()
+            self._has_begun = True
             for node in self.store.view().nodes:
                 host = self._cluster.host_of(node.id)
                 if host is not None and host.is_connected:

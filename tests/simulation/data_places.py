@@ -65,6 +65,8 @@ class Places:
             if former != volume and former in self._with_data and not is_edit:
                 text = f"{container.name} finds ./{path} in {place or 'memory'}, not in {former}"
                 self._changes.append(_Change(former, text))
+            if is_edit:
+                self._volumes.pop(path, None)
             if place is not None and place.mounted.use.is_written:
                 self._volumes[path] = volume
 

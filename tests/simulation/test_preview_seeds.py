@@ -41,6 +41,10 @@ def test_previews_keep_to_their_own_data(seed_count: int, only_seed: int | None)
         assert [name for name in MUST_HAPPEN if not seen[name]] == []
 
 
+def test_a_volume_that_is_moved_while_its_preview_ends_does_not_stay() -> None:
+    assert failure_of(preview_scenario_of(861407), PreviewSimulation) is None
+
+
 def any_name_is_free(patch: pytest.MonkeyPatch) -> None:
     patch.setattr(previews, "_check_name_is_free", lambda *_: None)
 

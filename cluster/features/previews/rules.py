@@ -94,7 +94,10 @@ def end_restored(tx: Transaction) -> None:
 
 
 def has_stopped(state: ClusterState, name: str) -> bool:
-    """Whether a preview has no task left, except on nodes that are down."""
+    """Whether a preview has no transfer left, and no task except on nodes that are down."""
+    for volume, home in the_cluster(state).volume_homes.items():
+        if home.hold is not None and volume.startswith(f"{name}_"):
+            return False  # a move could bring the volume to a node that has been cleaned
     for task in state.tasks:
         node = state.node(task.node_id)
         is_absent = node is not None and node.status.state == "down"

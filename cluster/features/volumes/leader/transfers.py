@@ -41,6 +41,7 @@ from cluster.model.volume import Measures, SaveOptions, VolumeHold
 from cluster.orchestrator.slots import with_desired_state
 from cluster.runtime.clock import Clock
 from cluster.runtime.log import log
+from cluster.store.previews import preview_of, preview_owning
 from cluster.store.transaction import ClusterStore, Transaction
 
 CLIENT_TIMEOUT_S: Final = 300.0
@@ -458,6 +459,10 @@ def _begin_move(tx: Transaction, name: str, move: rules.Move, transfer_id: str) 
     Both happen in one transaction. Otherwise a service could start in between, and make the move
     fail at its end.
     """
+    owner = preview_owning(tx.state, name)
+    preview = preview_of(tx.state, owner)
+    if preview is not None and preview.has_ended:
+        raise FailedPrecondition(f"volume {name} is being removed with preview {owner}")
     moves, refusals = rules.plan_moves(tx.state, name, move.target, tx.now)
     if not moves:
         raise rules.no_way(name, move.target, refusals)
