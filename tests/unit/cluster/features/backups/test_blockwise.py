@@ -495,15 +495,15 @@ async def test_damage_costs_only_its_file_until_the_next_run_repairs_it(
     await back_up(lab)
     kept = stored(lab, first)
     segment = kept.segment(kept.large_files()[0].segments[0])
-    path = {"index": segment.index_path, "small file": kept.tree / "small"}.get(
-        part, segment.blocks_path
-    )
+    bad = "small" if part == "small file" else "file"
+    path = segment.index_path if part == "index" else segment.blocks_path
+    if bad == "small":
+        path = kept.tree / bad
     times = path.stat()
     write(path, 0, b"rot")
     os.utime(path, ns=(times.st_atime_ns, times.st_mtime_ns))
     if part == "segment":
         path.unlink()
-    bad = "small" if part == "small file" else "file"
     with pytest.raises(FailedPrecondition, match=rf"damaged \({bad}\).*--allow-damaged"):
         await restore(lab, first)
     await lab.report()
@@ -544,3 +544,17 @@ async def test_the_backups_of_release_0_5_0_are_restored(lab: Lab, node: str) ->
         await lab.restore(RestorePlan([part]))
     found = hashlib.sha256((lab.nodes[node].data("large_rows") / "big").read_bytes()).hexdigest()
     assert found == (released / "large.sha256").read_text().split()[0]
+
+
+async def test_a_backup_is_restored_without_a_file_that_was_deleted_from_it(lab: Lab) -> None:
+    """The manual advises that for a small file which the disk cannot read."""
+    for name in ("good", "unreadable"):
+        (lab.a.data() / name).write_text(name)
+    backup = await back_up(lab)
+    (stored(lab, backup).tree / "unreadable").unlink()
+    state = lab.store.view()
+    source = source_on_node("data", choose_backups(state, "data", backup.id, None))
+    plan = plan_pairs(source, [VolumePair("data", "copy", {})], state.node("a"))
+    await lab.restore(plan._replace(options=RestoreOptions(allows_damage=True)))
+    assert "warning: damaged or missing in data: 'unreadable'" in lab.said
+    assert (lab.a.data("copy") / "good").read_text() == "good"
