@@ -5,7 +5,8 @@ A run is a one-off task, as from ``stack run``.
 Both would be servers on the same files. Whichever comes second waits: the scheduler gives it no
 node, and the agent checks again before it starts a container. A run with another command, such as
 a client or a migration, works beside the service. If the service is renamed meanwhile, or gives its
-storage away, the scheduler lets the next writer wait in its place.
+storage away, the scheduler lets the next writer wait in its place. A run that still waits when its
+service is removed goes on waiting for the other writers of that storage.
 """
 
 from collections.abc import Iterable, Iterator
@@ -35,7 +36,10 @@ def contested(task: Task, other: Task) -> Storage | None:
 def why_not_beside(task: Task, others: Iterable[Task], state: ClusterState) -> str:
     """Return which of some placed tasks must end before a task starts, and how; "" for none."""
     for other in others:
-        if storage := contested(task, other) or _taken_over(state, task, other):
+        storage = contested(task, other) or _taken_over(state, task, other)
+        if storage is None and state.service_by_name(task.service_name) is None:
+            storage = _taken_over(state, other, task)
+        if storage is not None:
             node = state.node(other.node_id)
             way_out = f"run `stack stop {other.service_name}` first"
             if other.one_off is not None and node is not None:
