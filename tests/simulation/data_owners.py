@@ -145,11 +145,14 @@ class Owners:
 
     def check_none_left(self) -> None:
         """Judge that each volume is an ordinary stack's, once all previews are removed."""
+        users = ((name, self._deployments[number]) for (name, _), number in self._users.items())
+        ordinary = {name for name, user in users if not user.is_preview}
+        copied = self._copied.keys() - ordinary  # a failover also gives a volume a backup's data
         for host in self._cluster.hosts.values():
             for name in host.storage.volumes:
                 number = self._users.get((name, host.name))
                 is_of_preview = number is not None and self._deployments[number].is_preview
-                if is_of_preview or (number is None and name in self._copied):
+                if is_of_preview or (number is None and name in copied):
                     self._ledger.fail(LEFT_OVER, f"{name} on {host.name}")
 
     def _is_alive(self, name: str) -> bool:

@@ -45,6 +45,10 @@ def test_a_volume_that_is_moved_while_its_preview_ends_does_not_stay() -> None:
     assert failure_of(preview_scenario_of(861407), PreviewSimulation) is None
 
 
+def test_an_ordinary_volume_that_fails_over_and_moves_is_no_leftover() -> None:
+    assert failure_of(preview_scenario_of(731799), PreviewSimulation) is None
+
+
 def any_name_is_free(patch: pytest.MonkeyPatch) -> None:
     patch.setattr(previews, "_check_name_is_free", lambda *_: None)
 
