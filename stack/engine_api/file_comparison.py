@@ -21,6 +21,7 @@ class Comparison(msgspec.Struct, frozen=True, kw_only=True, rename="pascal", omi
         content: what the volume has now.
         changed: the files that would be new or different for the containers, also by their mode.
         removed: the files that would be removed, because the project no longer has them.
+        kept: the files that the project no longer has, but that would stay as the containers'.
         withheld: the project's changes that would not arrive, because containers have written.
         untracked: the new or changed files that would not arrive, as git does not track them.
         in_the_way: some of the files of containers that are the reason for `withheld`.
@@ -32,6 +33,7 @@ class Comparison(msgspec.Struct, frozen=True, kw_only=True, rename="pascal", omi
     content: Content = ""
     changed: tuple[str, ...] = ()
     removed: tuple[str, ...] = ()
+    kept: tuple[str, ...] = ()
     withheld: tuple[str, ...] = ()
     untracked: tuple[str, ...] = ()
     in_the_way: tuple[str, ...] = ()

@@ -429,6 +429,8 @@ class _Plan:
         check_removed(layout, use, self._local, gone, self._entries)
         if removed := self._shown(gone):
             layout.say("note", use, f"{some(removed)}: removed, as the project no longer has that")
+        if kept := self._shown(path for one in found for path in one.kept):
+            self._say_kept(kept)
         for path in self._shown(path for one in found for path in one.overwritten):
             layout.say("note", use, f"{path}: --overwrite discards what containers have written")
         if source := self._shown(path for one in found for path in one.withheld):
@@ -472,6 +474,15 @@ class _Plan:
         if Content(entries=self._entries).is_empty or (self._known and self._known.has_data):
             return f"{text}, which belongs to the cluster"
         return f"{text}, and belongs to the project until a container writes to it"
+
+    def _say_kept(self, paths: list[str]) -> None:
+        """Name the files that stay in the volume although the project no longer has them."""
+        text = (
+            f"the removal of {some(paths)} will not arrive in the volume {self._held.name}, as"
+            " containers may have written that"
+        )
+        instead = f"to delete a file there, run `stack deploy --overwrite {quote(paths[0])}`"
+        self._layout.say("warning", self._use, text, instead, harmless=True)
 
     def _say_withheld(self, paths: list[str], why: str, *, harmless: bool) -> None:
         common = posixpath.commonpath([self._layout.local(one) for one in paths])

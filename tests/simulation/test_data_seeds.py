@@ -148,6 +148,8 @@ FORMER_FAILURES = {
     "a task starts during a take-over": 72053,
     "a drained node has data for a path of the project": 73505,
     "a container writes just after a take-over on another node": 80289,
+    "a deleted file stays in a directory that was taken over": 731554,
+    "a run still waits when the rename of its service is rolled back": 731590,
 }
 
 

@@ -47,6 +47,20 @@ def test_withheld_edits_end_the_deployment_show_in_the_diff_and_fail_with_strict
     assert "aborted because of --strict" in shop.deploy("--strict", code=2)
 
 
+def test_a_deleted_file_that_stays_is_named_with_a_command_that_deletes_it(shop: Shop) -> None:
+    shop.write({"app/main.py": "1", "app/settings": "1"})
+    shop.commit("app")
+    shop.deploy(web=["./app:/app"])
+    shop.container_writes(APP, {"settings": "own"})
+    (shop.here / "app/settings").unlink()
+    printed = shop.deploy("--strict")
+    assert "the removal of ./app/settings will not arrive" in printed
+    assert shop.files(APP) == {"main.py": "1", "settings": "own"}
+    [options] = re.findall(r"`stack deploy (--overwrite .*?)`", printed)
+    shop.deploy(*shlex.split(options))
+    assert shop.files(APP) == {"main.py": "1"}
+
+
 def test_a_static_site_on_a_node_without_git_is_told_to_mount_it_read_only(shop: Shop) -> None:
     shop.work_on("h1")
     shop.write({"html/index.html": "1"})

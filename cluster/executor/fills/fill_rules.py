@@ -76,6 +76,7 @@ class DeliveryPlan(msgspec.Struct, kw_only=True):
     untracked: dict[str, Delivered] = {}
     changed: list[str] = []
     removed: list[str] = []
+    kept: list[str] = []
     withheld: list[str] = []
     in_the_way: list[str] = []
     overwritten: list[str] = []
@@ -347,7 +348,8 @@ class _Planner:
             return
         self._add_changes(changes)
         for path in given_up:
-            del self._files[path]
+            if not self._files.pop(path).is_directory:
+                self._plan.kept.append(path)
 
     def _is_worth_writing(self, path: str, wanted: Delivered, writes: ContainerWrites) -> bool:
         """Whether to make a change. A mere change of access is skipped where containers wrote."""

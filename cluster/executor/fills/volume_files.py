@@ -66,6 +66,7 @@ def compare(top: Path, archive: Archive, path: str) -> Comparison:
             content=files.content(),
             changed=_shown(plan.changed),
             removed=_shown(plan.removed),
+            kept=_shown(plan.kept),
             withheld=_shown(plan.withheld),
             untracked=_shown(untracked),
             in_the_way=_shown(plan.in_the_way),
