@@ -60,7 +60,7 @@ def deliver(cluster: DataCluster, storage: HostVolumes, container: Container) ->
             if before.get(name) != after[name]:
                 cluster.writer(b"").stamp(top / name)
         sent = (f"{one.top}/{one.path}".rstrip("/") for one in supply.delivery.archive.entries)
-        cluster.ledger.unseen_files[fill.volume].difference_update(sent)
+        cluster.ledger.sent_files[fill.volume].update(sent)
         if plan.withheld:
             cluster.seen["deliveries withheld"] += 1
             container.has_warning = True

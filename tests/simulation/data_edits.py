@@ -98,7 +98,8 @@ class Edits:
         is_in_status = container.has_warning and writes != promise.visible.get(volume, EMPTY)
         is_unchecked = container.has_warning and f"./{path} may not arrive" in promise.printed
         # Nobody knows who has written a file of a directory before a task has brought it too.
-        in_doubt = self._ledger.unseen_files[volume] - wanted.keys()
+        never_sent = self._ledger.unseen_files[volume] - self._ledger.sent_files[volume]
+        in_doubt = never_sent - wanted.keys()
         for name in sorted((wanted.keys() | _sources(found).keys()) - in_doubt):
             if found.get(name) == wanted.get(name) or ROW in found.get(name, b""):
                 continue

@@ -80,7 +80,8 @@ class Ledger:
         self.may_overwrite: Counter[str] = Counter()  # so many deliveries may replace its data
         self.may_set_aside: set[str] = set()  # volumes that the present deployment replaces
         self.adopted: set[str] = set()  # volumes whose files nobody has seen being written
-        self.unseen_files: defaultdict[str, set[str]] = defaultdict(set)  # of those, until sent
+        self.unseen_files: defaultdict[str, set[str]] = defaultdict(set)  # of those
+        self.sent_files: defaultdict[str, set[str]] = defaultdict(set)  # since their take-over
         self.left_behind: set[tuple[str, str]] = set()  # storage that a host has to set aside
         self.promised: list[tuple[str, Content]] = []  # volumes, with backups that are to be kept
         self._running: list[Use] = []

@@ -267,6 +267,7 @@ class HostVolumes:
                 self._disk.data[step.aside] = before
         self._disk.data[name] = after
         self._ledger.unseen_files[name] = set(files_in(self.top(name), step.labels[PATH_LABEL]))
+        self._ledger.sent_files[name].clear()
         self.taken_over.add(name)
         self._ledger.adopted.add(name)
         self._marks[name] = self._cluster.new_id()
@@ -429,6 +430,9 @@ class HostVolumes:
         if self.is_of_path(name):
             files = self._cluster.root / "copies" / self._cluster.new_id()
             shutil.copytree(self.top(name), files)
+            if source_of(self.top(name)):  # the user may have added files in place
+                path = self.volumes[name].labels[PATH_LABEL]
+                self._ledger.unseen_files[name].update(files_in(files, path))
         return Copy(content, files, self._host.name)
 
     def _put_files(self, name: str, files: Path | None) -> None:

@@ -149,6 +149,7 @@ FORMER_FAILURES = {
     "a drained node has data for a path of the project": 73505,
     "a container writes just after a take-over on another node": 80289,
     "a deleted file stays in a directory that was taken over": 731554,
+    "a file that was added in place is deleted after its volume has moved": 731211,
     "a run still waits when the rename of its service is rolled back": 731590,
 }
 
