@@ -62,6 +62,9 @@ class Checkout:
             lines = (f"100644 {_blob_id(files[name])} 0\t{name}\n" for name in sorted(files))
             writer.put(self.top / _INDEX, "".join(lines).encode())
 
+    def is_committed(self, name: str) -> bool:
+        return name in self._pulled
+
     def files_of(self, path: str) -> dict[str, bytes]:
         """Return the files at or below a path, by their paths in the project."""
         return files_in(self.top / path, path)

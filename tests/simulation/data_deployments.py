@@ -83,15 +83,26 @@ class Deployments:
         if result.code != WRONG_USAGE:
             self.places.note_end(result)
             services = [f"{STACK}_{name}" for name in self.file.content()["services"]]
-            self.edits.note_end(services, self._sources_in(checkout), result, visible)
+            self.edits.note_end(services, self._sources_in(checkout, result), result, visible)
         return result
 
-    def _sources_in(self, checkout: Checkout) -> dict[str, Files]:
-        """Return the source files by path, but not those that the user has decided against."""
+    def _sources_in(self, checkout: Checkout, result: Result) -> dict[str, Files]:
+        """Return the source files by path, but not those that the user has decided against.
+
+        A directory that was taken over also has the files that other machines have delivered. The
+        deployment may remove those that are no longer committed, if it says so.
+        """
+
+        def is_wanted(name: str) -> bool:
+            return checkout.is_committed(name) or f"./{name}: removed" not in result.printed
+
         is_in_doubt = checkout is self.repository.server and not checkout.has_git
         unused = self.directory.declined if is_in_doubt else set()
         paths = (path for path in self.repository.source_paths if path not in unused)
-        return {path: checkout.files_of(path) for path in paths}
+        return {
+            path: {name: text for name, text in checkout.files_of(path).items() if is_wanted(name)}
+            for path in paths
+        }
 
     def _type(self, checkout: Checkout, options: str) -> Result:
         file = checkout.top / COMPOSE_FILE

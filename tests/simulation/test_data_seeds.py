@@ -150,6 +150,7 @@ FORMER_FAILURES = {
     "a container writes just after a take-over on another node": 80289,
     "a deleted file stays in a directory that was taken over": 731554,
     "a file that was added in place is deleted after its volume has moved": 731211,
+    "a file from the laptop is deleted by a deployment from the node": 912746,
     "a run still waits when the rename of its service is rolled back": 731590,
 }
 
