@@ -15,6 +15,7 @@ from stack.engine_api.docker_phrases import NO_BIND_SOURCE
 from stack.engine_api.host_paths import PATH_LABEL, held_paths_in, normal_path
 from stack.engine_api.path_records import Content, PathRecord
 from stack.engine_api.project_files import TARGETS
+from stack.engine_api.rollout_rules import UPDATING
 from stack.engine_api.well_known import EXTENSION_LABEL, NAMESPACE_LABEL, SHARED, VOLUME_LABEL
 from stack.project_files.names import COPY, EMPTY
 from stack.translate.braces import as_written, with_changed_values
@@ -93,6 +94,7 @@ class Facts(msgspec.Struct, frozen=True, kw_only=True):
     archive_format: int = 2  # the newest that all nodes read
     binds: tuple[Bind, ...] = ()
     fills: tuple[Fill, ...] = ()
+    updating: frozenset[str] = frozenset()  # the services whose tasks are being replaced
     sent: Mapping[str, bool] = {}  # the read-only paths that travel, and whether they have files
     mounted: frozenset[str] = frozenset()  # the volumes and paths that services mount
     volumes: Mapping[str, KnownVolume] = {}  # all, by name
@@ -113,11 +115,14 @@ def facts_of(
     never_had = _missing_sources(tasks)
     binds: list[Bind] = []
     fills: list[Fill] = []
+    updating: set[str] = set()
     sent: dict[str, bool] = {}
     mounted: set[str] = set()
     for service in services:
         spec = with_changed_values(service["Spec"], as_written)
         name = spec["Name"].removeprefix(f"{stack}_")
+        if (service.get("UpdateStatus") or {}).get("State") in UPDATING:
+            updating.add(name)
         for mounts, settings in _containers(spec):
             mounted |= {one["Source"] for one in mounts if one.get("Source")}
             found = _binds(name, spec, mounts)
@@ -134,6 +139,7 @@ def facts_of(
         archive_format=listing.get("ArchiveFormat", 1),
         binds=tuple(binds),
         fills=tuple(fills),
+        updating=frozenset(updating),
         sent=sent,
         mounted=frozenset(mounted),
         volumes=_volumes(stack, listing["Volumes"], fills),
