@@ -347,7 +347,7 @@ class _Plan:
         digest = self._labels_of(fill).get(label)
         if digest == labels[label]:
             return True
-        if fill.service in self._layout.facts.updating:
+        if fill.secret in self._layout.facts.arriving:
             return False  # its archive may yet change the files that were compared
         is_of_0_4_0 = digest is None
         return (is_of_0_4_0 or bool(comparison.withheld)) and _changes_nothing(comparison)

@@ -94,7 +94,7 @@ class Facts(msgspec.Struct, frozen=True, kw_only=True):
     archive_format: int = 2  # the newest that all nodes read
     binds: tuple[Bind, ...] = ()
     fills: tuple[Fill, ...] = ()
-    updating: frozenset[str] = frozenset()  # the services whose tasks are being replaced
+    arriving: frozenset[str] = frozenset()  # the secrets that updates under way bring to tasks
     sent: Mapping[str, bool] = {}  # the read-only paths that travel, and whether they have files
     mounted: frozenset[str] = frozenset()  # the volumes and paths that services mount
     volumes: Mapping[str, KnownVolume] = {}  # all, by name
@@ -115,14 +115,14 @@ def facts_of(
     never_had = _missing_sources(tasks)
     binds: list[Bind] = []
     fills: list[Fill] = []
-    updating: set[str] = set()
+    arriving: set[str] = set()
     sent: dict[str, bool] = {}
     mounted: set[str] = set()
     for service in services:
         spec = with_changed_values(service["Spec"], as_written)
         name = spec["Name"].removeprefix(f"{stack}_")
         if (service.get("UpdateStatus") or {}).get("State") in UPDATING:
-            updating.add(name)
+            arriving |= _secret_names(spec) - _secret_names(service.get("PreviousSpec") or {})
         for mounts, settings in _containers(spec):
             mounted |= {one["Source"] for one in mounts if one.get("Source")}
             found = _binds(name, spec, mounts)
@@ -139,7 +139,7 @@ def facts_of(
         archive_format=listing.get("ArchiveFormat", 1),
         binds=tuple(binds),
         fills=tuple(fills),
-        updating=frozenset(updating),
+        arriving=frozenset(arriving),
         sent=sent,
         mounted=frozenset(mounted),
         volumes=_volumes(stack, listing["Volumes"], fills),
@@ -216,6 +216,11 @@ def _binds(name: str, spec: Json, mounts: Iterable[Json]) -> Iterator[Bind]:
         if mount.get("Type") == "bind":
             is_written = not mount.get("ReadOnly")
             yield Bind(name, mount["Target"], source, is_written, held.get(source, ""), replicas)
+
+
+def _secret_names(spec: Json) -> set[str]:
+    container = spec.get("TaskTemplate", {}).get("ContainerSpec", {})
+    return {one["SecretName"] for one in container.get("Secrets") or ()}
 
 
 def _fills(name: str, spec: Json, mounts: Iterable[Json], settings: Json) -> Iterator[Fill]:

@@ -152,6 +152,7 @@ FORMER_FAILURES = {
     "a file that was added in place is deleted after its volume has moved": 731211,
     "a file from the laptop is deleted by a deployment from the node": 912746,
     "a deployment that withholds a file follows a rollback at once": 455429,
+    "such a deployment is repeated while its own update is under way": 268263,
     "a run still waits when the rename of its service is rolled back": 731590,
 }
 
