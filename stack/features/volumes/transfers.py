@@ -94,6 +94,29 @@ def move_volume(
     Without a `node`, the leader chooses the node with the fewest tasks among those with room. A
     volume that has left the node with the ID `source` meanwhile stays where it is.
     """
+    try:
+        _move_under_any_leader(client, name, node, source=source, no_mirror=no_mirror)
+    except StackError:
+        # The scheduler gives a volume that has only the project's files a new home at any time.
+        home = _home_of(client, name) if source else None
+        if home is None or home["NodeID"] == source:
+            raise
+        say(f"{name}: is on {home['Node']} already")
+
+
+def _home_of(client: EngineClient, name: str) -> Json | None:
+    """Return the entry of the node that has a volume's current data; None if that is unknown."""
+    with contextlib.suppress(StackError):  # the error of the move matters more
+        named = (one for one in client.volumes()["Volumes"] if one["Name"] == name)
+        homes = [one for one in named if one["Use"] == "data" or "IsHome" in one]
+        if len(homes) == 1:
+            return homes[0]
+    return None
+
+
+def _move_under_any_leader(
+    client: EngineClient, name: str, node: str, *, source: str, no_mirror: bool
+) -> None:
     poller = Poller()
     was_ever_accepted = False
     for attempt in range(1, _ATTEMPTS + 1):

@@ -155,6 +155,22 @@ def test_a_drain_skips_a_volume_that_has_followed_an_earlier_move(
     assert [request.split()[1] for request in volumes.requests] == ["s/data/move"]
 
 
+def test_a_drain_goes_on_if_a_volume_gets_another_home_while_its_move_begins(
+    cli: Cli, volumes: Volumes, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    volumes.listed = [volume("data", "alpha", "data", "db") | {"NodeID": cli.engine.nodes[0]["ID"]}]
+    volumes.error = "volume data is missing on h3"
+
+    def answer(method: str, path: str, query: dict[str, str], body: Any) -> Any:
+        if path.endswith("/move"):
+            volumes.listed = [volume("data", "h3", "data", "db")]
+        return volumes.answer(method, path, query, body)
+
+    monkeypatch.setattr(cli.engine, "answer", answer)
+    assert "data: is on h3 already" in cli("node", "drain", "--move-volumes", "alpha")
+    assert cli.engine.nodes[0]["Spec"]["Availability"] == "drain"
+
+
 def test_a_volume_is_moved_and_removed(cli: Cli, volumes: Volumes) -> None:
     assert cli("volume", "move", "data", "h3") == "data: copying to h3\ndata: moved to h3\n"
     cli("volume", "rm", "data", "--node", "h2")
