@@ -114,6 +114,11 @@ def image_of_web(group: ManagerGroup) -> str:
     return str(group.inspect(container)["Config"]["Image"])
 
 
+def count_asides(group: ManagerGroup) -> int:
+    volumes = group.api("GET", "/stackyard/volumes")["Volumes"]
+    return sum("-aside-" in volume["Name"] for volume in volumes)
+
+
 def test_one_command_brings_back_the_column_and_the_image(
     group: ManagerGroup, pipeline: Pipeline
 ) -> None:
@@ -157,17 +162,19 @@ def test_one_command_brings_back_the_column_and_the_image(
     assert f"`stack rollback undo {released} --with-data` undoes this rollback" in done.stdout
     assert "already rolled back" in pipeline.run(*ROLLBACK, code=1).stderr
 
-    # The undo follows a move, and is killed when it has restored one of the two volumes.
+    # The undo follows a move, and is killed while the leader restores the volumes.
     sql(group, "insert into items values (2, 'blue')")
     [moving] = group.containers("undo_files")
     [other] = set(WORKERS) - {moving.host}
     group.stack("volume", "move", "undo_files", f"h{other}")
     group.wait_running("undo_files", 1)
+    earlier_asides = count_asides(group)
     undo = pipeline.argv(*ROLLBACK, str(released))
     with subprocess.Popen(undo, stdin=subprocess.DEVNULL, stdout=subprocess.PIPE, text=True) as run:
         assert run.stdout is not None
-        assert any(line.startswith("restored ") for line in run.stdout)
+        assert any(line.startswith("copying and checking ") for line in run.stdout)
         run.kill()
+    wait_for("the restore", lambda: count_asides(group) >= earlier_asides + len(VOLUMES))
     group.stack("unlock", "undo")
     assert "was interrupted" in group.stack("cluster", "doctor", code=None).stdout
     assert not group.containers()
