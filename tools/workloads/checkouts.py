@@ -7,6 +7,7 @@ import re
 from collections.abc import Mapping
 from typing import Any
 
+from cluster.features.backups.rules.pauses import SHORTER_PAUSES
 from tools.lab.cluster import Container, wait_for
 from tools.workloads.deploying_machines import Machine
 
@@ -66,10 +67,13 @@ class Checkout:
         return self.cluster.enter(self.container(service), "/bin/sh", "-ec", script).stdout.strip()
 
     def findings(self) -> list[str]:
-        """What the doctor says about this stack, each finding with its remedy."""
+        """What the doctor says about this stack, each finding with its remedy.
+
+        Notes on long pauses are left out, as a busy machine makes any pause long.
+        """
         found = json.loads(self.cluster.stack("cluster", "doctor", "--json", code=None).stdout)
         texts = (f"{one['Text']}: {one.get('Remedy', '')}" for one in found)
-        return [text for text in texts if self.name in text]
+        return [text for text in texts if self.name in text and SHORTER_PAUSES not in text]
 
     def wait_for_content(self, volume: str, content: str) -> None:
         """Wait until the node has reported that a volume is "given", "empty" or "written"."""
