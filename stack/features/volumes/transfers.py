@@ -108,7 +108,7 @@ def _home_of(client: EngineClient, name: str) -> Json | None:
     """Return the entry of the node that has a volume's current data; None if that is unknown."""
     with contextlib.suppress(StackError):  # the error of the move matters more
         named = (one for one in client.volumes()["Volumes"] if one["Name"] == name)
-        homes = [one for one in named if one["Use"] == "data" or "IsHome" in one]
+        homes: list[Json] = [one for one in named if one["Use"] == "data" or "IsHome" in one]
         if len(homes) == 1:
             return homes[0]
     return None
