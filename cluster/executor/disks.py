@@ -1,7 +1,7 @@
 """Measures the free space on this node's disks, and lists its mounts of network file systems.
 
-The reserve is the space that must stay free (`cluster.model.room`). A node reports a disk with less
-free space as nearly full, and `task_images` pulls only while the reserve is left.
+The reserve is the bytes and inodes that must stay free (`cluster.model.room`). A node reports a
+disk with less of either as nearly full, and `task_images` pulls only while the reserve is left.
 """
 
 import asyncio
@@ -12,10 +12,13 @@ from pathlib import Path
 from typing import Any, Final, NamedTuple
 
 from cluster.model.image_origin import CONTAINERD_STORE
-from cluster.model.room import reserve_bytes
+from cluster.model.room import reserve_bytes, reserve_inodes
 
 RELIEF: Final = 1.25
 """A disk that was nearly full stays so until this many reserves are free."""
+
+BYTES_PER_INODE: Final = 16 << 10
+"""Converts an allowance of bytes into one of inodes, by the default ratio of ext4."""
 
 WATCH_INTERVAL_S: Final = 0.05
 _HOSTS_CONTAINERD: Final = "/run/containerd/containerd.sock"
@@ -45,17 +48,48 @@ _OF_ENGINE: Final = re.compile(r"/volumes/[^/]+/_data$")
 
 
 class Disk(NamedTuple):
-    """The disk of a directory at one moment."""
+    """The disk of a directory at one moment.
+
+    `total_bytes` is what is used or free, without the blocks that only root may take. All numbers
+    of inodes are 0 on a file system that has no limit for them, such as Btrfs.
+    """
 
     directory: str
     free_bytes: int
     reserve_bytes: int
+    total_bytes: int = 0
+    free_inodes: int = 0
+    reserve_inodes: int = 0
+    total_inodes: int = 0
+
+    @property
+    def bytes_share(self) -> float:
+        """The used share of the bytes, from 0 to 1, as ``df`` computes it."""
+        return 1 - self.free_bytes / self.total_bytes if self.total_bytes else 0.0
+
+    @property
+    def inodes_share(self) -> float:
+        """The used share of the inodes, from 0 to 1, as ``df -i`` computes it."""
+        return 1 - self.free_inodes / self.total_inodes if self.total_inodes else 0.0
+
+    @property
+    def used_share(self) -> float:
+        """The greater of the used shares of bytes and inodes."""
+        return max(self.bytes_share, self.inodes_share)
+
+    def has_less_than(self, *, reserves: float) -> bool:
+        """Whether fewer bytes or fewer inodes are free than so many times their reserve."""
+        lacks_bytes = self.free_bytes < self.reserve_bytes * reserves
+        return lacks_bytes or self.free_inodes < self.reserve_inodes * reserves
 
     def __str__(self) -> str:
-        return (
+        text = (
             f"the disk of {self.directory} has {self.free_bytes // 1_000_000} MB free, of which "
             f"{self.reserve_bytes // 1_000_000} MB must stay free"
         )
+        if self.total_inodes:
+            text += f", and {self.free_inodes} free inodes, of which {self.reserve_inodes} must"
+        return text
 
 
 def engine_directories(info: Mapping[str, Any]) -> tuple[str, ...]:
@@ -79,15 +113,21 @@ def measure(directories: Iterable[str]) -> list[Disk]:
             device = Path(directory).stat().st_dev
         except OSError:  # it is not on this host, as in a container
             continue
-        free = disk.f_bavail * disk.f_frsize
-        total = disk.f_blocks * disk.f_frsize
-        if total:  # some file systems do not say
-            found.setdefault(device, Disk(directory, free, reserve_bytes(total)))
+        if disk.f_blocks and device not in found:  # some file systems do not say
+            found[device] = Disk(
+                directory,
+                free_bytes=disk.f_bavail * disk.f_frsize,
+                reserve_bytes=reserve_bytes(disk.f_blocks * disk.f_frsize),
+                total_bytes=(disk.f_blocks - disk.f_bfree + disk.f_bavail) * disk.f_frsize,
+                free_inodes=disk.f_favail if disk.f_files else 0,
+                reserve_inodes=reserve_inodes(disk.f_files),
+                total_inodes=disk.f_files,
+            )
     return list(found.values())
 
 
 def nearly_full(disks: Iterable[Disk], reported: Collection[str] = ()) -> list[Disk]:
-    """Return the disks that have less free space than their reserve.
+    """Return the disks that have fewer free bytes or inodes than their reserve.
 
     A disk already `reported` as full needs `RELIEF` times as much. That keeps its state from
     flapping, as each change is a write to the managers' log.
@@ -95,21 +135,25 @@ def nearly_full(disks: Iterable[Disk], reported: Collection[str] = ()) -> list[D
     return [
         disk
         for disk in disks
-        if disk.free_bytes < disk.reserve_bytes * (RELIEF if disk.directory in reported else 1)
+        if disk.has_less_than(reserves=RELIEF if disk.directory in reported else 1)
     ]
 
 
 async def wait_full(before: Sequence[Disk], *, slack_bytes: int) -> Disk:
     """Wait until a disk is down to its reserve, and return it as it was `before`.
 
-    A disk counts only once it has lost more than `slack_bytes` since `before`.
+    A disk counts only once it has lost more than `slack_bytes` since `before`, or more inodes than
+    correspond to these.
     """
     known = {disk.directory: disk for disk in before}
     while True:
         await asyncio.sleep(WATCH_INTERVAL_S)
         for disk in nearly_full(await asyncio.to_thread(measure, known)):
-            if known[disk.directory].free_bytes - disk.free_bytes > slack_bytes:
-                return known[disk.directory]
+            former = known[disk.directory]
+            lost_bytes = former.free_bytes - disk.free_bytes
+            lost_inodes = former.free_inodes - disk.free_inodes
+            if max(lost_bytes, lost_inodes * BYTES_PER_INODE) > slack_bytes:
+                return former
 
 
 def network_mounts(table: str) -> tuple[str, ...]:

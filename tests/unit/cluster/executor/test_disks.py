@@ -28,3 +28,17 @@ def test_images_in_the_containerd_of_the_host_have_their_own_directory() -> None
     assert engine_directories(info) == ("/data",)
     store = [["driver-type", "io.containerd.snapshotter.v1"]]
     assert engine_directories({**info, "DriverStatus": store}) == ("/data", "/var/lib/containerd")
+
+
+def test_a_disk_with_few_inodes_is_nearly_full_and_says_so() -> None:
+    disk = Disk("/d", 900, 50, 1000, free_inodes=4, reserve_inodes=5, total_inodes=128)
+    assert nearly_full([disk, disk._replace(free_inodes=5)]) == [disk]
+    assert disk.used_share == 124 / 128
+    assert "4 free inodes, of which 5 must" in str(disk)
+
+
+def test_a_file_system_without_inodes_is_judged_by_its_bytes() -> None:
+    disk = Disk("/d", 750, 50, 1000)
+    assert not nearly_full([disk])
+    assert disk.used_share == 0.25
+    assert "inodes" not in str(disk)
