@@ -12,7 +12,7 @@ from cluster.model.units import SECOND_NS
 from cluster.store.encryption import refuse_published_port
 from cluster.store.state import ClusterState
 from cluster.store.transaction import Transaction
-from stack.engine_api.well_known import ENCRYPT_LABEL, ENCRYPTION_PORT_LABEL
+from stack.engine_api.well_known import CLEANUP_LABEL, ENCRYPT_LABEL, ENCRYPTION_PORT_LABEL
 
 _QUOTED_PORT_CHARACTERS: Final = 20  # of a label that is no port
 
@@ -80,8 +80,8 @@ def update_cluster(
 
     `version` is the version that the user has read. None for a join token keeps the current token.
     `new_unlock_key` is used if managers are to be locked and have no key yet, or if
-    `rotates_unlock_key` is set. Labels about encryption are kept if `spec` omits them, so that no
-    client turns encryption off unknowingly.
+    `rotates_unlock_key` is set. Labels about encryption and cleanups are kept if `spec` omits them,
+    so that no client changes these settings unknowingly.
 
     Raises:
         InvalidArgument: an invalid setting.
@@ -91,7 +91,8 @@ def update_cluster(
     check_cluster_spec(spec)
     cluster = the_cluster(tx.state)
     labels = cluster.spec.labels
-    kept = {name: labels[name] for name in (ENCRYPT_LABEL, ENCRYPTION_PORT_LABEL) if name in labels}
+    settings = (CLEANUP_LABEL, ENCRYPT_LABEL, ENCRYPTION_PORT_LABEL)
+    kept = {name: labels[name] for name in settings if name in labels}
     spec = msgspec.structs.replace(spec, labels={**kept, **spec.labels})
     check_encryption_port(spec, cluster.data_port)
     if encryption_port(spec.labels) != encryption_port(labels):

@@ -47,6 +47,9 @@ _READ_FILE_BYTES: Final = 256 * 1024
 _MOST_LINKS: Final = 8
 _STOPPING_S: Final = 3.0  # systemd's socket accepts connections for an engine that has closed it
 
+_CACHE_TIMEOUT_S: Final = 600.0  # engines before 23 add up all volumes to list their build cache
+_CACHE_ENTRIES_PER_CALL: Final = 200
+
 PULLS: Final = 3
 """Image pulls at a time."""
 
@@ -383,6 +386,11 @@ class Engine:
         inspected = await self._sdk.call(lambda sdk: sdk.inspect_image(image))  # type: ignore[no-untyped-call]
         return list((inspected.get("Config") or {}).get("Volumes") or ())
 
+    async def image_creation(self, image: str) -> str:
+        """Return when an image was made, in RFC 3339; "" if it does not say."""
+        inspected = await self._sdk.call(lambda sdk: sdk.inspect_image(image))  # type: ignore[no-untyped-call]
+        return str(inspected.get("Created") or "")
+
     async def origin_source(self) -> OriginSource:
         """Return how the engine tells where images come from."""
         running, info = await self._info_of_this_run()
@@ -408,6 +416,31 @@ class Engine:
         """
         none = {"label": "com.stackyard.no-image"}
         await self._sdk.call(lambda sdk: sdk.prune_images(none))  # type: ignore[no-untyped-call]
+
+    async def list_build_cache(self) -> list[Json]:
+        """Return the entries of BuildKit's cache."""
+        usage = await self._request_about_cache("GET", "/system/df?type=build-cache")
+        return list(
+            usage.get("BuildCache") or (usage.get("BuildCacheUsage") or {}).get("Items") or ()
+        )
+
+    async def remove_build_cache(self, entry_ids: Sequence[str]) -> set[str]:
+        """Remove those of some entries that no build and no other entry uses; return their IDs."""
+        removed: set[str] = set()
+        for first in range(0, len(entry_ids), _CACHE_ENTRIES_PER_CALL):
+            # The filter takes only one value, which is a regular expression.
+            pattern = "|".join(entry_ids[first : first + _CACHE_ENTRIES_PER_CALL])
+            query = urlencode({"all": "true", "filters": msgspec.json.encode({"id": [pattern]})})
+            pruned = await self._request_about_cache("POST", f"/build/prune?{query}")
+            removed.update(pruned.get("CachesDeleted") or ())
+        return removed
+
+    async def _request_about_cache(self, method: str, path: str) -> Json:
+        response = await self._client.request(method, path, timeout_s=_CACHE_TIMEOUT_S)
+        if response.status != _OK:
+            raise response_error(response.status, response.body)
+        content: Json = response.json()
+        return content
 
     async def pull(self, image: str, encoded_auth: str | None = None) -> None:
         """Pull an image; if the caller is cancelled, the engine stops pulling.

@@ -118,6 +118,7 @@ class DockerExecutor:
             hooks=ExtensionPoint(VolumeHooks()),
             logging=lambda: self._logging,
         )
+        self.room = self.parts.images.pulls.room
         # Each feature that runs containers of its own adds their IDs, so that `sweep` leaves them.
         self.spared: list[Container[TaskId]] = []
         self.engine_directory = ""  # the engine's own directory, once it was described

@@ -131,6 +131,8 @@ class ManagerContext(_Context):
     engine_socket: Path
     duties: list[Loop] = field(default_factory=list)  # run while this manager leads
     findings: list[Findings] = field(default_factory=list)  # that need more than the state
+    # called before the manager runs, with the parts of the node on which it does
+    on_node: list[Callable[[NodeContext], None]] = field(default_factory=list)
     # the images that were pushed under a name
     pushed_images: ExtensionPoint[Callable[[str], tuple[PushedImage, ...]]] = field(
         default_factory=lambda: ExtensionPoint(lambda _: ())

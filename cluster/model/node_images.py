@@ -6,6 +6,7 @@ from typing import Final, NamedTuple
 from cluster.model.ids import NodeId
 from cluster.model.registry_login import RegistryAuth
 from cluster.model.spec_struct import ObjectStruct
+from cluster.model.units import Timestamp
 
 REMOVES_IMAGES: Final = "remove-images"
 """What a node reports if it follows `ImagesOrder.remove`."""
@@ -26,6 +27,51 @@ class UsedImages(NamedTuple):
         return self.needed.union(self.spare)
 
 
+class BroughtImage(ObjectStruct, frozen=True, kw_only=True, gc=False):
+    """When the cluster has last pulled or built an image on a node, and the tags that it gave."""
+
+    at: Timestamp
+    tags: tuple[str, ...] = ()
+    is_built: bool = False
+
+
+class BuildPeriod(ObjectStruct, frozen=True, kw_only=True, gc=False):
+    """When an engine has built for the cluster, by the engine's clock."""
+
+    began_at: Timestamp
+    ended_at: Timestamp
+
+    def covers(self, moment: Timestamp) -> bool:
+        """Whether a moment lies in the period."""
+        return self.began_at <= moment <= self.ended_at
+
+
+class NodeBuild(ObjectStruct, frozen=True, kw_only=True, gc=False):
+    """What ``stack`` has built on an engine; with `is_pushed` the managers get the images too."""
+
+    engine_id: str
+    period: BuildPeriod
+    images: tuple[str, ...] = ()
+    is_pushed: bool = False
+
+
+class CleanupQuestion(ObjectStruct, frozen=True, kw_only=True, gc=False):
+    """The images that a node would like to remove, as `local_image.image_key` names them."""
+
+    images: frozenset[str]
+
+
+class CleanupAnswer(ObjectStruct, frozen=True, kw_only=True, gc=False):
+    """The images of a question that a service, task or revision needs; all if cleanups are off.
+
+    `pullable` are those of them that nothing runs now, and that a node can get from the managers.
+    """
+
+    needed: frozenset[str]
+    pullable: frozenset[str] = frozenset()
+    is_off: bool = False
+
+
 class ImagesOrder(ObjectStruct, frozen=True, kw_only=True, gc=False):
     """A request to a node to count its images; with `prune` also to remove unused ones.
 
@@ -40,6 +86,7 @@ class ImagesOrder(ObjectStruct, frozen=True, kw_only=True, gc=False):
     auth: RegistryAuth | None = None
     remove: tuple[str, ...] = ()  # remove these, if they are unused; older nodes only count
     buildable: tuple[str, ...] = ()  # of those, the names that go even if they were built there
+    built: NodeBuild | None = None  # record this instead; older nodes only count
 
 
 class ImagesReport(ObjectStruct, frozen=True, kw_only=True, gc=False):

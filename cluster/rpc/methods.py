@@ -9,7 +9,7 @@ from typing import Final, Generic, TypeVar
 from cluster.ca.credentials import Issued
 from cluster.model.network_counters import CountersReport
 from cluster.model.node import Role
-from cluster.model.node_images import ImagesReport
+from cluster.model.node_images import CleanupAnswer, CleanupQuestion, ImagesReport
 from cluster.model.node_paths import PathsReport
 from cluster.model.usage import UsageReport
 from cluster.model.volume_recovery import Lease
@@ -153,6 +153,9 @@ RECORD_ACCESS = Method("Containers/Record", messages.AccessRecord, messages.Empt
 RENEW_CERTIFICATE = StoredMethod("Certificates/Renew", messages.RenewCertificateRequest, Issued)
 
 IMAGES_BLOB = NodeMethod("Images/Blob", messages.BlobRequest, messages.BlobChunk, is_streaming=True)
+IMAGES_NEEDED = NodeMethod(
+    "Images/Needed", CleanupQuestion, CleanupAnswer, max_request_bytes=MAX_DESCRIPTION_BYTES
+)
 IMAGES_EXCHANGE = Method("Images/Exchange", messages.ImagesRequest, messages.ImagesResponse)
 
 RAFT_MESSAGES = Method("Raft/Messages", messages.RaftBatch, messages.RaftBatch)

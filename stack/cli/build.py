@@ -36,6 +36,7 @@ from stack.deploy.trial import try_stack
 from stack.engine.client import EngineClient
 from stack.engine.local_engine import LocalEngine
 from stack.errors import ComposeError, EngineError, StackError, UsageError
+from stack.features.registry.node_builds import reporting_builds
 from stack.features.registry.push import as_if_pushed, check_server, push_images
 from stack.translate.object_names import full_image
 from stack.translate.stack_spec import StackSpec
@@ -108,7 +109,7 @@ def _build_and_push(
     client = None
     with suppress(StackError):  # a build needs no cluster
         client = connect()
-    engine = _build_for(client, loaded, builds)
+    engine = _build_for(client, loaded, builds, is_pushed=set(names) <= set(pushable.images))
     if pushable.images:
         push_images(engine, connect(), pushable.images, show_progress, loaded.compose.name)
     print_warnings(pushable.warnings)
@@ -203,14 +204,19 @@ def _build_for(
     loaded: Loaded,
     builds: tuple[Build, ...],
     for_run: Collection[str] = (),
+    *,
+    is_pushed: bool = True,
 ) -> LocalEngine:
     """Build images for the nodes of a cluster, if there is one, and return the engine.
 
-    The images in `for_run` get their names for ``stack run``.
+    The images in `for_run` get their names for ``stack run``. Unless `is_pushed`, a node that
+    builds has the only copies, and keeps them as long as they have their names.
     """
     endpoint = building_engine()
     builds = for_nodes(builds, loaded.root, client, endpoint, lambda text: print_warnings([text]))
-    build_images(renamed_for_run(builds, for_run), endpoint, show_progress)
+    renamed = renamed_for_run(builds, for_run)
+    with reporting_builds(client, endpoint, renamed, is_pushed=is_pushed):
+        build_images(renamed, endpoint, show_progress)
     return LocalEngine(endpoint)
 
 

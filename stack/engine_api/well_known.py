@@ -47,6 +47,9 @@ VERSION_LABEL: Final = "com.stackyard.version-of"
 REBALANCE_LABEL: Final = "com.stackyard.rebalance"
 """On the cluster: each new value requests once that tasks be spread over the nodes again."""
 
+CLEANUP_LABEL: Final = "com.stackyard.cleanup"
+"""On the cluster: if it is "off", nodes remove no images and no build cache by themselves."""
+
 ENCRYPT_LABEL: Final = "com.stackyard.encrypt"
 """On the cluster: unless it is "false", every new network is encrypted."""
 

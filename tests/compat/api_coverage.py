@@ -369,6 +369,7 @@ OWN_OPERATIONS: dict[str, str] = {
     "GET /stackyard/networks/{id}/counters": "e2e/networks/test_doctor.py::test_counters_of_a_network_come_from_all_its_nodes",
     "GET /stackyard/images": _IMAGES,
     "GET /stackyard/images/nodes": "unit/cluster/features/registry/test_routes.py::test_only_used_images_survive_a_prune",
+    "POST /stackyard/images/built": "e2e/images/test_cleanup.py::test_a_node_removes_its_old_builds_and_their_cache_but_not_a_users",
     "POST /stackyard/images/push": _IMAGES,
     "POST /stackyard/images/prune": "unit/cluster/features/registry/test_routes.py::test_only_used_images_survive_a_prune",
     "GET /stackyard/images/blobs/{digest}": _BLOBS,

@@ -186,13 +186,16 @@ class Member:
         # imported late: workers do not need the scheduler and the orchestrator
         from cluster.daemon.roles.manager_role import ManagerRole
 
-        return ManagerRole(
+        manager = ManagerRole(
             self._context,
             self.membership,
             self._credentials,
             save_credentials=self._save_credentials,
             on_superseded=self._is_superseded.set,
         )
+        for connect in manager.features.on_node:
+            connect(self.worker.features)
+        return manager
 
     # -- generations -------------------------------------------------------------------------
 

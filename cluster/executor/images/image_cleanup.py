@@ -7,42 +7,19 @@ exception is an image that the order names as one that its project can build aga
 """
 
 import asyncio
-import re
+import contextlib
 from collections.abc import Callable, Collection, Iterable
 from functools import partial
-from typing import Final
-
-import msgspec
 
 from cluster.engine.engine import Engine
 from cluster.errors import ClusterError, FailedPrecondition, NotFound
 from cluster.executor.disks import engine_directories, measure
 from cluster.executor.payloads.create_payload import CLUSTER_LABEL
 from cluster.model.ids import ClusterId
-from cluster.model.image_origin import CONTAINERD_STORE, repository, tagged_name
+from cluster.model.image_origin import CONTAINERD_STORE, repository
+from cluster.model.local_image import LocalImage, image_key, local_image
 from cluster.model.node_images import ImagesOrder, ImagesReport
 from cluster.model.spec_struct import Json
-
-_NO_NAME: Final = "<none>"
-_ID: Final = re.compile(r"(sha256:)?[0-9a-f]{64}")
-
-
-class LocalImage(msgspec.Struct, frozen=True):
-    """An image of the engine, with its tagged names and its names with digests."""
-
-    id: str
-    tags: tuple[str, ...]
-    digests: tuple[str, ...]
-
-    @property
-    def names(self) -> tuple[str, ...]:
-        """All names by which it has to be removed."""
-        return self.tags or self.digests
-
-    @property
-    def keys(self) -> set[str]:
-        """What services may name it by, as `_key` returns it."""
-        return {self.id, *map(_key, (*self.tags, *self.digests))}
 
 
 def unused_images(
@@ -59,9 +36,9 @@ def unused_images(
     the engine gives digests to all named images, wherever they are from.
     """
     in_containers = {one.get("ImageID") for one in containers}
-    keys = set(map(_key, used))
+    keys = set(map(image_key, used))
     found = []
-    for image in map(_local_image, listed):
+    for image in map(local_image, listed):
         origins = () if has_containerd_store else {repository(one) for one in image.digests}
         is_in_registry = bool(image.tags or image.digests) and all(
             "@" in name or repository(name) in origins or was_pulled(name, image.id)
@@ -86,13 +63,15 @@ async def clean_up(
     except ClusterError as error:
         return ImagesReport(error=str(error))
     store = {value for _, value in info.get("DriverStatus") or ()}
-    ended = [one for one in containers if _is_of_ended_task(one, cluster_id)]
-    buildable = set(map(_key, order.buildable))
+    ended = [one for one in containers if is_of_ended_task(one, cluster_id)]
+    buildable = set(map(image_key, order.buildable))
     unused_but = partial(
         unused_images,
         listed,
-        [one for one in containers if not _is_of_ended_task(one, cluster_id)],
-        was_pulled=lambda name, image_id: _key(name) in buildable or was_pulled(name, image_id),
+        [one for one in containers if not is_of_ended_task(one, cluster_id)],
+        was_pulled=lambda name, image_id: (
+            image_key(name) in buildable or was_pulled(name, image_id)
+        ),
         has_containerd_store=CONTAINERD_STORE in store,
     )
     unused = unused_but(order.used)
@@ -101,19 +80,13 @@ async def clean_up(
     before = await asyncio.to_thread(measure, directories)
     removed = []
     problem = ""
-    named = set(map(_key, order.remove))
+    named = set(map(image_key, order.remove))
     for image in (one for one in unused if order.prune or one.keys & named):
         try:
-            for container in (one for one in ended if one.get("ImageID") == image.id):
-                await engine.remove_ended(container["Id"])
-            for name in image.names:
-                await engine.remove_image(name)
-        except (FailedPrecondition, NotFound):  # a container or a user was faster
-            continue
+            if await remove_with_containers(engine, image, ended):
+                removed.append(image)
         except ClusterError as error:
             problem = f"cannot remove {image.names[0]}: {error}"
-        else:
-            removed.append(image)
     after = await asyncio.to_thread(measure, directories)
     freed = sum(disk.free_bytes for disk in after) - sum(disk.free_bytes for disk in before)
     return ImagesReport(
@@ -123,27 +96,27 @@ async def clean_up(
         free_bytes=min((disk.free_bytes for disk in after), default=0),
         freed_bytes=max(0, freed) if removed else 0,
         error=problem,
-        spare=tuple(name for name in order.spare if _key(name) in spare),
+        spare=tuple(name for name in order.spare if image_key(name) in spare),
     )
 
 
-def _key(name: str) -> str:
-    """Return what all names of an image have in common: the digest, the ID, or the tag."""
-    if "@" in name:
-        return name.partition("@")[2]
-    if _ID.fullmatch(name):
-        return f"sha256:{name.removeprefix('sha256:')}"
-    return tagged_name(name)
+async def remove_with_containers(engine: Engine, image: LocalImage, ended: Iterable[Json]) -> bool:
+    """Remove an image and the `ended` containers that have it; False if another one has it too."""
+    try:
+        for container in (one for one in ended if one.get("ImageID") == image.id):
+            await engine.remove_ended(container["Id"])
+        for name in image.names:
+            await engine.remove_image(name)
+        # A tag takes along only the digests of its own repository.
+        for name in sorted(set(image.digests).difference(image.names)):
+            with contextlib.suppress(NotFound):
+                await engine.remove_image(name)
+    except (FailedPrecondition, NotFound):  # a container or a user was faster
+        return False
+    return True
 
 
-def _is_of_ended_task(container: Json, cluster_id: ClusterId) -> bool:
+def is_of_ended_task(container: Json, cluster_id: ClusterId) -> bool:
+    """Whether a listed container is that of a task of this cluster, and has ended."""
     is_ours = (container.get("Labels") or {}).get(CLUSTER_LABEL) == cluster_id
     return is_ours and container.get("State") in {"exited", "dead"}
-
-
-def _local_image(listed: Json) -> LocalImage:
-    return LocalImage(
-        str(listed["Id"]),
-        tuple(name for name in listed.get("RepoTags") or () if _NO_NAME not in name),
-        tuple(name for name in listed.get("RepoDigests") or () if _NO_NAME not in name),
-    )

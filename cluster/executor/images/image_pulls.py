@@ -2,7 +2,7 @@
 
 The space that a pull needs is unknown in advance, because layers are compressed and some are
 already present. So the disk is watched (`disks`), and the pull is aborted when it reaches the
-reserve. `images` decides what is pulled.
+reserve. The node then cleans up, and tries once more. `task_images` decides what is pulled.
 """
 
 import asyncio
@@ -12,7 +12,9 @@ from typing import Final
 
 from cluster.engine.engine import Engine
 from cluster.errors import ClusterError, FailedPrecondition
-from cluster.executor.disks import Disk, measure, nearly_full, wait_full
+from cluster.executor.disks import BYTES_PER_INODE, Disk, measure, nearly_full, wait_full
+from cluster.executor.room_maker import RoomMaker
+from cluster.runtime.extension_point import ExtensionPoint
 from cluster.runtime.log import log
 from cluster.runtime.task_group import run_beside
 from stack.engine_api.docker_phrases import NO_SPACE
@@ -26,6 +28,9 @@ REMEMBERED_S: Final = 600.0
 """An image that did not fit is not tried again for so long, unless more is free."""
 
 _SETTLE_S: Final = 1.0  # until the engine has noticed that nobody waits for a pull
+
+PullContext = Callable[[str], contextlib.AbstractAsyncContextManager[object]]
+"""Surrounds the pull of an image, given the name that the engine pulls."""
 
 
 class NoRoom(FailedPrecondition):
@@ -46,6 +51,8 @@ class ImagePulls:
         self._too_large: dict[str, tuple[Disk, float]] = {}  # by name: for which disk, until when
         self._running = 0
         self._has_leftovers = False
+        self.room = RoomMaker()
+        self.observer: ExtensionPoint[PullContext] = ExtensionPoint(contextlib.nullcontext)
 
     async def pull(self, name: str, encoded_auth: str | None, *, image: str) -> None:
         """Pull an image. `name` is its name for the engine, and `image` its name in messages.
@@ -54,6 +61,14 @@ class ImagePulls:
             NoRoom: it does not fit; nothing of it is left.
             ClusterError: as for `Engine.pull`.
         """
+        async with self.observer.value(name):
+            try:
+                await self._pull_if_it_fits(name, encoded_auth, image)
+            except NoRoom:
+                await self.room.make_room()
+                await self._pull_if_it_fits(name, encoded_auth, image)
+
+    async def _pull_if_it_fits(self, name: str, encoded_auth: str | None, image: str) -> None:
         disks = await asyncio.to_thread(measure, self._directories())
         full = nearly_full(disks)
         if full and await self._engine.image_origin(name) is None:
@@ -63,8 +78,7 @@ class ImagePulls:
         if name in self._too_large:
             former = self._too_large[name][0]
             for disk in disks:
-                is_same = disk.directory == former.directory
-                if is_same and disk.free_bytes < former.free_bytes + SLACK_BYTES:
+                if disk.directory == former.directory and not _has_more_room(disk, former):
                     raise NoRoom(image, disk)
         is_alone = not self._running
         self._running += 1
@@ -103,3 +117,9 @@ class ImagePulls:
             self._has_leftovers = False
             with contextlib.suppress(ClusterError):
                 await self._engine.remove_unfinished_pulls()
+
+
+def _has_more_room(disk: Disk, former: Disk) -> bool:
+    gained_bytes = disk.free_bytes - former.free_bytes
+    gained_inodes = disk.free_inodes - former.free_inodes
+    return max(gained_bytes, gained_inodes * BYTES_PER_INODE) >= SLACK_BYTES

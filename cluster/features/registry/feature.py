@@ -1,15 +1,20 @@
 """Plugs the built-in registry into the core."""
 
+import asyncio
+from functools import partial
 from typing import Final
 
-from cluster.features.interface import Feature, ManagerContext
+from cluster.features.interface import Feature, ManagerContext, NodeContext
 from cluster.features.registry import routes
+from cluster.features.registry.cleanup.manager import answer_node, remove_pushed_images
+from cluster.features.registry.cleanup.node import NodeCleanup, asking_leader
 from cluster.features.registry.leader import NodeImages
 from cluster.features.registry.storage.deployments import follow_deployments
 from cluster.features.registry.storage.image_store import ImageStore
 from cluster.features.registry.storage.replication import ImageReplication
 from cluster.metrics import of_managers
 from cluster.metrics.page import MetricsPage
+from cluster.rpc import methods
 
 
 def _on_manager(manager: ManagerContext) -> None:
@@ -23,6 +28,10 @@ def _on_manager(manager: ManagerContext) -> None:
         await follow_deployments(manager.store, files)
 
     manager.add(images).serve_on(manager.server)
+    manager.server.handle(
+        methods.IMAGES_NEEDED, lambda _, question: answer_node(manager.store, images, question)
+    )
+    manager.on_node.append(partial(_join_cleanups, manager))
     manager.add(NodeImages(manager.store, manager.dispatcher, manager.new_id))
     manager.loops.append(images.run)
     manager.loops.append(record_deployments)
@@ -30,6 +39,20 @@ def _on_manager(manager: ManagerContext) -> None:
     manager.pushed_images.provide(images.named)
     manager.image_records.provide(images.records)
     manager.served_digests.provide(images.served_digests)
+
+
+def _join_cleanups(manager: ManagerContext, node: NodeContext) -> None:
+    """Let the pushed images and the node's other data make room for each other."""
+    files = manager.part(ImageStore)
+    cleanup = node.part(NodeCleanup)
+    step = partial(remove_pushed_images, files, asking_leader(node.session), manager.clock)
+
+    async def take_part_in_cleanups() -> None:
+        with cleanup.including(step):
+            await asyncio.Event().wait()
+
+    files.room.provide(cleanup.make_room)
+    manager.loops.append(take_part_in_cleanups)
 
 
 REGISTRY: Final = Feature(name="registry", routes=routes.ROUTES, on_manager=_on_manager)

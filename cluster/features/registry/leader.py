@@ -11,7 +11,13 @@ from cluster.errors import Unavailable
 from cluster.features.registry.removal import ImageRemoval
 from cluster.model.ids import NewId
 from cluster.model.node import Node
-from cluster.model.node_images import REMOVES_IMAGES, ImagesOnNode, ImagesOrder, ImagesReport
+from cluster.model.node_images import (
+    REMOVES_IMAGES,
+    ImagesOnNode,
+    ImagesOrder,
+    ImagesReport,
+    NodeBuild,
+)
 from cluster.store.transaction import ClusterStore
 
 IMAGES_TIMEOUT_S: Final = 15.0
@@ -82,6 +88,13 @@ class NodeImages(NamedTuple):
                 raise Unavailable(report.error)
             if not report.removed:
                 return
+
+    async def note_build(self, name: str, build: NodeBuild) -> None:
+        """Tell the nodes with this ID or host name of a build; each checks that it was its own."""
+        order = ImagesOrder(id=self.new_id(), built=build)
+        nodes = (node for node in self.store.view().nodes if name in (node.id, node.hostname))
+        orders = {node.id: order for node in nodes}
+        await self.dispatcher.queries.run(orders, ImagesReport, timeout_s=IMAGES_TIMEOUT_S)
 
     async def _ask_all(self, order: ImagesOrder, timeout_s: float) -> tuple[ImagesOnNode, ...]:
         nodes = tuple(self.store.view().nodes)

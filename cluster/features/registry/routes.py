@@ -10,7 +10,9 @@ was copied from its registry, and not pushed under a name of the user's.
 
 import asyncio
 import contextlib
+import sys
 from collections.abc import Mapping, Sequence
+from datetime import datetime
 from http import HTTPStatus
 from typing import Any, Final
 
@@ -38,10 +40,10 @@ from cluster.features.registry.leader import NodeImages
 from cluster.features.registry.removal import plan_removal
 from cluster.features.registry.storage.replication import ImageReplication, used_images
 from cluster.model.audit import AuditedChange
-from cluster.model.node_images import ImagesOnNode
+from cluster.model.node_images import BuildPeriod, ImagesOnNode, NodeBuild
 from cluster.model.pushed_image import PushedImage, check_digest, check_image_name, stored_name
 from cluster.model.spec_struct import SpecStruct
-from cluster.model.units import SECOND_NS
+from cluster.model.units import QUOTED_CHARACTERS, SECOND_NS, Timestamp
 from cluster.runtime.computation import compute
 from cluster.runtime.log import log
 from cluster.runtime.task_group import TaskGroup
@@ -68,6 +70,15 @@ class _RemovalBody(SpecStruct, frozen=True, kw_only=True, gc=False):
     stack: str = ""
     images: tuple[str, ...] = ()
     built: tuple[str, ...] = ()
+
+
+class _BuildBody(SpecStruct, frozen=True, kw_only=True, gc=False):
+    node: str = ""
+    engine: str = ""
+    began: str = ""
+    ended: str = ""
+    images: tuple[str, ...] = ()
+    is_pushed: bool = False
 
 
 @ROUTES.add("GET", "/stackyard/images", dashboard="look", is_plain=True)
@@ -208,11 +219,6 @@ async def prune(api: RequestContext, request: ApiRequest) -> web.StreamResponse:
     images = api.node.part(ImageReplication)
     unused, freed = await api.run_to_completion(images.remove_unused(_JUST_PUSHED_NS))
     removed = [image for image in unused if not image.is_packs]
-    if removed:
-        names = [image.name for image in removed]
-        author = api.author
-        action = api.action
-        await api.store.update(lambda tx: record_removed_images(tx, author, action, names))
     queries = api.node.leading_part(NodeImages)
     used = used_images(api.store.view())
     counted = await queries.node_images(used.all, used.spare, prune=False) if used.spare else ()
@@ -222,6 +228,13 @@ async def prune(api: RequestContext, request: ApiRequest) -> web.StreamResponse:
     used = used_images(api.store.view())  # a rollback may have begun meanwhile
     kept = used.spare.keys() - pullable
     nodes = await api.run_to_completion(queries.node_images(used.needed | kept, kept, prune=True))
+    # Nothing must be written before this point, as the disk may have been full.
+    await images.files.save_if_possible()
+    if removed:
+        names = [image.name for image in removed]
+        author = api.author
+        action = api.action
+        await api.store.update(lambda tx: record_removed_images(tx, author, action, names))
     return json_response(
         {
             "Removed": [_image_json(image) for image in removed],
@@ -262,12 +275,42 @@ async def remove(api: RequestContext, request: ApiRequest) -> web.StreamResponse
     )
 
 
+@ROUTES.add("POST", "/stackyard/images/built", audit=NOT_AUDITED)
+async def note_build(api: RequestContext, request: ApiRequest) -> web.StreamResponse:
+    """Let a ``Node`` whose ``Engine`` has built ``Images`` clean up after that build later.
+
+    Raises:
+        InvalidArgument: ``Began`` or ``Ended`` is no time.
+    """
+    queries = api.node.leading_part(NodeImages)
+    sent = await request.decoded(decode_body, _BuildBody)
+    if sent.node:
+        period = BuildPeriod(
+            began_at=_moment("Began", sent.began), ended_at=_moment("Ended", sent.ended)
+        )
+        build = NodeBuild(
+            engine_id=sent.engine, period=period, images=sent.images, is_pushed=sent.is_pushed
+        )
+        await queries.note_build(sent.node, build)
+    return json_response({})
+
+
 @ROUTES.add("GET", "/stackyard/images/nodes", dashboard="look", is_plain=True)
 async def list_nodes(api: RequestContext, request: ApiRequest) -> web.StreamResponse:
     """Show how many images each node's engine has, and how many a prune would remove."""
     needed = used_images(api.store.view()).needed
     nodes = await api.node.leading_part(NodeImages).node_images(needed, prune=False)
     return json_response([_node_json(node) for node in nodes])
+
+
+def _moment(member: str, text: str) -> Timestamp:
+    with contextlib.suppress(ValueError, OverflowError):
+        moment = int(datetime.fromisoformat(text).timestamp() * SECOND_NS)
+        if 0 <= moment <= sys.maxsize:
+            return Timestamp(moment)
+    raise InvalidArgument(
+        f"{member}: {text[:QUOTED_CHARACTERS]!r} is no time such as 2026-01-31T12:00:00Z"
+    )
 
 
 async def _can_be_pulled(api: RequestContext, logins: Mapping[str, str]) -> set[str]:

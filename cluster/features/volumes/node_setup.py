@@ -6,7 +6,7 @@ from cluster.features.volumes.node.direct_links import DirectLinks
 from cluster.features.volumes.node.directories import Directories
 from cluster.features.volumes.node.exchanges import Exchanges
 from cluster.features.volumes.node.steps import VolumeSteps
-from cluster.features.volumes.steps import COMPARES, TAKES_OVER
+from cluster.features.volumes.steps import COMPARES, MAKES_ROOM, TAKES_OVER
 from cluster.model.volume import FEATURE
 from cluster.model.volume_exchange import EXCHANGES
 
@@ -15,10 +15,11 @@ def set_up(node: NodeContext) -> None:
     """Add the feature to a node that starts."""
     steps = node.add(VolumeSteps(node.engine, node.directories.tasks))
     steps.report_change = node.volume_reports.report_soon
+    steps.room.provide(node.executor.room.make_room)
     directories = Directories(steps, node.engine, node.directories.tasks.parent)
     steps.handle(Comparisons(steps).action, directories.looking)
     Exchanges(steps, node.engine)
-    node.capabilities += (FEATURE, COMPARES, EXCHANGES)
+    node.capabilities += (FEATURE, COMPARES, EXCHANGES, MAKES_ROOM)
     if "host-binds" not in node.forbidden:
         steps.handle(*directories.taking)
         node.capabilities.append(TAKES_OVER)

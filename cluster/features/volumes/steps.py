@@ -20,6 +20,9 @@ COMPARES: Final = "volume comparisons"
 TAKES_OVER: Final = "directories as volumes"
 """What a node reports if it also accepts `TakeDirectory`; one that forbids host-binds does not."""
 
+MAKES_ROOM: Final = "making room"
+"""What a node reports if it accepts `MakeRoom`."""
+
 Holding = Literal["nothing", "same", "spare", "data"]
 """What a node has under a volume's name: no volume ("nothing"), the directory that is to be taken
 over ("same"), only files that a deployment brings back ("spare"), or "data"."""
@@ -57,6 +60,10 @@ class Measure(NodeStep, frozen=True, kw_only=True, tag="measure"):
 
     volumes: tuple[str, ...]
     is_move: bool = False
+
+
+class MakeRoom(NodeStep, frozen=True, kw_only=True, tag="make-room"):
+    """Removes the images and the build cache that the cluster no longer needs."""
 
 
 class Remove(NodeStep, frozen=True, kw_only=True, tag="remove"):

@@ -9,9 +9,10 @@ from stack.console.confirmation import confirm, yes_option
 from stack.console.output.rows import table_columns
 from stack.console.output.tables import Listing, age, list_options
 from stack.console.terminal import say, show_progress
-from stack.engine.client import EngineClient
+from stack.engine.client import EngineClient, repeated_if_changed
 from stack.engine.local_engine import LocalEngine, find_local_engine
 from stack.engine.payloads import Json
+from stack.engine_api.well_known import CLEANUP_LABEL
 from stack.features.registry.push import check_server, push_images, short_digest
 from stack.translate.object_names import pinned_image
 
@@ -66,15 +67,27 @@ def ls(client: EngineClient, *, by_node: bool, with_paths: bool, listing: Listin
 
 
 @image.command("prune")
+@click.option(
+    "--automatic",
+    type=click.Choice(["on", "off"]),
+    help="Remove nothing now, but set whether nodes clean up by themselves, as they do by default.",
+)
 @yes_option
 @pass_client
-def prune(client: EngineClient, *, yes: bool) -> None:
+def prune(client: EngineClient, *, automatic: str | None, yes: bool) -> None:
     """Remove unused images from the managers and from the engines of all nodes.
 
     Images stay if a service or a container uses them, and if they were built or loaded on the node
     itself. Those of earlier revisions stay on a node only if it could not pull them again for a
     rollback. Containers of finished tasks are removed with their images; their logs are kept.
+
+    Nodes remove the unneeded images that the cluster has brought by themselves. This command also
+    removes unused images that were pulled by hand.
     """
+    if automatic is not None:
+        _set_cleanup(client, automatic)
+        say(f"The automatic cleanup of images and build cache is {automatic}.")
+        return
     confirm("Remove unused images from all nodes?", yes=yes)
     found = client.prune_images()
     for one in found["Removed"]:
@@ -87,6 +100,13 @@ def prune(client: EngineClient, *, yes: bool) -> None:
     freed = found["FreedBytes"] + sum(node["FreedBytes"] for node in found["Nodes"])
     say(f"{_size(freed)} freed")
     print_warnings(_problems(found["Nodes"]))
+
+
+@repeated_if_changed
+def _set_cleanup(client: EngineClient, setting: str) -> None:
+    cluster = client.cluster()
+    labels = {**(cluster["Spec"].get("Labels") or {}), CLEANUP_LABEL: setting}
+    client.update_cluster(cluster["Version"]["Index"], {**cluster["Spec"], "Labels": labels})
 
 
 def _row(pushed: Json, now_s: float) -> Json:

@@ -46,7 +46,7 @@ from cluster.features.volumes.leader.pipes import (
 )
 from cluster.features.volumes.leader.transfers import Report
 from cluster.features.volumes.rules import common_source
-from cluster.features.volumes.steps import Measure, Push
+from cluster.features.volumes.steps import MAKES_ROOM, MakeRoom, Measure, Push
 from cluster.model.audit import CLUSTER_ITSELF
 from cluster.model.ids import NewId, NodeId
 from cluster.model.node import Node
@@ -416,16 +416,21 @@ class BackupRuns:
     async def _deliver_making_room(
         self, group: BackupGroup, frozen: Frozen, node: Node, report: Report
     ) -> list[VolumeBackup]:
-        """Send backups to a node; while its disk is full, remove its oldest ones and retry."""
+        """Send backups to a node; if its disk is full, clean it up, and then remove old ones."""
         state = self._store.view()
         older = retention.expendable(state, group, node)
         bases = (plans.basis_on(state, node, name) for name in group.names)
         new_bytes = sum(record.size_bytes for record in frozen.records.values())
         growth_bytes = new_bytes - sum(basis.size_bytes for basis in bases if basis)
+        can_clean_up = node.supports(MAKES_ROOM)
         while True:
             try:
                 return await self._deliver(group, frozen, node)
             except ClusterError as error:
+                if can_clean_up and plans.is_lack_of_room(error):
+                    can_clean_up = False
+                    await self._clean_up(node)
+                    continue
                 if not older or not plans.is_lack_of_room(error):
                     raise
                 expendable_bytes = await self._held_by(node, [one for run in older for one in run])
@@ -439,8 +444,13 @@ class BackupRuns:
             if node.full_disks and node.status.state == "ready":
                 older = retention.expendable(self._store.view(), group, node)
                 with contextlib.suppress(ClusterError):  # the run itself has not failed
+                    if older and node.supports(MAKES_ROOM):
+                        await self._clean_up(node)
                     if older and not await self._room_on(node):
                         await self._drop_for_room(node, older[0], report)
+
+    async def _clean_up(self, node: Node) -> None:
+        await self._requests.carry_out(node, MakeRoom(), timeout_s=NODE_TIMEOUT_S)
 
     async def _room_on(self, node: Node) -> int:
         found = await self._requests.ask(

@@ -136,7 +136,10 @@ class BackupSteps:
                 await self._remove_mirror(name)
             if name not in self._lasting_mirrors:
                 if not await in_thread(can_clone, root):
-                    _check_room(f"a mirror of {name}", await in_thread(disk_usage, root), root)
+                    size_bytes = await in_thread(disk_usage, root)
+                    if size_bytes > room_at(root):
+                        await self._volumes.room.make_room()
+                    _check_room(f"a mirror of {name}", size_bytes, root)
                 directory = root.with_name(f"{MIRROR_PREFIX}lasting")
                 self._lasting_mirrors[name] = Mirror(root, directory, notes_changes=False)
             self._volumes.mirrors[step.transfer_id, name] = self._lasting_mirrors[name]

@@ -44,6 +44,9 @@ PRUNE_INTERVAL_S: Final = 600.0
 REST_FACTOR: Final = 20
 """After a pass the node rests so many times as long as the pruning took: there may be many logs."""
 
+CLEANUP_TIMEOUT_S: Final = 30.0
+"""Logs wait at most so long for the removal of images, as running containers need the room."""
+
 REMOVAL_NS: Final = 60 * SECOND_NS
 """A removal that takes longer has failed, and the next pass is not hurried for its log."""
 
@@ -112,8 +115,10 @@ class LogKeeper:
             Unavailable: the engine cannot be reached, or the disk fails.
         """
         self.follow(retention)
+        directory = await self.directory()
+        await self._make_room(directory)
         with Unavailable.wraps("cannot remove logs", OSError):
-            await asyncio.to_thread(self._prune, await self.directory(), retention)
+            await asyncio.to_thread(self._prune, directory, retention)
 
     async def run(self) -> None:
         """Compress and prune logs until cancelled."""
@@ -164,12 +169,23 @@ class LogKeeper:
         """Compress the new logs and prune all; return how long to rest before the next pass."""
         clock = self._node.clock
         self._has_news = False
+        await self._make_room(directory)
         with log.warning_on(OSError, event="cannot compress the kept logs"):
             await asyncio.to_thread(self._compress, directory)
         began_s = clock.monotonic_s()
         with log.warning_on(OSError, event="cannot prune the kept logs"):
             await asyncio.to_thread(self._prune, directory, self._retention)
         return min(PRUNE_INTERVAL_S, (clock.monotonic_s() - began_s) * REST_FACTOR)
+
+    async def _make_room(self, directory: LogDirectory) -> None:
+        """Have the node remove unneeded images, if it would otherwise give up a log."""
+
+        def exceeds_room() -> bool:
+            return bool(rules.beyond_room(directory.stored(), directory.room_bytes()))
+
+        with log.warning_on(OSError, event="cannot measure the kept logs"):
+            if await asyncio.to_thread(exceeds_room):
+                await wait_at_most(CLEANUP_TIMEOUT_S, self._node.executor.room.make_room())
 
     def _compress(self, directory: LogDirectory) -> None:
         """Compress the logs that the engine has released, as far as the disk has room."""

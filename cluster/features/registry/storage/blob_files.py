@@ -58,7 +58,16 @@ class BlobFiles:
         except OSError as error:
             raise NoSpace(f"cannot store an image in {path}: {error.strerror}") from error
 
-    def write(self, digest: str, offset: int, size: int, data: bytes, token: str = "") -> BlobState:
+    def write(
+        self,
+        digest: str,
+        offset: int,
+        size: int,
+        data: bytes,
+        token: str = "",
+        *,
+        is_last_try: bool = True,
+    ) -> BlobState:
         """Append a chunk, and verify the blob once it has its full `size`.
 
         A chunk that does not continue what is here is ignored: the result says where to go on.
@@ -66,7 +75,7 @@ class BlobFiles:
         Raises:
             InvalidArgument: the blob is larger than `size`, or does not have this digest; it is
                 removed then.
-            NoSpace: the disk does not take it; it is removed too.
+            NoSpace: the disk does not take it; with `is_last_try`, it is removed too.
         """
         state = self.state(digest, token)
         if state.is_complete or offset != state.received_bytes:
@@ -86,7 +95,10 @@ class BlobFiles:
                     os.fsync(file.fileno())
         except (NoSpace, OSError) as error:
             with contextlib.suppress(OSError):
-                part.unlink()
+                if is_last_try:
+                    part.unlink()
+                else:
+                    os.truncate(part, offset)
             if isinstance(error, NoSpace):
                 raise
             raise NoSpace(f"cannot store an image in {part}: {error.strerror}") from error

@@ -10,14 +10,16 @@ The record of a removed image stays for a while, so that the other managers lear
 
 import asyncio
 from collections import defaultdict
-from collections.abc import Callable, Collection, Iterable, Mapping, Sequence
+from collections.abc import Awaitable, Callable, Collection, Iterable, Mapping, Sequence
 from concurrent.futures import ThreadPoolExecutor
+from functools import partial
 from pathlib import Path
 from typing import Final, NamedTuple, TypeVar
 
 import msgspec
 
-from cluster.errors import FailedPrecondition, InvalidArgument
+from cluster.errors import FailedPrecondition, InvalidArgument, PermissionDenied
+from cluster.executor.room_maker import RoomMaker
 from cluster.features.registry.storage import image_blobs
 from cluster.features.registry.storage.blob_files import BlobFiles, NoSpace
 from cluster.features.registry.storage.push_quota import MOST_RECORD_BYTES, PushQuota, check_images
@@ -99,6 +101,7 @@ class ImageStore:
         self._complete: set[str] = set()  # digests of images that need no other look until a sweep
         self._swept: Collection[PushedImage] = ()  # the removed images at the last sweep
         self._next_sweep = Timestamp(0)
+        self.room = RoomMaker()
 
     @property
     def images(self) -> tuple[PushedImage, ...]:
@@ -123,9 +126,21 @@ class ImageStore:
 
     async def check_room(self, token: str) -> None:
         """Check that a deploy token may push a further image; see `push_quota`."""
-        check_images(token, self._images.values(), self._record_bytes)
-        limit_bytes = await self._in_thread(self._files.limit_bytes)
-        self._quota.check(token, "", 1, limit_bytes)
+
+        async def check() -> None:
+            check_images(token, self._images.values(), self._record_bytes)
+            limit_bytes = await self._in_thread(self._files.limit_bytes)
+            self._quota.check(token, "", 1, limit_bytes)
+
+        await self._making_room(check)
+
+    async def _making_room(self, check: Callable[[], Awaitable[None]]) -> None:
+        """Run a check of the room; if it fails, have the node clean up, and run it again."""
+        try:
+            await check()
+        except (NoSpace, PermissionDenied):
+            await self.room.make_room()
+            await check()
 
     async def blob(self, digest: str, token: str = "", push: str = "") -> BlobState:
         """Return how much of a blob is here, and keep that from sweeps while `push` runs."""
@@ -156,9 +171,12 @@ class ImageStore:
     async def _write(
         self, digest: str, offset: int, size: int, data: bytes, token: str, push: str
     ) -> BlobState:
-        if token and not self._quota.knows(token, digest, size):
+        async def reserve() -> None:
             limit_bytes = await self._in_thread(self._files.limit_bytes)
             self._quota.reserve(token, digest, size, limit_bytes)
+
+        if token and not self._quota.knows(token, digest, size):
+            await self._making_room(reserve)
         lock = self._writing.setdefault((digest, token), asyncio.Lock())
         async with lock:
             if token:
@@ -168,7 +186,7 @@ class ImageStore:
                         state  # sent by another push, so a failure of this one must not remove it
                     )
             try:
-                state = await self._in_thread(self._files.write, digest, offset, size, data, token)
+                state = await self._write_making_room(digest, offset, size, data, token)
             except (InvalidArgument, NoSpace):  # it was removed
                 self._quota.release((digest,))
                 raise
@@ -180,6 +198,16 @@ class ImageStore:
         if state.is_complete:
             self._writing.pop((digest, token), None)
         return state
+
+    async def _write_making_room(
+        self, digest: str, offset: int, size: int, data: bytes, token: str
+    ) -> BlobState:
+        write = partial(self._files.write, digest, offset, size, data, token)
+        try:
+            return await self._in_thread(partial(write, is_last_try=False))
+        except NoSpace:
+            await self.room.make_room()
+            return await self._in_thread(write)
 
     def _touch_push(self, token: str, push: str) -> _Push:
         """Note that a push still runs, and return it."""
@@ -211,7 +239,7 @@ class ImageStore:
 
     async def check_space(self, more_bytes: int) -> None:
         """Check that further blobs fit; see `BlobFiles.check_space`."""
-        await self._in_thread(self._files.check_space, more_bytes)
+        await self._making_room(lambda: self._in_thread(self._files.check_space, more_bytes))
 
     async def read(self, digest: str, offset: int, limit: int) -> tuple[bytes, int]:
         """Return a part of a blob, and the blob's size; see `BlobFiles.read`."""
@@ -280,6 +308,8 @@ class ImageStore:
                 check_images(pushed.token, self._images.values(), self._record_bytes)
             await self.merge((pushed,))
             self._quota.name(pushed.token, blobs)
+            for running in self._pushes[pushed.token].values():  # the record keeps them now
+                running.needs.difference_update(blobs)
             return pushed
 
     async def merge(self, images: Iterable[PushedImage]) -> None:
@@ -290,6 +320,11 @@ class ImageStore:
         """
         self.merge_unsaved(images)
         await self._save()
+
+    async def save_if_possible(self) -> None:
+        """Write the records. On a full disk they stay in memory, until a later `merge`."""
+        with log.warning_on(FailedPrecondition, event="cannot store the names of images"):
+            await self._save()
 
     def merge_unsaved(self, images: Iterable[PushedImage]) -> None:
         """Add records in memory; the next `merge` stores them."""
@@ -344,14 +379,15 @@ class ImageStore:
         )
 
     async def remove(self, records: Iterable[PushedImage]) -> list[PushedImage]:
-        """Mark images as removed, and return their new records."""
+        """Mark images as removed, and return their new records; that needs no room."""
         now = self._clock.now()
         removed = [
             msgspec.structs.replace(record, removed_at=max(now, record.pushed_at))
             for record in records
         ]
         if removed:
-            await self.merge(removed)
+            self.merge_unsaved(removed)
+            await self.save_if_possible()
             log.info("removing unused images", images=[record.name for record in removed])
         return removed
 
@@ -379,6 +415,9 @@ class ImageStore:
     async def _remove_unnamed(self, before_s: float) -> int:
         found = await self._in_thread(image_blobs.survey, self._files, self.images)
         kept = self._blobs_of_running_pushes().union(found.kept)
+        # A client does not send a layer that it has found here, even if its image is removed then.
+        for pushes in self._pushes.values():
+            found.removed.difference_update(*(one.needs for push, one in pushes.items() if push))
         freed = await self._in_thread(self._files.sweep, kept, found.removed, before_s)
         present = await self._in_thread(self._files.digests)
         self._quota.count(found.bytes_by_token, present - found.kept)

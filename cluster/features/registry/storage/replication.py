@@ -104,7 +104,7 @@ class ImageReplication:
         if self.files.images:
             try:
                 await self.remove_unused(UNUSED_FOR_NS)
-            except ClusterError:  # another manager leads, or the disk is full
+            except ClusterError:  # another manager leads
                 await self.files.sweep()
 
     # -- for the API -------------------------------------------------------------------------
@@ -233,8 +233,9 @@ class ImageReplication:
 
     async def exchange(self, _: NodeIdentity, request: ImagesRequest) -> ImagesResponse:
         """Merge the records of another manager, and fetch the blobs that are missing here."""
-        await self.files.merge(request.images)
-        await self.files.sweep()
+        self.files.merge_unsaved(request.images)
+        await self.files.sweep()  # on a full disk, this makes the room for the records
+        await self.files.merge(())
         await wait_at_most(FETCH_WAIT_S, self._fetch_missing())
         incomplete = await self.files.incomplete()
         return ImagesResponse(
@@ -251,9 +252,10 @@ class ImageReplication:
             calls = {addr: group.create_task(self._exchange_with(addr)) for addr in self._others()}
         results = {addr: call.result() for addr, call in calls.items()}
         responses = {addr: response for addr, response in results.items() if response is not None}
-        await self.files.merge(
+        self.files.merge_unsaved(
             image for response in responses.values() for image in response.images
         )
+        await self.files.save_if_possible()
         return responses
 
     async def _exchange_with(self, addr: str) -> ImagesResponse | None:
@@ -321,8 +323,13 @@ def _with_stacks(image: PushedImage, tokens: Table[DeployToken]) -> PushedImage:
 def used_digests(state: ClusterState) -> frozenset[str]:
     """Return the digests of the images, and of large paths, that must stay on the managers."""
     images = (image.partition("@")[2] for image in used_images(state).all)
+    return frozenset(filter(None, images)) | digests_of_paths(state)
+
+
+def digests_of_paths(state: ClusterState) -> frozenset[str]:
+    """Return the digests of the large paths that services and revisions have."""
     paths = ((secret.spec.labels or {}).get(PACKS_LABEL, "") for secret in state.secrets)
-    return frozenset(filter(None, (*images, *paths)))
+    return frozenset(filter(None, paths))
 
 
 def used_images(state: ClusterState) -> UsedImages:
@@ -334,7 +341,8 @@ def used_images(state: ClusterState) -> UsedImages:
     )
     needed = frozenset(image for template in templates for image in images_of(template) if image)
     spare: dict[str, str] = {}
-    for template, auth in _former_templates(state):
+    of_tasks = ((task.spec, None) for task in state.tasks)
+    for template, auth in (*rollback_templates(state), *of_tasks):
         own = registry_host(template.container_spec.image) if template.container_spec else ""
         for image in images_of(template):
             if image and image not in needed and not spare.get(image):
@@ -342,13 +350,11 @@ def used_images(state: ClusterState) -> UsedImages:
     return UsedImages(needed, spare)
 
 
-def _former_templates(state: ClusterState) -> Iterator[tuple[TaskSpec, RegistryAuth | None]]:
-    """Yield what has run before, with the login that it had."""
+def rollback_templates(state: ClusterState) -> Iterator[tuple[TaskSpec, RegistryAuth | None]]:
+    """Yield what a rollback can return to, with the login that it had."""
     for service in state.services:
         if service.previous_spec is not None:
             yield service.previous_spec.task_template, service.previous_registry_auth
     for revision in state.revisions:
         for spec in revision.services:
             yield spec.task_template, revision.login_of(spec.name)
-    for task in state.tasks:
-        yield task.spec, None

@@ -25,6 +25,7 @@ from cluster.engine.directory_trees import exchange, remove_tree, write_out
 from cluster.engine.engine import Engine
 from cluster.engine.volume_directory import data_directory
 from cluster.errors import RUN_AGAIN, ClusterError, FailedPrecondition, NotFound, Unavailable
+from cluster.executor.room_maker import RoomMaker
 from cluster.features.volumes import steps
 from cluster.features.volumes.node.confinement import closed_directory
 from cluster.features.volumes.node.container_pauses import ContainerPauses
@@ -76,6 +77,7 @@ class VolumeSteps:
         mirrors: those of running transfers, by the ID of the transfer and the volume.
         cleanups: remove what an earlier process has left; they run before the first step.
         report_change: tells the leader of a change that is no event of the engine.
+        room: cleans up the node's disk.
     """
 
     def __init__(self, engine: Engine, state_dir: Path) -> None:
@@ -85,6 +87,7 @@ class VolumeSteps:
         self._actions: dict[type[NodeStep], Action] = {}
         self.cleanups: list[Callable[[], Awaitable[None]]] = []
         self.report_change: Callable[[], None] = lambda: None
+        self.room = RoomMaker()
         self._former_records = state_dir / "copied-volumes"  # of tar, in earlier releases
         self.pauses = ContainerPauses(engine, state_dir / "paused-containers")
         self.mirrors: dict[tuple[str, str], Mirror] = {}
@@ -98,6 +101,7 @@ class VolumeSteps:
         self.handle(
             plain(steps.GetSizes, lambda step: self._sizes(step.volume)),
             plain(steps.Measure, self._measure),
+            plain(steps.MakeRoom, lambda _: self.room.make_room()),
             plain(steps.Remove, self._remove_if_there),
             plain(steps.Digest, self._digest),
             streaming(steps.KeepMirror, self._keep_mirror),

@@ -212,6 +212,7 @@ def test_workers_may_call_only_what_a_node_needs() -> None:
         "Containers/Request",  # which the manager has ordered the caller to fetch
         "Certificates/Renew",
         "Images/Blob",  # whose digest it has to know
+        "Images/Needed",  # of the images that it names itself
         "Managers/Leave",  # of the caller itself only, which may have been promoted just now
     }
 

@@ -9,6 +9,7 @@ from types import SimpleNamespace
 
 import pytest
 
+from cluster.executor.room_maker import RoomMaker
 from cluster.features.logs.leader import Search
 from cluster.features.logs.node import search
 from cluster.features.logs.node.directory import COMPRESSED, RECORD, LogDirectory
@@ -31,6 +32,7 @@ class Node:
 
         engine = SimpleNamespace(list_containers=list_containers)
         executor = SimpleNamespace(engine_directory=top, parts=SimpleNamespace(cluster_id="c"))
+        executor.room = self.room = RoomMaker()
         clock = SimpleNamespace(now=lambda: 1, monotonic_s=lambda: 0.0)
         self.top = top
         self.group = group
@@ -183,6 +185,17 @@ async def test_no_log_stays_within_the_reserve_of_the_disk(node, monkeypatch) ->
     await node.keeper._tidy(directory)
     assert not list(directory.records())
     assert not node.keeper._lacks_room(directory), "the node would prune without a rest"
+
+
+async def test_unneeded_images_go_before_a_log_does(node, monkeypatch) -> None:
+    async def remove_images() -> None:
+        monkeypatch.setattr(LogDirectory, "room_bytes", lambda _: 1 << 30)
+
+    node.room.provide(remove_images)
+    monkeypatch.setattr(LogDirectory, "room_bytes", lambda _: -(1 << 30))
+    directory = await node.keeper.directory()
+    await node.keeper._tidy(directory)
+    assert list(directory.records())
 
 
 DAMAGED = ["node h2 has damaged logs of web.1: lines may be missing"]

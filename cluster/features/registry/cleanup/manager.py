@@ -1,0 +1,70 @@
+"""Tells nodes which of their images are needed, and removes pushed images from a tight disk.
+
+The leader confirms only the images that a node names, because a digest is all that a node needs to
+fetch an image from the managers.
+"""
+
+from cluster.commands.images.image_choice import awaited_builds
+from cluster.features.registry.cleanup.node import Ask
+from cluster.features.registry.cleanup.rules import Pressure, expendable_pushes
+from cluster.features.registry.storage.image_store import ImageStore
+from cluster.features.registry.storage.replication import (
+    ImageReplication,
+    digests_of_paths,
+    rollback_templates,
+    used_images,
+)
+from cluster.model.hooks import images_of
+from cluster.model.local_image import image_key
+from cluster.model.node_images import CleanupAnswer, CleanupQuestion
+from cluster.runtime.clock import Clock
+from cluster.runtime.computation import compute
+from cluster.store.state import ClusterState
+from cluster.store.transaction import ClusterStore
+from stack.engine_api.well_known import CLEANUP_LABEL
+
+
+async def answer_node(
+    store: ClusterStore, images: ImageReplication, question: CleanupQuestion
+) -> CleanupAnswer:
+    """Return which of a node's images are needed.
+
+    Raises:
+        NotLeader: this manager's state may be out of date.
+    """
+    state = await store.update(lambda tx: tx.state)
+    if state.cluster is not None and state.cluster.spec.labels.get(CLEANUP_LABEL) == "off":
+        return CleanupAnswer(is_off=True, needed=question.images)
+    served = images.served_digests().difference(await images.files.incomplete())
+    return await compute(lambda: _answer(state, images.files, served, question))
+
+
+async def remove_pushed_images(
+    files: ImageStore, ask: Ask, clock: Clock, pressure: Pressure
+) -> None:
+    """Remove unneeded images before their week is over, if this manager wants room.
+
+    The other managers follow with the next exchange of records.
+    """
+    expendable = expendable_pushes(files.images, clock.now())
+    if pressure == "none" or not expendable:
+        return
+    digests = frozenset(record.digest for record in expendable)
+    answer = await ask(CleanupQuestion(images=digests))
+    unneeded = digests - answer.needed
+    expendable = expendable_pushes(files.images, clock.now())  # one may have been pushed again
+    await files.remove(record for record in expendable if record.digest in unneeded)
+    await files.sweep()
+    await files.save_if_possible()
+
+
+def _answer(
+    state: ClusterState, files: ImageStore, served: set[str], question: CleanupQuestion
+) -> CleanupAnswer:
+    running = set(map(image_key, used_images(state).needed))
+    # Tasks that have ended do not count, or a cron job would keep an image for each listed run.
+    former = {image for template, _ in rollback_templates(state) for image in images_of(template)}
+    kept = {*running, *map(image_key, former), *digests_of_paths(state)}
+    kept.update(awaited_builds(files.named, state.services))
+    needed = question.images & kept
+    return CleanupAnswer(needed=needed, pullable=(needed & served) - running)

@@ -1,0 +1,8 @@
+"""The short form of `scripts/soak year`."""
+
+from tools.soak.year import MIB, Year, small_servers
+
+
+def test_a_token_deploys_for_a_year_and_nothing_grows_or_expires():
+    with small_servers("year", "10.76.13.0/24") as cluster:
+        Year(cluster, image_bytes=5 * MIB).run(releases=16, level_from=13)

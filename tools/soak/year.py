@@ -1,0 +1,266 @@
+"""A pipeline deploys for a year to three small servers, and no administrator helps.
+
+The pipeline is a fourth host with a remote token. It builds a new image for each release, which runs
+on all nodes and as a cron job, beside PostgreSQL with backups. After each release the clocks of the
+daemons and of the pipeline jump forward. The end-to-end tests run this with fewer releases.
+"""
+
+from __future__ import annotations
+
+import argparse
+import contextlib
+import json
+import os
+import shutil
+import statistics
+import sys
+import tempfile
+from collections.abc import Callable, Iterator, Sequence
+from pathlib import Path
+from typing import Any, NamedTuple
+
+from cluster.model.units import SECOND_NS
+from cluster.runtime.clock import SystemClock
+from tools.lab.clock import clock_variables
+from tools.lab.cluster import HOSTS, MANAGER, Cluster, lean, wait_for
+from tools.lab.ending import until_signal
+from tools.lab.host import ROOT, running
+from tools.lab.lab import Lab
+from tools.soak.recovery import newest_backups
+from tools.support.small_image import SMALL, import_small
+from tools.workloads.real_databases import PGDATA, PSQL, TABLE, postgres
+from tools.workloads.registry import USER, Registry
+
+MIB = 1 << 20
+DAY_S = 24 * 3600
+YEAR_S = 366 * DAY_S
+PIPELINE = 4
+"""The host that builds and deploys; it is no node."""
+
+DISK_BYTES = 3000 * MIB
+RESERVE_BYTES = DISK_BYTES // 20
+IMAGES_PER_DISK = 40
+FILES_PER_IMAGE = 200
+KEPT_IMAGES = 12
+"""The most releases that a node needs: those of the kept revisions, and the one being deployed."""
+
+
+class Usage(NamedTuple):
+    """What a node uses at one moment; memory and open files are those of its two daemons."""
+
+    disk_mib: int
+    inodes: int
+    memory_mib: int
+    open_files: int
+
+
+class Year:
+    """The releases of one year; a broken promise is an `AssertionError`."""
+
+    def __init__(
+        self, cluster: Cluster, image_bytes: int, say: Callable[[str], None] = print
+    ) -> None:
+        """Take the hosts of `small_servers`; each release adds a layer of `image_bytes`."""
+        self._cluster = cluster
+        self._lab = cluster.lab
+        self._image_bytes = image_bytes
+        self._say = say
+        self._project = self._lab.host(PIPELINE).directory / "shop"
+        self._token = ""
+        self._offset_s = 0.0
+
+    def run(self, releases: int, level_from: int) -> None:
+        """Deploy the releases, and compare the usage at `level_from` with that at the end."""
+        by_hand = self._set_up()
+        usages: list[dict[int, Usage]] = []
+        for number in range(1, releases + 1):
+            self._deploy(number)
+            self._sql("insert into items default values")
+            self._pass_time(YEAR_S / releases)
+            usages.append({host: self._usage(host) for host in HOSTS})
+            shown = "  ".join("/".join(map(str, usage)) for usage in usages[-1].values())
+            self._say(f"release {number}, day {self._offset_s / DAY_S:.0f}: {shown}")
+        samples = max(3, releases // 15)
+        self._check_level(usages[level_from - samples : level_from], usages[-samples:])
+        self._check_end(releases, by_hand)
+
+    def _set_up(self) -> str:
+        """Do the administrator's only work; return the name of an image that was pulled by hand."""
+        cluster = self._cluster
+        cluster.stack("cluster", "init", "--advertise-addr", cluster.address(MANAGER))
+        joining = ("--token", cluster.token("manager"), f"{cluster.address(MANAGER)}:2377")
+        for host in HOSTS[1:]:
+            cluster.stack("cluster", "join", *joining, host=host)
+        import_small(self._lab, PIPELINE)
+        by_hand = self._pull_by_hand()
+        (self._project / "files").mkdir(parents=True)
+        (self._project / "Dockerfile").write_text(f"FROM {SMALL}\nCOPY files /files\n")
+        file = self._project / "compose.yaml"
+        file.write_text(json.dumps(_compose_file()))
+        options = ("--stack", "shop", "--remote", "-c", str(file))
+        self._token = cluster.stack("token", "create", "ci", *options).stdout.split()[0]
+        self._deploy(0)
+        self._sql(TABLE)
+        cluster.stack("backup", "run", "shop_data")
+        for host in HOSTS:
+            self._lab.fill_disk(host, RESERVE_BYTES + IMAGES_PER_DISK * self._image_bytes)
+        return by_hand
+
+    def _pull_by_hand(self) -> str:
+        registry = Registry(self._lab, PIPELINE, Path(self._cluster.docker_config))
+        name = f"{registry.address}/tools/box:1"
+        docker = ("docker", "--config", str(self._project.with_name("logins")))
+        registry.start()
+        try:
+            login = ("login", "-u", USER, f"--password={registry.password}", registry.address)
+            for words in (login, ("tag", SMALL, name), ("push", name)):
+                self._lab.enter(PIPELINE, *docker, *words)
+            for host in HOSTS:
+                self._lab.enter(host, *docker, "pull", name)
+        finally:
+            registry.stop()
+        return name
+
+    def _deploy(self, number: int) -> None:
+        files = self._project / "files"
+        (files / "release").write_text(str(number))
+        for index in range(FILES_PER_IMAGE):
+            (files / str(index)).write_bytes(os.urandom(self._image_bytes // FILES_PER_IMAGE))
+        file = str(self._project / "compose.yaml")
+        self._in_pipeline("deploy", "--build", "--stable", "0", "-c", file, "shop")
+        self._lab.engine(PIPELINE, "POST", "/images/prune")
+
+    def _in_pipeline(self, *words: str) -> str:
+        host = self._lab.host(PIPELINE)
+        variables = {
+            **clock_variables(host),
+            "STACK_TOKEN": self._token,
+            "STACK_BUILD_HOST": f"unix://{host.engine_socket}",
+        }
+        settings = (f"{name}={value}" for name, value in variables.items())
+        command = ("env", "-u", "DOCKER_HOST", *settings, str(ROOT / ".venv/bin/stack"), *words)
+        return self._lab.enter(PIPELINE, *command, timeout_s=600).stdout
+
+    def _sql(self, statement: str) -> str:
+        (database,) = self._cluster.wait_running("shop_db", 1)
+
+        def ask(text: str) -> str:
+            return self._cluster.enter(database, "sh", "-c", f"{PSQL} -c '{text}'").stdout
+
+        wait_for("PostgreSQL to serve", lambda: ask("select 1"))
+        return ask(statement)
+
+    def _pass_time(self, seconds: float) -> None:
+        """Let the clocks jump, and wait for the backup and the cleanups that are due then."""
+        self._offset_s += seconds
+        for host in (*HOSTS, PIPELINE):
+            self._lab.set_clock(host, self._offset_s)
+        since_s = SystemClock().now() / SECOND_NS + self._offset_s - seconds / 2
+        wait_for("a backup", lambda: newest_backups(self._cluster).get("shop_data", 0) > since_s)
+        wait_for("cleanups", lambda: max(map(self._releases_on, HOSTS)) <= KEPT_IMAGES, pause_s=1)
+
+    def _releases_on(self, host: int) -> int:
+        images = self._lab.engine(host, "GET", "/images/json")
+        return sum("/shop-web@" in str(image["RepoDigests"]) for image in images)
+
+    def _usage(self, index: int) -> Usage:
+        host = self._lab.host(index)
+        disk = os.statvfs(self._lab.path_in(index, host.directory / "data"))
+        daemons = [Path(f"/proc/{running(host, name)}") for name in ("stackd", "netd")]
+        pages = sum(int((daemon / "statm").read_text().split()[1]) for daemon in daemons)
+        return Usage(
+            disk_mib=(disk.f_blocks - disk.f_bfree) * disk.f_frsize // MIB,
+            inodes=disk.f_files - disk.f_ffree,
+            memory_mib=pages * os.sysconf("SC_PAGE_SIZE") // MIB,
+            open_files=sum(len(list((daemon / "fd").iterdir())) for daemon in daemons),
+        )
+
+    def _check_level(
+        self, early: Sequence[dict[int, Usage]], late: Sequence[dict[int, Usage]]
+    ) -> None:
+        """Compare medians, as a backup or a restore test may be under way at any one moment."""
+        allowed = Usage(
+            disk_mib=3 * self._image_bytes // MIB + 64,  # and a further segment of Raft's log
+            inodes=3 * FILES_PER_IMAGE,
+            memory_mib=20,
+            open_files=30,
+        )
+        grown = []
+        for host in HOSTS:
+            for name, limit in allowed._asdict().items():
+                before = statistics.median(getattr(one[host], name) for one in early)
+                after = statistics.median(getattr(one[host], name) for one in late)
+                text = f"h{host}, {name}: {before:.0f}, then {after:.0f}"
+                self._say(text)
+                if after - before > limit:
+                    grown.append(text)
+        assert not grown, grown
+
+    def _check_end(self, releases: int, by_hand: str) -> None:
+        cluster = self._cluster
+        assert int(self._sql("select count(*) from items")) == releases
+        report = f"report of release {releases}"
+        wait_for("the cron job", lambda: report in self._in_pipeline("logs", "shop_report"))
+        self._in_pipeline("rollback", "--stable", "0", "shop")
+        for web in cluster.wait_running("shop_web", len(HOSTS)):
+            assert cluster.enter(web, "/bin/cat", "/files/release").stdout == str(releases - 1)
+        for host in HOSTS:
+            assert self._lab.engine(host, "GET", f"/images/{by_hand}/json")["Id"]
+
+
+def _compose_file() -> dict[str, Any]:
+    updates = {"parallelism": 0, "monitor": "100ms"}
+    built = {"image": "shop-web", "build": ".", "network_mode": "none"}
+    report = {
+        "command": ["sh", "-c", "echo report of release $$(cat /files/release)"],
+        "x-stack": {"schedule": "0 3 * * *"},
+    }
+    return {
+        "services": {
+            "web": {**lean(mode="global", update_config=updates), **built},
+            "report": {**built, **report},
+            "db": {**postgres(f"data:{PGDATA}"), "pull_policy": "never"},
+        },
+        "volumes": {"data": {"x-stack": {"backups": 1}}},
+    }
+
+
+@contextlib.contextmanager
+def small_servers(name: str, subnet: str) -> Iterator[Cluster]:
+    """Bring up three hosts with disks and clocks of their own, and the pipeline's host."""
+    lab = Lab(name, subnet=subnet, engine="28,20.10")
+    with lab, tempfile.TemporaryDirectory(prefix="sy-year-") as directory:
+        lab.down()  # what a run that was killed has left
+        for host in HOSTS:
+            lab.give_disk(host, DISK_BYTES)
+        for host in (*HOSTS, PIPELINE):
+            lab.give_clock(host)
+        lab.up(len(HOSTS), stackd=True, images=("guestbook",))
+        lab.up(PIPELINE, images=())
+        try:
+            yield Cluster(lab, Path(directory))
+        finally:
+            logs = ROOT / ".lab/results" / name
+            logs.mkdir(parents=True, exist_ok=True)
+            for host in HOSTS:
+                shutil.copy(lab.host(host).directory / "stackd.log", logs / f"h{host}.log")
+
+
+def main() -> int:
+    """Run the soak test; the logs of the daemons are kept in `.lab/results/`."""
+    parser = argparse.ArgumentParser(prog="scripts/soak year", description=__doc__)
+    parser.add_argument("--releases", type=int, default=300)
+    parser.add_argument("--megabytes", type=int, default=20, help="that each release adds")
+    options = parser.parse_args()
+    print(f"Each node shows {'/'.join(Usage._fields)}.")
+    with small_servers("year", "10.84.13.0/24") as cluster:
+        year = Year(cluster, options.megabytes * MIB, lambda text: print(text, flush=True))
+        year.run(options.releases, level_from=options.releases // 3)
+    print(
+        "No deployment failed, the rollback works, and the image that was pulled by hand is there."
+    )
+    return 0
+
+
+if __name__ == "__main__":
+    sys.exit(until_signal(main))
