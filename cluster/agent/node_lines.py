@@ -98,13 +98,14 @@ class NodeLines:
     async def _fetch(self, order: RequestOrder, addr: str, line: NodeChannel) -> None:
         """Fetch a request, and send the response.
 
-        Much data gets a connection of its own, so that no keystrokes wait behind it.
+        Much data gets a connection of its own, so that no keystrokes wait behind it. So does every
+        request after a renewal, as the line keeps a certificate that will expire.
         """
         try:
             async with AsyncExitStack() as stack:
-                link = line
-                if order.is_bulk:
-                    link = await stack.enter_async_context(self.connect(addr))
+                link = await stack.enter_async_context(self.connect(addr))  # it opens on first use
+                if not order.is_bulk and link.credentials == line.credentials:
+                    link = line
                 exchange = await stack.enter_async_context(link.duplex(methods.NODE_REQUEST))
                 await exchange.send(ResponsePart(id=order.id))
                 if (first := await exchange.receive()) is not None:

@@ -196,6 +196,7 @@ class Session:
         self._timeouts: dict[str, int] = {}  # of first responses, by address, since a session
         self._opened: _OpenSession | None = None
         self._is_leaving = False
+        self._has_new_certificate = False  # since the session's connection was opened
         self._leaving = asyncio.Lock()  # held while this node says goodbye
         self._last_attempt_opened = True  # whether it opened a session; True before the first
         self._period_s = 0.0  # of heartbeats; the more nodes a manager has, the longer
@@ -460,6 +461,7 @@ class Session:
         causes: list[ClusterError] = []
         try:
             description = await self._describe()
+            self._has_new_certificate = False
             async with self._connect(addr) as link:
                 if not had_opened or self._is_crowded:  # is the manager busy or unreachable?
                     await link.reach()
@@ -522,6 +524,14 @@ class Session:
             group.create_task(self._report(link, first.session_id))
             group.create_task(self._watch_description(description, note))
             group.create_task(self._acknowledge_views(link, first.session_id))
+
+    def use_new_certificate(self) -> None:
+        """Register again once `wait_unreachable` returns.
+
+        A connection keeps the certificate with which it was opened, and managers refuse its calls
+        after that one has expired.
+        """
+        self._has_new_certificate = True
 
     def require_generation(self, generation: int) -> None:
         """Reject managers that are of an older generation from now on."""
@@ -656,6 +666,8 @@ class Session:
             description = await self._describe_with_retries()
             if description != reported or self.note != note:
                 raise DescriptionChanged("the node's description changed")
+            if self._has_new_certificate:
+                raise DescriptionChanged("the node's certificate was renewed")
             await asyncio.sleep(self._times.engine_retry_s)
 
     async def _describe_with_retries(self) -> NodeDescription:

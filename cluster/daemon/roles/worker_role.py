@@ -205,6 +205,9 @@ class WorkerRole:
 
     def replace_credentials(self, credentials: NodeCredentials) -> None:
         """Use a renewed certificate for new connections, and report it to the managers."""
+        # A change of role is not interrupted. The next regular renewal comes early enough.
+        if credentials.identity.role == self.credentials.identity.role:
+            self.session.use_new_certificate()
         self.credentials = credentials
         self._description_changed.set()
 
