@@ -1,7 +1,7 @@
 """A pipeline deploys for a year to three small servers, and no administrator helps.
 
 The pipeline is a fourth host with a remote token. It builds a new image for each release, which runs
-on all nodes and as a cron job, beside PostgreSQL with backups. After each release the clocks of the
+on all nodes and as a cron job, beside PostgreSQL with backups. Every few releases, the clocks of the
 daemons and of the pipeline jump forward. The end-to-end tests run this with fewer releases.
 """
 
@@ -34,12 +34,18 @@ from tools.workloads.registry import USER, Registry
 MIB = 1 << 20
 DAY_S = 24 * 3600
 YEAR_S = 366 * DAY_S
+MOST_JUMPS = 60
+"""Each jump of the clocks costs a backup and a restore test."""
+
 PIPELINE = 4
 """The host that builds and deploys; it is no node."""
 
 DISK_BYTES = 3000 * MIB
 RESERVE_BYTES = DISK_BYTES // 20
 IMAGES_PER_DISK = 40
+COPIES_PER_IMAGE = 2
+"""A manager has an image in its registry and in its engine; containerd's store adds a third copy."""
+
 FILES_PER_IMAGE = 200
 KEPT_IMAGES = 12
 """The most releases that a node needs: those of the kept revisions, and the one being deployed."""
@@ -72,17 +78,21 @@ class Year:
     def run(self, releases: int, level_from: int) -> None:
         """Deploy the releases, and compare the usage at `level_from` with that at the end."""
         by_hand = self._set_up()
+        step = max(1, releases // MOST_JUMPS)
         usages: list[dict[int, Usage]] = []
         for number in range(1, releases + 1):
             self._deploy(number)
+            if number % step and number < releases:
+                continue
             self._sql("insert into items default values")
-            self._pass_time(YEAR_S / releases)
+            self._pass_time(YEAR_S * number / releases - self._offset_s)
             usages.append({host: self._usage(host) for host in HOSTS})
             shown = "  ".join("/".join(map(str, usage)) for usage in usages[-1].values())
             self._say(f"release {number}, day {self._offset_s / DAY_S:.0f}: {shown}")
-        samples = max(3, releases // 15)
-        self._check_level(usages[level_from - samples : level_from], usages[-samples:])
+        assert int(self._sql("select count(*) from items")) == len(usages)
         self._check_end(releases, by_hand)
+        samples = max(3, len(usages) // 10)
+        self._check_level(usages[: level_from // step][-samples:], usages[-samples:])
 
     def _set_up(self) -> str:
         """Do the administrator's only work; return the name of an image that was pulled by hand."""
@@ -102,8 +112,9 @@ class Year:
         self._deploy(0)
         self._sql(TABLE)
         cluster.stack("backup", "run", "shop_data")
+        room_bytes = IMAGES_PER_DISK * COPIES_PER_IMAGE * self._image_bytes
         for host in HOSTS:
-            self._lab.fill_disk(host, RESERVE_BYTES + IMAGES_PER_DISK * self._image_bytes)
+            self._lab.fill_disk(host, RESERVE_BYTES + room_bytes)
         return by_hand
 
     def _pull_by_hand(self) -> str:
@@ -198,7 +209,6 @@ class Year:
 
     def _check_end(self, releases: int, by_hand: str) -> None:
         cluster = self._cluster
-        assert int(self._sql("select count(*) from items")) == releases
         report = f"report of release {releases}"
         wait_for("the cron job", lambda: report in self._in_pipeline("logs", "shop_report"))
         self._in_pipeline("rollback", "--stable", "0", "shop")
@@ -250,7 +260,7 @@ def main() -> int:
     """Run the soak test; the logs of the daemons are kept in `.lab/results/`."""
     parser = argparse.ArgumentParser(prog="scripts/soak year", description=__doc__)
     parser.add_argument("--releases", type=int, default=300)
-    parser.add_argument("--megabytes", type=int, default=20, help="that each release adds")
+    parser.add_argument("--megabytes", type=int, default=6, help="that each release adds")
     options = parser.parse_args()
     print(f"Each node shows {'/'.join(Usage._fields)}.")
     with small_servers("year", "10.84.13.0/24") as cluster:

@@ -49,10 +49,13 @@ def _set_up_cleanup(node: NodeContext) -> None:
     def directories() -> tuple[str, ...]:
         return (*executor.directories, str(node.directories.tasks))
 
+    async def clean_regularly() -> None:
+        await cleanup.run(lambda: node.session.is_open)
+
     cleanup = node.add(NodeCleanup((images.clean, cache.clean), directories, node.clock))
     executor.parts.images.pulls.observer.provide(node.add(images).noting_pull)
     executor.room.provide(cleanup.make_room)
-    node.loops.append(cleanup.run)
+    node.loops.append(clean_regularly)
 
 
 def _sources(node: NodeContext) -> Sequence[str]:

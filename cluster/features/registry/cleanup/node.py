@@ -22,8 +22,8 @@ from cluster.runtime.log import log
 
 INTERVAL_NS: Final = 3600 * SECOND_NS
 CHECK_INTERVAL_S: Final = 5.0
-FULL_INTERVAL_S: Final = 60.0
-"""How often a cleanup is repeated while a disk stays nearly full."""
+REPEAT_INTERVAL_S: Final = 60.0
+"""How often a cleanup is repeated while it fails, or while a disk stays nearly full."""
 
 ASK_TIMEOUT_S: Final = 10.0
 
@@ -61,22 +61,21 @@ class NodeCleanup:
         """Remove all that may go; a failure is only logged."""
         await self._clean("full")
 
-    async def run(self) -> None:
+    async def run(self, has_leader: Callable[[], bool]) -> None:
         """Clean up regularly, and at once when a disk becomes nearly full, until cancelled."""
         cleaned_at = self._clock.now()
         next_try_s = 0.0
         while True:
             await asyncio.sleep(CHECK_INTERVAL_S)
             pressure = await self._pressure()
-            is_due = abs(self._clock.now() - cleaned_at) >= INTERVAL_NS
-            is_urgent = pressure == "full" and self._clock.monotonic_s() >= next_try_s
-            if is_due or is_urgent:
-                cleaned_at = self._clock.now()
-                await self._clean(pressure)
-            if is_urgent:
-                next_try_s = self._clock.monotonic_s() + FULL_INTERVAL_S
-            elif pressure != "full":
+            now = self._clock.now()
+            if pressure != "full" and abs(now - cleaned_at) < INTERVAL_NS:
                 next_try_s = 0.0
+            elif has_leader() and self._clock.monotonic_s() >= next_try_s:
+                if await self._clean(pressure):
+                    cleaned_at = now
+                if cleaned_at != now or pressure == "full":
+                    next_try_s = self._clock.monotonic_s() + REPEAT_INTERVAL_S
 
     async def _pressure(self) -> Pressure:
         disks = await asyncio.to_thread(measure, self._directories())
@@ -86,7 +85,9 @@ class NodeCleanup:
             return "filling"
         return "none"
 
-    async def _clean(self, pressure: Pressure) -> None:
+    async def _clean(self, pressure: Pressure) -> bool:
+        """Run all steps; return False if one has failed."""
+        is_done = True
         async with self.turn:
             for step in tuple(self._steps):
                 try:
@@ -95,3 +96,5 @@ class NodeCleanup:
                     log.debug("the leader has a release without cleanups")
                 except (ClusterError, OSError) as error:
                     log.warning("cannot clean up", error=str(error))
+                    is_done = False
+        return is_done

@@ -132,7 +132,7 @@ def during_the_build(monkeypatch: pytest.MonkeyPatch, act: Callable[[EngineClien
     """Give the project a build, which calls `act` in place of an engine and pushes nothing."""
     Path("compose.yml").write_text("services: {web: {build: .}}")
     monkeypatch.setattr("stack.cli.build.check_server", lambda *_: None)
-    monkeypatch.setattr("stack.cli.build._build_for", lambda client, *_: act(client))
+    monkeypatch.setattr("stack.cli.build._build_for", lambda client, *_, **__: act(client))
     monkeypatch.setattr("stack.cli.build.push_images", lambda *_: {})
 
 
