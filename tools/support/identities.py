@@ -42,6 +42,14 @@ def expired_credentials(node_id: str, role: Role) -> NodeCredentials:
     return _signed(node_id, role, "ours", CLUSTER_ID, then, SECOND_NS)
 
 
+@functools.cache
+def renewed_credentials(node_id: str, role: Role) -> NodeCredentials:
+    """A node's credentials that are valid now for a week."""
+    return _signed(
+        node_id, role, "ours", CLUSTER_ID, SystemClock().now(), 7 * 24 * 3600 * SECOND_NS
+    )
+
+
 def _signed(
     node_id: str, role: Role, root: str, cluster_id: ClusterId, now: Timestamp, validity_ns: int
 ) -> NodeCredentials:

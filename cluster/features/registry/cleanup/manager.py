@@ -6,7 +6,7 @@ fetch an image from the managers.
 
 from cluster.commands.images.image_choice import awaited_builds
 from cluster.features.registry.cleanup.node import Ask
-from cluster.features.registry.cleanup.rules import Pressure, expendable_pushes
+from cluster.features.registry.cleanup.rules import PUSHED_SHARE, Pressure, expendable_pushes
 from cluster.features.registry.storage.image_store import ImageStore
 from cluster.features.registry.storage.replication import (
     ImageReplication,
@@ -47,7 +47,9 @@ async def remove_pushed_images(
     The other managers follow with the next exchange of records.
     """
     expendable = expendable_pushes(files.images, clock.now())
-    if pressure == "none" or not expendable:
+    if not expendable:
+        return
+    if pressure == "none" and await files.share_of_limit() < PUSHED_SHARE:
         return
     digests = frozenset(record.digest for record in expendable)
     answer = await ask(CleanupQuestion(images=digests))

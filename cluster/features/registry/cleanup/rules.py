@@ -19,6 +19,9 @@ Pressure = Literal["none", "filling", "full"]
 FILLING_SHARE: Final = 0.75
 """A disk counts as filling from here, which is well before the doctor warns of it."""
 
+PUSHED_SHARE: Final = 0.5
+"""The same for the share of their limit that pushed images take."""
+
 _HOUR_NS: Final = 3600 * SECOND_NS
 _DAY_NS: Final = 24 * _HOUR_NS
 

@@ -241,6 +241,11 @@ class ImageStore:
         """Check that further blobs fit; see `BlobFiles.check_space`."""
         await self._making_room(lambda: self._in_thread(self._files.check_space, more_bytes))
 
+    async def share_of_limit(self) -> float:
+        """Return how much of the room for blobs is taken; 1 at the limit."""
+        used_bytes = await self._in_thread(self._files.used_bytes)
+        return used_bytes / max(1, await self._in_thread(self._files.limit_bytes, used_bytes))
+
     async def read(self, digest: str, offset: int, limit: int) -> tuple[bytes, int]:
         """Return a part of a blob, and the blob's size; see `BlobFiles.read`."""
         loop = asyncio.get_running_loop()

@@ -15,13 +15,16 @@ from cluster.features.volumes.steps import Measure
 from cluster.model.container_request import FEATURE as CONTAINERS
 from cluster.model.ids import NodeId
 from cluster.model.node_step import NodeStep
+from cluster.model.units import SECOND_NS
 from cluster.model.volume import FEATURE
+from cluster.rpc.channel import NodeChannel
 from cluster.rpc.messages import Empty, LineOrder, ResponsePart
+from cluster.runtime.clock import SystemClock
 from cluster.runtime.task_group import TaskGroup
 from tests.support.memory_store import MemoryStore
 from tests.unit.cluster.features.volumes.volume_nodes import FakeNode, connected
 from tools.support.builders import counting_ids, make_node
-from tools.support.identities import credentials
+from tools.support.identities import credentials, renewed_credentials
 
 
 async def test_an_error_without_a_text_ends_the_step(tmp_path: Path) -> None:
@@ -38,6 +41,31 @@ async def test_an_error_without_a_text_ends_the_step(tmp_path: Path) -> None:
     requests = NodeRequests(store, order_line, counting_ids("o"))
     async with connected(requests, [agent]) as addr:
         with pytest.raises(FailedPrecondition, match="node a: FailedPrecondition"):
+            await requests.carry_out(node, Measure(volumes=()), timeout_s=20)
+
+
+async def test_a_line_serves_after_the_certificate_that_opened_it_has_expired(
+    tmp_path, monkeypatch
+):
+    def fail(_):
+        raise FailedPrecondition("it has arrived")
+
+    async def order_line(_):
+        agent.lines.receive((LineOrder(id="line", addr=addr),))
+
+    node = make_node("a", features=(CONTAINERS, FEATURE))
+    store = MemoryStore(node)
+    agent = FakeNode("a", tmp_path, store)
+    agent.before = fail
+    renewed = renewed_credentials("a", "worker")
+    requests = NodeRequests(store, order_line, counting_ids("o"))
+    async with connected(requests, [agent]) as addr:
+        with pytest.raises(FailedPrecondition, match="it has arrived"):
+            await requests.carry_out(node, Measure(volumes=()), timeout_s=20)
+        agent.lines.connect = lambda to: NodeChannel(to, renewed)
+        later = credentials("a", "worker").identity.not_after + SECOND_NS
+        monkeypatch.setattr(SystemClock, "now", lambda _: later)
+        with pytest.raises(FailedPrecondition, match="it has arrived"):
             await requests.carry_out(node, Measure(volumes=()), timeout_s=20)
 
 

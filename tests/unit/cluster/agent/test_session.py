@@ -419,6 +419,13 @@ async def test_tasks_continue_while_no_manager_responds(tmp_path: Path) -> None:
         await until(lambda: ("session2", "a", "failed") in bench.managers.statuses)
 
 
+async def test_a_renewed_certificate_gets_a_new_connection(tmp_path: Path) -> None:
+    async with at_work(tmp_path, times=SessionTimes(describe_every_s=0.01)) as bench:
+        await until(lambda: bench.session.is_open)
+        bench.session.use_new_certificate()
+        await until(lambda: len(bench.managers.sessions) == 2)
+
+
 async def test_goodbye_ends_the_session(tmp_path: Path) -> None:
     async with at_work(tmp_path) as bench:
         await until(lambda: bench.session.is_open)

@@ -168,6 +168,13 @@ async def test_a_build_waits_a_day_for_its_deployment_and_an_explicit_push_its_w
     assert manager.letters() == "a"
 
 
+async def test_replaced_releases_go_before_the_doctor_warns_of_their_limit(manager):
+    for letter in "abc":
+        await manager.push(letter)
+    await remove_pushed_images(manager.files, manager.ask, manager.clock, "none")
+    assert manager.letters() == ""
+
+
 async def test_nothing_is_removed_while_cleanups_are_off(manager):
     await manager.create(replace(make_cluster(), spec=ClusterSpec(labels={CLEANUP_LABEL: "off"})))
     for letter in "abc":
