@@ -336,13 +336,14 @@ class Session:
             raise Unavailable("no session with a manager is open; try again")
         return await self._opened.link.call(method, request, timeout_s=timeout_s)
 
-    async def goodbye(self, *, is_leaving: bool = False) -> None:
+    async def goodbye(self, *, is_leaving: bool = False, timeout_s: float | None = None) -> None:
         """Inform the manager that this node stops, so that its tasks are replaced at once.
 
         No session is opened after that: the manager would count the node as ready again.
 
         Args:
             is_leaving: whether the node leaves the cluster.
+            timeout_s: how long to wait for the manager, if not the usual time.
 
         Raises:
             Unavailable: no session is open, or the manager did not accept the goodbye.
@@ -352,9 +353,10 @@ class Session:
             raise Unavailable("no session with a manager is open")
         link, session_id = self._opened
         request = GoodbyeRequest(session_id=session_id, is_leaving=is_leaving)
+        timeout_s = timeout_s or self._times.goodbye_timeout_s
         try:
             async with self._leaving:
-                await link.call(methods.GOODBYE, request, timeout_s=self._times.goodbye_timeout_s)
+                await link.call(methods.GOODBYE, request, timeout_s=timeout_s)
         except ClusterError as error:
             raise Unavailable(f"the manager did not accept the goodbye: {error}") from error
 

@@ -25,6 +25,7 @@ from cluster.errors import NotLeader, NotManager, Unavailable
 from cluster.metrics.page import MetricsPage
 from cluster.model.attachment import PlainAttachment
 from cluster.model.audit import CLUSTER_ITSELF, AuditedChange, Author
+from cluster.model.certificate_expiry import expiry_error
 from cluster.model.cluster import ClusterSpec
 from cluster.model.container_request import ContainerRequest
 from cluster.model.diagnosis import Finding
@@ -49,6 +50,7 @@ from stack.engine_api.docker_phrases import NO_MANAGER, OF_WORKERS
 if TYPE_CHECKING:  # payloads know this module, and do no I/O
     from pathlib import Path
 
+    from cluster.ca.readmission import Application
     from cluster.rpc.running_request import RunningRequest
 
 T = TypeVar("T")
@@ -105,12 +107,17 @@ class LeaderRequired(NotLeader):
         super().__init__(why)
 
 
+class CertificateExpired(NotLeader):
+    """This manager has no leader, because its own certificate or those of others have expired."""
+
+
 class LocalNodeInfo(ObjectStruct, frozen=True, kw_only=True, gc=False):
     """This node's membership in a cluster.
 
     `addr` is the IP address that the node advertises; with `is_translated` it belongs to a router
     that forwards to this machine. `error` explains the state "error", and is a warning to users on
     an active node. `control_available` is set on a manager that can answer for the cluster.
+    `expiry` says that the node's certificate has expired, in the words of `own_expiry`.
     """
 
     node_id: NodeId = NodeId("")
@@ -119,6 +126,8 @@ class LocalNodeInfo(ObjectStruct, frozen=True, kw_only=True, gc=False):
     local_state: LocalState = "inactive"
     control_available: bool = False
     error: str = ""
+    expiry: str = ""
+    is_connected: bool = False  # it has a session with the leader
     remote_managers: tuple[ManagerAddress, ...] = ()
 
 
@@ -286,6 +295,22 @@ class RemoteContainers(Protocol):
         """Have the leader record what a deploy token was refused; raises as `record`."""
 
 
+class OwnCertificate(Protocol):
+    """Replaces this node's expired certificate; see `cluster.ca.readmission`.
+
+    A certificate that has not expired stays. Errors are those of `check_successor`.
+    """
+
+    def application(self) -> Application:
+        """Return what a manager needs to sign a new certificate."""
+
+    def use_provisional(self, certificate_pem: str) -> None:
+        """Use a certificate among the managers only, without storing it."""
+
+    async def replace_expired(self, certificate_pem: str, root_pem: str) -> None:
+        """Store and use a certificate, and trust its root, which may be a newer one."""
+
+
 class LocalManager(Protocol):
     """The manager of this node, beside the other managers."""
 
@@ -295,6 +320,9 @@ class LocalManager(Protocol):
         Raises:
             NotLeader: there is none for longer than an election takes.
         """
+
+    def last_known_state(self) -> ClusterState:
+        """Return this manager's copy of the state, which may be months old without a leader."""
 
     def is_voter(self, raft_id: int) -> bool:
         """Whether a manager counts for the majority, which a new one does once it has caught up."""
@@ -363,6 +391,13 @@ class LocalNode(Protocol):
 
         Raises:
             NotManager: there is none; `not_manager` gives the error.
+        """
+
+    def certificate(self) -> OwnCertificate:
+        """Return this node's certificate.
+
+        Raises:
+            NotManager: the node is locked, or in no cluster.
         """
 
     def store(self) -> ClusterStore:
@@ -507,6 +542,9 @@ def not_manager(info: LocalNodeInfo) -> NotManager:
     """Return the error of a node that cannot answer for the cluster."""
     if info.local_state == "inactive":
         return NotManager(NOT_IN_SWARM)
+    if info.expiry and info.local_state in ("locked", "active"):
+        besides = LOCKED if info.local_state == "locked" else IS_WORKER
+        return NotManager(f"{expiry_error(info.expiry)} {besides}")
     if info.local_state == "locked":
         return NotManager(LOCKED)
     if info.local_state == "error" and info.error:

@@ -18,7 +18,7 @@ from cryptography.x509.oid import ExtendedKeyUsageOID, NameOID
 from cluster.ca.chain import is_self_signed
 from cluster.ca.credentials import private_pem
 from cluster.ca.identity import ROLE_NAMES
-from cluster.errors import InvalidArgument
+from cluster.errors import FailedPrecondition, InvalidArgument
 from cluster.model.cluster import RootCa
 from cluster.model.ids import ClusterId, NodeId
 from cluster.model.node import Role
@@ -103,6 +103,25 @@ def new_key_and_request(domain: str = "") -> tuple[str, str]:
     return private_pem(key), request.public_bytes(serialization.Encoding.PEM).decode()
 
 
+def request_for(key_pem: str) -> str:
+    """Return a certificate request for the key that a node already has, as PEM."""
+    key = serialization.load_pem_private_key(key_pem.encode(), password=None)
+    assert isinstance(key, ec.EllipticCurvePrivateKey), "it was checked when it was loaded"
+    request = x509.CertificateSigningRequestBuilder(x509.Name([])).sign(key, hashes.SHA256())
+    return request.public_bytes(serialization.Encoding.PEM).decode()
+
+
+def is_request_for(csr_pem: str, certificate_pem: str) -> bool:
+    """Return whether a request was signed with the key of a certificate.
+
+    Raises:
+        InvalidArgument: one of them is invalid.
+    """
+    with InvalidArgument.wraps("the certificate is not readable", *_UNREADABLE):
+        key = x509.load_pem_x509_certificate(certificate_pem.encode()).public_key()
+    return _requested_key(csr_pem) == key
+
+
 def new_placeholder(now: Timestamp) -> str:
     """Return a web server's new self-signed certificate for no domain, and its key, as PEM."""
     key = ec.generate_private_key(ec.SECP256R1())
@@ -183,6 +202,7 @@ class Authority:
         Raises:
             InvalidArgument: the request is not PEM, its key is not an ECDSA key of at least 256
                 bits, or it is not signed with that key.
+            FailedPrecondition: the root has expired.
         """
         public_key = _requested_key(csr_pem)
         subject = x509.Name(
@@ -193,6 +213,10 @@ class Authority:
             ]
         )
         issuer = self._certificate
+        if issuer.not_valid_after_utc <= _date(now):
+            raise FailedPrecondition(
+                f"the cluster's root certificate expired on {issuer.not_valid_after_utc:%Y-%m-%d}"
+            )
         begins = _date(Timestamp(now - BACKDATE_NS))
         ends = min(_date(Timestamp(now + validity_ns)), issuer.not_valid_after_utc)
         names = x509.SubjectAlternativeName([x509.DNSName(ROLE_NAMES[role]), x509.DNSName(node_id)])

@@ -9,8 +9,10 @@ from typing import Final
 
 from cluster.ca.chain import is_self_signed
 from cluster.ca.credentials import NodeCredentials, belong_together, decrypted_key, encrypted_key
+from cluster.ca.identity import expiry_of
 from cluster.ca.node_lock import NodeLock
 from cluster.errors import FatalStorageError
+from cluster.model.units import Timestamp
 from cluster.system.durable_files import make_directory, write_atomically
 
 FILE_NAME: Final = "node.pem"
@@ -77,6 +79,13 @@ class CredentialsFile:
         if not fits:
             raise self._damaged("its key, certificate and root do not belong together")
         return credentials
+
+    def expires_at(self) -> Timestamp | None:
+        """Return when the certificate expires, even while its key is locked; None if unknown."""
+        try:
+            return expiry_of(self._path.read_text())
+        except (OSError, ValueError):
+            return None
 
     def _decrypted(self, key_pem: str) -> str:
         keys = self._lock.keys if self._lock else ()

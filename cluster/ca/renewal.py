@@ -11,15 +11,16 @@ _ATTEMPTS_PER_VALIDITY: Final = 8  # at least so many attempts fit into the life
 _MOST_DOUBLINGS: Final = 16  # of the delay; this only keeps the power from overflowing
 _LEAST_SHARE_OF_DELAY: Final = 0.5  # the rest is random, so that nodes do not all ask at once
 
-_EARLIEST: Final = 0.5
-_LATEST: Final = 0.8
+_EARLIEST: Final = 0.15
+_LATEST: Final = 0.25
+"""Of the usual 90 days, 67 are always left, so a node may be switched off for two months."""
+
 _FIRST_RETRY_S: Final = 5.0
 _MAX_RETRY_S: Final = 3600.0
-_MAX_PAUSE_S: Final = 10.0
 
 
 def renewal_time(identity: NodeIdentity, rng: Random) -> Timestamp:
-    """Return a random time between 50 % and 80 % of a certificate's validity.
+    """Return a random time between 15 % and 25 % of a certificate's validity.
 
     It is random so that nodes that joined together do not renew together. The hour by which
     certificates are backdated does not count.
@@ -29,13 +30,12 @@ def renewal_time(identity: NodeIdentity, rng: Random) -> Timestamp:
     return Timestamp(begins + round((identity.not_after - begins) * share))
 
 
-def pause_before(due: Timestamp, now: Timestamp) -> float:
-    """Return how many seconds to sleep before checking again whether a renewal is due; 0 if it is.
+def has_clock_jumped(tried_at: Timestamp, now: Timestamp) -> bool:
+    """Return whether the clock has moved further since an attempt than any delay lasts.
 
-    At most ten seconds: the clock may be set at any time, and a suspended machine does not count as
-    sleeping.
+    The next attempt is then due at once. The delay itself stands still in a suspended machine.
     """
-    return min(max(0.0, (due - now) / SECOND_NS), _MAX_PAUSE_S)
+    return abs(now - tried_at) > _MAX_RETRY_S * SECOND_NS
 
 
 def longest_delay_s(identity: NodeIdentity) -> float:

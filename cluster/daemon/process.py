@@ -20,6 +20,7 @@ from cluster.api import local_node
 from cluster.api.routing import Route
 from cluster.api.serving.server import ApiServer
 from cluster.ca.credentials import NodeCredentials
+from cluster.ca.credentials_file import CredentialsFile
 from cluster.ca.node_lock import NodeLock
 from cluster.daemon.membership.addresses import (
     is_own,
@@ -35,7 +36,11 @@ from cluster.daemon.membership.membership_files import settled, write_alone, wri
 from cluster.daemon.membership.state_archive import LOOK_EVERY_S, StateArchive, holds_work
 from cluster.daemon.membership.state_dir import Membership, StateDir
 from cluster.daemon.node_metrics import NodeMetrics
-from cluster.daemon.roles.leaderless_diagnosis import diagnose_locked, diagnose_managers
+from cluster.daemon.roles.leaderless_diagnosis import (
+    diagnose_expired,
+    diagnose_locked,
+    diagnose_managers,
+)
 from cluster.daemon.roles.member import Member, end_of, until_ready
 from cluster.daemon.roles.worker_role import RoleContext, WorkerRole
 from cluster.daemon.settings.config import DEFAULT_LISTEN_ADDR, DaemonConfig
@@ -53,6 +58,7 @@ from cluster.executor.executor import remove_cluster
 from cluster.executor.mounts.task_files import TaskFiles
 from cluster.features.interface import Feature, LoadFeatures, NodeSetup
 from cluster.metrics.page import MetricsPage
+from cluster.model.certificate_expiry import own_expiry
 from cluster.model.diagnosis import Finding
 from cluster.model.encryption import encrypts_all
 from cluster.model.ids import ID_LENGTH, NodeId, id_from_int
@@ -215,7 +221,12 @@ class NodeProcess:
     def info(self) -> local_node.LocalNodeInfo:
         member = self._member
         if self._locked is not None:
-            return local_node.LocalNodeInfo(node_id=self._locked.node_id, local_state="locked")
+            ends = CredentialsFile(self._state_dir.certificates).expires_at()
+            return local_node.LocalNodeInfo(
+                node_id=self._locked.node_id,
+                local_state="locked",
+                expiry=own_expiry(ends, self._clock.now()) if ends else "",
+            )
         state: local_node.LocalState
         if member is None:
             state = "pending" if self._is_joining else "inactive"
@@ -233,6 +244,8 @@ class NodeProcess:
             local_state=state,
             control_available=member.manager is not None,
             error=self._error or member.note,
+            expiry=member.expiry,
+            is_connected=member.worker.session.is_open,
             remote_managers=tuple(member.worker.agent.managers),
         )
 
@@ -246,6 +259,11 @@ class NodeProcess:
         if self._manager is None:
             raise local_node.not_manager(self.info())
         return self._manager
+
+    def certificate(self) -> Member:
+        if self._member is None:
+            raise local_node.not_manager(self.info())
+        return self._member
 
     def _leader(self) -> ManagerRole:
         if not self.manager().store.is_leader:
@@ -267,6 +285,8 @@ class NodeProcess:
 
     async def ensure_current(self) -> None:
         if manager := self._manager:
+            if not manager.store.leader and manager.expiry:  # no election is worth waiting for
+                raise manager.no_leader()
             await manager.ensure_current()
             manager.is_informed = True
 
@@ -282,16 +302,21 @@ class NodeProcess:
     async def diagnose(
         self, on_leader: Callable[[], Awaitable[Sequence[Finding]]]
     ) -> tuple[Finding, ...]:
+        info = self.info()
+        hostname = self._config.hostname
+        expired = (diagnose_expired(info.node_id, hostname, info.expiry),) if info.expiry else ()
         if self._locked is not None:
-            return await diagnose_locked(self._locked, self._config.hostname)
+            return (*expired, *await diagnose_locked(self._locked, hostname))
         manager = self.manager()
         try:
             if manager.store.is_leader:
                 return manager.with_own_findings(await on_leader())
             await manager.wait_leader()
         except NotLeader:
+            if expired and manager.expiry:
+                return expired
             if not manager.store.leader:
-                found = await diagnose_managers(manager.store, manager.connect)
+                found = await diagnose_managers(manager.store, manager.connect, self._clock.now())
                 return (*manager.rivals.findings(), *found)
         raise local_node.LeaderRequired
 

@@ -10,6 +10,7 @@ from cluster.ca.chain import digest_of
 from cluster.ca.identity import NodeIdentity
 from cluster.ca.revocation import check_listed, check_member, check_not_revoked, is_revoked
 from cluster.errors import NotLeader, PermissionDenied, Unauthenticated
+from cluster.model.certificate_expiry import RENEW
 from cluster.model.ids import ClusterId
 from cluster.model.units import Timestamp
 from cluster.rpc.methods import Method
@@ -34,7 +35,7 @@ def check_caller(
     if caller.not_after < now:
         raise Unauthenticated(
             f"the certificate of node {caller.node_id} has expired: if the managers' clocks are"
-            " right, leave and join again"
+            f" right, {RENEW}"
         )
     if caller.role not in method.roles:
         allowed = " or ".join(sorted(method.roles))

@@ -38,6 +38,9 @@ SETTING_S: Final = 900.0
 RETURN_S: Final = 30.0
 """How much of `SETTING_S` is left for the other nodes once the first node has connected."""
 
+RENEWING_S: Final = 120.0
+"""How long ``stack cluster renew`` may take to reach the other nodes, after the managers."""
+
 _DECIDE_EVERY_S: Final = 1.0
 
 
@@ -94,6 +97,11 @@ class ClusterClock:
             if before is None or not _agree(before.origin_ns, origin_ns):
                 # Vote again at once: the caller may just have become the leader.
                 self._decided_s = -_DECIDE_EVERY_S
+
+    def expect_renewals(self) -> None:
+        """Note that the clock is right, and that expired nodes are about to get certificates."""
+        self.is_doubtful = False
+        self._clock_set_deadline_s = self.monotonic_s() + RENEWING_S
 
     def forget(self, node_id: NodeId, *, as_manager: bool = False) -> None:
         """Stop counting the clock of a removed node; with `as_manager` only a manager's vote."""

@@ -22,7 +22,7 @@ from cluster.model.audit import (
     Deed,
 )
 from cluster.model.cluster import Cluster
-from cluster.model.ids import AuditId, TokenId, id_from_int
+from cluster.model.ids import AuditId, NodeId, TokenId, id_from_int
 from cluster.model.log_retention import LogRetention
 from cluster.model.meta import Meta
 from cluster.model.network import Network
@@ -156,6 +156,13 @@ def record_old_certificate(tx: Transaction, node: Node) -> None:
     why = "by a certificate that is not its newest: somebody may have a copy"
     change = AuditedChange(deed="rotated", kind="node certificate of", name=name, note=why)
     _add(tx, Author(name=f"node {name}", node_id=node.id), "certificate renew", [change])
+
+
+def record_readmission(tx: Transaction, author: Author, action: str, node_id: NodeId) -> None:
+    """Add an entry about a user who has replaced the expired certificate of a node."""
+    node = tx.state.node(node_id)
+    name = printable(node.shown_name if node else node_id)
+    _add(tx, author, action, [AuditedChange(deed="rotated", kind="node certificate of", name=name)])
 
 
 def record_refusal(tx: Transaction, author: Author, action: str, reason: str) -> None:

@@ -1,7 +1,7 @@
 """``stack cluster``: initialize, join, leave and inspect a cluster.
 
-`stack.cli.cluster_keys`, `node_hosts`, `stack.features.backups`, `stack.features.doctor` and
-`stack.features.logs` have the other commands.
+`stack.cli.cluster_keys`, `cluster_renew`, `node_hosts`, `stack.features.backups`,
+`stack.features.doctor` and `stack.features.logs` have the other commands.
 """
 
 import json
@@ -19,6 +19,7 @@ from stack.cli.cluster_keys import (
     unlock,
     unlock_key,
 )
+from stack.cli.cluster_renew import renew
 from stack.cli.node_hosts import upgrade
 from stack.console.command_context import api_client, context_of, given_host, pass_client
 from stack.console.confirmation import confirm, yes_option
@@ -50,7 +51,7 @@ _FORCE_QUESTION = (
 )
 
 
-@click.group(commands=[ca, doctor, encryption, lock, unlock, unlock_key, restore, upgrade])
+@click.group(commands=[ca, doctor, encryption, lock, unlock, unlock_key, renew, restore, upgrade])
 def cluster() -> None:
     """Manage the cluster."""
 

@@ -1,6 +1,8 @@
 """``stack system``, ``completion`` and ``version``: the commands that help lists as tools."""
 
+import json
 import os
+import sys
 from contextlib import closing
 
 import click
@@ -64,6 +66,21 @@ def migrate(
     from stack.cli.migrate import migrate_here  # slow to import
 
     migrate_here(ctx, action, project, discards_files=discards_files, timeout_s=timeout_s)
+
+
+@system.command("certificate")
+@click.argument("step", type=click.Choice(["inspect", "provisional", "issue", "install"]))
+@click.pass_context
+def certificate(ctx: click.Context, step: str) -> None:
+    """Carry out a step of a renewal on this host.
+
+    'stack cluster renew' runs this command on the nodes. It reads and prints JSON.
+    """
+    try:
+        body = json.load(sys.stdin)
+    except ValueError as error:
+        raise UsageError(f"standard input: expected JSON: {error}") from None
+    say(json.dumps(api_client(ctx).request("POST", f"/stackyard/certificate/{step}", body=body)))
 
 
 VARIABLE = "_STACK_COMPLETE"

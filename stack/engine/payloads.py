@@ -90,6 +90,9 @@ class Node(TypedDict, total=False):
     Description: Json
     Status: Json
     ManagerStatus: Json
+    IsCertificateExpired: bool
+    IsVoter: bool  # this and the next only in the lists that `stack cluster renew` gets
+    HasLeft: bool
 
 
 class Network(TypedDict, total=False):

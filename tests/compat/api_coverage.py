@@ -224,6 +224,10 @@ _VOLUMES = (
 )
 _TOKENS = "unit/cluster/api/serving/test_token_access.py::test_an_invalid_or_removed_token_gets_status_401"
 _ACTIONS = "unit/cluster/api/test_viewers.py::test_scaling_and_restarting_from_the_dashboard_keep_variables"
+_RENEWED = (
+    "e2e/hosts/test_expired_certificates.py"
+    "::test_one_command_brings_back_a_cluster_that_was_off_for_months"
+)
 _TOKENS_SHOWN = (
     "unit/cluster/api/serving/test_token_access.py::test_a_token_is_shown_only_when_it_is_created"
 )
@@ -281,6 +285,10 @@ OWN_OPERATIONS: dict[str, str] = {
     "DELETE /stacks/{name}/lease": _LEASES,
     "POST /stacks/{name}/preview": "e2e/previews/test_previews.py::test_nothing_remains_of_previews_that_expire_while_their_leader_is_off",
     "DELETE /stacks/{name}/preview": "e2e/previews/test_previews.py::test_nothing_remains_of_previews_that_expire_while_their_leader_is_off",
+    "POST /stackyard/certificate/inspect": _RENEWED,
+    "POST /stackyard/certificate/provisional": _RENEWED,
+    "POST /stackyard/certificate/issue": _RENEWED,
+    "POST /stackyard/certificate/install": _RENEWED,
     "GET /stackyard/tokens": _TOKENS_SHOWN,
     "GET /stackyard/tokens/{id}": _TOKENS_SHOWN,
     "POST /stackyard/tokens/create": _TOKENS_SHOWN,

@@ -31,6 +31,7 @@ from cluster.api.local_node import (
     LocalNodeInfo,
     LogSource,
     NetworkAttachments,
+    OwnCertificate,
     RemoteContainers,
     RestoreRequest,
     RetainedState,
@@ -97,6 +98,7 @@ from cluster.rpc.channel import NodeChannel
 from cluster.rpc.messages import AttachRequest, ForwardPart, ForwardRequest, ManagerAddress
 from cluster.runtime.clock import Clock, SystemClock
 from cluster.store.formats import FORMAT_FEATURES
+from cluster.store.state import ClusterState
 from cluster.store.transaction import ClusterStore
 from tests.support.memory_store import MemoryStore
 from tools.support.identities import cluster_object
@@ -203,6 +205,12 @@ class MemoryNode:
 
     def leader_id(self) -> NodeId | None:
         return None if self.memory is None else MANAGER_ID
+
+    def last_known_state(self) -> ClusterState:
+        return self.replica().view()
+
+    def certificate(self) -> OwnCertificate:
+        raise FailedPrecondition("a node in memory has no certificate")
 
     def is_voter(self, raft_id: int) -> bool:
         return True

@@ -3,6 +3,7 @@
 import asyncio
 import contextlib
 from collections.abc import Callable, Mapping
+from functools import partial
 from typing import Any
 
 import msgspec
@@ -21,6 +22,7 @@ from cluster.api.routing import NOT_AUDITED, Routes
 from cluster.commands.lookup import find_node
 from cluster.commands.nodes import remove_node, update_node
 from cluster.errors import InvalidArgument, NotFound
+from cluster.model.certificate_expiry import RENEW, recorded_expiry
 from cluster.model.node import Node
 from cluster.model.node_paths import MOST_CHARACTERS, MOST_PATHS, PathsOrder, PathsReport
 from cluster.model.spec_struct import SpecStruct
@@ -126,6 +128,10 @@ def encoded_node(
     is_leader = node.id == api.node.leader_id()
     manager = api.node.manager()
     lag = manager.lag_of(node)
+    expiry = "" if node.status.has_left else recorded_expiry(node, api.clock.now())
+    if expiry:
+        show = partial(_with_expiry, show, expiry)
+        variant = f"{variant} with an expired certificate"
     if node.manager_status is not None and not manager.is_voter(node.manager_status.raft_id):
         shown = show(node, is_leader=is_leader, lag=lag)
         shown["ManagerStatus"]["IsCatchingUp"] = True
@@ -134,6 +140,16 @@ def encoded_node(
         return msgspec.json.encode(show(node, is_leader=is_leader, lag=lag))
     variant = f"{variant} of the leader" if is_leader else variant
     return api.json_cache.encode(node, lambda: show(node, is_leader=is_leader), variant)
+
+
+def _with_expiry(
+    show: Callable[..., dict[str, Any]], expiry: str, node: Node, **options: object
+) -> dict[str, Any]:
+    """Return what `show` makes of a node, with its expired certificate as the status message."""
+    shown = show(node, **options)
+    shown["IsCertificateExpired"] = True
+    shown["Status"]["Message"] = f"{expiry}: {RENEW}"
+    return shown
 
 
 def _fits(node: Node, filters: Filters) -> bool:

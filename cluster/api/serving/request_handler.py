@@ -54,11 +54,12 @@ from cluster.api.error_response import (
     without_values_in,
 )
 from cluster.api.forwarding import forward_to_leader, is_forwarded
-from cluster.api.local_node import LeaderRequired, LocalNode
+from cluster.api.local_node import CertificateExpired, LeaderRequired, LocalNode
 from cluster.api.passthrough import pass_through
 from cluster.api.request import ApiRequest
 from cluster.api.routes import (
     audit,
+    certificates,
     changes,
     containers,
     dashboard,
@@ -102,6 +103,7 @@ from cluster.errors import (
     PermissionDenied,
     Unauthenticated,
 )
+from cluster.model.certificate_expiry import RENEW
 from cluster.model.token import DeployToken
 from cluster.model.units import QUOTED_CHARACTERS
 from cluster.runtime.computation import compute
@@ -119,6 +121,7 @@ CORE_ROUTES = (
     *task_containers.ROUTES,
     *networks.ROUTES,
     *swarm.ROUTES,
+    *certificates.ROUTES,
     *pruning.ROUTES,
     *secrets_configs.ROUTES,
     *stacks.ROUTES,
@@ -235,7 +238,7 @@ class RequestHandler:
             if is_remote and token.remote_key is None:
                 raise Unauthenticated("this port takes only tokens that were created with --remote")
         except NotLeader as error:  # it names managers, and this client is not authenticated yet
-            raise (NotLeader("this manager has no leader") if is_remote else error) from None
+            raise (_without_names(error) if is_remote else error) from None
         except Unauthenticated as error:
             if text or "Sec-Fetch-Site" not in http.headers:  # browsers ask before signing in
                 await self._failures.record(origin_of(http).place, str(error))
@@ -422,6 +425,13 @@ class RequestHandler:
             except NotLeader:
                 continue  # the leader changes: nothing was done
         raise NotLeader("the cluster's leadership is changing: try again")
+
+
+def _without_names(error: NotLeader) -> NotLeader:
+    """Return what a client may learn of a missing leader before it is authenticated."""
+    if isinstance(error, CertificateExpired):
+        return NotLeader(f"a manager's certificate has expired: an administrator has to {RENEW}")
+    return NotLeader("this manager has no leader")
 
 
 def _with_oldest_release(response: web.StreamResponse, node: LocalNode) -> web.StreamResponse:

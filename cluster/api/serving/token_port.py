@@ -16,9 +16,10 @@ from cluster.commands.access.tokens import remote_key
 from cluster.errors import NotManager, Unavailable
 from cluster.model.token import RemoteKey
 from cluster.rpc.tls_context import server_context
-from cluster.runtime.task_group import listen
+from cluster.runtime.task_group import listen, wait_at_most
 from stack.engine_api.well_known import TOKEN_PORT
 
+_LOOK_EVERY_S: Final = 1.0  # a manager without a leader announces no changes of tokens
 _ALL_ADDRESSES: Final = TcpEndpoint("", TOKEN_PORT)
 _ProtocolOf = Callable[[TcpEndpoint], Callable[[], asyncio.BaseProtocol]]
 
@@ -29,12 +30,17 @@ async def serve_remote_tokens(api: RequestContext, protocol_of: _ProtocolOf) -> 
         key = _current_key(api)
         with api.background(_listen(key, protocol_of)) if key else nullcontext():
             while _current_key(api) == key:
-                await api.events.tokens_changed.wait()
+                if api.node.info().expiry:
+                    await wait_at_most(_LOOK_EVERY_S, api.events.tokens_changed.wait())
+                else:
+                    await api.events.tokens_changed.wait()
                 api.events.tokens_changed.clear()
 
 
 def _current_key(api: RequestContext) -> RemoteKey | None:
     try:
+        if api.node.info().expiry:  # the port then only says why no token can be checked
+            return remote_key(api.node.manager().last_known_state())
         return remote_key(api.state)
     except (NotManager, Unavailable):
         return None

@@ -14,6 +14,11 @@ from cluster.runtime.log import log
 from cluster.runtime.task_group import failure_watcher
 
 LIMIT_S: Final = 30.0
+"""The time that a process has after a failure."""
+
+STOP_LIMIT_S: Final = 80.0
+"""The time after a signal, in which a slow node also takes its leave. systemd kills after 90 s."""
+
 _STDERR: Final = 2
 
 
@@ -28,7 +33,7 @@ class Ending:
         for number in (signal.SIGTERM, signal.SIGINT):
             loop.add_signal_handler(number, self.stop.set)
             # Unlike the loop's handler, this one also runs while the loop is blocked.
-            signal.signal(number, lambda *_: self._start_time_limit())
+            signal.signal(number, lambda *_: self._start_time_limit(STOP_LIMIT_S))
         failure_watcher.set(self._on_failure)
 
     def _on_failure(self, error: BaseException, *, is_vital: bool) -> None:
@@ -40,10 +45,10 @@ class Ending:
         may_heal = not is_vital or isinstance(error, ClusterError) or lacks_files(error)
         if not self._has_failed and (isinstance(error, FatalStorageError) or not may_heal):
             self._has_failed = True
-            self._start_time_limit()
+            self._start_time_limit(LIMIT_S)
             log.error("this process cannot go on", error=str(error) or type(error).__name__)
 
-    def _start_time_limit(self) -> None:
+    def _start_time_limit(self, limit_s: float) -> None:
         if not self._is_limited:
             self._is_limited = True
-            faulthandler.dump_traceback_later(LIMIT_S, exit=True, file=_STDERR)
+            faulthandler.dump_traceback_later(limit_s, exit=True, file=_STDERR)

@@ -13,9 +13,11 @@ from cluster.api.local_node import STILL_MANAGED
 from cluster.daemon.membership.state_dir import Membership
 from cluster.dispatcher.host_check import connection_error
 from cluster.errors import ClusterError, FailedPrecondition, NotLeader, Unavailable
+from cluster.model.certificate_expiry import RENEW, RENEW_OR_SET_CLOCK, recorded_expiry
 from cluster.model.diagnosis import Finding
 from cluster.model.ids import NodeId
 from cluster.model.node import Node
+from cluster.model.units import Timestamp
 from cluster.raft.quorum import majority
 from cluster.rpc import methods
 from cluster.rpc.channel import NodeChannel
@@ -26,6 +28,7 @@ if TYPE_CHECKING:
     from cluster.replication.replicated_store import ReplicatedStore
 
 _START: Final = "start stackd there; if it is locked: 'stack cluster unlock' on it"
+_SILENT: Final = "it accepts connections and sends no response"
 NOT_CHECKED: Final = "; nodes, networks and services were not checked"
 
 ANSWER_TIMEOUT_S: Final = 3.0
@@ -33,7 +36,7 @@ ANSWER_TIMEOUT_S: Final = 3.0
 
 
 async def diagnose_managers(
-    store: ReplicatedStore, connect: Callable[[str], NodeChannel]
+    store: ReplicatedStore, connect: Callable[[str], NodeChannel], now: Timestamp
 ) -> tuple[Finding, ...]:
     """Return which managers do not respond, and how many are missing for a quorum."""
     nodes = store.view().nodes
@@ -45,8 +48,14 @@ async def diagnose_managers(
     checks = await results_of(_why_unresponsive(managers[raft_id], connect) for raft_id in others)
     errors = dict(zip(others, checks, strict=True))
     found = []
+    expired = []
     for raft_id, node in managers.items():
         if error := errors.get(raft_id):
+            if expiry := recorded_expiry(node, now):
+                text = f"{expiry}, as far as this manager knows"
+                expired.append(_expired(node.id, node.shown_name, text, RENEW))
+            if expiry and error == _SILENT:
+                continue
             text = f"does not respond as a manager: {error}"
             found.append(manager_error(node.id, node.shown_name, text, _START))
     responding = {own_id, *(raft_id for raft_id, error in errors.items() if not error)}
@@ -57,11 +66,22 @@ async def diagnose_managers(
         "start the missing managers; only if they are lost for good: "
         "'stack cluster init --force-new-cluster' on one that is left"
     )
+    if expired:
+        remedy = f"switch the managers on, and {RENEW}"
     if count >= needed:
         remedy = "retry in a few seconds; if that does not help, see the managers' logs"
     node_id = own.id if own else NodeId("")
     name = own.shown_name if own else ""
-    return (*found, manager_error(node_id, name, text + NOT_CHECKED, remedy))
+    return (*expired, *found, manager_error(node_id, name, text + NOT_CHECKED, remedy))
+
+
+def diagnose_expired(node_id: NodeId, hostname: str, expiry: str) -> Finding:
+    """Return all that a manager with an expired certificate can say: no other one answers it."""
+    return _expired(node_id, hostname, expiry + NOT_CHECKED, RENEW_OR_SET_CLOCK)
+
+
+def _expired(node_id: NodeId, name: str, text: str, remedy: str) -> Finding:
+    return Finding("error", "certificates", node_id, name, text, remedy)
 
 
 async def diagnose_locked(locked: Membership, hostname: str) -> tuple[Finding, ...]:
@@ -82,7 +102,7 @@ async def _why_unresponsive(node: Node, connect: Callable[[str], NodeChannel]) -
     addr = node.manager_status.addr
     if await knows_leader(addr, connect) is not None:
         return ""
-    return await connection_error(addr) or "it accepts connections and sends no response"
+    return await connection_error(addr) or _SILENT
 
 
 def manager_error(node_id: NodeId, name: str, text: str, remedy: str) -> Finding:

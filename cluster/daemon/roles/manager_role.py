@@ -13,10 +13,17 @@ from typing import Any, Final
 import msgspec
 
 from cluster.api.forwarding import ForwardedRequests
-from cluster.api.local_node import LAST_MANAGER_LEAVES, MANAGER_LEAVES, TOO_FEW_LEFT, LeaderRequired
+from cluster.api.local_node import (
+    LAST_MANAGER_LEAVES,
+    MANAGER_LEAVES,
+    TOO_FEW_LEFT,
+    CertificateExpired,
+    LeaderRequired,
+)
 from cluster.ca.credentials import NodeCredentials
 from cluster.ca.identity import NodeIdentity
 from cluster.ca.issuer import CertificateIssuer
+from cluster.ca.root_expiry import root_findings
 from cluster.ca.root_rotation import accepted_roots
 from cluster.control.change_counts import ChangeCounts
 from cluster.control.controller import Controller
@@ -44,6 +51,7 @@ from cluster.dispatcher.node_paths import NodePaths
 from cluster.dispatcher.volume_reports import ReportedVolumes
 from cluster.errors import FailedPrecondition, NotLeader, PermissionDenied, Unavailable
 from cluster.features.interface import ManagerContext
+from cluster.model.certificate_expiry import RENEW, expiry_error, own_expiry, recorded_expiry
 from cluster.model.cluster import Cluster
 from cluster.model.diagnosis import Finding
 from cluster.model.generation import FIRST_RAFT_ID
@@ -235,6 +243,16 @@ class ManagerRole:
         leader = self.store.leader
         return self._peers.address_of(leader) if leader else ""
 
+    def last_known_state(self) -> ClusterState:
+        return self.store.view()
+
+    @property
+    def expiry(self) -> str:
+        """The words of `own_expiry` if the certificate keeps this manager from the others."""
+        if self.is_alone:  # it elects itself, and renews its certificate
+            return ""
+        return own_expiry(self.clock.own.not_after, self._host_clock.now())
+
     def is_voter(self, raft_id: int) -> bool:
         return raft_id in self.raft.conf.voters
 
@@ -252,8 +270,10 @@ class ManagerRole:
         return self.features.image_records.value()
 
     def with_own_findings(self, found: Sequence[Finding]) -> tuple[Finding, ...]:
-        """Add what only this manager knows: rival managers and wrong clocks."""
-        return (*self.rivals.findings(), *with_clocks(found, self.clock, self.store.view()))
+        """Add what only this manager looks at: rival managers, wrong clocks and the root's end."""
+        state = self.store.view()
+        root = root_findings(state.cluster, self.clock.now())
+        return (*self.rivals.findings(), *with_clocks(found, self.clock, state), *root)
 
     async def wait_leader(self) -> bool:
         try:
@@ -269,12 +289,21 @@ class ManagerRole:
 
     def no_leader(self) -> NotLeader:
         """Return the error for requests while there is no leader; it names missing managers."""
-        missing = self._peers.unreachable()
-        names = sorted(
-            f"{node.shown_name} ({node.manager_status.addr})"
+        if expiry := self.expiry:
+            return CertificateExpired(expiry_error(expiry))
+        unreachable = self._peers.unreachable()
+        missing = {
+            f"{node.shown_name} ({node.manager_status.addr})": node
             for node in self.store.view().nodes
-            if node.manager_status is not None and node.manager_status.raft_id in missing
-        )
+            if node.manager_status is not None and node.manager_status.raft_id in unreachable
+        }
+        names = sorted(missing)
+        now = self._host_clock.now()
+        if expired := [name for name in names if recorded_expiry(missing[name], now)]:
+            return CertificateExpired(
+                f"The last known certificate of {', '.join(expired)} has expired: switch the"
+                f" managers on, and {RENEW}. {NO_LEADER}"
+            )
         return NotLeader(
             NO_LEADER + (NOT_REACHED.format(managers=", ".join(names)) if names else "")
         )

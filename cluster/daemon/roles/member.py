@@ -19,18 +19,20 @@ from typing import TYPE_CHECKING, TypeVar
 
 import msgspec
 
-from cluster.ca.authority import new_key_and_request
+from cluster.ca.authority import new_key_and_request, request_for
 from cluster.ca.chain import is_signed_by
 from cluster.ca.credentials import Issued, NodeCredentials, belong_together
 from cluster.ca.credentials_file import CredentialsFile
 from cluster.ca.file_key import FileKey
-from cluster.ca.renewal import longest_delay_s, pause_before, renewal_time, retry_delay_s
+from cluster.ca.readmission import Application, check_successor
+from cluster.ca.renewal import has_clock_jumped, longest_delay_s, renewal_time, retry_delay_s
 from cluster.daemon.membership.state_archive import StateArchiver
 from cluster.daemon.membership.state_dir import Membership
 from cluster.daemon.roles.leave import DEMOTION_TIMEOUT_S, LEADER_TIMEOUT_S, request_demotion
 from cluster.daemon.roles.sudo_rule import switch_sudo_rule
 from cluster.daemon.roles.worker_role import RoleContext, WorkerRole
 from cluster.errors import ClusterError, FatalStorageError, NotLeader, Unavailable, lacks_files
+from cluster.model.certificate_expiry import RENEW_OR_SET_CLOCK, own_expiry
 from cluster.model.generation import FIRST_RAFT_ID, generation_of
 from cluster.model.node import Node
 from cluster.rpc import methods
@@ -47,12 +49,17 @@ Request = TypeVar("Request")
 Response = TypeVar("Response")
 
 FILE_KEY = "key"
-SYSTEMD_TIMEOUT_S = 2.0
+SYSTEMD_TIMEOUT_S = 40.0
+"""systemd is at its busiest during a shutdown. The node keeps working while it waits."""
+
+GOODBYE_TIMEOUT_S = 10.0
+"""For a machine that shuts down. Both waits must fit into `ending.STOP_LIMIT_S`."""
+
 RENEW_TIMEOUT_S = 10.0
 ROLE_RETRY_S = 1.0
 WORKER_RELEASE_S = 2.0  # how long a worker that leaves waits for the leader
 ROTATION_SPREAD_S = 0.5
-LOOK_AT_CLOCK_S = 1.0  # how often the clock is checked between two attempts to renew
+LOOK_AT_CLOCK_S = 1.0  # the clock may jump at any time, as when a suspended machine resumes
 FOLLOW_FASTER = 10.0  # a renewal for a new root CA is retried this many times faster
 POLL_INTERVAL_S = 0.05  # polling interval for the replicated state
 GIVES_WAY = "was a manager until the cluster was recreated without it, and looks for its managers"
@@ -85,6 +92,7 @@ class Member:
                 f" file from a backup, or remove {state_dir.root} and join again"
             )
         self._credentials: NodeCredentials = credentials
+        self._identity = credentials.identity  # parsing it for each request would be slow
         state_dir.tasks.mkdir(mode=0o700, parents=True, exist_ok=True)
         self._file_key = FileKey(state_dir.tasks / FILE_KEY, lock)
         self.worker = WorkerRole(
@@ -133,7 +141,7 @@ class Member:
         """
         if await machine_is_stopping():
             log.info("the machine is shutting down; tasks move to other nodes")
-            await self.worker.say_goodbye()
+            await self.worker.say_goodbye(timeout_s=GOODBYE_TIMEOUT_S)
         else:
             await self.worker.session.announce_restart()
 
@@ -202,12 +210,14 @@ class Member:
     @property
     def note(self) -> str:
         """What users should know about this node; it is shown after its name."""
+        if expiry := self.expiry:
+            return f"{expiry}: {RENEW_OR_SET_CLOCK}"
         split = self.manager.rivals.note if self.manager is not None else ""
         return split or self.worker.session.note or self.worker.session.problem
 
     def _votes(self) -> bool:
         """Whether this node is a manager that will hear from Raft if it has to step down."""
-        if self.manager is None:
+        if self.manager is None or self._identity.role != "manager":
             return False
         voters = self.manager.raft.conf.voters
         return len(voters) > 1 and self.manager.raft.raft_id in voters
@@ -261,7 +271,7 @@ class Member:
     def _has_role(self, node: Node | None) -> bool:
         if node is None:
             return True
-        if node.role != self._credentials.identity.role:
+        if node.role != self._identity.role:
             return False
         if node.role == "worker" or node.manager_status is None:
             return self.manager is None
@@ -278,9 +288,9 @@ class Member:
         if was_manager and self.worker.session.generation > generation_of(self.membership.raft_id):
             await self._stop_managing()
             await self._archiver.keep()
-        if node.role != self._credentials.identity.role or (was_manager and node.role == "manager"):
+        if node.role != self._identity.role or (was_manager and node.role == "manager"):
             await self._renew()  # certificates from before a demotion are revoked
-        if node.role != self._credentials.identity.role:
+        if node.role != self._identity.role:
             raise Unavailable(
                 "the node's role changed again while its certificate was being renewed"
             )
@@ -390,21 +400,23 @@ class Member:
         """
         attempts = 0
         retry_s = 0.0
-        mine = self._credentials.identity
+        tried_at = self._clock.now()
+        mine = self._identity
         due = renewal_time(mine, self._rng)
         while True:
-            if mine != self._credentials.identity:
-                mine = self._credentials.identity
+            if mine != self._identity:
+                mine = self._identity
                 due = renewal_time(mine, self._rng)
             now = self._clock.now()
             if mine.not_before <= now < due:
                 attempts = 0
                 retry_s = 0.0
-                await asyncio.sleep(pause_before(due, now))
-            elif self._clock.monotonic_s() < retry_s:
+                await asyncio.sleep(LOOK_AT_CLOCK_S)
+            elif self._clock.monotonic_s() < retry_s and not has_clock_jumped(tried_at, now):
                 await asyncio.sleep(LOOK_AT_CLOCK_S)
             else:
-                attempts += 1
+                attempts = 1 if has_clock_jumped(tried_at, now) else attempts + 1
+                tried_at = now
                 retry_s = self._clock.monotonic_s() + min(
                     retry_delay_s(attempts, self._rng), longest_delay_s(mine)
                 )
@@ -417,16 +429,41 @@ class Member:
                     self._tell_if_expired()
 
     def _tell_if_expired(self) -> None:
-        """Log how a worker recovers from an expired certificate, which managers do not accept.
+        if expiry := self.expiry:
+            log.error("the certificate has expired", problem=expiry, remedy=RENEW_OR_SET_CLOCK)
 
-        Managers get no such advice, because a manager that leaves may end the cluster.
-        """
-        mine = self._credentials.identity
-        if mine.role == "worker" and mine.not_after < self._clock.now():
-            log.error(
-                "the certificate has expired: if this host's clock is right, leave and join again",
-                node=mine.node_id,
+    @property
+    def expiry(self) -> str:
+        """The words of `own_expiry` if the node's stored certificate has expired."""
+        return own_expiry(self._identity.not_after, self._clock.now())
+
+    def application(self) -> Application:
+        """Return what a manager needs to replace the expired certificate."""
+        return Application(
+            node=self.membership.node_id,
+            certificate=self._credentials.certificate_pem,
+            request=request_for(self._credentials.key_pem),
+        )
+
+    def use_provisional(self, certificate_pem: str) -> None:
+        """Let the manager take part in elections; the worker waits for a recorded certificate."""
+        fresh = msgspec.structs.replace(self._credentials, certificate_pem=certificate_pem)
+        check_successor(fresh, self._credentials, self._clock.now())
+        if self.manager is not None and self.expiry:
+            self.manager.clock.expect_renewals()
+            self.manager.replace_credentials(fresh)
+
+    async def replace_expired(self, certificate_pem: str, root_pem: str) -> None:
+        """Adopt a certificate that an administrator has brought, unless one has come meanwhile."""
+        async with self._renewing:
+            if not self.expiry:
+                return
+            fresh = msgspec.structs.replace(
+                self._credentials, certificate_pem=certificate_pem, root_ca_pem=root_pem
             )
+            check_successor(fresh, self._credentials, self._clock.now())
+            await self._adopt(fresh)
+            log.info("expired certificate replaced", node=self.membership.node_id)
 
     async def _renew(self) -> None:
         async with self._renewing:
@@ -438,6 +475,7 @@ class Member:
     async def _adopt(self, fresh: NodeCredentials) -> None:
         await asyncio.to_thread(self._key_files.save, fresh)
         self._credentials = fresh
+        self._identity = fresh.identity
         self.worker.replace_credentials(fresh)
         if self.manager is not None:
             self.manager.replace_credentials(fresh)
@@ -449,7 +487,7 @@ class Member:
         certificate, as after the whole cluster was off for months.
         """
         if self.manager is not None and self.manager.store.is_leader:
-            return await self.manager.issuer.renew(self._credentials.identity, csr_pem)
+            return await self.manager.issuer.renew(self._identity, csr_pem)
         request = RenewCertificateRequest(csr_pem=csr_pem)
         return await self._ask_managers(
             methods.RENEW_CERTIFICATE, request, timeout_s=RENEW_TIMEOUT_S
@@ -523,6 +561,10 @@ async def machine_is_stopping() -> bool:
         async with asyncio.timeout(SYSTEMD_TIMEOUT_S):
             state, _ = await process.communicate()
     except TimeoutError:
+        log.warning(
+            "systemd has not said whether the machine shuts down; assuming a restart of stackd",
+            waited_s=SYSTEMD_TIMEOUT_S,
+        )
         process.kill()
         await process.wait()
         return False

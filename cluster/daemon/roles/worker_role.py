@@ -238,10 +238,12 @@ class WorkerRole:
                 group.create_task(loop(), name=loop.__qualname__)
             group.create_task(self._lines.run(), name="lines")
 
-    async def say_goodbye(self, *, is_leaving: bool = False) -> None:
+    async def say_goodbye(
+        self, *, is_leaving: bool = False, timeout_s: float | None = None
+    ) -> None:
         """Inform the managers that this node stops; without it, they notice missing heartbeats."""
         with log.warning_on(Unavailable, event="cannot inform the managers that this node stops"):
-            await self.session.goodbye(is_leaving=is_leaving)
+            await self.session.goodbye(is_leaving=is_leaving, timeout_s=timeout_s)
 
     async def leave(self) -> None:
         """Say goodbye and remove the cluster's containers and logs; `run` must be running."""

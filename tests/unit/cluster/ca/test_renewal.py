@@ -9,7 +9,7 @@ from hypothesis import given
 from hypothesis import strategies as st
 
 from cluster.ca.identity import NodeIdentity
-from cluster.ca.renewal import pause_before, renewal_time, retry_delay_s
+from cluster.ca.renewal import has_clock_jumped, renewal_time, retry_delay_s
 from cluster.model.ids import ClusterId, NodeId
 from cluster.model.units import SECOND_NS, Timestamp
 from tests.support.manual_clock import START
@@ -18,7 +18,7 @@ HOUR = 3600 * SECOND_NS
 
 
 @given(st.integers(1, 90 * 24), st.integers())
-def test_renewal_is_between_half_and_four_fifths_of_the_validity(hours: int, seed: int) -> None:
+def test_renewal_leaves_more_than_62_of_90_days(hours: int, seed: int) -> None:
     identity = NodeIdentity(
         node_id=NodeId("n1"),
         role="worker",
@@ -27,7 +27,7 @@ def test_renewal_is_between_half_and_four_fifths_of_the_validity(hours: int, see
         not_after=Timestamp(START + hours * HOUR),
     )
     share = (renewal_time(identity, random.Random(seed)) - START) / (hours * HOUR)
-    assert 0.5 <= share <= 0.8
+    assert 0.1 < share < (90 - 62) / 90
 
 
 @pytest.mark.parametrize(
@@ -38,7 +38,7 @@ def test_pauses_between_retries_grow(failures: int, longest: float) -> None:
     assert longest / 2 <= delay <= longest
 
 
-def test_the_clock_is_checked_at_least_every_ten_seconds() -> None:
-    assert pause_before(Timestamp(START + 60 * 24 * HOUR), START) == 10
-    assert pause_before(Timestamp(START + 5 * SECOND_NS), START) == 5
-    assert pause_before(Timestamp(START - HOUR), START) == 0
+def test_a_jump_of_the_clock_is_more_than_the_longest_delay() -> None:
+    assert not has_clock_jumped(START, Timestamp(START + HOUR))
+    assert has_clock_jumped(START, Timestamp(START + 24 * HOUR))
+    assert has_clock_jumped(START, Timestamp(START - 24 * HOUR))

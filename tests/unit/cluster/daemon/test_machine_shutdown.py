@@ -4,8 +4,10 @@ from pathlib import Path
 
 import pytest
 
+from cluster.daemon.interpreter import ending
 from cluster.daemon.roles import member
 from cluster.daemon.roles.member import machine_is_stopping
+from tests.support.captured_logs import captured_logs
 
 
 def install_systemctl(does: str, directory: Path, monkeypatch: pytest.MonkeyPatch) -> None:
@@ -20,6 +22,7 @@ def install_systemctl(does: str, directory: Path, monkeypatch: pytest.MonkeyPatc
     ("does", "is_stopping"),
     [
         ("echo stopping; exit 1", True),
+        ("sleep 3; echo stopping; exit 1", True),
         ("echo running", False),
         ("echo degraded; exit 1", False),
     ],
@@ -36,7 +39,15 @@ async def test_a_hanging_systemd_is_not_awaited(
 ) -> None:
     install_systemctl("exec sleep 600", tmp_path, monkeypatch)
     monkeypatch.setattr(member, "SYSTEMD_TIMEOUT_S", 0.1)
-    assert not await machine_is_stopping()
+    with captured_logs() as logs:
+        assert not await machine_is_stopping()
+    assert any("systemd has not said" in entry["event"] for entry in logs)
+
+
+def test_the_waits_of_a_shutdown_end_before_the_process_is_killed() -> None:
+    systemd_kills_after_s = 90
+    needed_s = member.SYSTEMD_TIMEOUT_S + member.GOODBYE_TIMEOUT_S + ending.LIMIT_S
+    assert needed_s <= ending.STOP_LIMIT_S < systemd_kills_after_s
 
 
 async def test_without_systemd_the_machine_is_not_stopping(

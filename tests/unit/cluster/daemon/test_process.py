@@ -47,8 +47,11 @@ class FailingMember:
         self.number = FailingMember.lives
         self.membership = MEMBERSHIP
         self.manager = None
-        self.worker = SimpleNamespace(agent=SimpleNamespace(managers=()))
+        self.worker = SimpleNamespace(
+            agent=SimpleNamespace(managers=()), session=SimpleNamespace(is_open=False)
+        )
         self.note = ""
+        self.expiry = ""
 
     async def run(self) -> None:
         if self.number == 1:

@@ -38,7 +38,7 @@ async def main():
     terminate = threading.Timer(0.05, os.kill, (os.getpid(), signal.SIGTERM)).start
     {step}
 
-ending.LIMIT_S = {limit_s}
+ending.LIMIT_S = ending.STOP_LIMIT_S = {limit_s}
 asyncio.run(main())
 """
 

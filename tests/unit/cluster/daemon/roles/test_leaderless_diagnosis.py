@@ -12,8 +12,10 @@ from cluster.daemon.membership.state_dir import Membership
 from cluster.daemon.roles.leaderless_diagnosis import diagnose_locked, diagnose_managers
 from cluster.errors import NotLeader
 from cluster.model.ids import ClusterId, NodeId
-from cluster.model.node import ManagerStatus, Node
+from cluster.model.node import IssuedCertificate, ManagerStatus, Node
+from cluster.model.units import Timestamp
 from cluster.rpc.error_status import NotConnected
+from tests.support.manual_clock import START
 from tools.support.builders import make_node
 
 
@@ -53,7 +55,7 @@ async def diagnosed(up: set[int], voters: tuple[int, ...] = (1, 2, 3)) -> list[t
 
     driver = SimpleNamespace(raft_id=1, conf=SimpleNamespace(voters=voters))
     store: Any = SimpleNamespace(view=lambda: SimpleNamespace(nodes=nodes), driver=driver)
-    findings = await diagnose_managers(store, connect)
+    findings = await diagnose_managers(store, connect, START)
     assert {(one.severity, one.check) for one in findings} == {("error", "managers")}
     return [(one.node, one.text) for one in findings]
 
@@ -71,6 +73,22 @@ async def test_managers_that_respond_but_elect_no_leader_are_not_blamed() -> Non
     [(node, text)] = await diagnosed({2, 3})
     assert node == "h1"
     assert "3 of 3 managers respond" in text
+
+
+async def test_an_expired_manager_is_named_and_no_new_cluster_is_offered() -> None:
+    def connect(addr: str) -> Any:
+        return Channel(addr, set())
+
+    ended = (IssuedCertificate(digest="", not_after=Timestamp(START - 1)),)
+    with socket.create_server(("127.0.0.1", 0)) as listening:
+        expired = replace(manager(2, listening.getsockname()[1]), certificates=ended)
+        state = SimpleNamespace(nodes=[manager(1, closed_port()), expired])
+        driver = SimpleNamespace(raft_id=1, conf=SimpleNamespace(voters=(1, 2)))
+        store: Any = SimpleNamespace(view=lambda: state, driver=driver)
+        other, own = await diagnose_managers(store, connect, START)
+    assert (other.check, other.node) == ("certificates", "h2")
+    assert "stack cluster renew" in own.remedy
+    assert "--force-new-cluster" not in own.remedy
 
 
 async def test_only_voting_managers_count() -> None:

@@ -89,7 +89,9 @@ async def test_a_certificate_that_a_wrong_clock_has_dated_ahead_is_replaced(tmp_
         await run_until(manager, is_valid_again)
 
 
-async def test_a_node_whose_clock_is_ahead_does_not_renew_without_a_pause(tmp_path: Path) -> None:
+async def test_a_node_whose_clock_is_ahead_pauses_its_renewals_until_the_clock_jumps(
+    tmp_path: Path,
+) -> None:
     membership, own, state = new_cluster(free_port())
     assert state.cluster is not None
     first_dir, second_dir = StateDir(tmp_path / "first"), StateDir(tmp_path / "second")
@@ -113,9 +115,12 @@ async def test_a_node_whose_clock_is_ahead_does_not_renew_without_a_pause(tmp_pa
             while not renewals():
                 await asyncio.sleep(0.05)
             await asyncio.sleep(0.5)
+            assert renewals() == 1
+            clock.ahead_ns += DAY_NS
+            while renewals() == 1:
+                await asyncio.sleep(0.05)
             for task in running:
                 task.cancel()
-        assert renewals() == 1
 
 
 async def test_a_new_manager_waits_for_an_election() -> None:
@@ -151,7 +156,7 @@ async def test_a_worker_with_an_expired_certificate_names_the_fix(tmp_path: Path
             clock=OtherClock(2),
         )
         await run_until(
-            worker, lambda: any("leave and join again" in entry["event"] for entry in logs)
+            worker, lambda: any("stack cluster renew" in entry.get("remedy", "") for entry in logs)
         )
 
 
