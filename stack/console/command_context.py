@@ -145,6 +145,10 @@ def add_server_notes(error: StackError, ctx: click.Context) -> None:
     They say why this server was asked (a remote token, a Docker context or the remembered cluster),
     and they name the managers if it is a worker.
     """
+    from stack.engine_api.phrases import MANAGER_EXPIRED  # as in `new_client`
+
+    if MANAGER_EXPIRED.is_in(str(error)):  # the right server has answered
+        return
     if isinstance(error, Unavailable) and OF_WORKERS in str(error):
         _add_managers(error, ctx)
     if ctx.meta.get(_IS_PERSONAL) and isinstance(error, EngineUnreachable):

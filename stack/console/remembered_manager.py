@@ -94,7 +94,7 @@ class FollowingClient(EngineClient):
         else:
             self.endpoint = answering[0] if answering else first
             if not answering:
-                raise EngineUnreachable("\n".join(failures))
+                raise EngineUnreachable("\n".join(dict.fromkeys(failures)))
         if self.endpoint.url != first.url:
             say(f"warning: {failures[0]}; going on with {self.endpoint.url}", err=True)
 

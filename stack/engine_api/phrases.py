@@ -86,6 +86,9 @@ CANNOT_ENCRYPT: Final = Phrase("cannot encrypt", released.CANNOT_ENCRYPT)
 NO_DOWNGRADE: Final = Phrase("cannot be downgraded below", ())
 """In the step of a job that has moved the cluster to a newer stored format."""
 
+MANAGER_EXPIRED: Final = Phrase("a manager's certificate has expired", ())
+"""In the answer of the port for remote tokens, when that is why there is no leader."""
+
 PACKAGE_STAYS: Final = "The package itself stays"
 PURGE_DELETES: Final = "--purge deletes it"
 PUSHED: Final = ": pushed, "

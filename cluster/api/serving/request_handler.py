@@ -110,6 +110,7 @@ from cluster.runtime.computation import compute
 from cluster.runtime.log import log
 from cluster.store.formats import FIRST_RELEASES, format_of
 from stack.engine_api.docker_phrases import PAGE_NOT_FOUND
+from stack.engine_api.phrases import MANAGER_EXPIRED
 from stack.engine_api.well_known import OLDEST_RELEASE_HEADER
 
 CORE_ROUTES = (
@@ -430,7 +431,7 @@ class RequestHandler:
 def _without_names(error: NotLeader) -> NotLeader:
     """Return what a client may learn of a missing leader before it is authenticated."""
     if isinstance(error, CertificateExpired):
-        return NotLeader(f"a manager's certificate has expired: an administrator has to {RENEW}")
+        return NotLeader(f"{MANAGER_EXPIRED}: an administrator has to {RENEW}")
     return NotLeader("this manager has no leader")
 
 

@@ -88,6 +88,13 @@ class Site:
     def is_worker(self, host: int) -> bool:
         return not self.get(host, "/info")["Swarm"]["ControlAvailable"]
 
+    def wait_for_three_voters(self) -> None:
+        def voters(host: int) -> int:
+            statuses = [one.get("ManagerStatus") for one in self.get(host, "/nodes") or []]
+            return sum(1 for status in statuses if status and not status.get("IsCatchingUp"))
+
+        wait_for("three voters", lambda: all(voters(host) == 3 for host in HOSTS))
+
     def stop(self, *hosts: int) -> None:
         for host in hosts:
             self.hosts.run(host, "systemctl stop stackd")
@@ -139,7 +146,7 @@ def test_one_command_brings_back_a_cluster_that_was_off_for_months(site: Site) -
     file = site.hosts.home / "shop.yml"
     file.write_text(SHOP)
     site.stack("deploy", "-c", str(file), "--resolve-image", "never", "shop")
-    token = site.stack("token", "create", "ci", "--stack", "shop", "--remote", "-q").split()[0]
+    token = site.stack("token", "create", "ci", "--stack", "shop", "--remote").split()[0]
     before = site.ready_nodes()
     site.stop(3, 2, 1)
     site.hosts.run(3, "docker kill $(docker ps -q)")
@@ -153,7 +160,9 @@ def test_one_command_brings_back_a_cluster_that_was_off_for_months(site: Site) -
     assert RENEW in said
     assert "force-new-cluster" not in said
     assert "does not respond" not in said
-    assert RENEW in site.stack("ls", code=1, STACK_TOKEN=token)
+    said = site.stack("ls", code=1, STACK_TOKEN=token)
+    assert RENEW in said
+    assert "firewall" not in said
 
     site.hosts.run(3, "systemctl stop ssh")
     assert "not back: h3;" in site.stack("cluster", "renew", code=1)
@@ -174,7 +183,7 @@ def test_one_command_brings_back_a_cluster_that_was_off_for_months(site: Site) -
 @variant
 def test_a_clock_that_is_ahead_and_a_missing_majority_change_nothing(site: Site) -> None:
     site.stack("node", "promote", "h3")
-    wait_for("the third manager", lambda: site.get(3, "/nodes"))
+    site.wait_for_three_voters()
     site.stop(*HOSTS)
     site.pass_days(100)
     site.start(1)
@@ -217,7 +226,7 @@ def test_a_manager_that_missed_its_demotion_and_a_new_root_returns_as_a_worker(s
     site.stack("-H", "ssh://root@h3", "cluster", "renew")
     wait_for("the demotion", lambda: site.is_worker(3))
     site.stack("node", "promote", "h3")
-    wait_for("the third manager", lambda: site.get(3, "/nodes"))
+    site.wait_for_three_voters()
 
 
 @variant
@@ -230,7 +239,7 @@ def test_a_manager_of_an_older_generation_returns_as_a_worker(site: Site) -> Non
     site.stack("-H", "ssh://root@h3", "cluster", "renew")
     wait_for("the demotions", lambda: site.is_worker(2) and site.is_worker(3))
     site.stack("node", "promote", "h2", "h3")
-    wait_for("the managers", lambda: site.get(2, "/nodes") and site.get(3, "/nodes"))
+    site.wait_for_three_voters()
 
 
 @variant
@@ -243,6 +252,7 @@ def test_a_removed_manager_with_a_stale_state_does_not_return(site: Site) -> Non
     site.start(*HOSTS)
     before = site.certificate_end(3)
     said = site.stack("-H", "ssh://root@h3", "cluster", "renew", code=1)
+    assert "to elect a leader" in said
     assert "root@h3 was removed from the cluster" in said
     assert site.certificate_end(3) == before
     wait_for("the two members", lambda: len(site.ready_nodes()) == 2)
