@@ -109,7 +109,7 @@ def _row(one: Node, swarm: Json) -> dict[str, object]:
         "Availability": str(spec.get("Availability", "")).capitalize(),
         "ManagerStatus": _manager_status(one),
         "EngineVersion": str((description.get("Engine") or {}).get("EngineVersion", "")),
-        "TLSStatus": _tls_status(description, swarm),
+        "TLSStatus": _tls_status(one, swarm),
         "StackdVersion": _stackd_version(one),
         "Labels": spec.get("Labels") or {},
         "Self": one["ID"] == swarm.get("NodeID"),
@@ -128,10 +128,12 @@ def _manager_status(one: Node) -> str:
     return shown
 
 
-def _tls_status(description: Json, swarm: Json) -> str:
-    """Whether the node's certificate was issued by the current root CA."""
+def _tls_status(one: Node, swarm: Json) -> str:
+    """Whether the node's certificate is valid, and was issued by the current root CA."""
+    if one.get("IsCertificateExpired"):
+        return "Expired"
     wanted = (swarm.get("Cluster") or {}).get("TLSInfo")
-    shown = description.get("TLSInfo")
+    shown = (one.get("Description") or {}).get("TLSInfo")
     if not wanted or not shown:
         return "Unknown"
     return "Ready" if shown == wanted else "Needs Rotation"

@@ -59,6 +59,10 @@ NOT_TYPED: Final = {
         "tests/e2e/upgrade/test_cluster_upgrade.py does, on hosts with systemd and sshd",
     ),
     **dict.fromkeys(
+        ("stack cluster renew",),
+        "tests/e2e/hosts/test_expired_certificates.py does, on hosts with systemd and sshd",
+    ),
+    **dict.fromkeys(
         (
             "stack backup offsite set s3:https://s3.example.com/BUCKET/shop --keep daily=7,weekly=4",
             "stack backup offsite ls",

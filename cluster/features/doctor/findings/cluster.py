@@ -28,6 +28,7 @@ from cluster.features.doctor.findings.services import (
 from cluster.features.doctor.findings.storage import storage_findings
 from cluster.locality.restored import way_to_reports
 from cluster.model.address_family import ONE_FAMILY, family_of
+from cluster.model.certificate_expiry import RENEW
 from cluster.model.diagnosis import (
     LEFTOVER,
     DiagnosisOrder,
@@ -420,9 +421,9 @@ def _certificate(node: Node, state: ClusterState, now: Timestamp) -> Iterator[Fi
     if cluster is None or not node.certificates:
         return
     left_ns = node.certificates[0].not_after - now
-    remedy = "find the reason in the node's log; once it has expired, leave and join again"
+    remedy = f"find the reason in the node's log; once it has expired, {RENEW}"
     if left_ns <= 0:
-        yield finding("error", "certificates", node, "its certificate has expired", remedy, "end")
+        yield finding("error", "certificates", node, "its certificate has expired", RENEW, "end")
     elif left_ns < cluster.node_cert_expiry_ns * RENEWAL_OVERDUE:
         hours = left_ns / SECOND_NS / 3600
         text = f"its certificate expires in {hours:.1f} hours and should have been renewed"
