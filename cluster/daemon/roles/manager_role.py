@@ -23,7 +23,6 @@ from cluster.api.local_node import (
 from cluster.ca.credentials import NodeCredentials
 from cluster.ca.identity import NodeIdentity
 from cluster.ca.issuer import CertificateIssuer
-from cluster.ca.root_expiry import root_findings
 from cluster.ca.root_rotation import accepted_roots
 from cluster.control.change_counts import ChangeCounts
 from cluster.control.controller import Controller
@@ -270,10 +269,8 @@ class ManagerRole:
         return self.features.image_records.value()
 
     def with_own_findings(self, found: Sequence[Finding]) -> tuple[Finding, ...]:
-        """Add what only this manager looks at: rival managers, wrong clocks and the root's end."""
-        state = self.store.view()
-        root = root_findings(state.cluster, self.clock.now())
-        return (*self.rivals.findings(), *with_clocks(found, self.clock, state), *root)
+        """Add what only this manager knows: rival managers and wrong clocks."""
+        return (*self.rivals.findings(), *with_clocks(found, self.clock, self.store.view()))
 
     async def wait_leader(self) -> bool:
         try:

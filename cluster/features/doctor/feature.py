@@ -2,6 +2,7 @@
 
 from typing import Final
 
+from cluster.ca.root_expiry import root_findings
 from cluster.features.doctor import routes
 from cluster.features.doctor.leader.logins import LoginChecks
 from cluster.features.doctor.leader.queries import Doctor
@@ -12,6 +13,7 @@ def _on_manager(manager: ManagerContext) -> None:
     findings = manager.findings  # later features add to it
     logins = LoginChecks(manager)
     findings.append(logins.findings)
+    findings.append(lambda state, now: root_findings(state.cluster, now))
     of_state = [feature.findings for feature in manager.features]
     doctor = Doctor(
         manager.store,
