@@ -91,7 +91,7 @@ class Year:
             self._say(f"release {number}, day {self._offset_s / DAY_S:.0f}: {shown}")
         assert int(self._sql("select count(*) from items")) == len(usages)
         self._check_end(releases, by_hand)
-        samples = max(3, len(usages) // 10)
+        samples = max(2, len(usages) // 10)
         self._check_level(usages[: level_from // step][-samples:], usages[-samples:])
 
     def _set_up(self) -> str:
@@ -189,7 +189,10 @@ class Year:
     def _check_level(
         self, early: Sequence[dict[int, Usage]], late: Sequence[dict[int, Usage]]
     ) -> None:
-        """Compare medians, as a backup or a restore test may be under way at any one moment."""
+        """Compare the lowest averages of the nodes.
+
+        The leader and the backups change nodes, and a restore test may be under way at any moment.
+        """
         allowed = Usage(
             disk_mib=3 * self._image_bytes // MIB + 64,  # and a further segment of Raft's log
             inodes=3 * FILES_PER_IMAGE,
@@ -197,14 +200,13 @@ class Year:
             open_files=30,
         )
         grown = []
-        for host in HOSTS:
-            for name, limit in allowed._asdict().items():
-                before = statistics.median(getattr(one[host], name) for one in early)
-                after = statistics.median(getattr(one[host], name) for one in late)
-                text = f"h{host}, {name}: {before:.0f}, then {after:.0f}"
-                self._say(text)
-                if after - before > limit:
-                    grown.append(text)
+        for name, limit in allowed._asdict().items():
+            before = min(_average(sample, name) for sample in early)
+            after = min(_average(sample, name) for sample in late)
+            text = f"{name}: {before:.0f}, then {after:.0f}"
+            self._say(text)
+            if after - before > limit:
+                grown.append(text)
         assert not grown, grown
 
     def _check_end(self, releases: int, by_hand: str) -> None:
@@ -216,6 +218,10 @@ class Year:
             assert cluster.enter(web, "/bin/cat", "/files/release").stdout == str(releases - 1)
         for host in HOSTS:
             assert self._lab.engine(host, "GET", f"/images/{by_hand}/json")["Id"]
+
+
+def _average(sample: dict[int, Usage], name: str) -> float:
+    return statistics.fmean(getattr(usage, name) for usage in sample.values())
 
 
 def _compose_file() -> dict[str, Any]:

@@ -7,8 +7,14 @@ from tools.applications.life import live
 from tools.lab.cluster import Cluster
 
 
+ALSO_RABBITMQ = pytest.mark.variant(
+    of="test_real_applications_keep_their_data_as_under_compose_and_through_moves_and_restores"
+)
+
+
 @pytest.mark.timeout(2400)
+@pytest.mark.parametrize("names", ["etcd sqlite", pytest.param("rabbitmq", marks=ALSO_RABBITMQ)])
 def test_real_applications_keep_their_data_as_under_compose_and_through_moves_and_restores(
-    cluster: Cluster,
+    cluster: Cluster, names: str
 ) -> None:
-    live(cluster, [APPLICATIONS[name] for name in ("rabbitmq", "etcd", "sqlite")], print)
+    live(cluster, [APPLICATIONS[name] for name in names.split()], print)
