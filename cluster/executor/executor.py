@@ -24,6 +24,7 @@ from cluster.executor.disks import engine_directories
 from cluster.executor.engine_networks import EngineNetworks, NetworkSource
 from cluster.executor.hooks import read_log
 from cluster.executor.images.image_cleanup import clean_up
+from cluster.executor.images.spare_room import remove_spare
 from cluster.executor.images.task_images import Images, PulledImages
 from cluster.executor.log_files import EngineLogging, read_engine_logging, remove_kept_logs
 from cluster.executor.mounts.mounted_files import TaskSource
@@ -262,6 +263,7 @@ async def remove_cluster(
         for container in await engine.list_containers({"label": [label]}):
             await remove_container(engine, container["Id"])
         await remove_kept_logs(engine, cluster_id)
+        await asyncio.to_thread(remove_spare, await engine.root_directory())
         if network_process.is_available():
             await network_process.put_view(NodeView(own_index=0, own_address=""))
             await networks.remove_unused(lambda _: False)

@@ -9,6 +9,7 @@ import contextlib
 import random
 from collections.abc import Callable, Sequence
 from functools import partial
+from pathlib import Path
 
 import msgspec
 
@@ -38,6 +39,7 @@ from cluster.executor.container_access import ContainerAccess
 from cluster.executor.disks import measure, nearly_full, read_network_mounts
 from cluster.executor.engine_networks import EngineNetworks
 from cluster.executor.executor import DockerExecutor, follow_settings
+from cluster.executor.images.spare_room import keep_spare, remove_spare
 from cluster.executor.log_files import remove_kept_logs
 from cluster.executor.volumes.node_volumes import NodeVolumes
 from cluster.features.interface import LoadFeatures, NodeContext, NodeSetup
@@ -255,6 +257,8 @@ class WorkerRole:
         except TimeoutError:
             log.warning("cannot remove all containers in time", seconds=LEAVE_TIMEOUT_S)
         await remove_kept_logs(self._engine, self.credentials.identity.cluster_id)
+        if self._executor.engine_directory:
+            await asyncio.to_thread(remove_spare, Path(self._executor.engine_directory))
 
     async def wait_unreachable(self) -> None:
         async with TaskGroup() as group:
@@ -326,6 +330,8 @@ class WorkerRole:
         before = self._full_disks
         full = nearly_full(disks, before)
         self._full_disks = tuple(disk.directory for disk in full)
+        if self._executor.engine_directory and not full:
+            await asyncio.to_thread(keep_spare, Path(self._executor.engine_directory))
         for disk in disks:
             if disk in full and disk.directory not in before:
                 log.error("a disk is nearly full, this node gets no new tasks", disk=str(disk))

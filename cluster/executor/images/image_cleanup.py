@@ -14,6 +14,7 @@ from functools import partial
 from cluster.engine.engine import Engine
 from cluster.errors import ClusterError, FailedPrecondition, NotFound
 from cluster.executor.disks import engine_directories, measure
+from cluster.executor.images.spare_room import use_spare_if_full
 from cluster.executor.payloads.create_payload import CLUSTER_LABEL
 from cluster.model.ids import ClusterId
 from cluster.model.image_origin import CONTAINERD_STORE, repository
@@ -102,6 +103,7 @@ async def clean_up(
 
 async def remove_with_containers(engine: Engine, image: LocalImage, ended: Iterable[Json]) -> bool:
     """Remove an image and the `ended` containers that have it; False if another one has it too."""
+    await asyncio.to_thread(use_spare_if_full, await engine.root_directory())
     try:
         for container in (one for one in ended if one.get("ImageID") == image.id):
             await engine.remove_ended(container["Id"])

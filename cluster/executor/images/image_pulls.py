@@ -16,7 +16,7 @@ from cluster.executor.disks import BYTES_PER_INODE, Disk, measure, nearly_full, 
 from cluster.executor.room_maker import RoomMaker
 from cluster.runtime.extension_point import ExtensionPoint
 from cluster.runtime.log import log
-from cluster.runtime.task_group import run_beside
+from cluster.runtime.task_group import run_beside, wait_at_most
 from stack.engine_api.docker_phrases import NO_SPACE
 from stack.engine_api.phrases import NO_ROOM_FOR_IMAGE
 from stack.engine_api.well_known import FREE_SPACE
@@ -28,6 +28,7 @@ REMEMBERED_S: Final = 600.0
 """An image that did not fit is not tried again for so long, unless more is free."""
 
 _SETTLE_S: Final = 1.0  # until the engine has noticed that nobody waits for a pull
+_RELEASE_S: Final = 10.0  # until it has given up the layer that it was unpacking
 
 PullContext = Callable[[str], contextlib.AbstractAsyncContextManager[object]]
 """Surrounds the pull of an image, given the name that the engine pulls."""
@@ -64,9 +65,25 @@ class ImagePulls:
         async with self.observer.value(name):
             try:
                 await self._pull_if_it_fits(name, encoded_auth, image)
-            except NoRoom:
-                await self.room.make_room()
+            except NoRoom as error:
+                await self._make_room(error.disk)
                 await self._pull_if_it_fits(name, encoded_auth, image)
+
+    async def _make_room(self, former: Disk) -> None:
+        """Have the node clean up a disk, which was as `former` before a pull that did not fit."""
+
+        async def measured() -> Disk:
+            return next(iter(await asyncio.to_thread(measure, [former.directory])), former)
+
+        async def wait_released() -> None:
+            while _has_more_room(former, await measured()):  # noqa: ASYNC110 - disks send no events
+                await asyncio.sleep(_SETTLE_S)
+
+        await wait_at_most(_RELEASE_S, wait_released())
+        before = await measured()
+        await self.room.make_room()
+        if _has_more_room(await measured(), before):
+            self._too_large.clear()
 
     async def _pull_if_it_fits(self, name: str, encoded_auth: str | None, image: str) -> None:
         disks = await asyncio.to_thread(measure, self._directories())

@@ -21,6 +21,9 @@ MIB = 1 << 20
 RESERVE = 64 * MIB
 HERE = f"node.hostname==h{MANAGER}"
 IDLE = """CMD ["sh", "-c", "trap 'exit 0' TERM; sleep 100000 & wait"]"""
+ANOTHER_CAUSE = pytest.mark.variant(
+    of="test_a_pull_gets_the_room_of_old_images_but_not_of_those_of_users"
+)
 
 
 @pytest.fixture(scope="module")
@@ -123,6 +126,7 @@ def test_without_cleanups_a_prune_frees_a_full_disk_at_its_first_try(tight, regi
     assert unneeded not in image_ids(tight)
 
 
+@ANOTHER_CAUSE
 def test_a_push_gets_the_room_of_the_engines_old_images(tight, registry):  # noqa: F811
     unneeded = leave_unneeded_image(tight, registry)
     import_image(tight, "large:1", os.urandom(30 * MIB))
@@ -132,7 +136,7 @@ def test_a_push_gets_the_room_of_the_engines_old_images(tight, registry):  # noq
     assert unneeded not in image_ids(tight)
 
 
-@pytest.mark.parametrize("source", [2, MANAGER])
+@pytest.mark.parametrize("source", [2, pytest.param(MANAGER, marks=ANOTHER_CAUSE)])
 def test_a_backup_gets_the_room_of_old_images(tight, registry, source):  # noqa: F811
     unneeded = leave_unneeded_image(tight, registry)
     tight.stack("node", "update", "--availability", "drain", "h3")
@@ -152,7 +156,7 @@ def test_a_backup_gets_the_room_of_old_images(tight, registry, source):  # noqa:
     assert unneeded not in image_ids(tight)
 
 
-@pytest.mark.parametrize("builder", ["buildkit", "classic"])
+@pytest.mark.parametrize("builder", ["buildkit", pytest.param("classic", marks=ANOTHER_CAUSE)])
 def test_a_node_removes_its_old_builds_and_their_cache_but_not_a_users(tight, tmp_path, builder):
     lab = tight.lab
     import_small(lab, MANAGER)
@@ -184,6 +188,7 @@ def test_a_node_removes_its_old_builds_and_their_cache_but_not_a_users(tight, tm
 
     lab.fill_disk(MANAGER, RESERVE)
     wait_for(
-        "the builds to go", lambda: left.isdisjoint(image_ids(tight) | cache_ids()), limit_s=80
+        "the builds to go",
+        lambda: left.isdisjoint(image_ids(tight) | cache_ids()),
     )
     assert image_ids(tight) | cache_ids() >= before | {newest}

@@ -4,11 +4,13 @@ An engine does not say who has started a build. So the cluster's part of the cac
 engine created while ``stack`` was building, and `records` has these periods.
 """
 
+import asyncio
 import contextlib
 from datetime import datetime
 
 from cluster.engine.engine import Engine
 from cluster.errors import FailedPrecondition, NotFound
+from cluster.executor.images.spare_room import use_spare_if_full
 from cluster.features.registry.cleanup.node import Ask
 from cluster.features.registry.cleanup.records import BroughtRecords
 from cluster.features.registry.cleanup.rules import (
@@ -44,6 +46,7 @@ class BuildCache:
         answer = await self._ask(CleanupQuestion(images=frozenset(one.id for one in stages)))
         if answer.is_off:
             return
+        await asyncio.to_thread(use_spare_if_full, await self._engine.root_directory())
         for stage in expendable_cache(stages, builds, pressure, now):
             if stage.id not in answer.needed:
                 with contextlib.suppress(FailedPrecondition, NotFound):  # a container has it
