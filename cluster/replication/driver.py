@@ -63,6 +63,7 @@ from cluster.replication.snapshot_policy import SnapshotPolicy
 from cluster.replication.storage import RaftStorage
 from cluster.runtime.log import log
 from cluster.runtime.task_group import TaskGroup, errors_in, wait_at_most
+from cluster.system.durable_files import lacks_room
 
 T = TypeVar("T")
 
@@ -70,6 +71,9 @@ REPLY_TIMEOUT_S = 1.0
 """A member that sends nothing for this long does not respond."""
 
 POLL_INTERVAL_S = 0.02
+
+SNAPSHOT_RETRY_TICKS = 600
+"""The pause after a snapshot that did not fit; each attempt encodes the whole state."""
 
 IDLE_TICKS = 10
 """The only member of a group ticks this many times slower, as it only has its disk to check."""
@@ -357,7 +361,7 @@ class Driver:
         """Save a snapshot from the leader, then handle its message.
 
         Raises:
-            Unavailable: this member has stopped, lacks open files, or stops as its disk failed.
+            Unavailable: this member has stopped, lacks open files or room, or its disk has failed.
         """
         if self._is_stopped:
             raise Unavailable(_SHUTTING_DOWN)
@@ -564,7 +568,13 @@ class Driver:
             return len(data)
 
         began_s = loop.time()
-        size = await loop.run_in_executor(self._snapshot_thread, save)
+        try:
+            size = await loop.run_in_executor(self._snapshot_thread, save)
+        except FatalStorageError as error:
+            if not lacks_room(error):
+                raise
+            await self._postpone_snapshot()
+            return
         self.snapshot_times.observe(loop.time() - began_s)
         self._snapshot_policy.record_snapshot(size)
         if snapshot.index > self._last_snapshot:  # otherwise the leader has sent a newer one
@@ -578,6 +588,14 @@ class Driver:
             self._last_snapshot = max(self._last_snapshot, snapshot.index)
             log.info("snapshot taken", index=snapshot.index, bytes=size)
         self._is_saving = False
+
+    async def _postpone_snapshot(self) -> None:
+        """Try again later. The log has all entries, and users need this manager to make room."""
+        log.warning("the disk has no room for a snapshot")
+        await asyncio.sleep(SNAPSHOT_RETRY_TICKS * self._options.tick_s)
+        self._is_saving = False
+        self._is_snapshot_due = True
+        self._wake.set()
 
     # -- other callers -----------------------------------------------------------------------
 
@@ -607,6 +625,8 @@ class Driver:
             except FatalStorageError as error:
                 if error.__cause__ and lacks_files(error.__cause__):  # the leader tries again
                     raise Unavailable(f"{error.__cause__}: allow more (LimitNOFILE=)") from error
+                if lacks_room(error):  # this node must run on, so that a prune reaches it
+                    raise Unavailable("this manager's disk has no room for a snapshot") from error
                 loop.call_soon_threadsafe(self._fail, error)
                 raise Unavailable(f"this manager stops: {error}") from error
 

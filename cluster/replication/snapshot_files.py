@@ -5,6 +5,7 @@ frame holds the snapshot's description. The encryption marks the last one, so th
 is detected. `storage` pairs the snapshots with the write-ahead log.
 """
 
+import contextlib
 import struct
 import zlib
 from collections.abc import Iterator
@@ -18,6 +19,7 @@ from cluster.raft.entry import Snapshot
 from cluster.replication.data_keys import DataKeys
 from cluster.replication.encryption import CorruptData, FileCipher, new_salt
 from cluster.system.durable_files import (
+    TEMPORARY_SUFFIX,
     fatal_errors,
     make_directory,
     remove_leftovers,
@@ -54,7 +56,13 @@ class SnapshotFiles:
         Raises:
             FatalStorageError: the disk failed.
         """
-        write_atomically(self._path(snapshot), self._frames(snapshot, data))
+        path = self._path(snapshot)
+        try:
+            write_atomically(path, self._frames(snapshot, data))
+        except FatalStorageError:
+            with contextlib.suppress(OSError):  # a part of it must not keep a disk full
+                path.with_name(path.name + TEMPORARY_SUFFIX).unlink()
+            raise
 
     def load(self, snapshot: Snapshot) -> bytes:
         """Return the state of a snapshot.

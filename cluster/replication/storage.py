@@ -1,6 +1,6 @@
 """The durable state of one Raft member: write-ahead log, snapshots and data keys in one directory.
 
-<directory>/lock  data-key  log/*.wal  snapshots/*.snapshot
+<directory>/lock  data-key  log/*.wal  log/*.spare  snapshots/*.snapshot
 
 `bootstrap` creates and opens it, `driver` writes to it. It is built on `wal`, `snapshot_files`,
 `data_keys` and `durable_files`.

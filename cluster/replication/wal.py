@@ -33,7 +33,8 @@ another place on the disk.
 
 Segments are preallocated, so that a sync writes no metadata. Each begins with the hard state and
 the newest snapshot's description, so that older segments can be removed. An old segment gets no new
-records, hence no nonce is used twice.
+records, hence no nonce is used twice. If the disk has no room for a whole segment, the log
+continues in a small one from `spare_segments`.
 """
 
 import itertools
@@ -62,9 +63,11 @@ from cluster.replication.segment import (
     record_label,
     segment_header,
 )
+from cluster.replication.spare_segments import add_spares, spare_bytes, take_spare
 from cluster.system.durable_files import (
     TEMPORARY_SUFFIX,
     fatal_errors,
+    lacks_room,
     make_directory,
     remove_leftovers,
     sync_directory,
@@ -112,6 +115,7 @@ class WriteAheadLog:
         self._descriptor = -1
         self._sequence = 0
         self._end = 0
+        self._capacity_bytes = 0
         self._batch_number = 1
         self._highest_index = 0
         make_directory(directory)
@@ -142,7 +146,7 @@ class WriteAheadLog:
             raise FatalStorageError(self._failure)
         records = _records(entries, hard, snapshot)
         try:
-            if self._end + _estimate(records) > self._segment_bytes and self._batch_number > 2:
+            if self._end + _estimate(records) > self._capacity_bytes and self._batch_number > 2:
                 self._close_segment()
                 self._start_segment()
             data = self._batch(records)
@@ -222,16 +226,27 @@ class WriteAheadLog:
         head = self._batch(_records(entries, self._hard, self._snapshot))
         temporary = self._path.with_name(self._path.name + TEMPORARY_SUFFIX)
         with fatal_errors("create", temporary):
-            self._descriptor = os.open(
-                temporary, os.O_RDWR | os.O_CREAT | os.O_EXCL | os.O_CLOEXEC, 0o600
-            )
-            os.posix_fallocate(self._descriptor, 0, max(self._segment_bytes, self._end + len(head)))
+            self._allocate(temporary, self._end + len(head))
             _pwrite_all(self._descriptor, header + head, 0)
             os.fsync(self._descriptor)
             temporary.rename(self._path)
         sync_directory(self._directory)
         self._end += len(head)
         self._batch_number = 2
+        add_spares(self._directory, self._segment_bytes)
+
+    def _allocate(self, path: Path, head_bytes: int) -> None:
+        """Open a file of zeros as the current segment: a whole one, or else a small one."""
+        try:
+            self._descriptor = _open_allocated(path, max(self._segment_bytes, head_bytes))
+            self._capacity_bytes = self._segment_bytes
+        except OSError as error:
+            if not lacks_room(error):
+                raise
+            path.unlink(missing_ok=True)  # it may have got a part of its blocks
+            take_spare(self._directory, path)
+            self._capacity_bytes = spare_bytes(self._segment_bytes)
+            self._descriptor = _open_allocated(path, max(self._capacity_bytes, head_bytes))
 
     def _close_segment(self) -> None:
         with fatal_errors("finish", self._path):
@@ -285,6 +300,18 @@ class WriteAheadLog:
                 os.fsync(descriptor)
             finally:
                 os.close(descriptor)
+
+
+def _open_allocated(path: Path, size_bytes: int) -> int:
+    """Open a new file or a spare, with at least so many bytes allocated."""
+    descriptor = os.open(path, os.O_RDWR | os.O_CREAT | os.O_CLOEXEC, 0o600)
+    try:
+        if path.stat().st_size < size_bytes:  # a full XFS refuses even the blocks that a file has
+            os.posix_fallocate(descriptor, 0, size_bytes)
+    except OSError:
+        os.close(descriptor)
+        raise
+    return descriptor
 
 
 def _records(

@@ -43,6 +43,12 @@ def fatal_errors(action: str, path: Path) -> Iterator[None]:
         ) from error
 
 
+def lacks_room(error: BaseException) -> bool:
+    """Whether an error, or the one that caused it, says that no block or no inode is free."""
+    cause = error if isinstance(error, OSError) else error.__cause__
+    return isinstance(cause, OSError) and cause.errno in {errno.ENOSPC, errno.EDQUOT}
+
+
 @contextmanager
 def closing_descriptor(descriptor: int) -> Iterator[int]:
     """Yield a file descriptor, and close it."""
@@ -127,7 +133,7 @@ class DirectoryLock:
                 f"{directory}: in use by another process (pid {holder or 'unknown'}); "
                 "stop it first or use another state directory"
             ) from None
-        with fatal_errors("write", path):
+        with contextlib.suppress(OSError):  # only that message needs it, and the disk may be full
             os.ftruncate(self._descriptor, 0)
             os.pwrite(self._descriptor, f"{os.getpid()}\n".encode(), 0)
 

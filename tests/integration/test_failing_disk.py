@@ -1,4 +1,4 @@
-"""A manager whose disk is full or fails stops, names the reason, and loses no written data."""
+"""A manager whose disk is full goes on, one whose disk fails stops, and neither loses data."""
 
 from __future__ import annotations
 
@@ -48,12 +48,12 @@ def thin_disk(tmp_path: Path) -> Iterator[tuple[Path, Path]]:
         subprocess.run(["umount", "--lazy", behind], check=True)  # the device goes a bit later
 
 
-def writer(directory: Path) -> subprocess.Popen[str]:
+def writer(directory: Path, stderr: int = subprocess.PIPE) -> subprocess.Popen[str]:
     environment = os.environ | {"PYTHONPATH": str(ROOT)}
     return subprocess.Popen(
         [sys.executable, str(WRITER), str(directory), "8"],
         stdout=subprocess.PIPE,
-        stderr=subprocess.PIPE,
+        stderr=stderr,
         text=True,
         env=environment,
     )
@@ -74,13 +74,21 @@ def write_until_refused(path: Path) -> int | None:
         return error.errno
 
 
-def test_a_full_disk_stops_the_process_without_loss(small_disk: Path) -> None:
-    ballast = small_disk / "ballast"
-    with writer(small_disk / "raft") as process:
-        acknowledged = some_acknowledged(process)
-        fill(ballast)
-        acknowledged |= until_it_stops(process, ["No space left on device", "snapshots"])
-    ballast.unlink()
+def test_a_manager_writes_and_restarts_on_a_full_disk_without_loss(small_disk: Path) -> None:
+    acknowledged: set[str] = set()
+    for start in range(3):
+        with writer(small_disk / "raft", subprocess.STDOUT) as process:
+            try:
+                if start == 0:
+                    acknowledged |= some_acknowledged(process)
+                    fill(small_disk / "ballast")
+                    acknowledged |= until_it_logs(process, "no room for a snapshot")
+                later = some_acknowledged(process)
+                assert later
+                acknowledged |= later
+            finally:
+                process.kill()
+        fill(small_disk / f"after-{start}")
     assert acknowledged <= held(small_disk / "raft")
 
 
@@ -114,6 +122,15 @@ def rescued(image: Path, disk: Path) -> Iterator[Path]:
 def some_acknowledged(process: subprocess.Popen[str]) -> set[str]:
     assert process.stdout is not None
     return names([process.stdout.readline() for _ in range(50)])
+
+
+def until_it_logs(process: subprocess.Popen[str], words: str) -> set[str]:
+    assert process.stdout is not None
+    lines = [""]
+    while words not in lines[-1]:
+        lines.append(process.stdout.readline())
+        assert lines[-1], "it has stopped"
+    return names(lines)
 
 
 def until_it_stops(process: subprocess.Popen[str], words: list[str]) -> set[str]:

@@ -45,6 +45,7 @@ from cluster.runtime.task_group import TaskGroup
 from cluster.store.codec import decode_snapshot, encode_snapshot
 from cluster.store.state import ClusterState
 from cluster.store.transaction import Transaction
+from cluster.system.durable_files import lacks_room
 from tests.support.simulated_disk import Died, SimulatedDisk, simulated_disks
 from tests.support.virtual_time import VirtualClock, VirtualLoop, jump
 from tools.support.linearizability import Operation, Value, check
@@ -84,16 +85,17 @@ class SimulatedStorage(RaftStorage):
     def save_snapshot(self, snapshot: Snapshot, data: bytes) -> None:
         """Write a snapshot's file."""
         if not self.is_dead:
-            with self._watched():
+            with self._watched(can_wait_for_room=True):
                 super().save_snapshot(snapshot, data)
 
     @contextlib.contextmanager
-    def _watched(self) -> Iterator[None]:
+    def _watched(self, *, can_wait_for_room: bool = False) -> Iterator[None]:
         self.on_write()
         try:
             yield
-        except FatalStorageError:
-            self.on_failure()
+        except FatalStorageError as error:
+            if not (can_wait_for_room and lacks_room(error)):
+                self.on_failure()
             raise
 
     def die(self, disk: SimulatedDisk, rng: random.Random) -> None:

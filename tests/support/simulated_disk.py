@@ -19,7 +19,7 @@ from collections.abc import Callable, Iterator
 from types import SimpleNamespace
 from typing import Any, Final
 
-from cluster.replication import data_keys, encryption, wal
+from cluster.replication import data_keys, encryption, spare_segments, wal
 from cluster.system import durable_files
 
 STYLES: Final = ("nothing", "everything", "beginning", "some", "some")
@@ -292,8 +292,8 @@ class SimulatedPath:
         self.disk.find(self.parts[:-1]).change(self.name, target.name, node)
 
     def stat(self) -> SimpleNamespace:
-        self.disk.find(self.parts)
-        return SimpleNamespace(st_mode=0o100600)
+        found = self.disk.find(self.parts)
+        return SimpleNamespace(st_mode=0o100600, st_size=getattr(found, "size", 0))
 
     def read_bytes(self) -> bytes:
         found = self.disk.find(self.parts)
@@ -439,7 +439,7 @@ class System:
 
 SYSTEM: Final = System()
 _PLACES: Final = (
-    *((module, "os") for module in (durable_files, wal, encryption)),
+    *((module, "os") for module in (durable_files, wal, spare_segments, encryption)),
     (durable_files, "fcntl"),
     (data_keys, "secrets"),
 )

@@ -63,7 +63,7 @@ def test_old_files_are_removed(tmp_path: Path) -> None:
     storage = member(tmp_path)
     fill(storage)
     storage.close()
-    first = min((tmp_path / "log").iterdir()).stem
+    first = min((tmp_path / "log").glob("*.wal")).stem
     assert int(first) > 1
     assert sorted(path.name[17:20] for path in (tmp_path / "snapshots").iterdir()) == ["100", "200"]
 
@@ -123,7 +123,7 @@ def replace_below_the_newest_segment(directory: Path) -> tuple[Snapshot, list[En
 
 def test_a_log_whose_first_entries_were_replaced_can_be_opened(tmp_path: Path) -> None:
     newest, left = replace_below_the_newest_segment(tmp_path)
-    assert len(list((tmp_path / "log").iterdir())) == 1
+    assert len(list((tmp_path / "log").glob("*.wal"))) == 1
     for _ in range(2):
         assert reopen(tmp_path) == Recovered(newest, b"state", HardState(2, 2, 20), left)
 
@@ -142,7 +142,7 @@ def test_a_log_that_begins_after_the_snapshot_is_rejected_with_a_fix(tmp_path: P
     storage = member(tmp_path)
     fill(storage)
     storage.close()
-    for path in sorted((tmp_path / "log").iterdir())[:-1]:
+    for path in sorted((tmp_path / "log").glob("*.wal"))[:-1]:
         path.unlink()
     with pytest.raises(
         FatalStorageError,

@@ -3,6 +3,7 @@ from __future__ import annotations
 import errno
 import itertools
 import os
+import random
 import shutil
 from pathlib import Path
 
@@ -17,6 +18,7 @@ from cluster.replication.encryption import DataKey
 from cluster.replication.log_content import LogContent
 from cluster.replication.segment import SECTOR_BYTES
 from cluster.replication.wal import WriteAheadLog
+from tests.support.simulated_disk import SimulatedDisk, simulated_disks
 from tools.support.random_cases import cases
 
 KEY = DataKeys([DataKey(bytes(range(32)))])
@@ -320,3 +322,20 @@ def test_a_full_disk_ends_the_log(tmp_path: Path, monkeypatch: pytest.MonkeyPatc
     found = reopened(tmp_path).entries
     assert found == entries(1, len(found))
     assert found
+
+
+def test_a_log_opens_32_times_on_a_full_disk_and_loses_nothing_in_a_crash() -> None:
+    rng = random.Random(1)
+    disk = SimulatedDisk(rng)
+    with simulated_disks(rng):
+        WriteAheadLog(disk.root, KEY).append(entries(1, 1))
+        disk.is_full = True
+        for index in range(2, 34):
+            disk.restart(power_lost=False)
+            WriteAheadLog(disk.root, KEY).append(entries(index, 1))
+        with pytest.raises(FatalStorageError, match="No space left"):
+            WriteAheadLog(disk.root, KEY)
+        disk.restart(power_lost=True)
+        disk.is_full = False
+        assert WriteAheadLog(disk.root, KEY).content.entries == entries(1, 33)
+        assert len(disk.root.glob("*.spare")) == 32
