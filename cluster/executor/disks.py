@@ -77,6 +77,11 @@ class Disk(NamedTuple):
         """The greater of the used shares of bytes and inodes."""
         return max(self.bytes_share, self.inodes_share)
 
+    @property
+    def lacks_inodes(self) -> bool:
+        """Whether fewer inodes are free than their reserve."""
+        return self.free_inodes < self.reserve_inodes
+
     def has_less_than(self, *, reserves: float) -> bool:
         """Whether fewer bytes or fewer inodes are free than so many times their reserve."""
         lacks_bytes = self.free_bytes < self.reserve_bytes * reserves

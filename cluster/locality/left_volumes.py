@@ -4,6 +4,7 @@
 container has written to it. To set a volume aside is to keep its data under another name.
 """
 
+from datetime import UTC, datetime
 from typing import Final
 
 from msgspec.structs import replace
@@ -12,7 +13,8 @@ from cluster.model.cluster import Cluster
 from cluster.model.cron import name_stamp
 from cluster.model.ids import NodeId
 from cluster.model.node import Node
-from cluster.model.units import Timestamp
+from cluster.model.units import SECOND_NS, Timestamp
+from cluster.model.volume import NodeVolume
 from cluster.model.volume_recovery import LeftVolume
 
 LEFT_FORMAT: Final = 2
@@ -33,6 +35,16 @@ def with_left(
 def aside_name(name: str, now: Timestamp) -> str:
     """Return the name under which the data of a volume is kept when it is set aside."""
     return f"{aside_stem(name)}-aside-{name_stamp(now)}"
+
+
+def aside_time(volume: NodeVolume) -> Timestamp:
+    """Return when a volume was set aside. Its name says so; older engines give its data's time."""
+    stamp = volume.name.rpartition("-aside-")[2]
+    try:
+        moment = datetime.strptime(stamp, "%Y%m%d-%H%M%S").replace(tzinfo=UTC)
+    except ValueError:
+        return volume.created_at
+    return Timestamp(max(0, int(moment.timestamp())) * SECOND_NS)
 
 
 def aside_stem(name: str) -> str:

@@ -8,6 +8,7 @@ from __future__ import annotations
 
 import re
 from collections.abc import Mapping
+from enum import StrEnum
 from typing import Final, Literal
 
 from cluster.model.ids import NodeId
@@ -105,6 +106,39 @@ class TaskLimits(ObjectStruct, frozen=True, kw_only=True, gc=False):
     open_files: int = 0
 
 
+class DiskPart(StrEnum):
+    """A kind of data on a node's disk, in the words that users see."""
+
+    IMAGES = "images"
+    BUILD_CACHE = "build cache"
+    CONTAINERS = "files in containers"
+    VOLUMES = "volumes"
+    ASIDES = "data set aside"
+    BACKUPS = "backups"
+    KEPT_LOGS = "kept logs"
+    LOGS = "logs of containers"
+    PUSHED_IMAGES = "pushed images"
+
+
+class Amount(ObjectStruct, frozen=True, kw_only=True, gc=False):
+    """Room on a disk. With `is_partial` there is more, which was not counted in time."""
+
+    size_bytes: int = 0
+    inodes: int = 0
+    is_partial: bool = False
+
+
+class FillingDisk(ObjectStruct, frozen=True, kw_only=True, gc=False):
+    """A disk on which new data will soon be refused."""
+
+    directory: str
+    total: Amount
+    free: Amount
+    lacks_inodes: bool = False  # more than it lacks bytes
+    limits_pushes: bool = False  # it has enough room for all but pushed images
+    parts: Mapping[str, Amount] = {}  # by `DiskPart`; empty until they are measured
+
+
 class NodeDiagnosis(ObjectStruct, frozen=True, kw_only=True, gc=False):
     """The report of a node, with the times of request and response by its own clock.
 
@@ -122,6 +156,9 @@ class NodeDiagnosis(ObjectStruct, frozen=True, kw_only=True, gc=False):
     volumes_error: str = ""  # why it cannot report its volumes
     full_disks: Mapping[str, int] = {}
     limits: Mapping[str, TaskLimits] = {}  # by the ID of a service
+    filling_disks: tuple[FillingDisk, ...] = ()
+    asides: Mapping[str, Amount] = {}  # the volumes that were set aside, by name
+    reboot_reason: str = ""  # why a reboot is due
 
 
 LEFTOVER: Final = "leftover"

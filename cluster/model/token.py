@@ -93,6 +93,7 @@ class DeployToken(
     addresses: tuple[str, ...] = ()  # for the text of a remote token, instead of the managers' own
     previews: PreviewLimits | None = None  # only a token for previews has them
     is_personal: bool = False
+    renewed_at: Timestamp = Timestamp(0)  # when a rotation last set `until`
 
     @property
     def is_of_administrator(self) -> bool:

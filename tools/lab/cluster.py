@@ -35,6 +35,9 @@ less often it is looked at. So what is measured is right to a tenth."""
 
 MOST_PAUSE_AFTER_SLOW_LOOK_S = 1.0
 
+OF_THE_MACHINE = (("warning", "disk"), ("note", "reboot"))
+"""Severity and check of the doctor's findings that depend on the machine under a lab."""
+
 MANAGER = 1
 WORKERS = (2, 3)
 HOSTS = (MANAGER, *WORKERS)
@@ -334,9 +337,14 @@ class Cluster:
         )
         return listed
 
+    def findings(self, *options: str, code: int | None = 0) -> list[dict[str, Any]]:
+        """The doctor's findings, without those about the disk and the kernels of this machine."""
+        found = json.loads(self.stack("cluster", "doctor", "--json", *options, code=code).stdout)
+        return [one for one in found if (one["Severity"], one["Check"]) not in OF_THE_MACHINE]
+
     def problems(self, *, code: int = 0) -> list[dict[str, Any]]:
         """The doctor's findings, without notes and the warning that the lab has one manager."""
-        found = json.loads(self.stack("cluster", "doctor", "--json", code=code).stdout)
+        found = self.findings(code=code)
         return [one for one in found if one["Check"] != "quorum" and one["Severity"] != "note"]
 
     def api(self, method: str, path: str, body: object = None, *, host: int | None = None) -> Any:

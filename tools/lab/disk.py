@@ -9,6 +9,7 @@ from __future__ import annotations
 import errno
 import fcntl
 import os
+import shutil
 import struct
 import time
 from pathlib import Path
@@ -111,8 +112,24 @@ def fill(host: Host, leave_bytes: int) -> None:
         os.close(filler)
 
 
+def fill_inodes(host: Host, leave: int) -> None:
+    """Take the inodes of the ext4 disk of a host that is on, but for `leave`."""
+    fillers = _mounted(host) / "fillers"
+    fillers.mkdir(exist_ok=True)
+    (_mounted(host) / "filler").touch()  # `fill` needs an inode
+    number = sum(1 for _ in fillers.iterdir())
+    try:
+        while os.statvfs(fillers).f_favail > leave:
+            os.mknod(fillers / str(number))
+            number += 1
+    except OSError as error:
+        if error.errno != errno.ENOSPC:
+            raise
+
+
 def free(host: Host) -> None:
-    """Give back the room that `fill` took."""
+    """Give back what `fill` and `fill_inodes` took."""
+    shutil.rmtree(_mounted(host) / "fillers", ignore_errors=True)
     filler = _mounted(host) / "filler"
     if filler.exists():
         os.truncate(filler, 0)  # XFS frees the blocks of a removed file later

@@ -394,8 +394,12 @@ class Lab:
         """Fill a host's own disk until so much room is left."""
         lab_disk.fill(self.host(which), leave_bytes)
 
+    def fill_inodes(self, which: int | str, leave: int = 0) -> None:
+        """Create empty files on a host's own ext4 disk until so many inodes are left."""
+        lab_disk.fill_inodes(self.host(which), leave)
+
     def free_disk(self, which: int | str) -> None:
-        """Undo `fill_disk`."""
+        """Undo `fill_disk` and `fill_inodes`."""
         lab_disk.free(self.host(which))
 
     def free_bytes(self, which: int | str) -> int:

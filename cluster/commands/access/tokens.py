@@ -219,7 +219,7 @@ def rotate_token(
     token = find_token(tx.state, text)
     if until is not None:
         _check_until(tx, until)
-        token = replace(token, until=until)
+        token = replace(token, until=until, renewed_at=tx.now)
     elif token.until and token.until <= tx.now:
         raise InvalidArgument(f"deploy token {token.name} has expired: set a new expiry time")
     secret = new_id()

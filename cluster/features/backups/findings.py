@@ -50,6 +50,7 @@ from cluster.model.volume_mounts import volumes_of_service
 from cluster.orchestrator.outdated_tasks import present_tasks
 from cluster.orchestrator.restart_policy import ended_by_itself, policy_of
 from cluster.store.state import ClusterState
+from stack.engine_api.wording import format_size
 
 
 def backup_findings(
@@ -194,7 +195,8 @@ def _stale_findings(state: ClusterState, now: Timestamp) -> Iterator[Finding]:
         for node, backup in newest_by_node.values():
             text = (
                 f"a stale backup of volume {name} is kept ({why});"
-                f" it is {age_of(backup.taken_at, now).text} old"
+                f" it is {age_of(backup.taken_at, now).text} old, and has"
+                f" {format_size(backup.size_bytes)}"
             )
             yield finding("warning", "volumes", node, text, remedy)
 

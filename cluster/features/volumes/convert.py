@@ -13,6 +13,7 @@ from cluster.api.convert.objects import rfc3339
 from cluster.features.volumes.path_table import table_of
 from cluster.features.volumes.paths import kept_paths
 from cluster.locality.homes import homes_of, left_volumes
+from cluster.locality.left_volumes import aside_time
 from cluster.locality.places import VolumePlaces
 from cluster.locality.renewal import is_dispensable, is_renewable
 from cluster.locality.restored import doubt_about, unreported_nodes
@@ -221,6 +222,8 @@ def _volume_json(
     volume: NodeVolume, node: Node, use: Use, services: Iterable[str]
 ) -> dict[str, Any]:
     optional = {"Content": volume.content, "Directory": volume.directory}
+    if ASIDE_LABEL in volume.labels:
+        optional["AsideAt"] = rfc3339(aside_time(volume))
     return {
         "Name": volume.name,
         "Driver": volume.driver,

@@ -38,6 +38,7 @@ _OPTIONAL_MEMBERS = (
     "Options",
     "Content",
     "Directory",
+    "AsideAt",
 )
 """A template of ``stack volume inspect`` may name these, although not every volume has them."""
 
@@ -66,7 +67,8 @@ def ls(client: EngineClient, *, size: bool, node: str, listing: tables.Listing) 
     BACKUPS shows where its backups are and their age, and VERIFIED its last restore test. The table
     also has the paths of bind mounts that keep a service on a node, with the driver 'bind'.
     HOLDS shows the project's path or the container's directory that a volume stands for, and the
-    directory of the node that it has taken over.
+    directory of the node that it has taken over. SET ASIDE says when other data took a volume's
+    place; 'stack volume rm' frees its room.
     """
     answer = client.volumes(sizes=size)
     found = [one for one in answer["Volumes"] if _is_on(one, node)]
@@ -82,6 +84,10 @@ def ls(client: EngineClient, *, size: bool, node: str, listing: tables.Listing) 
         columns = {**columns, "Proven": "VERIFIED"}
         for row, one in zip(rows, found, strict=True):
             row["Proven"] = verified_text(one.get("Proof"), client.now_s())
+    if any("AsideAt" in one for one in found):
+        columns = {**columns, "AsideAt": "SET ASIDE"}
+        for row, one in zip(rows, found, strict=True):
+            row["AsideAt"] = tables.age(one.get("AsideAt", ""), client.now_s())
     backups = [] if listing.quiet else answer.get("Copies", [])
     if backups:
         columns = {**columns, "Copies": "BACKUPS"}

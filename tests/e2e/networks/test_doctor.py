@@ -52,7 +52,7 @@ def mtu(cluster: Cluster, host: int, size: int) -> Iterator[None]:
 def test_a_healthy_cluster_lacks_only_managers_and_the_diagnosis_leaves_nothing_behind(
     cluster: Cluster,
 ) -> None:
-    [found] = json.loads(cluster.stack("cluster", "doctor", "--strict", "--json", code=1).stdout)
+    [found] = cluster.findings("--strict", code=1)
     assert (found["Severity"], found["Remedy"]) == ("warning", "stack node promote h2 h3")
     for host in HOSTS:
         left = cluster.lab.enter(host, "sh", "-c", "ls /run/netns | grep stknet-doctor || true")

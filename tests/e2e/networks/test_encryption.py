@@ -23,7 +23,7 @@ from tests.support.canary import (
     wait_for_echo,
 )
 from tools.lab.client_host import ClientHost
-from tools.lab.cluster import HOSTS, WORKERS, Cluster, wait_for
+from tools.lab.cluster import HOSTS, OF_THE_MACHINE, WORKERS, Cluster, wait_for
 from tools.workloads.probe_service import probe
 
 PUBLISHED = [{"target": PORT, "published": 8080, "protocol": "udp"}]
@@ -108,6 +108,7 @@ def test_the_listener_finds_the_canary_of_a_plain_network_and_port_but_not_of_an
     assert heard.encrypted
 
     kind = cluster.node(2)["Description"]["WireGuard"]["Implementation"]
+    doctor = [line for line in doctor if tuple(line.split()[:2]) not in OF_THE_MACHINE]
     assert doctor[0].split()[:2] == ["warning", "quorum"], "the only problem precedes the notes"
     doctor = [line for line in doctor if line.split()[:2] != ["note", "engine"]]
     assert doctor[1:3] == [

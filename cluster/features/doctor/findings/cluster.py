@@ -19,6 +19,7 @@ from cluster.dispatcher import node_status
 from cluster.dispatcher.network_views import mtu_of, peer_of, tunnel_ports
 from cluster.dispatcher.node_queries import Response
 from cluster.features.doctor.findings import exposure
+from cluster.features.doctor.findings.disks import aside_findings, disk_findings
 from cluster.features.doctor.findings.rollbacks import rollback_findings
 from cluster.features.doctor.findings.services import (
     database_findings,
@@ -26,6 +27,7 @@ from cluster.features.doctor.findings.services import (
     service_findings,
 )
 from cluster.features.doctor.findings.storage import storage_findings
+from cluster.features.doctor.findings.tokens import token_findings
 from cluster.locality.restored import way_to_reports
 from cluster.model.address_family import ONE_FAMILY, family_of
 from cluster.model.certificate_expiry import RENEW
@@ -56,7 +58,6 @@ from cluster.model.units import SECOND_NS, Timestamp
 from cluster.network.device_names import VXLAN_OVERHEAD_V4_BYTES, VXLAN_OVERHEAD_V6_BYTES
 from cluster.raft.quorum import majority
 from cluster.store.state import ClusterState
-from stack.engine_api.well_known import FREE_SPACE
 
 TIMEOUT_S: Final = 20.0
 """Nodes take about five seconds; busy ones more."""
@@ -68,9 +69,11 @@ SKEW_WARNING_S: Final = 1.0
 SKEW_ERROR_S: Final = 30.0
 _SMALLEST_MTU: Final = 576  # every IP path carries this, so a smaller measurement says nothing
 _SAFE_MANAGERS: Final = 3  # the fewest that survive the loss of one
-_MEGABYTE: Final = 1_000_000
-RENEWAL_OVERDUE: Final = 0.1
-"""A certificate is overdue when less than this part of its lifetime is left."""
+RENEWAL_OVERDUE: Final = 1 / 6
+"""A certificate is overdue when less than this part of its lifetime is left: 15 of 90 days.
+
+Nodes renew much earlier, but those of 0.5.0 may wait until a fifth is left.
+"""
 
 FIREWALLS: Final = {
     "open": (
@@ -175,6 +178,7 @@ def findings(
     found += database_findings(state)
     found += rollback_findings(state)
     found += storage_findings(state)
+    found += token_findings(state, now)
     found += limit_findings(state, responses)
     found += exposure.encryption_findings(state)
     bypassed = {
@@ -235,14 +239,10 @@ def _of_node(
         return
     yield from _certificate(node, state, now)
     response = responses.get(node.id) if responses else None
-    free_bytes = response.content.full_disks if response else {}
-    for directory in sorted({*free_bytes, *node.full_disks}):
-        free = free_bytes.get(directory)
-        amount = "" if free is None else f": {free // _MEGABYTE} MB are free"
-        text = f"the disk of {directory} is nearly full{amount}; it gets no new tasks or images"
-        yield finding("error", "disk", node, text, FREE_SPACE)
+    yield from disk_findings(node, response.content if response else None)
     if response is not None:
         yield from _of_ready_node(node, response, state)
+        yield from aside_findings(node, _typed_name(node, state), response.content.asides, now)
     elif responses is not None:
         yield finding("error", "nodes", node, "did not respond in time", "check the node's log")
 
@@ -262,6 +262,9 @@ def _of_ready_node(
             text = f"cannot connect to the manager at {addr}: {error}"
             remedy = f"open TCP {addr.rpartition(':')[2]} from this node to the manager"
             yield finding("error", "manager port", node, text, remedy)
+    if diagnosis.reboot_reason:
+        text = f"needs a reboot: {diagnosis.reboot_reason}"
+        yield finding("note", "reboot", node, text, f"stack node reboot {_typed_name(node, state)}")
     yield from _clock(node, response)
     yield from _internal_names(node, state)
     yield from _mapped_addresses(node, state)

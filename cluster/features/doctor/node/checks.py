@@ -5,6 +5,7 @@ This module matches text of the kernel.
 
 import asyncio
 import contextlib
+import os
 import re
 from collections.abc import Awaitable, Callable
 from pathlib import Path
@@ -17,6 +18,8 @@ from cluster.engine.engine import Engine
 from cluster.engine.network_process import NetworkProcessClient
 from cluster.errors import ClusterError
 from cluster.executor.disks import engine_directories, measure, nearly_full
+from cluster.features.doctor.node.disk_survey import DiskSurvey
+from cluster.features.doctor.node.reboots import reboot_reason
 from cluster.features.interface import NodeContext
 from cluster.model.diagnosis import DiagnosisOrder, NetworkDiagnosis, NodeDiagnosis, TaskLimits
 from cluster.model.network_counters import CountersOrder, CountersReport
@@ -38,20 +41,45 @@ LIMITS_TIMEOUT_S: Final = 4.0
 class NodeChecks:
     """The checks of one node."""
 
-    def __init__(self, node: NodeContext) -> None:
+    def __init__(self, node: NodeContext, survey: DiskSurvey) -> None:
         self._node = node
+        self._survey = survey
         self._running = asyncio.Lock()  # stack-netd runs one diagnosis at a time
+        self._engine_directories: tuple[str, ...] = ()  # they also name disks while it is down
 
     async def run(self, order: DiagnosisOrder) -> NodeDiagnosis:
-        """Check the engine, the disks, the limits of tasks and the networks."""
+        """Check the engine, the disks, the kernel, the limits of tasks and the networks."""
         node = self._node
         async with self._running, TaskGroup() as group:
-            checking = group.create_task(check_engine(node.engine, node.directories.tasks))
+            network = group.create_task(
+                diagnose(order, node.network_process, node.clock, node.way_to)
+            )
             limits = group.create_task(task_limits(node.engine))
-            found = await diagnose(order, node.network_process, node.clock, node.way_to)
-        error, full_disks = checking.result()
-        found = replace(found, volumes_error=node.volume_reports.error, limits=limits.result())
-        return replace(found, engine_error=error, full_disks=full_disks)
+            engine_error = await self._check_engine()
+            directories = [*self._engine_directories, str(node.directories.tasks)]
+            disks = await asyncio.to_thread(measure, directories)
+            filling = await self._survey.filling_disks(disks, self._engine_directories)
+            reason = await asyncio.to_thread(reboot_reason, Path("/"), os.uname().release)
+        return replace(
+            network.result(),
+            answered_at=node.clock.now(),
+            engine_error=engine_error,
+            volumes_error=node.volume_reports.error,
+            limits=limits.result(),
+            full_disks={disk.directory: disk.free_bytes for disk in nearly_full(disks)},
+            filling_disks=filling,
+            asides=self._survey.asides,
+            reboot_reason=reason,
+        )
+
+    async def _check_engine(self) -> str:
+        """Note the engine's directories; return why it does not respond, or else ""."""
+        try:
+            info = await self._node.engine.info(ENGINE_TIMEOUT_S)
+        except ClusterError as error:
+            return str(error)
+        self._engine_directories = engine_directories(info)
+        return ""
 
 
 async def diagnose(
@@ -75,18 +103,6 @@ async def diagnose(
         network=network,
         error=error,
     )
-
-
-async def check_engine(engine: Engine, state_dir: Path) -> tuple[str, dict[str, int]]:
-    """Return why the engine does not respond, "" if it does, and disks that are nearly full."""
-    directories = [str(state_dir)]
-    problem = ""
-    try:
-        directories = [*engine_directories(await engine.info(ENGINE_TIMEOUT_S)), *directories]
-    except ClusterError as error:
-        problem = str(error)
-    full = nearly_full(await asyncio.to_thread(measure, directories))
-    return problem, {disk.directory: disk.free_bytes for disk in full}
 
 
 async def _diagnose_networks(
@@ -126,7 +142,7 @@ async def read_counters(
 async def task_limits(engine: Engine) -> dict[str, TaskLimits]:
     """Return by the ID of a service the limits of its running task with the largest log."""
     found: dict[str, TaskLimits] = {}
-    with contextlib.suppress(ClusterError, TimeoutError):  # `check_engine` reports a failing engine
+    with contextlib.suppress(ClusterError, TimeoutError):  # `NodeChecks` reports a failing engine
         async with asyncio.timeout(LIMITS_TIMEOUT_S):
             filters = {"label": [SERVICE_ID_LABEL], "status": ["running"]}
             for container in await engine.list_containers(filters):

@@ -25,7 +25,7 @@ from typing import Final
 
 import msgspec
 
-from cluster.executor.disks import measure
+from cluster.executor.disks import BYTES_PER_INODE, measure
 from cluster.features.logs.node.entries import selected
 from cluster.features.logs.node.files import LogFile, comment_of, compressed, last_bytes
 from cluster.features.logs.record import FORMAT, LogRecord
@@ -159,9 +159,18 @@ class LogDirectory:
             path.unlink()
 
     def room_bytes(self) -> int:
-        """Return the free space above the disk's reserve; negative if there is less than that."""
+        """Return the free space above the disk's reserve; negative if there is less than that.
+
+        Missing inodes count as missing bytes.
+        """
         disks = measure([str(self.path)])
-        return disks[0].free_bytes - disks[0].reserve_bytes if disks else sys.maxsize
+        if not disks:
+            return sys.maxsize
+        [disk] = disks
+        room_bytes = disk.free_bytes - disk.reserve_bytes
+        if disk.lacks_inodes:
+            return min(room_bytes, (disk.free_inodes - disk.reserve_inodes) * BYTES_PER_INODE)
+        return room_bytes
 
     def remove(self, name: str) -> None:
         """Remove a log, if it exists."""

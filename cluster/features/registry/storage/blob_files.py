@@ -20,7 +20,7 @@ from typing import Final
 
 from cluster.errors import FailedPrecondition, InvalidArgument, NotFound
 from cluster.model.pushed_image import BlobState, check_digest
-from cluster.model.room import room_bytes
+from cluster.model.room import reserve_inodes, room_bytes
 
 _PART: Final = ".part"
 _GRANTED: Final = ".granted"
@@ -157,10 +157,7 @@ class BlobFiles:
 
         That is half of the space that other files leave, and never the disk's reserve.
         """
-        place = self._directory
-        while not place.exists():
-            place = place.parent
-        disk = os.statvfs(place)
+        disk = self._disk()
         used = self.used_bytes() if used_bytes is None else used_bytes
         free = disk.f_bavail * disk.f_frsize
         total = disk.f_blocks * disk.f_frsize
@@ -172,6 +169,13 @@ class BlobFiles:
         Raises:
             NoSpace: they do not.
         """
+        disk = self._disk()
+        reserve = reserve_inodes(disk.f_files)
+        if more_bytes and disk.f_favail < reserve:
+            raise NoSpace(
+                f"no space for an image in {self._directory}: its disk has {disk.f_favail} free "
+                f"inodes, and {reserve} must stay free: run `stack image prune`, or remove files"
+            )
         used = self.used_bytes()
         limit = self.limit_bytes(used)
         if used + more_bytes > limit:
@@ -182,6 +186,12 @@ class BlobFiles:
                 "the space not used by other files, and never the disk's reserve): run `stack "
                 "image prune`, or free disk space"
             )
+
+    def _disk(self) -> os.statvfs_result:
+        place = self._directory
+        while not place.exists():
+            place = place.parent
+        return os.statvfs(place)
 
     def _files(self) -> Iterator[tuple[Path, os.stat_result]]:
         """Yield all files; other threads may complete or remove some meanwhile."""

@@ -9,7 +9,6 @@ import asyncio
 import errno
 import hashlib
 import os
-import shutil
 import stat
 from collections.abc import AsyncIterator, Callable, Iterator
 from concurrent.futures import ThreadPoolExecutor
@@ -18,7 +17,7 @@ from typing import BinaryIO, Final, ParamSpec, TypeVar
 
 from cluster.engine.directory_trees import remove_tree
 from cluster.features.volumes.node.confinement import closed_directory, path_of
-from cluster.model.room import room_bytes
+from cluster.model.room import reserve_inodes, room_bytes
 
 _BLOCK_BYTES: Final = 512
 _CHUNK_BYTES: Final = 1024 * 1024
@@ -54,9 +53,12 @@ async def chunks_of(file: BinaryIO) -> AsyncIterator[bytes]:
 
 
 def room_at(directory: Path) -> int:
-    """Return how many bytes of new data fit on the disk of a directory."""
-    disk = shutil.disk_usage(directory)
-    return room_bytes(free_bytes=disk.free, total_bytes=disk.total)
+    """Return how many bytes of new data fit on the disk of a directory; 0 without inodes."""
+    disk = os.statvfs(directory)
+    if disk.f_favail < reserve_inodes(disk.f_files):
+        return 0
+    free_bytes = disk.f_bavail * disk.f_frsize
+    return room_bytes(free_bytes=free_bytes, total_bytes=disk.f_blocks * disk.f_frsize)
 
 
 def digest(root: Path) -> str:

@@ -170,7 +170,8 @@ async def test_each_order_runs_once_and_is_reported_in_the_next_session(
             clock=SystemClock(),
             way_to=str,
             volume_reports=SimpleNamespace(error="the report is too large"),
-            directories=SimpleNamespace(tasks=tmp_path),
+            directories=SimpleNamespace(tasks=tmp_path, images=tmp_path),
+            loops=[],
         )
     )
     async with engine, serving(path, answer), asyncio.TaskGroup() as group:
