@@ -6,7 +6,7 @@ from collections.abc import Callable
 
 import pytest
 
-from cluster.errors import FatalStorageError
+from cluster.errors import FailedPrecondition, FatalStorageError
 from cluster.replication import storage, wal
 from cluster.replication.log_content import LogContent
 from cluster.replication.segment import SegmentReader
@@ -21,7 +21,7 @@ def test_no_written_data_is_lost_after_crashes(only_seed: int | None) -> None:
     for seed in seeds(SEEDS, only_seed):
         try:
             StorageSimulation(seed).play()
-        except (AssertionError, FatalStorageError) as error:
+        except (AssertionError, FailedPrecondition, FatalStorageError) as error:
             error.add_note(f"repeat it with: scripts/simulate --seeds {seed} --storage")
             raise
 
@@ -71,7 +71,7 @@ def test_the_simulation_finds_an_inserted_bug(
     for seed in range(BUDGET):
         try:
             StorageSimulation(seed).play()
-        except (AssertionError, FatalStorageError) as error:
+        except (AssertionError, FailedPrecondition, FatalStorageError) as error:
             print(f"found with seed {seed}: {str(error)[:200]}")
             return
     pytest.fail(f"not found in {BUDGET} seeds")

@@ -98,6 +98,10 @@ def cancellations_are_lost(monkeypatch: pytest.MonkeyPatch) -> None:
 
 
 def disk_errors_of_received_snapshots_are_ignored(monkeypatch: pytest.MonkeyPatch) -> None:
+    """A full disk counts as a failed one here, as other errors seldom meet such a snapshot."""
+    for module in ("cluster.replication.driver", "tests.simulation.store_simulation"):
+        monkeypatch.setattr(f"{module}.lacks_room", lambda error: False)
+    monkeypatch.setattr("tests.simulation.store_simulation.FAULTS", ("cut off", "full disk"))
     monkeypatch.setattr(Driver, "_fail", lambda self, error: None)
 
 
