@@ -4,16 +4,15 @@
 container has written to it. To set a volume aside is to keep its data under another name.
 """
 
-from datetime import UTC, datetime
 from typing import Final
 
 from msgspec.structs import replace
 
 from cluster.model.cluster import Cluster
-from cluster.model.cron import name_stamp
+from cluster.model.cron import name_stamp, time_of_stamp
 from cluster.model.ids import NodeId
 from cluster.model.node import Node
-from cluster.model.units import SECOND_NS, Timestamp
+from cluster.model.units import Timestamp
 from cluster.model.volume import NodeVolume
 from cluster.model.volume_recovery import LeftVolume
 
@@ -39,12 +38,7 @@ def aside_name(name: str, now: Timestamp) -> str:
 
 def aside_time(volume: NodeVolume) -> Timestamp:
     """Return when a volume was set aside. Its name says so; older engines give its data's time."""
-    stamp = volume.name.rpartition("-aside-")[2]
-    try:
-        moment = datetime.strptime(stamp, "%Y%m%d-%H%M%S").replace(tzinfo=UTC)
-    except ValueError:
-        return volume.created_at
-    return Timestamp(max(0, int(moment.timestamp())) * SECOND_NS)
+    return time_of_stamp(volume.name.rpartition("-aside-")[2]) or volume.created_at
 
 
 def aside_stem(name: str) -> str:

@@ -123,6 +123,15 @@ def name_stamp(at: Timestamp) -> str:
     return f"{datetime.fromtimestamp(at // SECOND_NS, UTC):%Y%m%d-%H%M%S}"
 
 
+def time_of_stamp(stamp: str) -> Timestamp:
+    """Return the time in a `name_stamp`; 0 for any other text."""
+    try:
+        moment = datetime.strptime(stamp, "%Y%m%d-%H%M%S").replace(tzinfo=UTC)
+    except ValueError:
+        return Timestamp(0)
+    return Timestamp(max(0, int(moment.timestamp())) * SECOND_NS)
+
+
 def _next_s(fields: str, zone: tzinfo, after_s: int) -> int:
     from cronsim import CronSim, CronSimError  # few clusters have schedules
 
