@@ -2,7 +2,7 @@
 
 from collections.abc import Iterable, Iterator
 from shlex import quote
-from typing import Final, NamedTuple
+from typing import Final
 
 import click
 
@@ -15,12 +15,13 @@ from stack.console.option_groups import repeated_option
 from stack.console.output.listings import show_tasks
 from stack.console.output.tables import Listing, list_options, object_format_option, show_objects
 from stack.console.terminal import say
+from stack.deploy.node_data import NodeData, data_on
 from stack.deploy.rebalancing import request_rebalancing, wait_until_balanced, wait_until_empty
 from stack.engine.client import EngineClient, repeated_if_changed
 from stack.engine.payloads import Json, Node, node_name
 from stack.engine_api.anonymous_volumes import is_anonymous
 from stack.engine_api.docker_phrases import AMBIGUOUS
-from stack.errors import EngineError, NotFound, StackError, UsageError
+from stack.errors import EngineError, StackError, UsageError
 
 _REBALANCE_TIMEOUT_S: Final = 600.0
 """Longer than for other commands, because a rebalance moves one task after the other."""
@@ -40,6 +41,7 @@ _COLUMNS = {
 _OVER_SSH: Final = {
     "add": "cli.node_hosts:add",
     "close-ports": "cli.node_hosts:close_ports",
+    "reboot": "cli.node_reboot:reboot",
     "uninstall": "cli.node_hosts:uninstall",
 }
 
@@ -228,7 +230,7 @@ def _set_role(client: EngineClient, name: str, role: str) -> None:
 @node.command(
     "drain",
     epilog="""\b
-To reboot a host, or restart its engine, without an interruption:
+'stack node reboot' drains and reboots hosts. For other work on a host:
   stack node drain --wait NODE                   before
   stack node update --availability active NODE   afterwards: it takes tasks again
   stack node rebalance                           moves some of them back
@@ -249,18 +251,20 @@ def drain(
     wait: bool,
     timeout_s: float,
 ) -> None:
-    """Move all tasks of nodes to other nodes, as before a reboot.
+    """Move tasks to other nodes, and stop those that cannot move.
 
-    A task stops as soon as its replacement is prepared, or with update order start-first as soon as
-    it runs. Tasks that cannot run on another node are stopped without a replacement. That includes
-    tasks with a writable bind mount, and tasks with a local volume unless you pass --move-volumes.
-    Without it, a task whose only data is in anonymous volumes starts empty on another node.
+    A task with a writable bind mount or a local volume, such as a database, is stopped until its
+    node is active again. --move-volumes takes volumes along. Without it, a task whose only data is
+    in anonymous volumes starts empty on another node.
+
+    Other tasks stop as soon as their replacement is prepared, or has found no node. With update
+    order start-first they stop only when the replacement runs.
     """
     found = [_find(client, name) for name in names]
     if move_volumes:
         _move_volumes_away(client, found, no_mirror=no_mirror)
     # The warnings are collected first, because a drain gives up some volumes at once.
-    warnings = list(_drain_warnings(_data_on(client, found)))
+    warnings = list(_drain_warnings(data_on(client, found)))
     for one in found:
         _update_node(client, one["ID"], {}, Availability="drain")
         say(node_name(one))
@@ -276,10 +280,10 @@ def _move_volumes_away(client: EngineClient, nodes: list[Node], *, no_mirror: bo
     try:
         for one in nodes:  # all first: no volume may move to a node that is drained next
             _update_node(client, one["ID"], {}, Availability="pause")
-        for volume in _data_on(client, nodes).volumes:
+        for volume in data_on(client, nodes).volumes:
             name = volume["Name"]
             # It may have followed an earlier move.
-            if any(one["Name"] == name for one in _data_on(client, nodes).volumes):
+            if any(one["Name"] == name for one in data_on(client, nodes).volumes):
                 move_volume(client, name, source=volume["NodeID"], no_mirror=no_mirror)
     except BaseException:  # also Ctrl-C: services stopped for a move continue where they were
         for one in nodes:
@@ -288,29 +292,7 @@ def _move_volumes_away(client: EngineClient, nodes: list[Node], *, no_mirror: bo
         raise
 
 
-class _NodeData(NamedTuple):
-    """The volumes and the mounted paths in which services keep data, as the API lists them."""
-
-    volumes: list[Json]
-    paths: list[Json]
-
-
-def _data_on(client: EngineClient, nodes: Iterable[Node]) -> _NodeData:
-    """Return the data of services on some nodes; none if the server does not track volumes."""
-    ids = {one["ID"] for one in nodes}
-    try:
-        listed = client.volumes()
-    except NotFound:
-        return _NodeData(volumes=[], paths=[])
-
-    def in_use(kind: str) -> list[Json]:
-        return [one for one in listed.get(kind, ()) if one["NodeID"] in ids and one["Services"]]
-
-    volumes = [volume for volume in in_use("Volumes") if volume["Use"] == "data"]
-    return _NodeData(volumes=volumes, paths=in_use("Paths"))
-
-
-def _drain_warnings(data: _NodeData) -> Iterator[str]:
+def _drain_warnings(data: NodeData) -> Iterator[str]:
     """Yield a warning for each volume or path that stays behind, or that pins a task to a node.
 
     Data that is "set aside" stays on its node, but the service no longer uses it.
@@ -339,7 +321,10 @@ def _drain_warnings(data: _NodeData) -> Iterator[str]:
         reason = f"volume {name}: stack volume move {name} NODE"
         if name.startswith("/"):
             reason = f"path {name}: copy its files, then: stack volume use {quote(name)} NODE"
-        yield f"{services} cannot leave {one['Node']}, which has {reason}"
+        yield (
+            f"the drain stops {services} on {one['Node']} until the node is active again."
+            f" To run it elsewhere, move its {reason}"
+        )
 
 
 @node.command("rebalance")

@@ -79,6 +79,10 @@ class LoginRefused(HostError):
     """The host has accepted no key; ssh might get in if it may ask the user."""
 
 
+class ConnectionLost(HostError):
+    """The connection has ended; a script that was sent may have run, or may still run."""
+
+
 class Host:
     """A host, and the connection to it."""
 
@@ -92,6 +96,7 @@ class Host:
         self._directory = directory
         self._report = report
         self._connection: subprocess.Popen[bytes] | None = None
+        self._may_ask = False
         self._sudo = ""
         self._password = ""
 
@@ -113,6 +118,8 @@ class Host:
         if self.destination == THIS_HOST:
             return
         self.close()
+        self._may_ask = may_ask
+        (self._directory / "ssh").unlink(missing_ok=True)  # of a connection that was lost
         log = self._directory / "log"  # apart from banners, which the host writes
         log.write_text("")
         settings = self._call(["ssh", "-G", *self._target()], b"", None, _SETTINGS_TIMEOUT_S).output
@@ -146,6 +153,17 @@ class Host:
             self.say(f"new host key, kept from now on: {key[1]}")
         if _MARK.encode() not in printed:
             raise _login_error(logged, printed.decode(errors="replace"))
+
+    def reconnect(self) -> None:
+        """Log in again if the connection was lost, as by a reboot of the host or of a jump host.
+
+        A connection that `close` has ended stays closed.
+
+        Raises:
+            HostError: that failed.
+        """
+        if self._connection is not None and self._connection.poll() is not None:
+            self.connect(may_ask=self._may_ask)
 
     def needs_password(self) -> bool:
         """Find out how to become root; return whether `use_password` has to follow.
@@ -249,7 +267,7 @@ class Host:
             ["ssh", *_ALWAYS, *shared, *self._target(), command], head, data, timeout_s
         )
         if done.code == _SSH_FAILED:
-            raise HostError("the connection was lost")
+            raise ConnectionLost("the connection was lost")
         return done
 
     def _call(

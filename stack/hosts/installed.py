@@ -13,7 +13,7 @@ from stack.hosts.host import Host, HostError
 
 _RECORD: Final = """
 [ -d /run/systemd/system ] && [ -e /etc/stackyard/install.json ] && [ -e "$1" ] ||
-    fail "'stackd install' has not set up systemd services: upgrade this host by hand"
+    fail "'stackd install' has not set up systemd services: upgrade or reboot this host by hand"
 sed -n 's/^ExecStart=//p' "$1"; cat /etc/stackyard/install.json
 """
 _UNIT: Final = "/etc/systemd/system/stackd.service"

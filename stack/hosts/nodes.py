@@ -35,13 +35,20 @@ def change_spec(
 
 def change_pending_managers(client: EngineClient, change: Callable[[set[str]], set[str]]) -> None:
     """Change the hosts in `PENDING_LABEL`; the label is removed with the last one."""
+    change_cluster_label(
+        client, PENDING_LABEL, lambda text: " ".join(sorted(change({*text.split()})))
+    )
+
+
+def change_cluster_label(client: EngineClient, label: str, change: Callable[[str], str]) -> None:
+    """Change the text of a label of the cluster, retrying on conflicts; "" stands for no label."""
 
     def update() -> None:
         cluster = client.cluster()
-        old = pending_managers(cluster)
+        old = (cluster.get("Spec", {}).get("Labels") or {}).get(label, "")
         new = change(old)
         if new != old:
-            spec = _with_labels(cluster["Spec"], {PENDING_LABEL: " ".join(sorted(new))})
+            spec = _with_labels(cluster["Spec"], {label: new})
             client.update_cluster(cluster["Version"]["Index"], spec)
 
     _retry_conflicts(update, "the cluster")

@@ -1,5 +1,5 @@
 # shellcheck shell=sh
-# The steps of 'stack node add' and 'stack node uninstall' on a host; steps.py calls them.
+# The steps of 'stack node add', 'reboot' and 'uninstall' on a host; steps.py calls them.
 # Each can be repeated. What a step adds to the host is recorded first, so that it can be undone.
 
 RECORD=/var/lib/stackyard-setup
@@ -199,6 +199,83 @@ install_packages() {
     quietly $install
     rm $RECORD/unfinished
 }
+
+# ---- updates and reboots
+
+ENGINE_PACKAGES='docker.io docker-cli docker-ce docker-ce-cli docker-ce-rootless-extras moby-engine moby-cli
+containerd containerd.io moby-containerd'
+
+check_apt() { has apt-get || fail "it has no apt: update it by hand, and leave out --update"; }
+
+# Fails while another program installs packages.
+check_apt_is_idle() { ! has apt-get || ! apt-get check 2>&1 | grep 'not get lock' >&2; }
+
+# Prints the installed packages of the engine with their major versions, as "docker-ce 5:28".
+# shellcheck disable=SC2086 # a list of names
+engine_majors() {
+    dpkg-query -W -f '${db:Status-Status} ${Package} ${Version}\n' $ENGINE_PACKAGES 2>/dev/null |
+        sed -n 's/^installed \([^ ]*\) \([0-9:]*\).*/\1 \2/p'
+}
+
+# Runs apt's upgrade, which removes nothing and keeps edited configuration files.
+# $1: "hold" keeps the engine in its major version, for this call only. Then options of apt.
+upgrade() {
+    pins=/run/stackyard-apt-preferences
+    cat /etc/apt/preferences >$pins 2>/dev/null || true
+    [ "$1" != hold ] || engine_majors | while read -r name major; do
+        apt-cache madison "$name" | while read -r _ _ version _; do
+            [ "${version%%[!0-9:]*}" = "$major" ] ||
+                printf '\n\nPackage: %s\nPin: version %s\nPin-Priority: -1\n' "$name" "$version"
+        done
+    done >>$pins
+    shift
+    apt-get upgrade -y --with-new-pkgs -o Dir::Etc::Preferences=$pins \
+        -o Dpkg::Options::=--force-confdef -o Dpkg::Options::=--force-confold "$@"
+}
+
+# Prints "update NAME" for each package, and "held NAME VERSION" for a new engine. $1: as for upgrade.
+download_updates() {
+    quietly apt-get update -o APT::Update::Error-Mode=any
+    quietly upgrade "$1" --download-only
+    upgrade "$1" --simulate | awk '$1 == "Inst" { print "update", $2 }'
+    [ "$1" != hold ] || engine_majors | while read -r name major; do
+        version=$(apt-cache policy "$name" | awk '$1 == "Candidate:" { print $2 }')
+        [ "${version%%[!0-9:]*}" = "$major" ] || echo "held $name $version"
+    done
+}
+
+# $1: as for upgrade.
+install_updates() {
+    quietly dpkg --force-confdef --force-confold --configure -a
+    quietly upgrade "$1"
+}
+
+boot_id() {
+    [ "$(systemctl is-system-running)" != stopping ] || fail "it is shutting down"
+    cat /proc/sys/kernel/random/boot_id
+}
+
+# Refuses new connections from other machines to the ports 80 and 443, whether a task or the host
+# serves them. That ends with the next boot, or after $1 seconds.
+refuse_visitors() {
+    nft -f - <<RULES
+table inet stackyard_reboot
+delete table inet stackyard_reboot
+table inet stackyard_reboot {
+    set ports { type inet_service; timeout ${1}s; elements = { 80, 443 }; }
+    chain refuse {
+        iifname "lo" return
+        iifname "docker*" return
+        iifname "br-*" return
+        meta l4proto tcp ct state new ct original proto-dst @ports reject with tcp reset
+    }
+    chain input { type filter hook input priority -2; jump refuse; }
+    chain forward { type filter hook forward priority -2; ct status dnat jump refuse; }
+}
+RULES
+}
+
+admit_visitors() { nft 'add table inet stackyard_reboot; delete table inet stackyard_reboot'; }
 
 # ---- the node
 

@@ -1,22 +1,21 @@
 """Upgrades all nodes to the release of a package, while their containers keep running.
 
-`stack.hosts.upgrade_order` decides which nodes are next, and `stack.hosts.installed` works on one
-host. Nothing is remembered between runs: a node is due if it has other code, or is unhealthy.
+`stack.hosts.upgrade_order` decides which nodes are next, and `stack.hosts.restarts` waits for
+them. Nothing is remembered between runs: a node is due if it has other code, or is unhealthy.
 """
 
 import contextlib
 import time
-from collections.abc import Callable, Collection, Iterator
+from collections.abc import Collection, Iterator
 from typing import Final
 
 from stack.engine.client import EngineClient
 from stack.engine.payloads import Node
-from stack.errors import EngineError, EngineUnreachable, StackError
-from stack.hosts.destination import SSH_LABEL, Destination, address_of, parse_destination
+from stack.errors import StackError
+from stack.hosts.destination import SSH_LABEL
 from stack.hosts.fleet import AT_ONCE, Fleet
-from stack.hosts.host import HostError
-from stack.hosts.installed import Installed, installed_on
 from stack.hosts.package import Packages
+from stack.hosts.restarts import AGAIN, NodeHosts
 from stack.hosts.upgrade_order import Member, has_other_code, member_of, reason_to_wait, steps
 
 HEARTBEAT_LABEL: Final = "com.stackyard.upgrade.heartbeat"
@@ -24,15 +23,8 @@ HEARTBEAT_LABEL: Final = "com.stackyard.upgrade.heartbeat"
 
 _SECOND_NS: Final = 10**9
 _LONG_PERIOD_NS: Final = 10 * _SECOND_NS
-_STEADY_S: Final = 3.0
-"""A node must be well for so long, without a restart, before the next one's turn."""
-
 _GIVING_UP_S: Final = 15.0
 """After a failure or Ctrl-C, restoring the period of heartbeats is tried only for so long."""
-
-_POLL_S: Final = 1.0
-
-_AGAIN: Final = "run the same command again to continue"
 
 
 class Upgrade:
@@ -49,14 +41,10 @@ class Upgrade:
     ) -> None:
         """Restart `batch` workers at a time, and wait at most `timeout_s` for each step."""
         self._client = client
-        self._fleet = fleet
         self._packages = packages
         self._batch = batch
-        self._timeout_s = timeout_s
-        self._managers: Collection[Member] = ()  # those whose hosts are asked whether they answer
-        self._unlock_key = ""
+        self._hosts = NodeHosts(client, fleet, timeout_s=timeout_s, at_once=max(AT_ONCE, batch))
         # The keys and members of the following are IDs of nodes.
-        self._hosts: dict[str, Installed] = {}
         self._due: dict[str, Member] = {}  # still to be restarted
         self._broken: set[str] = set()  # managers that did not answer at the start
         self._skipped: Collection[str] = ()
@@ -78,20 +66,19 @@ class Upgrade:
         needed = [
             one for one in members if one.id in self._due or (asks_managers and one.is_manager)
         ]
-        self._managers = [one for one in needed if one.is_manager]
-        self._connect(needed, nodes, user)
+        self._hosts.connect(needed, nodes, user)
 
         def look_at(one: Member) -> None:
             host = self._hosts[one.id].host
-            self._hosts[one.id] = installed_on(host, one.id)
+            self._hosts.read_installation(one)
             if has_other_code(one, self._packages.version, self._packages.codes):
                 host.say(f"{one.name} runs another build of {one.version}")
             self._packages.fitting(host)
-            if one.is_manager and self._why_silent(one):
+            if one.is_manager and self._hosts.why_silent(one):
                 self._broken.add(one.id)
                 self._due[one.id] = one
 
-        if failed := self._each(needed, look_at):
+        if failed := self._hosts.each(needed, look_at):
             raise StackError(
                 f"nothing was changed, as {_names(failed)} cannot be upgraded: --skip leaves a node"
                 f" out; --user, or the node's label {SSH_LABEL}=USER@HOST, says how to log in"
@@ -108,7 +95,7 @@ class Upgrade:
         def unpack(one: Member) -> None:
             self._directories[one.id] = self._packages.bring(self._hosts[one.id].host)
 
-        if failed := self._each(list(self._due.values()), unpack):
+        if failed := self._hosts.each(list(self._due.values()), unpack):
             raise StackError(f"no node was restarted, as {_names(failed)} did not get the package")
 
     def restart_all(self) -> None:
@@ -117,13 +104,13 @@ class Upgrade:
         Raises:
             StackError: a node did not come back, or a manager is missing; no other one follows.
         """
-        self._unlock_key = self._client.unlock_key()
+        self._hosts.fetch_unlock_key()
         while self._due:
             group = self._next_step()
             for one in group:
                 self._hosts[one.id].host.say(f"restarting the {one.role} {one.name}")
-            if failed := self._each(group, self._restart):
-                message = f"stopped at {_names(failed)}; once that is repaired, {_AGAIN}"
+            if failed := self._hosts.each(group, self._restart):
+                message = f"stopped at {_names(failed)}; once that is repaired, {AGAIN}"
                 first = failed[0]
                 before = self._hosts[first.id].programs
                 if before != f"{self._directories[first.id]}/bin":
@@ -151,7 +138,7 @@ class Upgrade:
                 time.sleep(2 * usual_ns / _SECOND_NS)  # nodes learn it with a heartbeat
             yield
         except BaseException as error:  # also Ctrl-C
-            self._timeout_s = min(self._timeout_s, _GIVING_UP_S)
+            self._hosts.limit_waits(_GIVING_UP_S)
             try:
                 self._set_heartbeat_period(is_long=False)
             except StackError:
@@ -171,21 +158,6 @@ class Upgrade:
             return f"still runs another build of {one.version}"
         return ""
 
-    def _connect(self, members: list[Member], nodes: list[Node], user: str) -> None:
-        """Log in to the hosts of `members`; `user` is for those that have no recorded login."""
-        destinations = self._fleet.locate(self._client, nodes)
-        addresses = {node["ID"]: address_of(node) for node in nodes}
-        for one in members:
-            if one.id not in destinations:
-                if not (address := addresses[one.id]):
-                    raise StackError(f"node {one.name} has no address yet: --skip {one.name}")
-                # Parsing checks the address, which the node has reported itself.
-                destinations[one.id] = parse_destination(str(Destination(address, user)))
-        self._fleet.managers |= {destinations[one.id] for one in self._managers}
-        hosts = self._fleet.connect(destinations[one.id] for one in members)
-        for one, host in zip(members, hosts, strict=True):
-            self._hosts[one.id] = Installed(host, programs="", socket="")  # `survey` reads these
-
     def _next_step(self) -> list[Member]:
         """Wait until the next group of nodes may restart, and return it.
 
@@ -204,8 +176,8 @@ class Upgrade:
             group = groups[0] if groups else []
             return reason_to_wait(group, members, silent, broken, self._skipped)
 
-        if reason := self._wait(why_not):
-            raise StackError(f"stopped, as {reason}; once it is back, {_AGAIN}")
+        if reason := self._hosts.wait(why_not):
+            raise StackError(f"stopped, as {reason}; once it is back, {AGAIN}")
         return group
 
     def _restart(self, one: Member) -> None:
@@ -213,27 +185,7 @@ class Upgrade:
         installed = self._hosts[one.id]
         version = self._packages.version
         installed.replace_by(self._directories[one.id])
-        well_since: dict[str, float] = {}  # keyed by `processes`, so a restart resets the time
-
-        def why_not() -> str:
-            processes = installed.processes()
-            if one.is_manager:
-                installed.ask_manager(self._unlock_key)
-            now = member_of(client.node(one.id))
-            if problem := now.trouble or self._difference(now):
-                well_since.clear()
-                return f"it {problem}"
-            since = well_since.setdefault(processes, time.monotonic())
-            return "" if time.monotonic() - since >= _STEADY_S else "its services keep restarting"
-
-        with self._client.another() as client:
-            reason = self._wait(why_not)
-        if reason:
-            logged = installed.last_log_line()
-            raise HostError(
-                f"not back after {self._timeout_s:g} s: {reason}"
-                + (f"; its last log line: {logged}" if logged else "")
-            )
+        self._hosts.wait_until_well(one, self._difference)
         installed.remove_older_packages(self._directories[one.id])
         installed.host.say(f"{one.name} runs {version}")
         if installed.programs.startswith("/usr/lib/stackyard/"):
@@ -243,16 +195,7 @@ class Upgrade:
         """Return why managers do not answer, by ID; none is asked if only workers are due."""
         if not any(one.is_manager for one in self._due.values()):
             return {}
-        reasons = {one.id: self._why_silent(one, self._unlock_key) for one in self._managers}
-        return {node_id: reason for node_id, reason in reasons.items() if reason}
-
-    def _why_silent(self, manager: Member, unlock_key: str = "") -> str:
-        """Return why a manager does not answer on its own host, "" if it does."""
-        try:
-            self._hosts[manager.id].ask_manager(unlock_key)
-        except HostError as error:
-            return f"manager {manager.name} does not answer: {error}"
-        return ""
+        return self._hosts.silent_managers()
 
     def _set_heartbeat_period(self, *, is_long: bool) -> int:
         """Lengthen or restore the period of heartbeats.
@@ -281,31 +224,9 @@ class Upgrade:
             self._client.update_cluster(cluster["Version"]["Index"], spec)
             return ""
 
-        if reason := self._wait(change):
-            raise StackError(f"cannot change the period of heartbeats: {reason}; {_AGAIN}")
+        if reason := self._hosts.wait(change):
+            raise StackError(f"cannot change the period of heartbeats: {reason}; {AGAIN}")
         return before_ns
-
-    def _wait(self, why_not: Callable[[], str]) -> str:
-        """Poll until there is no reason to wait; return the last one when the time is over."""
-        deadline = time.monotonic() + self._timeout_s
-        while True:
-            try:
-                reason = why_not()
-            except (EngineError, EngineUnreachable, HostError) as error:  # as during an election
-                reason = str(error)
-            if not reason or time.monotonic() > deadline:
-                return reason
-            time.sleep(_POLL_S)
-
-    def _each(self, members: list[Member], work: Callable[[Member], None]) -> list[Member]:
-        """Work on the hosts of some nodes at once; return those for which that failed."""
-        of_host = {self._hosts[one.id].host: one for one in members}
-        done = self._fleet.each(
-            of_host, lambda host: work(of_host[host]), at_once=max(AT_ONCE, self._batch)
-        )
-        # If two nodes have the same host, only one of them is worked on, and the other has failed.
-        succeeded = {of_host[host].id for host in done}
-        return [one for one in members if one.id not in succeeded]
 
 
 def _names(members: list[Member]) -> str:

@@ -5,15 +5,18 @@ directory of Debian's packages. With `system="debian-13"` they see a fresh insta
 instead, which has no Python either. A laptop on the same switch logs in to h1, h2, … as `root`, as `admin`
 (sudo with `PASSWORD`), as `cloud` (sudo without one) and as `guest` (no right to sudo).
 `Lab.link`, `Lab.poweroff` and `Lab.down` work on them; `SshHosts.boot` gives the power back.
+A host that reboots starts again by itself, and each start has a boot ID of its own.
 """
 
 from __future__ import annotations
 
+import fcntl
 import hashlib
 import json
 import re
 import shlex
 import subprocess
+import sys
 import time
 from collections.abc import Collection, Mapping
 from pathlib import Path
@@ -48,6 +51,8 @@ _PREPARE = r"""
 export DEBIAN_FRONTEND=noninteractive {path}
 hostname {name}
 mount -t tmpfs tmpfs /var/log
+cat /proc/sys/kernel/random/uuid >/run/boot-id
+mount --bind /run/boot-id /proc/sys/kernel/random/boot_id
 echo 0 >/proc/sys/net/ipv4/ip_forward
 [ ! -e /etc/lab-host ] || exit 0
 rm -f /root/.bashrc /root/.profile  # each command through ssh would run the machine's
@@ -80,6 +85,10 @@ printf '%s\n' 'AuthorizedKeysFile /etc/ssh/lab_keys' 'StrictModes no' 'Banner /e
 systemctl enable ssh.service
 touch /etc/lab-host
 """
+
+# Runs a host, and then the command $0 if the host has rebooted. The kernel reports the reboot of a
+# namespace as the end of its process 1 by SIGHUP.
+_FIRMWARE = '"$@"; [ $? != 129 ] || eval "$0"'
 
 # Puts another release of Docker in place of the machine's, with the containerd image store. That
 # store cannot lie on a host's root, which is an overlay itself.
@@ -160,13 +169,17 @@ class SshHosts:
             key=shlex.quote((self.home / ".ssh/key.pub").read_text().strip()),
         )
         spaces = "--mount --pid --uts --ipc --fork --kill-child --propagation=private"
+        again = [sys.executable, "-m", "tools.lab.ssh_hosts"]
+        again += [str(self.lab.state), host.name, self._system]
         with host.log("init").open("w") as log:
             subprocess.run(
-                ["setsid", "--fork", "nsenter", f"--net={NETNS / host.label}",
+                ["setsid", "--fork", "sh", "-c", _FIRMWARE, shlex.join(again),
+                 "nsenter", f"--net={NETNS / host.label}",
                  "unshare", *spaces.split(), "sh", "-c", joining(control_groups(host.label)), "sh",
                  BOOT, "sh", str(host.directory), MASKED.replace(" ssh.service", ""), prepare,
                  str(files)],
                 stdin=subprocess.DEVNULL, stdout=log, stderr=log, env=environment(), check=True,
+                cwd=ROOT,
             )  # fmt: skip
         deadline = time.monotonic() + START_LIMIT_S
         while time.monotonic() < deadline:
@@ -176,6 +189,21 @@ class SshHosts:
                     return
             time.sleep(0.1)
         raise LabError(f"{host.name} did not boot: {tail(host.log('init'))}")
+
+    def fail_next_reboot(self, which: int | str) -> None:
+        """Let a host stay off when it reboots the next time, until `boot` is called."""
+        (self.lab.host(which).directory / "stays-off").touch()
+
+    def finish_reboot(self, which: int | str) -> None:
+        """Start a host that has shut down for a reboot, unless the lab was taken down meanwhile."""
+        host = self.lab.host(which)
+        with (self.lab.state / "lock").open("w") as lock:
+            fcntl.flock(lock, fcntl.LOCK_EX)  # as `Lab.down` does
+            self.lab.poweroff(which)
+            if (host.directory / "stays-off").exists():
+                (host.directory / "stays-off").unlink()
+            elif self.has(which):
+                self.boot(host)
 
     def argv_in(self, which: int | str, *command: str) -> list[str]:
         """The command line that runs something on a host as root, also without its cable."""
@@ -257,3 +285,8 @@ def _content(path: Path) -> str:
     if path.is_file():
         return hashlib.sha256(path.read_bytes()).hexdigest()[:12]
     return "directory" if path.exists() else "missing"
+
+
+if __name__ == "__main__":  # for `_FIRMWARE`
+    state, name, system = sys.argv[1:]
+    SshHosts(Lab(state=Path(state)), system=system).finish_reboot(name)

@@ -88,6 +88,11 @@ def run(client: EngineClient, names: tuple[str, ...], *, keep_s: float | None) -
         raise UsageError(
             "--keep is at most a year (366d): to keep the data longer, use 'stack volume save'"
         )
+    run_backups(client, names, keep_s=keep_s)
+
+
+def run_backups(client: EngineClient, names: Sequence[str], *, keep_s: float | None) -> None:
+    """Back up volumes to other nodes, and print the steps; `keep_s` is None for the default."""
     too_old = "this cluster cannot start a backup run by hand: upgrade stackd on the managers"
     with if_unsupported(StackError(too_old)):
         can_keep = CAN_KEEP in client.volumes()

@@ -11,7 +11,7 @@ import pytest
 
 from stack.cli.node_hosts import _check_release
 from stack.errors import StackError
-from stack.hosts import upgrade
+from stack.hosts import restarts, upgrade
 from stack.hosts.fleet import Fleet
 from stack.hosts.host import Host, HostError
 
@@ -73,8 +73,8 @@ class Managers:
 
 
 def run(managers: Any, monkeypatch: pytest.MonkeyPatch) -> None:
-    monkeypatch.setattr(upgrade, "installed_on", managers.installed_on)
-    monkeypatch.setattr(upgrade, "_STEADY_S", 0)
+    monkeypatch.setattr(restarts, "installed_on", managers.installed_on)
+    monkeypatch.setattr(restarts, "STEADY_S", 0)
     monkeypatch.setattr(Host, "connect", lambda _: None)
     monkeypatch.setattr(Host, "needs_password", lambda _: False)
     packages: Any = SimpleNamespace(

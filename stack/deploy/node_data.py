@@ -1,0 +1,30 @@
+"""Finds the data that keeps services on nodes, for a drain and for a reboot."""
+
+from collections.abc import Iterable
+from typing import NamedTuple
+
+from stack.engine.client import EngineClient
+from stack.engine.payloads import Json, Node
+from stack.errors import NotFound
+
+
+class NodeData(NamedTuple):
+    """The volumes and the mounted paths in which services keep data, as the API lists them."""
+
+    volumes: list[Json]
+    paths: list[Json]
+
+
+def data_on(client: EngineClient, nodes: Iterable[Node]) -> NodeData:
+    """Return the data of services on some nodes; none if the server does not track volumes."""
+    ids = {one["ID"] for one in nodes}
+    try:
+        listed = client.volumes()
+    except NotFound:
+        return NodeData(volumes=[], paths=[])
+
+    def in_use(kind: str) -> list[Json]:
+        return [one for one in listed.get(kind, ()) if one["NodeID"] in ids and one["Services"]]
+
+    volumes = [volume for volume in in_use("Volumes") if volume["Use"] == "data"]
+    return NodeData(volumes=volumes, paths=in_use("Paths"))
