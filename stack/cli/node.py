@@ -323,7 +323,7 @@ def _drain_warnings(data: NodeData) -> Iterator[str]:
             reason = f"path {name}: copy its files, then: stack volume use {quote(name)} NODE"
         yield (
             f"the drain stops {services} on {one['Node']} until the node is active again."
-            f" To run it elsewhere, move its {reason}"
+            f" To run it on another node, move its {reason}"
         )
 
 

@@ -215,8 +215,9 @@ class Reboot:
             try:
                 self._drain(one, turn)
                 self._refuse_visitors(one)
-                self._install(one, turn)
-                self._wait_for_others(one)
+                self._install(one)
+                self._wait_for_others(one, asks_managers=one.is_manager)
+                self._save_turn(one, replace(turn, is_updated=self._request.updates))
             except StackError as error:
                 error.add_note(self._undo_turn(one, turn))
                 raise
@@ -248,9 +249,9 @@ class Reboot:
         self._save_round()
         is_drained = self._client.node(one.id)["Spec"]["Availability"] == "drain"
         if not is_drained:  # the pause keeps new data away from the node
-            change_spec(self._client, one.id, {LABEL: label_text(turn)}, Availability="pause")
+            self._save_turn(one, turn, Availability="pause")
             self._move_volumes(one)
-        change_spec(self._client, one.id, {LABEL: label_text(turn)}, Availability="drain")
+        self._save_turn(one, turn, Availability="drain")
         self._host(one).say(f"draining {one.name}")
 
         def why_not() -> str:
@@ -280,14 +281,12 @@ class Reboot:
         host.say(f"refusing new connections to ports 80 and 443; balancers get {wait_s:g} s")
         time.sleep(wait_s)
 
-    def _install(self, one: Member, turn: Turn) -> None:
+    def _install(self, one: Member) -> None:
         if not self._request.updates:
             self._apt(one, "check_apt_is_idle")
             return
         self._host(one).say("installing packages")
         self._apt(one, "install_updates")
-        self._wait_for_others(one)  # this also unlocks a manager that the packages have restarted
-        change_spec(self._client, one.id, {LABEL: label_text(replace(turn, is_updated=True))})
 
     def _undo_turn(self, one: Member, turn: Turn) -> str:
         """Put a node back to work after a failure, if it is sure to stay up; say how it is left."""
@@ -310,7 +309,7 @@ class Reboot:
         if self._client.node(one.id)["Spec"]["Availability"] != "drain":
             raise StackError("it was not rebooted, as somebody has ended its drain")
         self._client.close()  # the connection may lead through this host
-        self._wait_for_login(one)
+        self._wait_for_login(one)  # a connection that is lost already would hide a failure
         try:
             with contextlib.suppress(ConnectionLost):
                 host.run("systemctl reboot")
@@ -351,11 +350,15 @@ class Reboot:
         self._wait(why_not)
         return boot_id
 
-    def _wait_for_others(self, one: Member) -> None:
-        """Wait until the cluster can do without a node."""
+    def _wait_for_others(self, one: Member, *, asks_managers: bool = False) -> None:
+        """Wait until the cluster can do without a node.
+
+        With `asks_managers` they must also answer on their own hosts. That unlocks a manager which
+        new packages have restarted.
+        """
 
         def why_not() -> str:
-            silent = self._hosts.silent_managers() if one.is_manager else {}
+            silent = self._hosts.silent_managers() if asks_managers else {}
             silent.pop(one.id, None)
             reasons = list(silent.values())
             for node in self._client.nodes():
@@ -418,6 +421,9 @@ class Reboot:
     def _apt(self, one: Member, name: str) -> str:
         engine = "any" if self._request.allows_new_engine else "hold"
         return apt_step(self._host(one), name, engine, patience_s=self._request.timeout_s)
+
+    def _save_turn(self, one: Member, turn: Turn, **members: str) -> None:
+        change_spec(self._client, one.id, {LABEL: label_text(turn)}, **members)
 
     def _save_round(self) -> None:
         change_cluster_label(self._client, LABEL, lambda _: label_text(self._round))

@@ -155,7 +155,8 @@ def _effect_on(now: Snapshot, service: Service, node: Node, moving: Sequence[str
     if not places:
         return f"{loss}, as no other node can take over"
     # With one other node, the reboot of that node gathers all replicas here.
-    if (is_all_here or len(places) == 1) and not _starts_first(service):
+    may_gather = len(places) == 1 and replicas.keys() <= {node["ID"], places[0]["ID"]}
+    if (is_all_here or may_gather) and not _starts_first(service):
         return "may be interrupted whenever it moves, as its update order is not start-first"
     return ""
 

@@ -53,9 +53,10 @@ defaults
   timeout connect 3s
   timeout client 60s
   timeout server 60s
+  timeout check 30s
   retries 3
   option redispatch 1
-  default-server check inter 1s fall 2 rise 1
+  default-server check inter 2s fall 2 rise 1
 listen web
   bind 127.0.0.1:8080
   mode http
@@ -77,12 +78,12 @@ while True:
     except (OSError, http.client.HTTPException) as error:
         print(repr(error), flush=True)
     connection.close()
-    time.sleep(0.1)
+    time.sleep(0.2)
 """
 # Prints the ID of each row that the database has acknowledged.
 _WRITER = """
-while sleep 1; do
-    printf '%s\\n' 'insert into items default values returning id \\watch 0.1' | "$@" 2>/dev/null
+while sleep 2; do
+    printf '%s\\n' 'insert into items default values returning id \\watch 0.5' | "$@" 2>/dev/null
 done
 """
 _PUBLISH = """

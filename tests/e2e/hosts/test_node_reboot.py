@@ -85,7 +85,7 @@ class TestThreeManagers:
         site.on_each("touch /root/broken")
         said = site.stack(*ROUND, code=1)
         site.on_each("rm /root/broken")
-        assert "error processing package patched" in said
+        assert "patched package post-installation script" in said
         assert said.count("downloading") == 1
         assert site.rebooted_since(boot_ids) == []
         assert site.node_specs() == specs

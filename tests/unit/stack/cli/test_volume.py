@@ -106,7 +106,7 @@ def test_paths_are_in_the_table_only_and_hold_services_on_a_drained_node(cli, vo
     cli("node", "drain", "alpha")
     assert cli.err == (
         "warning: the drain stops app on alpha until the node is active again."
-        " To run it elsewhere, move its path /srv/my files: copy its files, then:"
+        " To run it on another node, move its path /srv/my files: copy its files, then:"
         " stack volume use '/srv/my files' NODE\n"
     )
     cli("volume", "move", "/srv/my files", "h2", code=2)
