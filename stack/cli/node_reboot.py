@@ -44,6 +44,7 @@ Examples:
 @click.option(
     "--move-volumes", is_flag=True, help="Move volumes away, so that their services stop briefly."
 )
+@click.option("--no-backup", is_flag=True, help="Do not back up the volumes of a host first.")
 @click.option(
     "--dry-run", is_flag=True, help="Check the hosts and show what will be down; change nothing."
 )
@@ -73,6 +74,7 @@ def reboot(  # noqa: PLR0913
     update: bool,
     new_engine: bool,
     move_volumes: bool,
+    no_backup: bool,
     dry_run: bool,
     balancer_wait_s: float,
     timeout_s: float,
@@ -81,8 +83,8 @@ def reboot(  # noqa: PLR0913
 ) -> None:
     """Update and reboot hosts one at a time, over SSH.
 
-    Each node is backed up and drained first, and the next one follows when the services are healthy
-    again. A service with a volume, such as a database, is down while its host reboots, unless you
+    Each node is drained first, and the next one follows when the services are healthy again.
+    A service with a volume, such as a database, is down while its host reboots, unless you
     pass --move-volumes. The command stops at the first failure; run it again to continue.
     """
     if is_all == bool(names):
@@ -96,6 +98,7 @@ def reboot(  # noqa: PLR0913
         updates=update,
         allows_new_engine=new_engine,
         moves_volumes=move_volumes,
+        backs_up=not no_backup,
         balancer_wait_s=balancer_wait_s,
         timeout_s=timeout_s,
     )

@@ -48,6 +48,7 @@ class Request(NamedTuple):
     updates: bool
     allows_new_engine: bool
     moves_volumes: bool
+    backs_up: bool
     balancer_wait_s: float
     timeout_s: float
 
@@ -203,27 +204,30 @@ class Reboot:
     def _take_turn(self, one: Member) -> None:
         boot_id = self._wait_for_login(one)
         node = self._client.node(one.id)
-        turn = turn_of(node)
-        if turn is None:
-            self._wait_for_others(one)
-            self._wait_for_services()
-            turn = Turn(availability=node["Spec"]["Availability"], boot_id=boot_id)
-        lacks_updates = self._request.updates and not turn.is_updated
-        if turn.boot_id == boot_id or lacks_updates:
-            turn = replace(turn, boot_id=boot_id)
-            self._prepare(one)
-            try:
-                self._drain(one, turn)
-                self._refuse_visitors(one)
-                self._install(one)
-                self._wait_for_others(one, asks_managers=one.is_manager)
-                self._save_turn(one, replace(turn, is_updated=self._request.updates))
-            except StackError as error:
-                error.add_note(self._undo_turn(one, turn))
-                raise
-            self._reboot(one, turn)
-        else:
+        availability = node["Spec"]["Availability"]
+        unfinished = turn_of(node)
+        if unfinished is not None and unfinished.has_rebooted(self._round, boot_id):
             self._hosts.wait_until_well(one)
+            self._end_turn(one, unfinished)
+            return
+        earlier = unfinished.availability if unfinished else availability
+        turn = Turn(availability=earlier, boot_id=boot_id)
+        if unfinished is not None and one.is_manager:
+            self._hosts.why_silent(one)  # which unlocks it, in case it has booted
+        self._wait_for_others(one)
+        self._prepare(one)
+        if unfinished is None or availability == "active":
+            self._wait_for_services()
+        try:
+            self._drain(one, turn)
+            self._refuse_visitors(one)
+            self._install(one)
+            self._wait_for_others(one, asks_managers=one.is_manager)
+            self._save_turn(one, replace(turn, ready_in_round=self._round.began_at_s))
+        except StackError as error:
+            error.add_note(self._undo_turn(one, turn))
+            raise
+        self._reboot(one, turn)
         self._end_turn(one, turn)
 
     def _prepare(self, one: Member) -> None:
@@ -239,9 +243,14 @@ class Reboot:
         if self._client.node(one.id)["Spec"]["Availability"] == "drain":
             return
         self._wait_for_volumes(one)
-        if listed := self._with_backups(reboot_rules.volumes_in_use(self._snapshot(), one.id)):
+        listed = self._with_backups(reboot_rules.volumes_in_use(self._snapshot(), one.id))
+        if listed and self._request.backs_up:
             host.say("backing up its volumes")
-            self._jobs.back_up(listed)
+            try:
+                self._jobs.back_up(listed)
+            except StackError as error:
+                error.add_note("With --no-backup, the host reboots without a new backup.")
+                raise
 
     def _drain(self, one: Member, turn: Turn) -> None:
         """Begin the turn, and wait until the node's tasks have moved or stopped."""

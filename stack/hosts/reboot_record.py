@@ -29,11 +29,18 @@ class Round(msgspec.Struct, frozen=True, kw_only=True):
 
 
 class Turn(msgspec.Struct, frozen=True, kw_only=True):
-    """What a node was like before its drain, and whether it has got its packages since."""
+    """What a node was like before its drain, and how far its turn has come."""
 
     availability: Literal["active", "pause", "drain"]
     boot_id: str
-    is_updated: bool = False
+    ready_in_round: int = 0  # `began_at_s` of the round, once only the reboot is left
+
+    def has_rebooted(self, present: Round, boot_id: str) -> bool:
+        """Whether a host with this boot ID has had the reboot that a round asks for.
+
+        A boot in the middle of an installation does not count, nor does one of another round.
+        """
+        return boot_id != self.boot_id and self.ready_in_round == present.began_at_s
 
 
 def label_text(record: Round | Turn) -> str:

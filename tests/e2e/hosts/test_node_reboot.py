@@ -219,7 +219,8 @@ class TestOneManager:
         specs = site.node_specs()
         site.stack(*REBOOT, "--update", "h2")
         assert site.versions("moby-cli") == {"1.0", "1.1"}
-        site.stack(*REBOOT, "--update", "--new-engine", "h1")
+        assert "--no-backup" in site.stack(*REBOOT, "h1", code=1)  # no node can keep one
+        site.stack(*REBOOT, "--update", "--new-engine", "--no-backup", "h1")
         assert site.versions("moby-cli") == {"2.0", "1.1"}
         assert "kept" in site.stack("exec", "notes_pad", "cat", "/data/note")
         assert site.node_specs() == specs

@@ -14,6 +14,7 @@ from stack.hosts.reboot_record import (
     FORGOTTEN_AFTER_S,
     LABEL,
     Round,
+    Turn,
     label_text,
     round_to_run,
     turn_of,
@@ -148,6 +149,15 @@ def test_only_a_recent_round_of_the_same_command_is_continued() -> None:
     assert round_to_run(stored, late) == late
     other = round_to_run(stored, Round(command="b", began_at_s=60, shortfalls={"etcd": 2}))
     assert other == Round(command="b", began_at_s=60)
+
+
+def test_a_boot_counts_only_after_the_installation_of_the_same_round() -> None:
+    present = Round(command="a", began_at_s=60)
+    ready = Turn(availability="active", boot_id="old", ready_in_round=60)
+    assert ready.has_rebooted(present, "new")
+    assert not ready.has_rebooted(present, "old")
+    assert not ready.has_rebooted(Round(command="a", began_at_s=90), "new")
+    assert not Turn(availability="active", boot_id="old").has_rebooted(present, "new")
 
 
 def test_an_invalid_label_of_a_node_is_refused_with_the_way_out() -> None:
