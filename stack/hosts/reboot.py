@@ -21,7 +21,7 @@ from msgspec.structs import replace
 from stack.deploy.node_data import data_on
 from stack.deploy.rebalancing import request_rebalancing, wait_until_balanced
 from stack.engine.client import EngineClient
-from stack.engine.payloads import Json, node_name
+from stack.engine.payloads import Json, Node, node_name
 from stack.engine_api.wording import counted
 from stack.errors import NotConverged, StackError
 from stack.hosts import reboot_rules, restarts
@@ -123,7 +123,7 @@ class Reboot:
 
     def plan(self) -> Iterator[str]:
         """Yield lines with the order of the hosts, and with what will be down."""
-        now = self._at_start
+        now = self._at_start._replace(nodes=[*map(_after_turn, self._at_start.nodes)])
         nodes = {node["ID"]: node for node in now.nodes}
         if done := sorted(node_name(nodes[one]) for one in self._chosen - self._due):
             yield f"An earlier run has rebooted {', '.join(done)}."
@@ -444,6 +444,13 @@ class Reboot:
 
     def _host(self, one: Member) -> Host:
         return self._hosts[one.id].host
+
+
+def _after_turn(node: Node) -> Node:
+    """Return a node with the availability that the end of its unfinished turn gives back."""
+    if turn := turn_of(node):
+        return {**node, "Spec": {**node["Spec"], "Availability": turn.availability}}
+    return node
 
 
 def _checksum_of(request: Request) -> str:

@@ -122,9 +122,8 @@ class TestThreeManagers:
             "volumes": ["part:/data"],
             "healthcheck": {
                 "test": "[ ! -e /data/behind ]",
-                "interval": "1h",
-                "start_period": "1h",
-                "start_interval": "2s",
+                "interval": "5s",
+                "retries": 1000,
             },
             "deploy": {"replicas": 3, "placement": {"max_replicas_per_node": 1}},
         }
