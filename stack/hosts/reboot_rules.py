@@ -172,7 +172,8 @@ def _other_places(now: Snapshot, service: Service, node_id: str) -> list[Node]:
         if one["ID"] != node_id and one["Spec"].get("Availability") == "active"
     ]
     if most := placement.get("MaxReplicas"):
-        replicas = _replicas_by_node(now, service)
+        tasks = (task for task in now.tasks if task.get("ServiceID") == service["ID"])
+        replicas = Counter(task.get("NodeID") for task in tasks if not has_ended(task))
         others = [one for one in others if replicas[one["ID"]] < most]
     return [one for one in others if suits(placement.get("Constraints") or (), one)]
 
