@@ -94,6 +94,9 @@ def _may_move(state: ClusterState, service: Service) -> bool:
     """Whether a service is replicated, has no schedule, and is not bound to nodes by its data."""
     if service.spec.mode_name != "replicated" or service.timetable is not None:
         return False
+    policy = service.spec.task_template.restart_policy
+    if policy is not None and policy.condition == "none":
+        return False  # its task would get no replacement, so the move would never end
     return not service.nodes_with_paths and not _is_bound_by_storage(state, service)
 
 
