@@ -30,7 +30,7 @@ def change_spec(
         if new != old:
             client.update_node(node_id, node["Version"]["Index"], new)
 
-    _retry_conflicts(update, f"node {node_id}")
+    retry_conflicts(update, f"node {node_id}")
 
 
 def change_pending_managers(client: EngineClient, change: Callable[[set[str]], set[str]]) -> None:
@@ -51,7 +51,7 @@ def change_cluster_label(client: EngineClient, label: str, change: Callable[[str
             spec = _with_labels(cluster["Spec"], {label: new})
             client.update_cluster(cluster["Version"]["Index"], spec)
 
-    _retry_conflicts(update, "the cluster")
+    retry_conflicts(update, "the cluster")
 
 
 def _with_labels(spec: Json, changes: Mapping[str, str]) -> Json:
@@ -60,7 +60,9 @@ def _with_labels(spec: Json, changes: Mapping[str, str]) -> Json:
     return {**spec, "Labels": {key: labels[key] for key in labels if changes.get(key) != ""}}
 
 
-def _retry_conflicts(update: Callable[[], None], subject: str) -> None:
+def retry_conflicts(update: Callable[[], None], subject: str) -> None:
+    """Repeat an update while others change its object; `subject` names that in the error."""
+
     def is_done() -> bool:
         with contextlib.suppress(OutOfSequence):
             update()
