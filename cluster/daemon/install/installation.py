@@ -15,6 +15,7 @@ from cluster.daemon.install.host_check import Problem, host_problems
 from cluster.daemon.install.host_files import HostFiles
 from cluster.daemon.install.legacy_leader import time_to_restart
 from cluster.daemon.install.package_files import (
+    drop_in_files,
     network_settings,
     program_directory,
     unit_files,
@@ -84,15 +85,17 @@ class Installation:
         if not (has_systemd and services.is_started("stackd")):
             with state_dir.lock():
                 pass  # only checks that no other stackd uses the directory
-        links = user_files(programs)
-        for path in self._files.foreign(links):
+        others = user_files(programs)
+        if has_systemd:
+            others += drop_in_files()
+        for path in self._files.foreign(others):
             text = f"{path} was not written by 'stackd install' and stays as it is"
             click.echo(f"warning: {text}", err=True)
         version = package_version()
         is_new_version = self._files.record.version != version
         # The version is recorded only after the start, so a retry restarts the services again.
         self._files.remember("", settings)
-        changed = self._files.write([*units, *links])
+        changed = self._files.write([*units, *others])
         for path in changed:
             click.echo(f"wrote {path}")
         if not has_systemd:

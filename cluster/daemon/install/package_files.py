@@ -1,4 +1,4 @@
-"""Composes the files that `host_files` installs: systemd units, links, and shell completion."""
+"""Composes the files that `host_files` installs: units, drop-ins, links and shell completion."""
 
 import os
 import re
@@ -20,6 +20,12 @@ COMPLETIONS: Final = {
     "stack.fish": Path("/etc/fish/completions/stack.fish"),
 }
 """Where the shells look for files of the administrator."""
+
+DROP_INS: Final = {
+    "docker.conf": UNITS / "docker.service.d/10-stackyard.conf",
+    "needrestart.conf": Path("/etc/needrestart/conf.d/stackyard.conf"),
+}
+"""Settings for other programs. needrestart gets its file in any case, as it may come later."""
 
 _FILES: Final = Path(__file__).parent / "files"
 _HEAD: Final = (
@@ -55,6 +61,11 @@ def unit_files(programs: Path, settings: Settings) -> list[HostFile]:
         _unit("stack-netd", programs, command_arguments(network_settings(settings))),
         _unit("stackd", programs, command_arguments(settings)),
     ]
+
+
+def drop_in_files() -> list[HostFile]:
+    """Return the settings that make the system's own reboots and updates harmless."""
+    return [HostFile(path=path, text=_text_of(name)) for name, path in DROP_INS.items()]
 
 
 def network_settings(settings: Settings) -> Settings:

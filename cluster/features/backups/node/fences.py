@@ -36,8 +36,11 @@ ASK_TIMEOUT_S: Final = 4.0
 GUARD_START_S: Final = 60.0
 
 _GUARD: Final = (sys.executable, "-I", "-S", str(Path(__file__).with_name("fence_guard.py")))
-_OWN_UNIT: Final = ("systemd-run", "--scope", "--quiet", "--collect")
-"""A guard needs a unit of its own, as systemd stops and freezes a unit's processes together."""
+_OWN_UNIT: Final = ("systemd-run", "--scope", "--quiet", "--collect", "-pTimeoutStopSec=infinity")
+"""A guard needs a unit of its own, as systemd stops and freezes a unit's processes together.
+
+During a shutdown the guard ends with its container, however long that takes to stop.
+"""
 
 AskLease = Callable[[Lease], Awaitable[Lease]]
 
