@@ -321,6 +321,8 @@ def _has_come_back(state: ClusterState, home: VolumeHome, node: Node) -> bool:
     """Whether a volume's home left the cluster and joined again as `node`, as after a restore."""
     if home.is_awaited or home.node_id == node.id or home.node_name != node.hostname:
         return False
+    if node.id in home.former_nodes:  # a restore has made this volume, and has yet to fill it
+        return False
     former = state.node(home.node_id)
     return former is None or (
         former.status.state != "ready" and node.meta.created_at > former.status.since
