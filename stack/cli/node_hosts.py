@@ -13,6 +13,7 @@ from typing import Final
 
 import click
 
+from stack.cli.node_replacement import Replacement
 from stack.console.command_context import (
     api_client,
     context_of,
@@ -30,7 +31,7 @@ from stack.engine.client import EngineClient
 from stack.engine.endpoint import DOCKER_SOCKET
 from stack.engine.own_cluster import cluster_file, own_cluster, remember_cluster
 from stack.engine.payloads import Node
-from stack.errors import EngineUnreachable, StackError, UsageError
+from stack.errors import EngineUnreachable, StackError, Unavailable, UsageError
 from stack.features.backups.cluster import write_backup
 from stack.features.backups.offsite import passphrase_option
 from stack.features.proxy.replicas import second_replica_advice
@@ -78,9 +79,17 @@ Examples:
   stack node add admin@h4=10.0.0.4          a worker, with its private address
   stack node add --promote --availability drain root@h3
                                             a small third manager that runs no tasks
+  stack node add --replace h2 root@h4       h4 takes the place of the dead h2
 """,
 )
 @click.argument("hosts", nargs=-1, required=True, metavar="[USER@]HOST[:PORT][=ADDRESS]...")
+@click.option(
+    "--replace",
+    "replaced",
+    metavar="NODE",
+    help="Remove this dead node, and give the one new host its role, its labels and the backups of"
+    " its volumes. In a script, data without a backup requires --yes.",
+)
 @click.option(
     "--managers",
     type=click.IntRange(0, _MAX_MANAGERS),
@@ -112,6 +121,7 @@ def add(  # noqa: PLR0913
     ctx: click.Context,
     hosts: tuple[str, ...],
     *,
+    replaced: str | None,
     managers: int | None,
     promote: bool | None,
     availability: str | None,
@@ -133,7 +143,9 @@ def add(  # noqa: PLR0913
     addresses = dict(map(with_address, hosts))
     if managers and managers > len(addresses):
         raise UsageError(f"--managers {managers}: more than the number of hosts")
-    client = connect_to_cluster(ctx)
+    if replaced is not None and (len(addresses) > 1 or not replaced):
+        raise UsageError("--replace takes the name of one node, and one new host")
+    client = _connect_to_replace(ctx) if replaced else connect_to_cluster(ctx)
     if client and encrypt is not None and encrypt != is_encrypted(client.cluster()):
         option = "--encrypt" if encrypt else "--no-encrypt"
         raise UsageError(f"{option} is for a new cluster: see 'stack cluster encryption'")
@@ -142,7 +154,12 @@ def add(  # noqa: PLR0913
     )
     may_offer = promote is None and managers is None and not yes and can_ask()
     with Packages(packages) as brought, open_fleet() as fleet:
-        addition = Addition(fleet, brought, request, lambda text: print_warnings([text]))
+        replacement = None
+        if client and replaced:
+            replacement = Replacement(client, replaced, request, yes=yes)
+            addition = Addition(fleet, brought, replacement.request, _warn, replacement.make_way)
+        else:
+            addition = Addition(fleet, brought, request, _warn)
         summary = addition.run(
             client,
             remember_manager,
@@ -152,8 +169,31 @@ def add(  # noqa: PLR0913
         )
         say(f"\n{summary}")
         raise_failures(fleet, addition.hosts)
+        if replacement is not None:
+            replacement.finish(fleet, addition.node_ids[addition.hosts[0]])
+            return
     program = "stack" if shutil.which("stack") else sys.argv[0]
     say(f"Next: {program} deploy -c docker-compose.yml NAME")
+
+
+def _connect_to_replace(ctx: click.Context) -> EngineClient:
+    """Connect to a cluster that can decide, as only such a cluster can replace a node."""
+    try:
+        client = connect_to_cluster(ctx)
+    except Unavailable as error:
+        error.add_note(
+            "--replace needs a majority of the managers. If too many are gone for good, run"
+            " 'sudo stack cluster init --force-new-cluster' on a surviving one, and then this"
+            " command with --managers 1"
+        )
+        raise
+    if client is None:
+        raise UsageError("--replace needs a cluster: name a manager with 'stack cluster use'")
+    return client
+
+
+def _warn(text: str) -> None:
+    print_warnings([text])
 
 
 @click.command("uninstall")

@@ -54,13 +54,21 @@ class Addition:
     """One run of the command."""
 
     def __init__(
-        self, fleet: Fleet, packages: Packages, request: Request, warn: Callable[[str], None]
+        self,
+        fleet: Fleet,
+        packages: Packages,
+        request: Request,
+        warn: Callable[[str], None],
+        before_join: Callable[[Peer], None] = lambda _: None,
     ) -> None:
+        """Prepare it; `before_join` gets each named host once that is checked and installed."""
+        self._before_join = before_join
         self._fleet = fleet
         self._packages = packages
         self._request = request
         self._warn = warn
         self.hosts: list[Host] = []
+        self.node_ids: dict[Host, str] = {}  # of the named hosts that are ready
         self._managers: Sequence[Destination] = ()  # the named hosts that get this role
         self._peers: dict[Host, Peer] = {}
         self._other_nodes: list[Peer] = []  # nodes that are ready, and were not named
@@ -109,6 +117,8 @@ class Addition:
                     on_founded(first.destination)
             finally:
                 self._withdraw_failed()
+            for host in self._fleet.working(self.hosts):
+                self._before_join(self._peers[host])
             self._join_all(client)
             joined = host_names(host.destination for host in self._fleet.working(self.hosts))
             change_pending_managers(client, lambda pending: pending - joined)
@@ -321,6 +331,7 @@ class Addition:
             self._admit_clients(client, host, self._peers[host].address)
         late = HostError("it has joined, but is not ready: see 'stack cluster doctor'")
         self._wait_until_ready(client, node, role, late)
+        self.node_ids[host] = node["ID"]
         host.say(f"ready: {role} {node_name(node)} at {self._peers[host].address}")
 
     def _grow(self, client: EngineClient, accepts: Callable[[str], bool]) -> None:

@@ -9,8 +9,10 @@ from pathlib import Path
 import pytest
 
 from stack.version import package_version
+from tools.lab.cluster import wait_for
 from tools.lab.host import ROOT
 from tools.lab.systemd_host import SYSTEMD, SystemdHost
+from tools.support.small_image import SMALL, busybox_archive
 
 pytestmark = [
     pytest.mark.skipif(not SYSTEMD.exists(), reason="systemd is not installed"),
@@ -18,6 +20,13 @@ pytestmark = [
 
 STACKD = str(ROOT / ".venv/bin/stackd")
 FILES = "find /etc /usr/local /var/lib/stackyard /run/docker/plugins -xdev 2>/dev/null | sort"
+UNITS = ["stackd.service", "stack-netd.service", "haystackd.service"]
+EXEMPT = """
+do "/etc/needrestart/conf.d/stackyard.conf" // die;
+my %restarts = %{$nrconf{override_rc}};
+for my $unit (@ARGV) { print "$unit " if grep { $unit =~ $_ && !$restarts{$_} } keys %restarts }
+"""
+"""Prints the units that the settings for needrestart exempt."""
 
 
 @pytest.fixture(scope="module")
@@ -31,6 +40,10 @@ def host() -> Iterator[SystemdHost]:
 
 def started_processes(host: SystemdHost) -> list[str]:
     return host.run("systemctl", "show", "-P", "MainPID", "stackd", "stack-netd").stdout.split()
+
+
+def of_engine(host: SystemdHost, name: str) -> str:
+    return host.run("systemctl", "show", "-P", name, "docker").stdout.strip()
 
 
 def check_that_wireguard_outlives_stack_netd(host: SystemdHost) -> None:
@@ -47,7 +60,11 @@ def check_that_wireguard_outlives_stack_netd(host: SystemdHost) -> None:
 
 def test_installing_makes_a_node_and_uninstalling_restores_the_host(host: SystemdHost) -> None:
     before = host.run("sh", "-c", FILES).stdout
+    engine_process = of_engine(host, "MainPID")
+    usual_limit = of_engine(host, "TimeoutStopUSec")
     said = host.run(STACKD, "install", "--log-level", "debug").stdout
+    assert of_engine(host, "TimeoutStopUSec") == "25min"
+    assert host.run("perl", "-e", EXEMPT, *UNITS).stdout.split() == UNITS[:2]
     assert f"stackd {package_version()} is running" in said
     assert host.run("systemctl", "is-enabled", "stackd", "stack-netd").stdout.split() == [
         "enabled", "enabled",
@@ -88,6 +105,8 @@ def test_installing_makes_a_node_and_uninstalling_restores_the_host(host: System
     host.run("systemctl", "daemon-reload")
     host.run("stackd", "uninstall", "--purge", "--yes")
     assert host.run("sh", "-c", FILES).stdout == before
+    assert of_engine(host, "TimeoutStopUSec") == usual_limit
+    assert of_engine(host, "MainPID") == engine_process
     assert host.run("systemctl", "is-active", "stackd", check=False).stdout.strip() == "inactive"
 
 
@@ -98,3 +117,26 @@ def test_without_systemd_the_required_commands_are_printed(host: SystemdHost) ->
     assert f"{STACKD} --hostname 'my host'" in said
     assert "stackd.service" not in said
     host.run(STACKD, "uninstall", "--purge", "--yes")
+
+
+@pytest.mark.variant(of="test_installing_makes_a_node_and_uninstalling_restores_the_host")
+def test_with_live_restore_a_shutdown_stops_tasks_and_a_restart_of_the_engine_does_not() -> None:
+    program = "trap 'sleep 2; echo >/data/ended; exit' USR1; while :; do sleep 1; done"
+    options = ("--label=com.stackyard.cluster=x", "--stop-signal=USR1", "--volume=data:/data")
+    with (
+        tempfile.TemporaryDirectory(prefix="sy-sd-", dir="/var/tmp") as directory,
+        SystemdHost(Path(directory)) as host,
+    ):
+        engine_data = Path(directory, "docker")
+        (engine_data / "image.tar").write_bytes(busybox_archive())
+        (engine_data / "daemon.json").write_text('{"live-restore": true}')
+        host.run("install", "-D", "/var/lib/docker/daemon.json", "/etc/docker/daemon.json")
+        host.run("systemctl", "reload", "docker")
+        host.run("docker", "import", "/var/lib/docker/image.tar", SMALL)
+        host.run(STACKD, "install")
+        host.run("systemctl", "stop", "stackd")  # it would not know this container
+        host.run("docker", "run", "-d", "--stop-timeout=60", *options, SMALL, "sh", "-c", program)
+        host.run("systemctl", "restart", "docker")
+        assert host.run("docker", "ps", "--quiet").stdout
+        host.run("systemctl", "start", "--no-block", "poweroff.target")
+        wait_for("the program's own end", (engine_data / "volumes/data/_data/ended").exists)

@@ -67,9 +67,9 @@ class Restores:
             )
         return sentences
 
-    def begin(self, plan: RestorePlan) -> str:
-        """Begin `restore`, and return the ID of the job."""
-        return self._volumes.start(tuple(plan.targets), partial(self.restore, plan))
+    def begin(self, plan: RestorePlan, purpose: str = "") -> str:
+        """Begin `restore` and return the job's ID, or that of a running job with this purpose."""
+        return self._volumes.start(tuple(plan.targets), partial(self.restore, plan), purpose)
 
     async def restore(self, plan: RestorePlan, report: Report) -> None:
         """Restore for a user, and end only when the services have read their dumps.

@@ -2,7 +2,9 @@
 
 What decides the volumes that change is part of the path: an older manager would ignore a new
 parameter, and restore something else. All take ``no_backup``, with which the present data is not
-kept, and ``allow_damaged``.
+kept, and ``allow_damaged``. With ``to``, lost volumes are restored on that node, where an older
+manager takes the node with the backup. With ``join``, a request that is repeated while its restore
+runs gets the same job.
 """
 
 import hashlib
@@ -134,7 +136,11 @@ async def _begun(api: RequestContext, request: ApiRequest, plan: RestorePlan) ->
         raise FailedPrecondition(
             "the backups have changed meanwhile, so nothing was restored", RUN_AGAIN
         )
-    job_id = api.node.leading_part(BackupControl).restores.begin(plan)
+    purpose = ""
+    if lenient_flag(request.query, "join"):
+        places = sorted((part.volume, part.node.id) for part in plan.parts)
+        purpose = f"restore {_choice_of(plan)} to {places} with {plan.options}"
+    job_id = api.node.leading_part(BackupControl).restores.begin(plan, purpose)
     for part in plan.parts:
         await record(api, part.volume, "updated", part.node)
     return json_response({"ID": job_id}, status=HTTPStatus.CREATED)
@@ -157,7 +163,9 @@ def _choice_of(plan: RestorePlan) -> str:
 def _plan_volumes(api: RequestContext, request: ApiRequest) -> RestorePlan:
     state = api.store.view()
     backup_id = request.parameters.get("id", "")
-    wanted = WantedBackup(backup_id, named_node(state, request), _options(request))
+    target_text = request.query.get("to")
+    target = find_node(state, target_text) if target_text else None
+    wanted = WantedBackup(backup_id, named_node(state, request), _options(request), target)
     return own_backups.plan_volumes(
         state, _names(request.parameter("name")), wanted, api.clock.now()
     )

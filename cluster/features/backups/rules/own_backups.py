@@ -1,8 +1,8 @@
 """Plans to restore volumes, or a whole stack, from the backups that nodes keep of them.
 
 A volume whose node is ready gets its backup there. A lost volume is restored on the node that keeps
-the backup (`lost_volumes`). A *group* is the volumes that tasks need on one node, and its *peers*
-are the groups that are backed up in the same run (`stack_runs`).
+the backup (`lost_volumes`), unless another is named. A *group* is the volumes that tasks need on
+one node, and its *peers* are the groups that are backed up in the same run (`stack_runs`).
 """
 
 import contextlib
@@ -53,6 +53,7 @@ class WantedBackup(NamedTuple):
     backup_id: str = ""
     keeper: Node | None = None
     options: RestoreOptions = USUAL_OPTIONS
+    target: Node | None = None  # for lost volumes
 
 
 def plan_volumes(
@@ -111,10 +112,16 @@ def plan_lost(
     chosen: groups.BackupSet,
     options: RestoreOptions,
     now: Timestamp,
+    *,
+    target: Node | None = None,
 ) -> RestorePlan:
-    """Plan to restore a lost volume and its group on the node that keeps these backups."""
-    lost_volumes.check_lost(state, name, chosen.names, chosen.node)
-    parts = parts_from(chosen, chosen.node)
+    """Plan to restore a lost volume and its group on `target`, or else where the backups are."""
+    if target is None:
+        target = chosen.node
+    elif obstacle := _obstacle(chosen, target, options):
+        raise FailedPrecondition(f"the backup of volume {name} {obstacle}")
+    lost_volumes.check_lost(state, name, chosen.names, target)
+    parts = parts_from(chosen, target)
     homes = homes_of(state)
     # The rest of its group may be intact, if only this volume was deleted on a ready node.
     is_node_lost = not any(node_with_data(state, one) for one in chosen.names)
@@ -122,7 +129,7 @@ def plan_lost(
         part._replace(is_lost=part.volume == name or (is_node_lost and part.volume in homes))
         for part in parts
     ]
-    return RestorePlan(parts, _about_loss(state, chosen, now), options)
+    return RestorePlan(parts, _about_loss(state, chosen, target, now), options)
 
 
 def groups_of_stack(state: ClusterState, stack: str) -> list[groups.BackupGroup]:
@@ -151,7 +158,7 @@ def node_with_data(state: ClusterState, name: str) -> Node | None:
 def _plan_group(
     state: ClusterState, name: str, wanted: WantedBackup, now: Timestamp
 ) -> RestorePlan:
-    backup_id, keeper, options = wanted
+    backup_id, keeper, options, target = wanted
     home = node_with_data(state, name)
     if backup_id and home is not None:
         names = lost_volumes.lost_with(state, name)
@@ -160,7 +167,7 @@ def _plan_group(
     chosen = lost_volumes.choose_backups(
         state, name, keeper, now, backup_id, allows_damage=options.allows_damage
     )
-    return plan_lost(state, name, chosen, options, now)
+    return plan_lost(state, name, chosen, options, now, target=target)
 
 
 def _plan_sets(
@@ -261,15 +268,16 @@ def _about_peers(state: ClusterState, plan: RestorePlan) -> list[str]:
     return sentences
 
 
-def _about_loss(state: ClusterState, chosen: BackupSet, now: Timestamp) -> list[str]:
+def _about_loss(state: ClusterState, chosen: BackupSet, target: Node, now: Timestamp) -> list[str]:
     """Return what a user must know before backups replace lost volumes, a sentence each."""
     name = chosen.names[0]
-    there = chosen.node.shown_name
+    keeper = chosen.node.shown_name
+    there = target.shown_name
     age = lost_volumes.age_of(chosen.taken_at, now).text
     home = homes_of(state).get(name)
     at = exact_time(chosen.taken_at)
     sentences = [
-        f"The backup on {there} dates from {at}, {age} old. What was written since is not in it."
+        f"The backup on {keeper} dates from {at}, {age} old. What was written since is not in it."
     ]
     old = state.node(home.node_id) if home is not None else None
     if old is not None and old.status.state == "down":
@@ -277,11 +285,11 @@ def _about_loss(state: ClusterState, chosen: BackupSet, now: Timestamp) -> list[
             f"If {old.shown_name} is only unreachable, the service may still run and write there"
             " until the node is back. Then it is stopped, and the volume is set aside, not merged."
         )
-    if reason := why_not_on(state, chosen.node, chosen.names):
+    if reason := why_not_on(state, target, chosen.names):
         sentences.append(
             f"The service cannot start on {there}, as {reason}: move the volume to another node."
         )
-    for storage in lacking_with(state, chosen):
+    for storage in lacking_with(state, chosen._replace(node=target)):
         shown = shown_name(state, storage)
         use = f"`stack volume use {quote(storage.name)} {there}`"
         way_out = f"load it, or start empty with {use}"
