@@ -41,6 +41,7 @@ from cluster.rpc.messages import Empty, RenewCertificateRequest
 from cluster.rpc.methods import Method
 from cluster.runtime.log import log
 from cluster.runtime.task_group import TaskGroup, errors_in
+from cluster.system.durable_files import lacks_room
 
 if TYPE_CHECKING:
     from cluster.daemon.roles.manager_role import ManagerRole
@@ -467,10 +468,23 @@ class Member:
 
     async def _renew(self) -> None:
         async with self._renewing:
+            await self._check_room_for_certificate()
             key_pem, csr_pem = new_key_and_request()
             fresh = (await self._ask_for_certificate(csr_pem)).with_key(key_pem)
             await self._adopt(fresh)
             log.info("certificate renewed", node=self.membership.node_id, role=fresh.identity.role)
+
+    async def _check_room_for_certificate(self) -> None:
+        """Store the present certificate again, so that a full disk only postpones a renewal.
+
+        Certificates that are issued and never stored would push this one off the managers' list.
+        """
+        try:
+            await asyncio.to_thread(self._key_files.save, self._credentials)
+        except FatalStorageError as error:
+            if lacks_room(error):
+                raise Unavailable("the disk has no room for a new certificate") from error
+            raise
 
     async def _adopt(self, fresh: NodeCredentials) -> None:
         await asyncio.to_thread(self._key_files.save, fresh)

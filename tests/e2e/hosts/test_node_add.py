@@ -396,7 +396,10 @@ def test_without_the_first_host_the_laptop_deploys_and_one_alert_is_sent_and_res
     hosts, log = site.hosts, site.hosts.home / "alerts"
 
     def alerts() -> list[dict[str, list[str]]]:
-        received = map(json.loads, log.read_text().split("\n")[:-1])
+        received = [json.loads(line) for line in log.read_text().split("\n")[:-1]]
+        for one in received:
+            for kind in ("firing", "resolved"):  # the hosts see the disk of this machine
+                one[kind] = [line for line in one[kind] if "is filling up" not in line]
         return [one for one in received if one["firing"] or one["resolved"]]
 
     receiving = hosts.argv_on_laptop(sys.executable, "-c", RECEIVER)
