@@ -361,7 +361,7 @@ uninstall() {
     close_firewall
     [ ! -e $RECORD/close-wait ] || cat $RECORD/close-wait >$CLOSE_WAIT || true
     rm -rf $SUDOERS $SUDOERS.demoted /opt/.stackyard-new.*
-    rm -rf --one-file-system "$(engine_directory)/stackyard-logs"
+    rm -rf --one-file-system "$(engine_directory)/stackyard-logs" "$(engine_directory)/stackyard-spare"
     for directory in /opt/stackyard-*; do [ ! -e "$directory/release.json" ] || rm -rf "$directory"; done
     find /run/netns /run/wireguard /run/stackyard -xdev -type d -empty -delete 2>/dev/null || true
     # Files are looked at too, as the engine may not answer.

@@ -14,15 +14,13 @@ from stack.check.kept_storage import suits
 from stack.engine.payloads import Json, Node, Service, node_name
 from stack.errors import StackError
 from stack.hosts.destination import address_of
+from stack.hosts.reboot_record import turn_of
 
 LABEL_PREFIX: Final = "com.stackyard.replacing."
 """On the cluster, before the ID of a node whose replacement is unfinished: its `Succession`."""
 
 _OWN_LABELS: Final = "com.stackyard."
 """These labels of a node hold its login or the progress of a command, so they are not inherited."""
-
-_REBOOT_LABEL: Final = "com.stackyard.reboot"
-"""On a node that ``stack node reboot`` has drained."""
 
 _KEYS_OF_ONE_HOST: Final = ("node.hostname", "node.id", "node.ip", "engine.labels.")
 """The keys of constraints whose values the cluster cannot give to another host."""
@@ -166,11 +164,9 @@ def about_missing_data(listed: Json, succession: Succession, successor: Node) ->
 
 def _usual_availability(node: Node) -> str:
     """Return a node's availability, or the one that it had before a drain for a reboot."""
-    turn = (node["Spec"].get("Labels") or {}).get(_REBOOT_LABEL, "")
-    try:
-        return str(msgspec.json.decode(turn, type=dict)["availability"])
-    except (msgspec.DecodeError, KeyError):
-        return str(node["Spec"].get("Availability") or "active")
+    if turn := turn_of(node):
+        return turn.availability
+    return str(node["Spec"].get("Availability") or "active")
 
 
 def _constraints_of(service: Service) -> Sequence[str]:

@@ -6,8 +6,9 @@ from typing import Final
 
 from cluster.features.interface import Feature, ManagerContext, NodeContext
 from cluster.features.registry import routes
-from cluster.features.registry.cleanup.manager import answer_node, remove_pushed_images
+from cluster.features.registry.cleanup.leader import answer_node
 from cluster.features.registry.cleanup.node import NodeCleanup, asking_leader
+from cluster.features.registry.cleanup.pushed_images import remove_pushed_images
 from cluster.features.registry.leader import NodeImages
 from cluster.features.registry.storage.deployments import follow_deployments
 from cluster.features.registry.storage.image_store import ImageStore

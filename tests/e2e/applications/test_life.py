@@ -6,7 +6,6 @@ from tools.applications.catalogue import APPLICATIONS
 from tools.applications.life import live
 from tools.lab.cluster import Cluster
 
-
 ALSO_RABBITMQ = pytest.mark.variant(
     of="test_real_applications_keep_their_data_as_under_compose_and_through_moves_and_restores"
 )

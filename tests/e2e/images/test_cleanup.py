@@ -111,7 +111,7 @@ def test_a_pull_gets_the_room_of_old_images_but_not_of_those_of_users(tight, reg
     assert tight.inspect(container)["Image"] == ids["d"]
 
 
-def test_without_cleanups_a_prune_frees_a_full_disk_at_its_first_try(tight, registry):  # noqa: F811
+def test_without_cleanups_a_full_manager_warns_starts_and_prunes_at_once(tight, registry):  # noqa: F811
     unneeded = leave_unneeded_image(tight, registry)
     tight.stack("image", "prune", "--automatic", "off")
     import_image(tight, "large:1", os.urandom(20 * MIB))
@@ -120,6 +120,24 @@ def test_without_cleanups_a_prune_frees_a_full_disk_at_its_first_try(tight, regi
     assert "no space" in tight.stack("image", "push", "large:1", env=engine, code=1).stderr
     assert unneeded in image_ids(tight)
 
+    def warnings():
+        return tight.stack("cluster", "doctor", "--json", code=None).stdout
+
+    tight.lab.free_disk(MANAGER)
+    tight.lab.fill_inodes(MANAGER, 8000)
+    wait_for("the warning", lambda: "inodes used, most of all by other files" in warnings())
+
+    for number in range(2):
+        tight.lab.kill_stackd(MANAGER)
+        tight.lab.fill_inodes(MANAGER)
+        tight.lab.fill_disk(MANAGER)
+        tight.lab.start_stackd(MANAGER)
+        wait_for("the manager to lead", lambda: tight.api("GET", "/swarm"))
+        for host in tight.hosts:
+            tight.wait_for_node(host, "ready")
+        tight.stack("node", "update", "--label-add", f"start{number}=yes", "h2")
+    assert {"start0", "start1"} <= set(tight.node(2)["Spec"]["Labels"])
+    wait_for("the sessions", lambda: not tight.stack("image", "ls", "--nodes").stderr)
     tight.lab.fill_disk(MANAGER)
     pruned = tight.stack("image", "prune", "--yes")
     assert not pruned.stderr

@@ -29,8 +29,11 @@ LOW_FREE_SHARE: Final = 0.15
 LOW_RESERVES: Final = 3
 """On a small disk the reserve is a large share, and the warning must come well before it."""
 
-LOW_FREE_PER_PUSHED: Final = 1.5
-"""A manager refuses pushes when pushed images take as much as is free, however much that is."""
+LOW_FREE_PER_PUSHED: Final = 2.2
+"""A manager refuses pushes when pushed images take as much as is free, however much that is.
+
+It refuses a token that has pushed all of them while 1.67 times as much is still free.
+"""
 
 WAIT_S: Final = 4.0
 """The checks of the networks take as long."""

@@ -1,7 +1,8 @@
 """Runs the cleanups of a node: each hour, and whenever a part of the node lacks room.
 
-A cleanup consists of *steps*: `engine_images` and `build_cache` on every node, and `manager` on a
-manager. Each step asks the leader before it removes anything, so a node that is cut off keeps all.
+A cleanup consists of *steps*: `engine_images` and `build_cache` on every node, and `pushed_images`
+on a manager. Each step asks the `leader` before it removes anything, so a node that is cut off
+keeps everything.
 """
 
 import asyncio

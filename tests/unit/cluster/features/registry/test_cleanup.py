@@ -7,8 +7,9 @@ from msgspec.structs import replace
 
 from cluster.errors import NotLeader, PermissionDenied
 from cluster.features.registry.cleanup import rules
-from cluster.features.registry.cleanup.manager import answer_node, remove_pushed_images
+from cluster.features.registry.cleanup.leader import answer_node
 from cluster.features.registry.cleanup.node import NodeCleanup
+from cluster.features.registry.cleanup.pushed_images import remove_pushed_images
 from cluster.features.registry.cleanup.records import FILE_NAME, BroughtRecords
 from cluster.features.registry.storage.blob_files import BlobFiles, NoSpace
 from cluster.features.registry.storage.image_store import ImageStore

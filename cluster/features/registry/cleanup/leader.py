@@ -1,12 +1,10 @@
-"""Tells nodes which of their images are needed, and removes pushed images from a tight disk.
+"""Tells nodes which of their images are needed.
 
 The leader confirms only the images that a node names, because a digest is all that a node needs to
 fetch an image from the managers.
 """
 
 from cluster.commands.images.image_choice import awaited_builds
-from cluster.features.registry.cleanup.node import Ask
-from cluster.features.registry.cleanup.rules import PUSHED_SHARE, Pressure, expendable_pushes
 from cluster.features.registry.storage.image_store import ImageStore
 from cluster.features.registry.storage.replication import (
     ImageReplication,
@@ -17,7 +15,6 @@ from cluster.features.registry.storage.replication import (
 from cluster.model.hooks import images_of
 from cluster.model.local_image import image_key
 from cluster.model.node_images import CleanupAnswer, CleanupQuestion
-from cluster.runtime.clock import Clock
 from cluster.runtime.computation import compute
 from cluster.store.state import ClusterState
 from cluster.store.transaction import ClusterStore
@@ -37,27 +34,6 @@ async def answer_node(
         return CleanupAnswer(is_off=True, needed=question.images)
     served = images.served_digests().difference(await images.files.incomplete())
     return await compute(lambda: _answer(state, images.files, served, question))
-
-
-async def remove_pushed_images(
-    files: ImageStore, ask: Ask, clock: Clock, pressure: Pressure
-) -> None:
-    """Remove unneeded images before their week is over, if this manager wants room.
-
-    The other managers follow with the next exchange of records.
-    """
-    expendable = expendable_pushes(files.images, clock.now())
-    if not expendable:
-        return
-    if pressure == "none" and await files.share_of_limit() < PUSHED_SHARE:
-        return
-    digests = frozenset(record.digest for record in expendable)
-    answer = await ask(CleanupQuestion(images=digests))
-    unneeded = digests - answer.needed
-    expendable = expendable_pushes(files.images, clock.now())  # one may have been pushed again
-    await files.remove(record for record in expendable if record.digest in unneeded)
-    await files.sweep()
-    await files.save_if_possible()
 
 
 def _answer(
