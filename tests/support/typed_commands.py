@@ -47,6 +47,11 @@ NOT_TYPED: Final = {
     "uv tool install git+URL": "`scripts/soak install` does, with a mirror of PyPI in the lab",
     "stack node add root@h1 root@h2 root@h3": _SSH,
     "stack node uninstall h3": _SSH,
+    "stack node add --replace h2 root@h4": "tests/e2e/hosts/test_node_replace.py does",
+    **dict.fromkeys(
+        ("stack node reboot --all --update", "stack node reboot --all --update --dry-run"),
+        "tests/e2e/hosts/test_node_reboot.py does, on hosts with systemd and sshd",
+    ),
     "stack migrate root@h1 shop": "tests/e2e/migrate/test_migrate.py does, on hosts with systemd and sshd",
     "stack dashboard": "tests/e2e/managers/test_dashboard.py does, with a browser",
     "stack token create wallboard --read-only --expires 90d": _PAGE,

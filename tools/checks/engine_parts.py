@@ -47,19 +47,19 @@ class Part:
 _WITHOUT_ENGINES = ("tests/architecture", "tests/scenarios", "tests/simulation", "tests/unit")
 
 PARTS = (
+    Part("hosts", "20.10", is_in_order=True),
     Part("one-engine", "28", ("tests/integration", "tests/compat")),
     Part("migrate", "20.10", is_in_order=True),
-    Part("applications", MIXED),
+    Part("nodes", "28"),
+    Part("images", MIXED),
     Part("slow", NO_ENGINE, _WITHOUT_ENGINES, selection=_WITHOUT_ENGINES, marks="slow"),
     Part("managers", "28"),
-    Part("hosts", "20.10", is_in_order=True),
     Part("data-plane", "28", ("tests/integration/network",)),
+    Part("applications", MIXED),
     Part("backups", "20.10"),
     Part("stacks", "20.10"),
     Part("networks", MIXED),
-    Part("nodes", "28"),
     Part("compose", MIXED),
-    Part("images", MIXED),
     Part("clients", "20.10"),
     Part("upgrade", "20.10", is_in_order=True),
     Part("services", MIXED),

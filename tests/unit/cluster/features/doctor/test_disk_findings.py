@@ -42,8 +42,8 @@ def test_a_warning_begins_after_85_percent_and_ends_with_a_margin(member: str) -
 
 
 def test_a_large_reserve_or_many_pushed_images_bring_the_warning_forward() -> None:
-    assert not is_filling(Disk("/d", 50, 5, 100), 30, was_filling=False)
-    assert is_filling(Disk("/d", 50, 5, 100), 35, was_filling=False)
+    assert not is_filling(Disk("/d", 50, 5, 100), 20, was_filling=False)
+    assert is_filling(Disk("/d", 50, 5, 100), 25, was_filling=False)  # a token is refused at 30
     assert is_filling(Disk("/d", 50, 20, 100), 0, was_filling=False)
 
 
