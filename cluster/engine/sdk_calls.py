@@ -23,6 +23,7 @@ T = TypeVar("T")
 THREADS: Final = 8
 CALL_TIMEOUT_S: Final = 120.0  # on a busy engine a start may wait long for its turn
 CANCEL_GRACE_S: Final = 5.0
+_KEPT_CONNECTIONS: Final = 2  # of each client, which would keep one for each of its last 25 URLs
 _BAD_REQUEST: Final = 400
 
 
@@ -87,7 +88,10 @@ class SdkCalls:
                     return idle
                 idle.close()
         made = docker.APIClient(
-            base_url=f"unix://{self._client.socket}", version=version, timeout=int(CALL_TIMEOUT_S)
+            base_url=f"unix://{self._client.socket}",
+            version=version,
+            timeout=int(CALL_TIMEOUT_S),
+            num_pools=_KEPT_CONNECTIONS,
         )
         made.trust_env = False  # a unix socket needs no look-up of proxies and netrc
         return made

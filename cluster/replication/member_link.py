@@ -59,6 +59,9 @@ SILENT_ROUND_TRIPS: Final = 3
 """A working link may be silent for this many of its fastest round trips, in which TCP repairs a
 loss, plus as many of its slowest round trips, which grow when the link fills up."""
 
+KEPT_OLD_CHANNELS: Final = 1
+"""Calls may still run on a replaced channel. Each renewal of the certificate replaces one."""
+
 MAX_BATCH_BYTES: Final = 4 << 20
 MAX_SMALL_BYTES: Final = 64 << 10
 MAX_QUEUED: Final = 4096
@@ -75,12 +78,14 @@ class Connection:
         self._old: list[NodeChannel] = []
         self.is_stale = False  # open a new one before the next call
 
-    def get(self) -> NodeChannel:
+    async def get(self) -> NodeChannel:
         """Return the channel for the next call.
 
         Raises:
             Unavailable: the member's address is unknown.
         """
+        while len(self._old) > KEPT_OLD_CHANNELS:
+            await self._old.pop(0).close()
         addr = self._address()
         if not addr:
             raise Unavailable("the member's address is unknown")
@@ -265,7 +270,7 @@ class MemberLink:
             timeout_s = max(timeout_s, BUSY_CALL_TIMEOUT_S)
         channel: NodeChannel | None = None
         try:
-            channel = self._connection.get()
+            channel = await self._connection.get()
             request = RaftBatch(messages=batch, sender_addr=self._own_addr)
             response = await channel.call(methods.RAFT_MESSAGES, request, timeout_s=timeout_s)
         except ClusterError as error:
@@ -345,7 +350,7 @@ class MemberLink:
             return
         channel: NodeChannel | None = None
         try:
-            channel = self._bulk_connection.get()
+            channel = await self._bulk_connection.get()
             if self._accepts_chunks:
                 await self._send_in_chunks(channel, batch)
             else:

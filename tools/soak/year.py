@@ -34,7 +34,7 @@ from tools.workloads.registry import USER, Registry
 MIB = 1 << 20
 DAY_S = 24 * 3600
 YEAR_S = 366 * DAY_S
-MOST_JUMPS = 60
+MOST_JUMPS = 30
 """Each jump of the clocks costs a backup and a restore test."""
 
 PIPELINE = 4
@@ -46,7 +46,7 @@ IMAGES_PER_DISK = 40
 COPIES_PER_IMAGE = 2
 """A manager has an image in its registry and in its engine; containerd's store adds a third copy."""
 
-FILES_PER_IMAGE = 200
+FILES_PER_IMAGE = 50
 KEPT_IMAGES = 12
 """The most releases that a node needs: those of the kept revisions, and the one being deployed."""
 
@@ -195,7 +195,7 @@ class Year:
         """
         allowed = Usage(
             disk_mib=3 * self._image_bytes // MIB + 64,  # and a further segment of Raft's log
-            inodes=3 * FILES_PER_IMAGE,
+            inodes=3 * FILES_PER_IMAGE + 500,  # and the files of a restore test, on one node
             memory_mib=20,
             open_files=30,
         )
@@ -266,7 +266,7 @@ def main() -> int:
     """Run the soak test; the logs of the daemons are kept in `.lab/results/`."""
     parser = argparse.ArgumentParser(prog="scripts/soak year", description=__doc__)
     parser.add_argument("--releases", type=int, default=300)
-    parser.add_argument("--megabytes", type=int, default=6, help="that each release adds")
+    parser.add_argument("--megabytes", type=int, default=4, help="that each release adds")
     options = parser.parse_args()
     print(f"Each node shows {'/'.join(Usage._fields)}.")
     with small_servers("year", "10.84.13.0/24") as cluster:

@@ -4,7 +4,9 @@ import asyncio
 from unittest.mock import AsyncMock, Mock
 
 from cluster.replication import member_link
-from cluster.replication.member_link import MemberLink
+from cluster.replication.member_link import Connection, MemberLink
+from cluster.rpc.channel import NodeChannel
+from tools.support.identities import credentials
 
 
 async def test_a_member_is_missing_before_a_long_call_to_it_has_timed_out(monkeypatch):
@@ -33,3 +35,14 @@ async def test_a_member_is_missing_before_a_long_call_to_it_has_timed_out(monkey
         is_failing = link.is_failing
         responds.set()
     assert (is_failing, link.is_failing) == (True, False)
+
+
+async def test_renewals_leave_only_the_last_replaced_channel_open():
+    own = credentials("m1", "manager")
+    connection = Connection(lambda: "127.0.0.1:1", lambda addr: NodeChannel(addr, own))
+    channels = []
+    for _ in range(5):
+        connection.is_stale = True
+        channels.append(await connection.get())
+    await connection.get()
+    assert [channel._is_closed for channel in channels] == [True, True, True, False, False]
