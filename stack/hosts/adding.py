@@ -117,8 +117,6 @@ class Addition:
                     on_founded(first.destination)
             finally:
                 self._withdraw_failed()
-            for host in self._fleet.working(self.hosts):
-                self._before_join(self._peers[host])
             self._join_all(client)
             joined = host_names(host.destination for host in self._fleet.working(self.hosts))
             change_pending_managers(client, lambda pending: pending - joined)
@@ -295,6 +293,8 @@ class Addition:
 
     def _join_all(self, client: EngineClient) -> None:
         """Join the managers one at a time, then the workers, and wait until all are ready."""
+        for host in self._fleet.working(self.hosts):
+            self._before_join(self._peers[host])
         tokens = client.cluster()["JoinTokens"]
         before = client.nodes()
         managers = [node["ManagerStatus"]["Addr"] for node in before if node.get("ManagerStatus")]

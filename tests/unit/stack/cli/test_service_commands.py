@@ -268,8 +268,8 @@ def test_the_help_of_a_group_lists_its_commands(tmp_path: Path, cli: Cli) -> Non
     )
     nodes = cli("node", "--help")
     assert {"drain", "rebalance", "promote", "demote"} <= set(nodes.split())
-    (drain,) = (line for line in nodes.splitlines() if "reboot" in line)
-    assert drain.split()[0] == "drain"
+    (reboot,) = (line for line in nodes.splitlines() if "reboot" in line)
+    assert reboot.split()[0] == "reboot"
 
 
 @pytest.mark.parametrize(
