@@ -34,9 +34,10 @@ from tools.workloads.registry import USER, Registry
 MIB = 1 << 20
 DAY_S = 24 * 3600
 YEAR_S = 366 * DAY_S
-MOST_JUMPS = 30
+JUMPS = 30
 """Each jump of the clocks costs a backup and a restore test."""
 
+COMPARED_SAMPLES = 3
 PIPELINE = 4
 """The host that builds and deploys; it is no node."""
 
@@ -75,10 +76,10 @@ class Year:
         self._token = ""
         self._offset_s = 0.0
 
-    def run(self, releases: int, level_from: int) -> None:
-        """Deploy the releases, and compare the usage at `level_from` with that at the end."""
+    def run(self, releases: int, jumps: int) -> list[dict[int, Usage]]:
+        """Deploy the releases, and return the usage of the nodes after each jump of the clocks."""
         by_hand = self._set_up()
-        step = max(1, releases // MOST_JUMPS)
+        step = max(1, releases // jumps)
         usages: list[dict[int, Usage]] = []
         for number in range(1, releases + 1):
             self._deploy(number)
@@ -91,8 +92,7 @@ class Year:
             self._say(f"release {number}, day {self._offset_s / DAY_S:.0f}: {shown}")
         assert int(self._sql("select count(*) from items")) == len(usages)
         self._check_end(releases, by_hand)
-        samples = max(2, len(usages) // 10)
-        self._check_level(usages[: level_from // step][-samples:], usages[-samples:])
+        return usages
 
     def _set_up(self) -> str:
         """Do the administrator's only work; return the name of an image that was pulled by hand."""
@@ -186,13 +186,13 @@ class Year:
             open_files=sum(len(list((daemon / "fd").iterdir())) for daemon in daemons),
         )
 
-    def _check_level(
-        self, early: Sequence[dict[int, Usage]], late: Sequence[dict[int, Usage]]
-    ) -> None:
-        """Compare the lowest averages of the nodes.
+    def check_level(self, usages: Sequence[dict[int, Usage]]) -> None:
+        """Compare the lowest averages of the nodes after a third of the year, and at its end.
 
         The leader and the backups change nodes, and a restore test may be under way at any moment.
         """
+        early = usages[: len(usages) // 3][-COMPARED_SAMPLES:]
+        late = usages[-COMPARED_SAMPLES:]
         allowed = Usage(
             disk_mib=3 * self._image_bytes // MIB + 64,  # and a further segment of Raft's log
             inodes=3 * FILES_PER_IMAGE + 500,  # and the files of a restore test, on one node
@@ -229,7 +229,7 @@ def _compose_file() -> dict[str, Any]:
     built = {"image": "shop-web", "build": ".", "network_mode": "none"}
     report = {
         "command": ["sh", "-c", "echo report of release $$(cat /files/release)"],
-        "x-stack": {"schedule": "0 3 * * *"},
+        "x-stack": {"schedule": "0 * * * *"},  # a run is made up for only within an hour
     }
     return {
         "services": {
@@ -268,10 +268,12 @@ def main() -> int:
     parser.add_argument("--releases", type=int, default=300)
     parser.add_argument("--megabytes", type=int, default=4, help="that each release adds")
     options = parser.parse_args()
+    if options.releases < 2 * JUMPS:
+        parser.error(f"--releases {options.releases}: a comparison needs at least {2 * JUMPS}")
     print(f"Each node shows {'/'.join(Usage._fields)}.")
     with small_servers("year", "10.84.13.0/24") as cluster:
         year = Year(cluster, options.megabytes * MIB, lambda text: print(text, flush=True))
-        year.run(options.releases, level_from=options.releases // 3)
+        year.check_level(year.run(options.releases, JUMPS))
     print(
         "No deployment failed, the rollback works, and the image that was pulled by hand is there."
     )
