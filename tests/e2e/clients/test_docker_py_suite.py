@@ -33,7 +33,6 @@ def lone_host(cluster: Cluster) -> Iterator[str]:
     cluster.docker("rmi", *IMAGES, host=HOST)
 
 
-@pytest.mark.variant(of="test_the_docker_cli_deploys_scales_and_removes_a_stack")
 def test_docker_pys_own_tests_pass(lone_host: str, tmp_path: Path) -> None:
     directory = tool("docker-py-tests")
     command = [sys.executable, "-m", "pytest", "-q", "-p", "no:cacheprovider"]

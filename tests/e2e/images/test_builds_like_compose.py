@@ -11,8 +11,6 @@ import random
 from collections.abc import Iterator
 from pathlib import Path
 
-import pytest
-
 from tests.support.built_project import BuiltProject
 from tools.lab.cluster import Cluster
 from tools.lab.programs import tool
@@ -99,7 +97,6 @@ def play(cluster: Cluster, project: BuiltProject, seed: int) -> None:
         compose("down")
 
 
-@pytest.mark.variant(of="test_a_project_with_builds_runs_on_all_nodes")
 def test_the_same_code_runs_as_with_docker_compose(
     cluster: Cluster, tmp_path: Path, only_seed: int | None
 ) -> None:

@@ -207,7 +207,6 @@ def follow_the_status(project: Checkout) -> None:
         commands = advice()
 
 
-@pytest.mark.variant(of="test_a_directory_is_a_volume_like_any_other_and_is_never_changed_by_that")
 def test_the_site_returns_with_its_data_when_the_old_server_dies(cluster: Cluster) -> None:
     visitor = Visitor(cluster)
     compose = f"env -u DOCKER_HOST DOCKER_BUILDKIT=0 {tool('compose')}/cli-plugins/docker-compose"
