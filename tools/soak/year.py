@@ -196,7 +196,7 @@ class Year:
         allowed = Usage(
             disk_mib=3 * self._image_bytes // MIB + 64,  # and a further segment of Raft's log
             inodes=3 * FILES_PER_IMAGE + 500,  # and the files of a restore test, on one node
-            memory_mib=20,
+            memory_mib=24,  # so much of Raft's log can be in memory before a snapshot
             open_files=30,
         )
         grown = []

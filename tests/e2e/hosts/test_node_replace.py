@@ -94,6 +94,7 @@ def site() -> Iterator[Site]:
         yield made
 
 
+@pytest.mark.variant(of="test_the_new_node_gets_labels_and_data_after_the_age_was_shown")
 def test_the_leader_and_first_address_of_the_laptop_is_replaced_with_its_data(site: Site) -> None:
     old_address = f"{site.lab.host(1).address} "
     assert old_address in site.hosts.run(2, "ufw status")
@@ -111,7 +112,7 @@ def test_the_leader_and_first_address_of_the_laptop_is_replaced_with_its_data(si
     assert sorted(saved["managers"].values()) == [f"ssh://root@h{host}" for host in (2, 3, 4)]
 
 
-@pytest.mark.variant(of="test_the_leader_and_first_address_of_the_laptop_is_replaced_with_its_data")
+@pytest.mark.variant(of="test_the_new_node_gets_labels_and_data_after_the_age_was_shown")
 def test_a_server_is_refused_while_it_runs_and_replaces_itself_once_reinstalled(site: Site) -> None:
     host = site.lab.host(4)
     site.stack("backup", "run", "shop_data")
@@ -131,7 +132,7 @@ def test_a_server_is_refused_while_it_runs_and_replaces_itself_once_reinstalled(
     assert f"{host.address} " in site.hosts.run(2, "ufw status")
 
 
-@pytest.mark.variant(of="test_the_leader_and_first_address_of_the_laptop_is_replaced_with_its_data")
+@pytest.mark.variant(of="test_the_new_node_gets_labels_and_data_after_the_age_was_shown")
 def test_without_a_majority_the_advice_leads_to_a_replacement(site: Site) -> None:
     site.lab.poweroff(3)
     site.lab.poweroff(4)
