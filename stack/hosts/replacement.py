@@ -52,8 +52,8 @@ def check_switched_off(node: Node, new: Destination) -> None:
     """Refuse to replace a node whose server still lets us log in.
 
     Such a node is down because it is locked, cut off or without its daemon. Its containers may be
-    running, and its data is newer than any backup. No password is sent, as a stranger may have the
-    address by now.
+    running, and its data is newer than any backup. No password is sent, as someone else may have
+    the address by now.
     """
     old = remembered_destination(node)
     if old is None or old.is_same_host(new):
