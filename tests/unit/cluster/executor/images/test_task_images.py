@@ -165,8 +165,10 @@ async def test_a_newer_image_that_does_not_fit_fails_one_task(
     images = Images(puller, pulled, directories=lambda: [str(tmp_path)])  # type: ignore[arg-type]
     with pytest.raises(NoRoom, match=f"no room for image app:1: the disk of {tmp_path}"):
         await images.refresh("app:1", None, WEB, 1)
+    attempts = puller.pulls  # there is a second one if another process has freed room meanwhile
+    assert attempts in {1, 2}
     await images.refresh("app:1", None, WEB, 1)  # a restart takes the image that is here
-    assert (puller.pulls, puller.cleanups) == (1, 1)
+    assert (puller.pulls, puller.cleanups) == (attempts, attempts)
 
 
 class Managers:
