@@ -50,6 +50,7 @@ class Container(msgspec.Struct, frozen=True, kw_only=True):
 
     id: str
     name: str
+    project: str = ""
     service: str = ""
     number: int = 1
     is_one_off: bool = False
@@ -112,6 +113,12 @@ def carried_files(containers: Iterable[Container], paths: Collection[str]) -> It
             yield MountedFile(container.id, mount.source, mount.target)
 
 
+def project_of(shown: Json) -> str:
+    """Return the Compose project of an inspected container; "" if Compose has not made it."""
+    labels = shown["Config"].get("Labels") or {}
+    return str(labels.get(PROJECT_LABEL, "")) if ONE_OFF_LABEL in labels else ""
+
+
 def container_of(shown: Json) -> Container:
     """Read an inspected container."""
     config = shown["Config"]
@@ -122,6 +129,7 @@ def container_of(shown: Json) -> Container:
     return Container(
         id=shown["Id"],
         name=shown["Name"].removeprefix("/"),
+        project=project_of(shown),
         service=labels.get(_SERVICE_LABEL, ""),
         number=int(labels.get(_NUMBER_LABEL) or 1),
         is_one_off=labels.get(ONE_OFF_LABEL, "").lower() == "true",

@@ -24,6 +24,7 @@ from stack.engine.client import EngineClient
 from stack.engine.payloads import Node
 from stack.errors import StackError
 from stack.features.migrate import leaving, phases, report, roles
+from stack.features.migrate.containers import project_of
 from stack.features.migrate.obstacles import cautions, obstacles
 from stack.features.migrate.plan import make_plan
 from stack.features.migrate.record import SERVED_BY_STACK, Record, read_record, recorded_projects
@@ -33,7 +34,7 @@ from stack.features.migrate.server_process import (
     wait_for_earlier_run,
 )
 from stack.features.migrate.stack_changes import unknown_to_compose
-from stack.features.migrate.survey import Survey, inspect_containers, project_of, survey
+from stack.features.migrate.survey import Survey, inspect_containers, survey
 from stack.features.migrate.taken_ports import taken_ports
 from stack.features.migrate.written_files import files_outside_volumes
 from stack.hosts.destination import Destination, remembered_destination

@@ -18,13 +18,7 @@ from stack.compose.source import Source
 from stack.compose.types import Compose
 from stack.engine.payloads import Json
 from stack.errors import StackError
-from stack.features.migrate.containers import (
-    ONE_OFF_LABEL,
-    PROJECT_LABEL,
-    Container,
-    container_of,
-    settings_of,
-)
+from stack.features.migrate.containers import Container, container_of, project_of, settings_of
 from stack.features.migrate.differences import file_targets
 from stack.features.migrate.facts import Facts, PathFacts
 from stack.features.migrate.server_files import read_server_files
@@ -130,12 +124,6 @@ def inspect_containers(host: Host) -> list[Json]:
     if last != "end":
         raise StackError(f"{host.name} has too many containers: remove those that have stopped")
     return [json.loads(line) for line in lines if line]
-
-
-def project_of(shown: Json) -> str:
-    """Return the Compose project of an inspected container; "" if Compose has not made it."""
-    labels = shown["Config"].get("Labels") or {}
-    return str(labels.get(PROJECT_LABEL, "")) if ONE_OFF_LABEL in labels else ""
 
 
 def survey(host: Host, project: str, shown: Sequence[Json]) -> Survey:
