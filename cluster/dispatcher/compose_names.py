@@ -7,8 +7,11 @@ published ports and domains wait for health. `cluster.network.names.dns_records`
 from msgspec.structs import replace
 
 from cluster.model.host_names import compose_name
+from cluster.model.ids import NetworkId
 from cluster.model.named_hosts import hosts_in_check, names_of
 from cluster.model.network_view import SelfLookup, TaskEndpoint
+from cluster.model.service import ServiceSpec
+from cluster.model.stack import stack_of
 from cluster.model.task import Task
 
 
@@ -28,6 +31,21 @@ def as_under_compose(endpoint: TaskEndpoint, task: Task) -> TaskEndpoint:
         is_fallback=is_starting and status.awaits_health,
         finds_itself=_self_lookup(task, is_starting=is_starting),
     )
+
+
+def names_of_only_replica(spec: ServiceSpec, network_id: NetworkId) -> tuple[str, ...]:
+    """Return the names that Compose 2 and Compose 1 give to the container of a single replica.
+
+    They lead to the service's virtual address. nginx looks a name up only when it starts, and a
+    task's own address changes with each restart.
+    """
+    stack = stack_of(spec.labels)
+    is_joined = any(joined.target == network_id for joined in spec.task_template.networks)
+    is_single = spec.mode_name == "replicated" and spec.replicas_when_started <= 1
+    if not (stack and is_joined and is_single):
+        return ()
+    name = spec.name.removeprefix(f"{stack}_")
+    return f"{stack}-{name}-1", f"{stack}_{name}_1"
 
 
 def _self_lookup(task: Task, *, is_starting: bool) -> SelfLookup:

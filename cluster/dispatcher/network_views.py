@@ -21,7 +21,7 @@ from typing import Final, Literal, NamedTuple, TypeVar
 from msgspec.structs import replace
 
 from cluster.allocator.service_networks import ingress_network, is_in_ipv6_network
-from cluster.dispatcher.compose_names import as_under_compose
+from cluster.dispatcher.compose_names import as_under_compose, names_of_only_replica
 from cluster.model.attachment import Attachment
 from cluster.model.encryption import encryption_port
 from cluster.model.endpoint import NetworkAttachment
@@ -632,6 +632,7 @@ def _service(service: Service, network_id: NetworkId) -> ServiceEndpoint:
         aliases=_aliases(service, network_id),
         vip=next((ip.address for ip in ips if ip.network_id == network_id), ""),
         stack=stack_of(service.spec.labels),
+        container_names=names_of_only_replica(service.spec, network_id),
     )
 
 

@@ -120,7 +120,8 @@ class ServiceEndpoint(ObjectStruct, frozen=True, kw_only=True, gc=False):
     """A service in a network.
 
     `name` and `aliases` resolve to `vip`. If that is empty (endpoint mode dnsrr), they resolve to
-    the addresses from `backends_in` in turn, as ``tasks.<name>`` always does.
+    the addresses from `backends_in` in turn, as ``tasks.<name>`` always does. `container_names`
+    resolve to `vip` unless a service or task has that name.
     """
 
     service_id: ServiceId
@@ -128,6 +129,7 @@ class ServiceEndpoint(ObjectStruct, frozen=True, kw_only=True, gc=False):
     aliases: tuple[str, ...] = ()
     vip: str = ""
     stack: str = ""
+    container_names: tuple[str, ...] = ()
 
 
 class NetworkView(ObjectStruct, frozen=True, kw_only=True, gc=False):

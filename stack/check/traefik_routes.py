@@ -1,7 +1,8 @@
 """Translates simple routers in a service's Traefik labels to ``x-stack.http``, for ``stack check``.
 
-A router is simple if its rule has only hosts and perhaps a path prefix. The result is advice: no
-deployment obeys such labels, as a middleware that it would drop may be the site's login.
+A router is simple if its rule has only hosts and perhaps a path prefix. The result is advice, which
+``stack migrate`` can write to a file. No deployment obeys such labels, as a middleware that it
+would drop may be the site's login.
 
 This module matches text of Traefik: the names of its labels and options, and its rules.
 """
@@ -11,7 +12,10 @@ import re
 from collections.abc import Iterable, Iterator, Mapping
 from typing import Final, NamedTuple
 
+from msgspec.structs import replace
+
 from stack.check.project import Section, ServicePart
+from stack.engine_api.extensions import HttpRoute
 from stack.engine_api.proxy import DOMAIN, ROUTE_PATH
 
 _LABEL: Final = r"traefik\.http\.(?P<kind>[a-z]+)\.(?P<name>[^.]+)\.(?P<setting>.+)"
@@ -22,6 +26,7 @@ _HOSTS: Final = rf"{_HOST}(?:\|\|{_HOST})*"
 _PREFIX: Final = rf"PathPrefix\({_QUOTED}\)"
 _OPERAND: Final = rf"(?:{_HOST}|\({_HOSTS}\))"  # "&&" binds more tightly than "||"
 _SIMPLE_RULE: Final = rf"{_HOSTS}|{_OPERAND}(?:&&{_PREFIX})?|{_PREFIX}&&{_OPERAND}"
+_INNERMOST: Final = r"\([^()]*\)"
 
 _PORT: Final = "loadbalancer.server.port"
 _SCHEME: Final = "loadbalancer.server.scheme"
@@ -48,10 +53,14 @@ class Translation(NamedTuple):
     is_port_guessed: bool
 
 
-class _Route(NamedTuple):
-    address: str  # as x-stack.http has it
-    protocol: str
-    strips_prefix: bool
+class Router(NamedTuple):
+    """A router of Traefik; it has no `routes` unless it is simple."""
+
+    name: str
+    settings: Mapping[str, str]
+    routes: tuple[HttpRoute, ...]
+    lost: tuple[str, ...]
+    is_port_guessed: bool
 
 
 def translated(
@@ -61,39 +70,99 @@ def translated(
 
     `others` are the project's services, any of which may define middlewares.
     """
-    labels = _labels(part)
-    backends = _sections(labels, "services")
     others = list(others)
-    middlewares = _middlewares(others)
-    routes: list[_Route] = []
-    routers = []
-    lost = []
-    is_port_guessed = False
-    for name, router in _sections(labels, "routers").items():
-        backend = _backend(router, backends)
-        targets = _targets(router.get("rule", ""))
+    middlewares = middlewares_in(_labels(one) | _labels(one.deploy) for one in others)
+    routers = list(routers_in(_labels(part), middlewares, _lowest_port(service)))
+    simple = [router for router in routers if router.routes]
+    if not simple:
+        return None
+    lost: list[str] = []
+    for router in routers:
+        lost += router.lost if router.routes else [f"the router {router.name}"]
+    for names in _common_middlewares(others):
+        lost += lost_middlewares(names, middlewares)
+    return Translation(
+        line=http_line(route for router in simple for route in router.routes),
+        routers=tuple(router.name for router in simple),
+        lost=tuple(dict.fromkeys(lost)),
+        is_port_guessed=any(router.is_port_guessed for router in simple),
+    )
+
+
+def routers_in(
+    labels: Mapping[str, str], middlewares: Mapping[str, Mapping[str, str]], lowest_port: str
+) -> Iterator[Router]:
+    """Yield the routers in a container's labels; `lowest_port` is "" if it is not known."""
+    backends = _sections(labels, "services")
+    for name, settings in _sections(labels, "routers").items():
+        backend = _backend(settings, backends)
+        targets = _targets(settings.get("rule", ""))
+        used = _names_in(settings.get("middlewares", ""))
         if backend is None or not targets:
-            lost.append(f"the router {name}")
+            lost = tuple(_lost_middlewares(used, middlewares))
+            yield Router(name, settings, (), lost, is_port_guessed=False)
             continue
-        port = backend.get(_PORT) or _lowest_port(service)
-        is_port_guessed |= not port
-        protocol = _PROTOCOLS[backend.get(_SCHEME, "http")]
-        used = _names_in(router.get("middlewares", ""))
+        port = backend.get(_PORT) or lowest_port
         _, prefix = targets[0]  # a rule has one path for all its hosts
         stripping = next((one for one in used if _strips(middlewares.get(one, {}), prefix)), "")
         if stripping:
             used.remove(stripping)
-        for host, path in targets:
-            address = f"{host}:{port or _DEFAULT_PORT}{path}"
-            routes.append(_Route(address, protocol, strips_prefix=bool(stripping)))
-        routers.append(name)
-        lost += _lost_middlewares(used, middlewares)
-        lost += _lost_settings(name, router, backend)
-    if not routes:
-        return None
-    for names in _common_middlewares(others):
-        lost += _lost_middlewares(_names_in(names), middlewares)
-    return Translation(_line(routes), tuple(routers), tuple(dict.fromkeys(lost)), is_port_guessed)
+        routes = (
+            HttpRoute(
+                name=host,
+                path=path,
+                port=int(port or _DEFAULT_PORT),
+                protocol=_PROTOCOLS[backend.get(_SCHEME, "http")],
+                strip_prefix=bool(stripping),
+            )
+            for host, path in targets
+        )
+        lost = (*_lost_middlewares(used, middlewares), *_lost_settings(name, settings, backend))
+        yield Router(name, settings, tuple(routes), lost, is_port_guessed=not port)
+
+
+def middlewares_in(labels: Iterable[Mapping[str, str]]) -> dict[str, dict[str, str]]:
+    """Return the settings of each middleware that labels define, such as "basicauth.users"."""
+    middlewares: dict[str, dict[str, str]] = {}
+    for of_container in labels:
+        middlewares |= _sections(of_container, "middlewares")
+    return middlewares
+
+
+def lost_middlewares(listed: str, middlewares: Mapping[str, Mapping[str, str]]) -> list[str]:
+    """Name those of a list with commas that the built-in proxy does not replace."""
+    return list(_lost_middlewares(_names_in(listed), middlewares))
+
+
+def hosts_in(rule: str) -> list[str]:
+    """Return the hosts to which any rule is limited; none if it may match other hosts too."""
+    rule = "".join(rule.split())
+    hosts = " ".join(found[0] for found in re.finditer(_HOST, rule))
+    outer = re.sub(_OPERAND, "HOST", rule)
+    while re.search(_INNERMOST, outer):
+        outer = re.sub(_INNERMOST, "", outer)
+    if all("HOST" in alternative.split("&&") for alternative in outer.split("||")):
+        return [host.lower() for host in re.findall(_QUOTED, hosts)]
+    return []
+
+
+def http_line(routes: Iterable[HttpRoute]) -> str:
+    """Return the line of a compose file that gives a service these routes."""
+    items = []
+    # A router that only redirects to HTTPS has the address of another one, without its middlewares.
+    ordered = list(dict.fromkeys(routes))
+    for route in ordered:
+        if not route.strip_prefix and replace(route, strip_prefix=True) in ordered:
+            continue
+        name = json.dumps(f"{route.name}:{route.port}{route.path}")
+        settings = []
+        if route.protocol:
+            settings.append(f"protocol: {route.protocol}")
+        if route.strip_prefix:
+            settings.append("strip_prefix: true")
+        items.append(f"{{name: {name}, {', '.join(settings)}}}" if settings else name)
+    value = items[0] if len(items) == 1 else f"[{', '.join(items)}]"
+    return f"x-stack: {{http: {value}}}"
 
 
 def _labels(part: Section) -> dict[str, str]:
@@ -106,18 +175,10 @@ def _sections(labels: Mapping[str, str], kind: str) -> dict[str, dict[str, str]]
     """Return the settings in the labels ``traefik.http.KIND.NAME.SETTING``, by name."""
     sections: dict[str, dict[str, str]] = {}
     for label, value in labels.items():
-        found = re.fullmatch(_LABEL, label)
+        found = re.fullmatch(_LABEL, label.lower())
         if found is not None and found["kind"] == kind:
             sections.setdefault(found["name"], {})[found["setting"]] = value
     return sections
-
-
-def _middlewares(services: Iterable[ServicePart]) -> dict[str, dict[str, str]]:
-    """Return the settings of each middleware that labels define, such as "basicauth.users"."""
-    middlewares: dict[str, dict[str, str]] = {}
-    for service in services:
-        middlewares |= _sections(_labels(service) | _labels(service.deploy), "middlewares")
-    return middlewares
 
 
 def _names_in(listed: str) -> list[str]:
@@ -213,21 +274,3 @@ def _common_middlewares(services: Iterable[ServicePart]) -> Iterator[str]:
         for name, _ in variables.children():
             words.append(f"{name.replace('_', '.')}={variables.text(name)}")
         yield from _COMMON_MIDDLEWARES.findall(" ".join(words))
-
-
-def _line(routes: Iterable[_Route]) -> str:
-    items = []
-    # A router that only redirects to HTTPS has the address of another one, without its middlewares.
-    ordered = list(dict.fromkeys(routes))
-    for route in ordered:
-        if not route.strips_prefix and route._replace(strips_prefix=True) in ordered:
-            continue
-        name = json.dumps(route.address)
-        settings = []
-        if route.protocol:
-            settings.append(f"protocol: {route.protocol}")
-        if route.strips_prefix:
-            settings.append("strip_prefix: true")
-        items.append(f"{{name: {name}, {', '.join(settings)}}}" if settings else name)
-    value = items[0] if len(items) == 1 else f"[{', '.join(items)}]"
-    return f"x-stack: {{http: {value}}}"

@@ -33,6 +33,7 @@ from stack.engine.own_cluster import own_cluster
 from stack.errors import StackError, UsageError
 from stack.features.migrate import switch
 from stack.features.migrate.migration import Migration, Request
+from stack.features.migrate.project_switch import Server
 from stack.features.migrate.record import locked
 from stack.features.volumes.transfers import move_volume
 from stack.hosts import adding
@@ -53,6 +54,7 @@ _EPILOG: Final = """\b
 Examples:
   stack migrate root@h1 shop --dry-run    say what would happen
   stack migrate root@h1 shop              take the project over
+  stack migrate root@h1 --all             take all projects over
   stack migrate root@h1 shop --finish     remove the old containers
 
 \b
@@ -60,14 +62,22 @@ Exit codes:
   0  done, or with --dry-run: nothing speaks against it
   1  refused because something would be lost, or failed
   2  wrong usage or an invalid compose file
-  3  the deployment failed, and Compose runs the project again
+  3  a deployment failed, and Compose runs that project and its partners again
 """
 
 
 @click.command(epilog=_EPILOG)
 @click.argument("host", metavar="[USER@]HOST[:PORT][=ADDRESS]")
-@click.argument("project")
+@click.argument("projects", metavar="[PROJECT]...", nargs=-1)
+@click.option("--all", "takes_all", is_flag=True, help="Take all projects of the server.")
 @click.option("--dry-run", is_flag=True, help="Only say what would happen; change nothing.")
+@click.option(
+    "--write-overrides",
+    "writes_overrides",
+    is_flag=True,
+    help="After a migration, write a compose file with backups, failover and domains beside each "
+    "project, and print the commands that apply them.",
+)
 @click.option("--undo", is_flag=True, help="Return to Compose, on the current data.")
 @click.option("--finish", is_flag=True, help="Remove the old containers; this rules out --undo.")
 @click.option(
@@ -91,9 +101,11 @@ Exit codes:
 def migrate(  # noqa: PLR0913
     ctx: click.Context,
     host: str,
-    project: str,
+    projects: tuple[str, ...],
     *,
+    takes_all: bool,
     dry_run: bool,
+    writes_overrides: bool,
     undo: bool,
     finish: bool,
     leave: bool,
@@ -102,21 +114,30 @@ def migrate(  # noqa: PLR0913
     timeout_s: float,
     yes: bool,
 ) -> None:
-    """Take over a project that Docker Compose runs on a server.
+    """Take over projects that Docker Compose runs on a server.
 
     PROJECT is the name that 'docker compose ls' shows there. The server joins the cluster, or
     founds one, while the site still serves. Then the old containers are stopped and kept, and the
-    stack runs their images on their data. If that fails, they start again.
+    stack runs their images on their data. If that fails, they start again. Projects that share a
+    network or data, such as sites behind one proxy, switch together or not at all.
 
     The command says first what will happen, and changes nothing if something would be lost. After
     an interruption, run it again.
     """
-    actions = {"--dry-run": dry_run, "--undo": undo, "--finish": finish, "--leave": leave}
+    actions = {
+        "--dry-run": dry_run,
+        "--write-overrides": writes_overrides,
+        "--undo": undo,
+        "--finish": finish,
+        "--leave": leave,
+    }
     given = [option for option, is_given in actions.items() if is_given]
     if len(given) > 1:
         raise UsageError(f"{' and '.join(given)} exclude each other")
     destination, address = with_address(host)
-    _check_name(project)
+    if takes_all == bool(projects):
+        raise UsageError("give either --all or names that 'docker compose ls' shows on the server")
+    _check_names(projects)
     with open_fleet() as fleet:
         fleet.managers.add(destination)
         [server] = fleet.connect([destination])
@@ -124,9 +145,12 @@ def migrate(  # noqa: PLR0913
             raise StackError(f"{server.name}: {fleet.failures[server]}")
         cluster = _Cluster(ctx, fleet, packages, {destination: address}, timeout_s, yes)
         cluster.connect(server)
-        migration = Migration(server, cluster, Request(project, timeout_s, discards_files, yes))
+        request = Request(host, projects, timeout_s, discards_files, yes)
+        migration = Migration(server, cluster, request)
         if dry_run:
             migration.rehearse()
+        elif writes_overrides:
+            migration.write_overrides()
         elif undo:
             migration.undo()
         elif finish:
@@ -137,11 +161,13 @@ def migrate(  # noqa: PLR0913
             migration.migrate()
 
 
-def _check_name(project: str) -> None:
-    if not _PROJECT_NAME.fullmatch(project):
-        raise UsageError(
-            f"invalid project name {project!r}: 'docker compose ls' on the server shows the names"
-        )
+def _check_names(projects: tuple[str, ...]) -> None:
+    for project in projects:
+        if not _PROJECT_NAME.fullmatch(project):
+            raise UsageError(
+                f"invalid project name {project!r}: 'docker compose ls' on the server shows the"
+                " names"
+            )
 
 
 @dataclass
@@ -206,20 +232,25 @@ class _Cluster:
 
 
 def migrate_here(
-    ctx: click.Context, action: str, project: str, *, discards_files: bool, timeout_s: float
+    ctx: click.Context,
+    action: str,
+    projects: tuple[str, ...],
+    *,
+    discards_files: bool,
+    timeout_s: float,
 ) -> None:
     """Carry out ``stack system migrate``."""
-    _check_name(project)
+    _check_names(projects)
     client = api_client(ctx)
 
     def translate(loaded: Loaded) -> StackSpec:
         os.chdir(loaded.directory)  # for the commands that print the values of secrets
         return deployable(loaded, lambda: client, strict=False)
 
-    with locked(project), tempfile.TemporaryDirectory() as directory:
+    with locked(projects), tempfile.TemporaryDirectory() as directory:
         host = Host(THIS_HOST, Path(directory), lambda _, text: say(text))
         engine = ctx.with_resource(LocalEngine(Endpoint("unix", DOCKER_SOCKET)))
-        server = switch.Server(host, engine, client, translate, project, timeout_s)
+        server = Server(host, engine, client, translate, projects, timeout_s)
         if action == "migrate":
             switch.migrate(server, discards_files=discards_files)
         elif action == "settle":

@@ -52,12 +52,17 @@ def dial_stdio(ctx: click.Context) -> None:
 
 @system.command("migrate")
 @click.argument("action", type=click.Choice(["migrate", "settle", "undo", "finish"]))
-@click.argument("project")
+@click.argument("projects", metavar="PROJECT...", nargs=-1, required=True)
 @click.option("--discard-files", "discards_files", is_flag=True, help="As for 'stack migrate'.")
 @click.option("--timeout", "timeout_s", type=float, required=True, help="Seconds to wait.")
 @click.pass_context
 def migrate(
-    ctx: click.Context, action: str, project: str, *, discards_files: bool, timeout_s: float
+    ctx: click.Context,
+    action: str,
+    projects: tuple[str, ...],
+    *,
+    discards_files: bool,
+    timeout_s: float,
 ) -> None:
     """Carry out a step of a migration on this host.
 
@@ -65,7 +70,7 @@ def migrate(
     """
     from stack.cli.migrate import migrate_here  # slow to import
 
-    migrate_here(ctx, action, project, discards_files=discards_files, timeout_s=timeout_s)
+    migrate_here(ctx, action, projects, discards_files=discards_files, timeout_s=timeout_s)
 
 
 @system.command("certificate")

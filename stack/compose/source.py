@@ -24,6 +24,9 @@ _OVERRIDES = (
 )  # fmt: skip
 """Of each of the two lists the first file counts; the order is that of Compose."""
 
+OWN_OVERRIDE = "compose.stackyard.yaml"
+"""``stack migrate`` writes it. It follows the default files, and Compose does not read it."""
+
 
 class SourceFile(msgspec.Struct, frozen=True):
     """A compose file's name, as the user gave it, and its content."""
@@ -162,6 +165,7 @@ def read_source(
     files = tuple(_read(name) for name in names)
     directories = (os.path.dirname(os.path.abspath(name)) for name in names if name != STDIN)
     project = start if directory else next(directories, start)
+    notices += _unread_override(project, names)
     is_other_directory = project != start and not os.path.samefile(project, start)
     if not env_files and (is_other_directory or not first_files):
         environment = _environment(_default_env_file(project, shell), first, notices.append)
@@ -174,6 +178,15 @@ def read_source(
         former = _former(project, shell, _default_env_file(project, shell), cause)
     home = shell.get("HOME", "")
     return Source(files, project, environment, home, notices=tuple(notices), former=former)
+
+
+def _unread_override(directory: str, names: tuple[str, ...]) -> list[Notice]:
+    """Return a warning if the named files leave out the one that has the backups and domains."""
+    path = os.path.join(directory, OWN_OVERRIDE)
+    if not os.path.isfile(path) or OWN_OVERRIDE in map(os.path.basename, names):
+        return []
+    problem = "not read, so the stack does not get its backups and domains: add it with another -c"
+    return [Notice(Mark(path), problem)]
 
 
 def _former(
@@ -203,7 +216,8 @@ def _default_names(start: str, warn: Callable[[Notice], None]) -> tuple[str, ...
         inside = "" if directory == os.getcwd() else directory  # for short names in messages
         if main := _first_file(inside, DEFAULT_NAMES, warn):
             override = _first_file(inside, _OVERRIDES, warn)
-            return (main, override) if override else (main,)
+            own = _first_file(inside, (OWN_OVERRIDE,), warn)
+            return tuple(filter(None, (main, override, own)))
         above = os.path.dirname(directory)
         if above == directory:
             raise NoComposeFile(

@@ -50,38 +50,77 @@ def follow_rollout(
             `timeout_s` has passed.
         NotConverged: it failed otherwise, or another client has deployed or removed the stack.
     """
-    notified: Notified = {}
-    failure: Json = {}
-    began = reached_at = poller.now()
-    while True:
-        try:
-            rollout = client.stack(stack).get("Rollout") or {}
-            if rollout.get("State") == "going back" and not failure:
-                failure = rollout
-                _notify_failure(client, rollout, notify)
-            services = read_progress(client, stack, seen)
-            notify_changes(services, notified, notify)
-            reached_at = poller.now()
-        except NotFound:
-            raise NotConverged(f"stack {stack} was removed during the deployment") from None
-        except (EngineUnreachable, Unavailable):
-            if poller.now() - reached_at > _UNREACHABLE_TIMEOUT_S:
-                raise
-            poller.sleep(INTERVAL_S)
-            continue
-        if rollout.get("Revision") != revision:
-            raise NotConverged(f"another client deployed stack {stack} in the meantime")
-        if rollout["State"] == "held":
-            for warning in unawaited_job_warnings(services, client.now_s):
-                notify(warning)
-            return
-        if rollout["State"] not in UNDECIDED:
-            if not failure:
-                _notify_failure(client, rollout, notify)
-            raise _error_of(rollout)
-        if timeout_s is not None and poller.now() - began > timeout_s:
+    watch = RolloutWatch(client, stack, revision, seen, notify, poller)
+    began = poller.now()
+    while not watch.look():
+        if watch.was_reached and timeout_s is not None and poller.now() - began > timeout_s:
             raise TimedOut(f"revision {revision} is not decided after {timeout_s:g} s")
         poller.sleep(INTERVAL_S)
+
+
+class RolloutWatch:
+    """Takes single looks at a rollout, so that a caller can follow several side by side.
+
+    Attributes:
+        was_reached: whether the managers have answered the last look.
+        is_up: whether all services ran then, although perhaps not yet for long enough.
+    """
+
+    def __init__(
+        self,
+        client: EngineClient,
+        stack: str,
+        revision: int,
+        seen: Collection[str],
+        notify: Callable[[AnyEvent], None],
+        poller: Poller,
+    ) -> None:
+        self.was_reached = False
+        self.is_up = False
+        self._client = client
+        self._stack = stack
+        self._revision = revision
+        self._seen = seen
+        self._notify = notify
+        self._poller = poller
+        self._notified: Notified = {}
+        self._has_failed = False
+        self._reached_at = poller.now()
+
+    def look(self) -> bool:
+        """Notify of news, and return whether it has succeeded; raise as `follow_rollout` does."""
+        client = self._client
+        self.was_reached = False
+        try:
+            rollout = client.stack(self._stack).get("Rollout") or {}
+            if rollout.get("State") == "going back":
+                self._notify_failure_once(rollout)
+            services = read_progress(client, self._stack, self._seen)
+            notify_changes(services, self._notified, self._notify)
+        except NotFound:
+            raise NotConverged(f"stack {self._stack} was removed during the deployment") from None
+        except (EngineUnreachable, Unavailable):
+            if self._poller.now() - self._reached_at > _UNREACHABLE_TIMEOUT_S:
+                raise
+            return False
+        self.was_reached = True
+        self._reached_at = self._poller.now()
+        self.is_up = not self._has_failed and all(service.facts.is_up for service in services)
+        if rollout.get("Revision") != self._revision:
+            raise NotConverged(f"another client deployed stack {self._stack} in the meantime")
+        if rollout["State"] == "held":
+            for warning in unawaited_job_warnings(services, client.now_s):
+                self._notify(warning)
+            return True
+        if rollout["State"] not in UNDECIDED:
+            self._notify_failure_once(rollout)
+            raise _error_of(rollout)
+        return False
+
+    def _notify_failure_once(self, rollout: Json) -> None:
+        if not self._has_failed:
+            self._has_failed = True
+            _notify_failure(self._client, rollout, self._notify)
 
 
 def _notify_failure(

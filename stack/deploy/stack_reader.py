@@ -14,12 +14,17 @@ from stack.deploy.plan import ObservedStack, Step
 from stack.deploy.progress import is_given_up
 from stack.deploy.running_compose import project_of
 from stack.engine.client import EngineClient
-from stack.engine.payloads import FileKind, Json, Named, Service, Task
+from stack.engine.payloads import FileKind, Json, Named, Network, Service, Task
 from stack.engine_api.backup_policy import BACKUPS_LABEL, BEFORE_DEPLOY_LABEL, CAN_KEEP, KEEP_LABEL
 from stack.engine_api.docker_phrases import ONLY_LABELS
 from stack.engine_api.project_files import archived_paths
 from stack.engine_api.volume_archive import BEING_FILLED, FIRST_FILL_LABEL
-from stack.engine_api.well_known import CONTENT_LABEL, taken_by_local_network
+from stack.engine_api.well_known import (
+    CONTENT_LABEL,
+    NAMESPACE_LABEL,
+    SHARED_BY_LABEL,
+    taken_by_local_network,
+)
 from stack.errors import EngineError, NotConverged, NotFound, StackError
 from stack.translate.object_names import is_predefined, stack_label
 from stack.translate.stack_spec import StackSpec
@@ -116,7 +121,9 @@ def read_stack(
         with _collecting_unusable(unusable, "network", name):
             ids[name] = _external_network(client, name)
     local: list[str] = []
-    for taken in _taken_names(own - set(ids), client):
+    existing = client.networks() if own - set(ids) else []
+    ids |= _shared_networks(wanted.name, own, existing)
+    for taken in _taken_names(own - set(ids), existing):
         if taken.is_of_compose and beside_compose:
             continue
         if taken.is_local and is_dry:
@@ -332,11 +339,24 @@ def _external_network(client: EngineClient, name: str) -> str:
     return found["Id"]
 
 
-def _taken_names(missing: Collection[str], client: EngineClient) -> Iterator[_TakenName]:
+def _shared_networks(
+    stack: str, names: Collection[str], existing: Iterable[Network]
+) -> dict[str, str]:
+    """Return by name the IDs of those declared networks that a migration has made the cluster's."""
+    shared = {}
+    for network in existing:
+        labels = network.get("Labels") or {}
+        # A deploy token can label the networks of its own stack, so those do not count.
+        is_of_cluster = network.get("Scope") == "swarm" and NAMESPACE_LABEL not in labels
+        is_for_stack = stack in labels.get(SHARED_BY_LABEL, "").split()
+        if network["Name"] in names and is_of_cluster and is_for_stack:
+            shared[network["Name"]] = network["Id"]
+    return shared
+
+
+def _taken_names(missing: Collection[str], existing: Iterable[Network]) -> Iterator[_TakenName]:
     """Yield those names of the stack's `missing` networks that other networks have."""
-    if not missing:
-        return
-    for found in client.networks():
+    for found in existing:
         name = found["Name"]
         if name not in missing or is_predefined(name):
             continue

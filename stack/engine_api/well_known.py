@@ -44,6 +44,9 @@ CONTENT_LABEL: Final = "com.stackyard.content"
 VERSION_LABEL: Final = "com.stackyard.version-of"
 """On a version whose name has a suffix: the name without it."""
 
+SHARED_BY_LABEL: Final = "com.stackyard.shared-by"
+"""On a network of no stack: the stacks that join it even if their files declare it as their own."""
+
 REBALANCE_LABEL: Final = "com.stackyard.rebalance"
 """On the cluster: each new value requests once that tasks be spread over the nodes again."""
 

@@ -105,6 +105,19 @@ class Host:
         """Whether sudo needs a password."""
         return bool(self._password)
 
+    def typed_command(self, script: str) -> str:
+        """Return the line with which the user runs a script of sh on the host, as root."""
+        words = ["ssh"]
+        if self._sudo:
+            words.append("-t")  # for the password
+            script = shlex.join(["sudo", "sh", "-c", script])
+        if self.destination.port:
+            words += ["-p", str(self.destination.port)]
+        login = "@".join(filter(None, (self.destination.user, self.destination.host)))
+        needs_escapes = re.search(r'["$`\\!]', script)
+        quoted = shlex.quote(script) if needs_escapes else f'"{script}"'
+        return f"{shlex.join([*words, login])} {quoted}"
+
     def say(self, text: str) -> None:
         """Show a line of this host's progress."""
         self._report(self, text)

@@ -84,6 +84,18 @@ class Servers:
         assert "Traceback" not in said, said
         return said
 
+    def type(self, line: str, code: int = 0) -> str:
+        """Type a printed line into the laptop's shell, and return both of its streams.
+
+        A command that installs Stackyard gets the package, which it would otherwise build.
+        """
+        if line.startswith(("stack migrate ", "stack node add ")):
+            line += f" {shlex.join(self.package)}"
+        done = self.hosts.on_laptop("sh", "-c", f"PATH=$PATH:{Path(STACK).parent}; {line} 2>&1")
+        print(f"$ {line}\n{done.stdout}")
+        assert done.returncode == code, f"exit code {done.returncode}:\n{done.stdout}"
+        return done.stdout
+
     def started(self, *arguments: str) -> subprocess.Popen[str]:
         """Start `stack` on the laptop, in a process group of its own."""
         return subprocess.Popen(
@@ -109,6 +121,7 @@ class ComposeProject:
     def write(self, files: Mapping[str, str]) -> None:
         self.files.mkdir(parents=True, exist_ok=True)
         for name, text in files.items():
+            (self.files / name).parent.mkdir(exist_ok=True)
             (self.files / name).write_text(text)
 
     def run(self, script: str) -> str:
@@ -148,6 +161,12 @@ class ComposeProject:
 
     def _inspect(self, listed: Json, host: int) -> Json:
         return self.servers.engine("GET", f"/containers/{listed['Id']}/json", host=host)
+
+
+def printed_steps(said: str) -> list[str]:
+    """The commands that `stack migrate` has printed as the steps to production."""
+    _, *lines = said.rpartition("Steps to production")[2].splitlines()
+    return [line for line in lines if not line.startswith("#")]
 
 
 @contextmanager

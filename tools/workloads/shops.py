@@ -75,11 +75,11 @@ class Site(ComposeProject):
     services: frozenset[str]
     stores: frozenset[str]
 
-    def get(self, path: str) -> str:
-        """Return a page from the first server that has it, or nothing."""
+    def get(self, path: str, *options: str) -> str:
+        """Return a page from the first server that has it, or nothing; `options` are curl's."""
         for address in self.servers.addresses:
             url = f"http://{address}:{self.port}{path}"
-            done = self.servers.hosts.on_laptop("curl", "-sfm20", "--noproxy", "*", url)
+            done = self.servers.hosts.on_laptop("curl", "-sfm20", "--noproxy", "*", *options, url)
             if done.returncode == 0:
                 return done.stdout
         return ""

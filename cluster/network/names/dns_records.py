@@ -249,7 +249,7 @@ def _zone(network: network_view.NetworkView, own_index: int) -> Zone:
     # precedence.
     return Zone(
         view=network,
-        names=hostnames | names,
+        names=hostnames | _container_names(families) | names,
         stacks=stacks,
         by_stack=by_stack,
         reverse=reverse,
@@ -257,6 +257,16 @@ def _zone(network: network_view.NetworkView, own_index: int) -> Zone:
         names_of_services=_unshared_names(network, stacks),
         with_one_replica=_with_one_replica(network),
     )
+
+
+def _container_names(
+    families: Iterable[network_view.NetworkView],
+) -> dict[bytes, tuple[bytes, ...]]:
+    names: dict[bytes, tuple[bytes, ...]] = {}
+    for service in chain.from_iterable(family.services for family in families):
+        for name in service.container_names if service.vip else ():
+            _add(names, name.lower().encode(), (_packed(service.vip),))
+    return names
 
 
 def _names_of_tasks(

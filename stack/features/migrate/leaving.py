@@ -1,11 +1,12 @@
 """Checks and prepares ``stack migrate --leave``; `stack.hosts.removal` then empties the server."""
 
-from collections.abc import Iterator, Sequence
+from collections.abc import Collection, Iterator, Sequence
 
 from stack.check.kept_storage import suits
 from stack.deploy.poller import Poller
 from stack.engine.client import EngineClient
 from stack.engine.payloads import Json, Node, node_name
+from stack.engine_api.well_known import NAMESPACE_LABEL
 from stack.errors import StackError
 from stack.features.migrate.containers import PROJECT_LABEL
 from stack.features.migrate.plan import is_device_of_host
@@ -46,17 +47,24 @@ def check_can_leave(client: EngineClient, node: Node) -> None:
         raise StackError("\n".join([*lines, "nothing was changed"]))
 
 
-def move_idle_volumes(client: EngineClient, node: Node, project: str) -> None:
-    """Move the project's volumes that no service uses, such as those of a stopped service.
+def move_idle_volumes(client: EngineClient, node: Node, projects: Collection[str]) -> None:
+    """Move the projects' volumes that no service uses, such as those of a stopped service.
 
     Otherwise that service would start with an empty volume when it is deployed.
     """
     for one in client.volumes()["Volumes"]:
-        is_of_project = (one.get("Labels") or {}).get(PROJECT_LABEL) == project
+        is_of_project = (one.get("Labels") or {}).get(PROJECT_LABEL) in projects
         is_local = one.get("Driver") == "local" and not (one.get("Options") or {}).get("device")
         is_idle = one["NodeID"] == node["ID"] and one["Use"] == "own" and not one["Services"]
         if is_of_project and is_local and is_idle:
             move_volume(client, one["Name"], source=node["ID"], no_mirror=False)
+
+
+def stacks_on(client: EngineClient, node: Node) -> set[str]:
+    """Return the stacks that have or had a task on a node."""
+    ids = {task.get("ServiceID") for task in client.tasks({"node": node["ID"]})}
+    labels = (one["Spec"].get("Labels") or {} for one in client.services() if one["ID"] in ids)
+    return {one[NAMESPACE_LABEL] for one in labels if NAMESPACE_LABEL in one}
 
 
 def successor_of(client: EngineClient, node: Node) -> Destination | None:

@@ -5,42 +5,37 @@ Each action first waits for the process of an earlier run on the server, and the
 """
 
 import shlex
-from collections.abc import Callable, Iterator
+from collections.abc import Callable, Sequence
 from dataclasses import dataclass
 from typing import Protocol
 
-from stack.check.deploy_warnings import deploy_warnings
-from stack.check.project import Project
-from stack.check.refusals import refusals, translated
-from stack.check.rules import RULES
-from stack.compose.loader import Loaded
 from stack.console.command_context import print_warnings
 from stack.console.confirmation import confirm
 from stack.console.output.deploy_output import Output
-from stack.console.terminal import one_line, say
+from stack.console.terminal import say
 from stack.deploy.converge import converge, list_ended
 from stack.deploy.options import WaitOptions
 from stack.engine.client import EngineClient
 from stack.engine.payloads import Node
+from stack.engine_api import proxy
 from stack.errors import StackError
 from stack.features.migrate import leaving, phases, report, roles
-from stack.features.migrate.containers import project_of
-from stack.features.migrate.obstacles import cautions, obstacles
-from stack.features.migrate.plan import make_plan
-from stack.features.migrate.record import SERVED_BY_STACK, Record, read_record, recorded_projects
+from stack.features.migrate.announcement import Announcement
+from stack.features.migrate.containers import container_of
+from stack.features.migrate.groups import running_projects
+from stack.features.migrate.production.overrides import write_overrides
+from stack.features.migrate.record import SERVED_BY_STACK, Record, read_records, recorded_projects
 from stack.features.migrate.server_process import (
     ConnectionLost,
     run_on_server,
     wait_for_earlier_run,
 )
 from stack.features.migrate.stack_changes import unknown_to_compose
-from stack.features.migrate.survey import Survey, inspect_containers, survey
-from stack.features.migrate.taken_ports import taken_ports
-from stack.features.migrate.written_files import files_outside_volumes
+from stack.features.migrate.survey import inspect_containers
 from stack.hosts.destination import Destination, remembered_destination
 from stack.hosts.host import Host
 from stack.hosts.steps import membership, node_of, step
-from stack.translate.object_names import scoped, stack_label
+from stack.translate.object_names import stack_label
 
 
 class Cluster(Protocol):
@@ -65,156 +60,192 @@ class Cluster(Protocol):
 
 @dataclass(frozen=True)
 class Request:
-    """What the user has asked for."""
+    """What the user has asked for; without `projects`, that is all of them."""
 
-    project: str
+    login: str  # the server, as it was typed
+    projects: tuple[str, ...]
     timeout_s: float
     discards_files: bool
     yes: bool
 
 
 class Migration:
-    """One run of ``stack migrate``, for a project on a host."""
+    """One run of ``stack migrate``, for projects on a host."""
 
     def __init__(self, host: Host, cluster: Cluster, request: Request) -> None:
         self._host = host
         self._cluster = cluster
         self._request = request
-        self._project = request.project
-        self._command = shlex.join(["stack", "migrate", host.name, request.project])
-        self._shown: set[str] = set()  # the warnings, which the server would repeat
+        names = request.projects or ("--all",)
+        self._command = shlex.join(["stack", "migrate", host.name, *names])
+        self._announcement = Announcement(
+            host, cluster.client(), discards_files=request.discards_files
+        )
 
     def rehearse(self) -> None:
         """Say what `migrate` would do, and fail if it would be refused. Nothing changes."""
-        record = read_record(self._host, self._project)
-        if record is not None and record.phase != "migrated":
-            say(f"A migration of {self._project} has not ended: '{self._command}' continues it.")
-        elif record is not None or self._is_finished():
-            say(f"{self._project} runs on the cluster.")
-        else:
-            self._announce()
+        projects = self._with_partners(self._request.projects or self._all_projects())
+        records = self._records(projects)
+        begun = {name for one in records if one.phase != "migrated" for name in one.group}
+        waiting = [name for name in self._unmigrated(projects) if name not in begun]
+        for name in projects:
+            if name in begun:
+                say(f"A migration of {name} has not ended: '{self._command}' continues it.")
+            elif name not in waiting:
+                say(f"{name} runs on the cluster.")
+        if waiting:
+            self._announce(waiting)
         say("Nothing was changed.")
 
     def migrate(self) -> None:
-        """Take the project over."""
-        wait_for_earlier_run(self._host, self._project)
-        record = read_record(self._host, self._project)
-        if record is not None and record.phase in SERVED_BY_STACK:
-            self._check_deployed()
-            self._run("settle")
-            self._demote_again()
-        elif record is not None:
-            self._run_as_manager("settle")
-        if read_record(self._host, self._project) is None and not self._is_finished():
-            self._announce()
-            confirm(f"Migrate {self._project}?", yes=self._request.yes)
+        """Take the projects over."""
+        projects = self._choose(self._all_projects)
+        for group in self._groups(projects):
+            if all(record.phase in SERVED_BY_STACK for record in self._records(group)):
+                self._check_migrated(group)
+                self._run("settle", group)
+                self._demote_again()
+            else:
+                self._run_as_manager("settle", [group])
+        if waiting := self._unmigrated(projects):
+            groups = self._announce(waiting)
+            confirm(f"Migrate {', '.join(waiting)}?", yes=self._request.yes)
             self._join()
-            self._run_as_manager("migrate")
-        say(f"{self._project} runs on the cluster.")
-        if record := read_record(self._host, self._project):
-            self._say_what_follows(record)
+            self._run_as_manager("migrate", groups)
+        say(f"{report.runs(projects)} on the cluster.")
+        if records := self._records(projects):
+            self._say_what_follows(records)
+
+    def write_overrides(self) -> None:
+        """Write the files with the steps to production, and print the commands that apply them."""
+        projects = self._choose(self._begun_projects)
+        self._check_migrated(projects)
+        records = [one for one in self._records(projects) if one.phase == "migrated"]
+        if not records:
+            raise StackError(
+                f"the migration of {', '.join(projects)} is finished, and only its old containers"
+                ' have named the compose files: see "Steps to production" in docs/migrate.md'
+            )
+        write_overrides(self._host, self._client(), self._own_node(), records, self._managers())
 
     def undo(self) -> None:
-        """Return the project to Compose."""
-        wait_for_earlier_run(self._host, self._project)
-        if record := read_record(self._host, self._project):
-            services = self._client().services({"label": stack_label(self._project)})
-            specs = (one["Spec"] for one in services)
-            print_warnings(unknown_to_compose(record.mounts, record.images, specs))
-            question = f"Remove the stack {self._project}, and start the containers of Compose?"
-            confirm(question, yes=self._request.yes)
-            self._run_as_manager("undo")
-        elif self._runs_with_compose():
-            self._demote_again()
-        else:
+        """Return the projects to Compose."""
+        projects = self._choose(self._begun_projects)
+        records = self._records(projects)
+        migrated = [record.project for record in records]
+        if ended := sorted({*projects} - {*migrated, *self._running_projects()}):
             raise StackError(
-                f"{self._host.name} has no migration of {self._project} to undo: there was none,"
+                f"{self._host.name} has no migration of {', '.join(ended)} to undo: there was none,"
                 " or --finish has ended it"
             )
-        say(f"{self._project} runs with Compose again.")
+        for record in records:
+            services = self._client().services({"label": stack_label(record.project)})
+            specs = (one["Spec"] for one in services)
+            print_warnings(unknown_to_compose(record.mounts, record.images, specs))
+        if records:
+            names = ", ".join(migrated)
+            question = f"Remove {names} from the cluster, and start the containers of Compose?"
+            confirm(question, yes=self._request.yes)
+            self._run_as_manager("undo", self._groups(projects))
+        else:
+            self._demote_again()
+        say(f"{report.runs(projects)} with Compose again.")
 
     def finish(self) -> None:
         """Remove the old containers."""
-        wait_for_earlier_run(self._host, self._project)
-        self._check_migrated()
-        question = f"Remove the old containers of {self._project}, with their logs and --undo?"
-        self._finish(lambda: confirm(question, yes=self._request.yes))
-        say(f"The migration of {self._project} is finished.")
+        projects = self._choose(self._begun_projects)
+        self._check_migrated(projects)
+        names = ", ".join(projects)
+        question = f"Remove the old containers of {names}, with their logs and --undo?"
+        self._finish(projects, lambda: confirm(question, yes=self._request.yes))
+        say(f"The migration of {names} is finished.")
 
     def leave(self) -> None:
         """Finish the migration, move the data to other nodes, and remove the server."""
         host = self._host
-        wait_for_earlier_run(host, self._project)
-        self._check_migrated()
-        if others := [one for one in recorded_projects(host) if one != self._project]:
-            raise StackError(f"first end the migration of {', '.join(others)}: --finish or --undo")
+        projects = self._choose(lambda: [*recorded_projects(host), *self._running_projects()])
+        self._check_migrated(projects)
+        if others := [one for one in recorded_projects(host) if one not in projects]:
+            raise StackError(
+                f"first end the migration of {', '.join(others)} with --finish or --undo, or give"
+                " --all in place of the names"
+            )
         client = self._client()
         node = self._node() or self._listed_node()
+        stacks = set(projects)
         successor = None
         if node is not None:
             leaving.check_can_leave(client, node)
             successor = leaving.successor_of(client, node)
+            if not self._request.projects:  # finished migrations have no record
+                stacks |= leaving.stacks_on(client, node)
         confirm(
             f"Move all data from {host.name} to other nodes, and uninstall Stackyard there? Its"
             " published ports close, so visitors must use the other nodes by now. There is no"
             " --undo after that.",
             yes=self._request.yes,
         )
-        self._finish(lambda: None)
+        self._finish(projects, lambda: None)
         say(phases.LEAVING)
         if successor is not None:
             self._cluster.add(successor, as_manager=True)
             leaving.wait_for_images(client, successor, self._request.timeout_s)
         if node is not None:
-            leaving.move_idle_volumes(client, node, self._project)
+            leaving.move_idle_volumes(client, node, stacks)
         self._cluster.uninstall(host.destination)
-        self._wait_for_stack()
+        for stack in sorted(stacks):
+            self._wait_for_stack(stack)
         say(
             f"{host.name} has left the cluster. Its ports are closed: point DNS at the other nodes."
         )
         say(
-            "The project's directory is still there: keep its compose files, .env and certificates."
+            "The projects' directories are still there: keep their compose files, .env and"
+            " certificates."
         )
 
-    def _announce(self) -> None:
-        """Print the plan and the warnings.
+    def _choose(self, every: Callable[[], Sequence[str]]) -> list[str]:
+        """Return the projects of this run once no other run works on them; `every` serves --all."""
+        projects = self._request.projects or every()
+        for project in projects:
+            wait_for_earlier_run(self._host, project)
+        return self._with_partners(projects)
 
-        Raises:
-            StackError: there are obstacles.
-        """
-        found = survey(self._host, self._project, inspect_containers(self._host))
-        plan = make_plan(found.facts)
-        say(one_line(f"Project {self._project} on {self._host.name}, in {found.facts.directory}"))
-        say(self._joining())
-        for line in report.announcement(plan):
-            say(line)
-        discards_files = self._request.discards_files
-        refused = obstacles(found.facts, discards_files=discards_files)
-        refused += self._check_files(found)
-        print_warnings(cautions(found.facts))
-        if discards_files:
-            print_warnings(files_outside_volumes(found.facts))
-        if client := self._cluster.client():
-            refused += taken_ports(client, self._project, found.facts.containers)
-        if self._is_deployed():
-            refused.append(
-                f"the cluster has a stack {self._project} already: 'stack rm' removes it"
+    def _all_projects(self) -> list[str]:
+        projects = [*self._running_projects(), *recorded_projects(self._host)]
+        if not projects:
+            raise StackError(
+                f"{self._host.name} has neither a running Compose project nor a migration that has"
+                " not ended: 'docker compose ls' there and 'stack ls' show what runs"
             )
-        if refused:
-            raise StackError("\n".join([*map(one_line, refused), "nothing was changed"]))
+        return projects
 
-    def _check_files(self, found: Survey) -> list[str]:
-        """Warn as a deployment of the compose files does, and return what any cluster refuses."""
-        wanted = translated(found.loaded)
-        names = [scoped(self._project, one.name) for one in found.facts.services]
-        client = self._cluster.client()
-        nodes = len(client.nodes()) if client else 1
-        warnings = [str(one) for one in (*found.loaded.notices, *wanted.notes) if one.in_deploy]
-        warnings += deploy_warnings(wanted, names, (), lambda: nodes)
-        warnings += _traefik_routes(found.loaded)
-        print_warnings(warnings)
-        self._shown.update(f"warning: {one_line(text)}" for text in warnings)
-        return list(map(str, refusals(wanted)))
+    def _begun_projects(self) -> list[str]:
+        return recorded_projects(self._host) or self._all_projects()
+
+    def _with_partners(self, projects: Sequence[str]) -> list[str]:
+        """Add the projects that were migrated in a group with these."""
+        chosen = set(projects)
+        for record in self._records(recorded_projects(self._host)):
+            if not chosen.isdisjoint(record.group):
+                chosen.update(record.group)
+        if added := sorted(chosen.difference(projects)):
+            say(f"This also applies to {', '.join(added)}, as these projects switch together.")
+        return sorted(chosen)
+
+    def _records(self, projects: Sequence[str]) -> list[Record]:
+        return read_records(self._host, projects)
+
+    def _groups(self, projects: Sequence[str]) -> list[tuple[str, ...]]:
+        """Return the groups among the projects whose migration has begun and not ended."""
+        return sorted({record.group for record in self._records(projects)})
+
+    def _unmigrated(self, projects: Sequence[str]) -> list[str]:
+        recorded = {name for group in self._groups(projects) for name in group}
+        return [name for name in projects if name not in recorded and not self._is_finished(name)]
+
+    def _announce(self, projects: Sequence[str]) -> list[tuple[str, ...]]:
+        say(self._joining())
+        return self._announcement.announce(projects, self._request.login)
 
     def _joining(self) -> str:
         """Check that the server can be a node, and return a sentence about its role."""
@@ -241,59 +272,68 @@ class Migration:
             say(phases.JOINING)
             self._cluster.add(self._host.destination, as_manager=False)
 
-    def _finish(self, ask: Callable[[], None]) -> None:
-        if read_record(self._host, self._project) is not None:
+    def _finish(self, projects: Sequence[str], ask: Callable[[], None]) -> None:
+        groups = self._groups(projects)
+        if groups:
             ask()
-            self._run("finish")
+        for group in groups:
+            self._run("finish", group)
         self._demote_again()
 
-    def _wait_for_stack(self) -> None:
+    def _wait_for_stack(self, stack: str) -> None:
         client = self._client()
-        services = client.services({"label": stack_label(self._project)})
-        ids = [one["ID"] for one in services]
+        ids = [one["ID"] for one in client.services({"label": stack_label(stack)})]
         waiting = WaitOptions(self._request.timeout_s, stable_s=0.0)
-        ended = list_ended(client, self._project)
-        converge(client, self._project, ids, ended, waiting, Output().show)
+        converge(client, stack, ids, list_ended(client, stack), waiting, Output().show)
 
-    def _say_what_follows(self, record: Record) -> None:
+    def _say_what_follows(self, records: Sequence[Record]) -> None:
         say(f"  {self._command} --undo      returns to Compose, on the current data")
         say(f"  {self._command} --finish    removes the old containers")
         say(f"  {self._command} --leave     also moves the data, and removes the server")
-        say("Do not run 'docker compose up' for it any more, not even from a script or a unit.")
+        say("Do not run 'docker compose up' there any more, not even from a script or a unit.")
         say("'docker compose down' and 'docker system prune' would remove the way back.")
-        for line in record.advice:
+        for record in records:
+            for line in record.advice:
+                say(line)
+        say("Steps to production, before --finish:")
+        for line in report.further_servers(self._managers()):
             say(line)
+        say("# This writes a file for each project, with backups, automatic failover and domains:")
+        say(f"{self._command} --write-overrides")
 
-    def _check_migrated(self) -> None:
-        """Refuse unless the cluster serves the project."""
-        record = read_record(self._host, self._project)
-        if record is None and self._runs_with_compose():
-            raise StackError(
-                f"{self._project} still runs with Compose: run '{self._command}' first"
-            )
-        if record is not None and record.phase not in SERVED_BY_STACK:
+    def _check_migrated(self, projects: Sequence[str]) -> None:
+        """Refuse unless the cluster serves the projects."""
+        records = {record.project: record for record in self._records(projects)}
+        if any(record.phase not in SERVED_BY_STACK for record in records.values()):
             raise StackError(f"an earlier run was interrupted: run '{self._command}' first")
-        self._check_deployed()
+        running = self._running_projects()
+        in_groups = {name for record in records.values() for name in record.group}
+        for name in (one for one in projects if one not in in_groups):
+            if name in running:
+                raise StackError(f"{name} still runs with Compose: run '{self._command}' first")
+            if not self._is_deployed(name):
+                raise StackError(f"the cluster has no stack {name}: leave it out, or give --all")
+        for name, record in records.items():
+            is_replaced = record.is_only_proxy and self._is_deployed(proxy.STACK)
+            if not is_replaced and not self._is_deployed(name):
+                raise StackError(
+                    f"the cluster has no stack {name}: deploy it again, or run"
+                    f" '{self._command} --undo'"
+                )
 
-    def _check_deployed(self) -> None:
-        if self._is_deployed():
-            return
-        text = f"the cluster has no stack {self._project}"
-        if read_record(self._host, self._project) is not None:
-            text += f": deploy it again, or run '{self._command} --undo'"
-        raise StackError(text)
-
-    def _is_finished(self) -> bool:
+    def _is_finished(self, project: str) -> bool:
         """Whether a project without a record has been migrated."""
-        return self._is_deployed() and not self._runs_with_compose()
+        return self._is_deployed(project) and project not in self._running_projects()
 
-    def _is_deployed(self) -> bool:
+    def _is_deployed(self, stack: str) -> bool:
         client = self._cluster.client()
-        return client is not None and bool(client.services({"label": stack_label(self._project)}))
+        return client is not None and bool(client.services({"label": stack_label(stack)}))
 
-    def _runs_with_compose(self) -> bool:
-        running = (one for one in inspect_containers(self._host) if one["State"]["Running"])
-        return self._project in map(project_of, running)
+    def _running_projects(self) -> list[str]:
+        return running_projects(map(container_of, inspect_containers(self._host)))
+
+    def _managers(self) -> int:
+        return sum(node["Spec"]["Role"] == "manager" for node in self._client().nodes())
 
     def _client(self) -> EngineClient:
         client = self._cluster.client()
@@ -314,15 +354,27 @@ class Migration:
                 return node
         return None
 
-    def _run_as_manager(self, action: str) -> None:
-        client = self._client()
+    def _own_node(self) -> Node:
         node = self._node()
         if node is None:
             raise StackError(
                 f"{self._host.name} is no node: run 'stack node add {self._host.name}'"
             )
-        with roles.as_manager(client, self._host, node["ID"], self._request.timeout_s):
-            self._run(action)
+        return node
+
+    def _run_as_manager(self, action: str, groups: Sequence[Sequence[str]]) -> None:
+        """Carry an action out for one group after the other, until one fails."""
+        client = self._client()
+        done: list[str] = []
+        with roles.as_manager(client, self._host, self._own_node()["ID"], self._request.timeout_s):
+            for group in groups:
+                try:
+                    self._run(action, group)
+                except StackError as error:
+                    if done:
+                        error.add_note(f"The command has succeeded for {', '.join(done)}.")
+                    raise
+                done += group
 
     def _demote_again(self) -> None:
         client = self._cluster.client()
@@ -330,24 +382,15 @@ class Migration:
         if client is not None and node is not None:
             roles.demote_again(client, self._host, node["ID"], self._request.timeout_s)
 
-    def _run(self, action: str) -> None:
-        arguments = [action, self._project, f"--timeout={self._request.timeout_s:f}"]
+    def _run(self, action: str, group: Sequence[str]) -> None:
+        arguments = [action, f"--timeout={self._request.timeout_s:f}"]
         if self._request.discards_files:
             arguments.append("--discard-files")
         try:
-            run_on_server(self._host, arguments, self._shown)
+            run_on_server(self._host, arguments, group, self._announcement.shown)
         except ConnectionLost:
             raise
         except StackError as error:
-            record = read_record(self._host, self._project)
-            if record is not None and record.phase not in {"preparing", *SERVED_BY_STACK}:
-                error.add_note(f"{self._project} may be down: run the same command again")
+            if {one.phase for one in self._records(group)} - {"preparing", *SERVED_BY_STACK}:
+                error.add_note(f"{', '.join(group)} may be down: run the same command again")
             raise
-
-
-def _traefik_routes(loaded: Loaded) -> Iterator[str]:
-    """Yield the findings of ``stack check`` on routes in labels, which no node reads."""
-    rule = next(one for one in RULES if one.id == "traefik-route")
-    for found in rule.find(Project(loaded.root, read_file=lambda _: None)):
-        one = rule.finding(*found)
-        yield f"{one.mark}: {one.path}: {one.message}. Instead: {one.instead}"

@@ -4,8 +4,7 @@
 first, and the process on the server looks again.
 """
 
-import re
-from collections.abc import Iterator
+from collections.abc import Iterator, Sequence
 from typing import Final
 
 from msgspec.structs import replace
@@ -16,28 +15,36 @@ from stack.engine_api.wording import counted, name_some
 from stack.features.migrate.containers import Container, Mounted
 from stack.features.migrate.differences import differences
 from stack.features.migrate.facts import Facts
+from stack.features.migrate.front_proxy import proxy_obstacles
+from stack.features.migrate.groups import running_projects, words_in_settings
+from stack.features.migrate.network_names import container_names, networks_of
 from stack.features.migrate.plan import host_directory, is_local
 from stack.features.migrate.written_files import files_outside_volumes
-from stack.project_files.uses import has_replicas
-from stack.translate.object_names import full_name, is_predefined
+from stack.project_files.uses import has_replicas, uses_in
 
 _MOST_NAMED: Final = 5
 
 
-def obstacles(facts: Facts, *, discards_files: bool) -> list[str]:
-    """Return a line for each obstacle; with `discards_files`, files outside volumes are none."""
+def obstacles(facts: Facts, group: Sequence[Facts] = (), *, discards_files: bool) -> list[str]:
+    """Return a line for each obstacle of a project; `group` has all that switch with it.
+
+    With `discards_files`, files outside volumes are no obstacle.
+    """
+    group = group or [facts]
     found = [*_of_unknown_containers(facts), *_of_stopped_services(facts)]
     found += (
         f"container {other.name} writes to {mount.source} too, and is not of this project: stop it,"
         " or add it to the compose files"
-        for other, mount in _foreign_uses(facts)
+        for other, mount in _foreign_uses(facts, group)
         if mount.is_written
     )
+    found += _of_networks(facts, group)
+    found += _of_partners_paths(facts, group)
+    found += proxy_obstacles(facts, group)
     for service in facts.services:
         found += _of_containers(facts, service)
         found += _of_volumes(facts, service)
-        found += _of_networks(facts, service)
-        found += _of_generated_names(facts, service)
+        found += _of_generated_names(group, service)
     if not discards_files:
         found += (
             f"{text}: mount a volume there and put the files into it ('docker cp'), or add"
@@ -48,9 +55,9 @@ def obstacles(facts: Facts, *, discards_files: bool) -> list[str]:
     return list(dict.fromkeys(found))
 
 
-def cautions(facts: Facts) -> Iterator[str]:
+def cautions(facts: Facts, group: Sequence[Facts] = ()) -> Iterator[str]:
     """Yield a warning for each other container that reads data which may leave the server."""
-    for other, mount in _foreign_uses(facts):
+    for other, mount in _foreign_uses(facts, group):
         if not mount.is_written:
             yield (
                 f"container {other.name} reads {mount.source}, and sees no newer data once that is"
@@ -58,14 +65,20 @@ def cautions(facts: Facts) -> Iterator[str]:
             )
 
 
-def _foreign_uses(facts: Facts) -> Iterator[tuple[Container, Mounted]]:
-    """Yield the mounts by which running containers of other projects see the project's data."""
+def _foreign_uses(facts: Facts, group: Sequence[Facts]) -> Iterator[tuple[Container, Mounted]]:
+    """Yield the mounts by which running containers of other projects see the project's data.
+
+    The projects of its group go on sharing a named volume as stacks.
+    """
+    partners = {member.compose.name for member in group}
     own = (one for each in facts.containers if each.is_live for one in each.mounts)
     written = [one for one in own if one.is_written]
     volumes = {one.source for one in written if one.is_volume}
     paths = [one.source for one in written if one.source in facts.paths]
     for other in (one for one in facts.others if one.is_live):
         for mount in other.mounts:
+            if other.project in partners and mount.is_volume and not mount.is_anonymous:
+                continue
             if mount.source in volumes or any(is_within(mount.source, path) for path in paths):
                 yield other, mount
             elif may_hold_data(mount.source) and any(overlap(mount.source, one) for one in paths):
@@ -93,17 +106,28 @@ def _of_stopped_services(facts: Facts) -> Iterator[str]:
                 )
 
 
-def _of_generated_names(facts: Facts, service: Service) -> Iterator[str]:
+def _of_partners_paths(facts: Facts, group: Sequence[Facts]) -> Iterator[str]:
+    """Yield the paths that another project writes, and of which the stack would get a copy."""
+    read = [use for use in uses_in(facts.compose) if use.path.is_relative and not use.is_data]
+    for partner in (member for member in group if member is not facts):
+        written = [use.local for use in uses_in(partner.compose) if use.is_data]
+        for use in read:
+            if not use.is_on_hosts and any(overlap(use.local, path) for path in written):
+                yield (
+                    f"{use.service.name} reads {use.local}, and would no longer see what"
+                    f" {partner.compose.name} writes there: mount it by its absolute path, or keep"
+                    " the files in a named volume that both projects mount"
+                )
+
+
+def _of_generated_names(group: Sequence[Facts], service: Service) -> Iterator[str]:
     """Yield the settings that have a container's name that the cluster does not resolve."""
-    resolved = {one.container_name for one in facts.compose.services}
-    for other in (one for one in facts.services if one.deploy.mode == "replicated"):
-        slots = range(1, len(facts.containers_of(other.name)) + 1)
-        resolved.update(f"{facts.compose.name}-{other.name}-{slot}" for slot in slots)
-    texts = {f"variable {name}": value for name, value in service.environment.items()}
-    texts["command"] = " ".join((*service.entrypoint, *service.command))
-    for place, text in texts.items():
-        words = re.findall(r"[\w-]+", text)
-        for container in facts.containers:
+    resolved: set[str] = set()
+    for member in group:
+        resolved.update(*(container_names(member.compose, one) for one in member.compose.services))
+    containers = [container for member in group for container in member.containers]
+    for place, words in words_in_settings(service).items():
+        for container in containers:
             if container.name in words and container.name not in resolved:
                 yield (
                     f"the {place} of {service.name} names the container {container.name}, which the"
@@ -182,21 +206,23 @@ def _of_volumes(facts: Facts, service: Service) -> Iterator[str]:
             )
 
 
-def _of_networks(facts: Facts, service: Service) -> Iterator[str]:
-    for network in (facts.compose.networks[one.name] for one in service.networks):
-        name = full_name(facts.compose.name, network)
-        if is_predefined(name):
-            continue
-        if members := [one.name for one in facts.others if name in one.networks]:
+def _of_networks(facts: Facts, group: Sequence[Facts]) -> Iterator[str]:
+    """Yield the networks that containers outside of the group would lose."""
+    partners = {member.compose.name for member in group}
+    running = running_projects(facts.others)
+    for name in sorted(networks_of(facts.compose)):
+        members = [one for one in facts.others if name in one.networks]
+        outside = [one for one in members if one.project not in partners]
+        if names := [one.name for one in outside if one.project in running]:
             yield (
-                f"network {name} is shared with {name_some(members, _MOST_NAMED)}, which would no"
-                f" longer reach {facts.compose.name}: add them to this project, or connect them"
-                " through a published port instead"
+                f"network {name} is shared with {name_some(names, _MOST_NAMED)}, which would no"
+                f" longer reach {facts.compose.name}: migrate these projects together"
             )
-        elif network.external:
+        if names := [one.name for one in outside if one.project not in running]:
             yield (
-                f"network {name} is external, and exists on this server only: remove external from"
-                f" networks.{network.key}"
+                f"network {name} is shared with {name_some(names, _MOST_NAMED)}, which no running"
+                f" Compose project has: start it with Compose, or run 'docker network disconnect"
+                f" {name} {names[0]}'"
             )
 
 

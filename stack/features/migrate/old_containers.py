@@ -11,6 +11,8 @@ from collections.abc import Callable, Iterable, Sequence
 from concurrent.futures import ThreadPoolExecutor
 from typing import Final
 
+from msgspec.structs import replace
+
 from stack.deploy.poller import Poller
 from stack.engine.connection import Connection
 from stack.engine.payloads import Json
@@ -44,12 +46,17 @@ def local_networks(engine: Connection, names: Iterable[str]) -> tuple[Json, ...]
     return tuple(one for one in engine.request("GET", "/networks") if one["Name"] in wanted)
 
 
-def stop_containers(engine: Connection, record: Record) -> None:
-    """Stop all containers of the project for good, each after those that depend on it.
+def stop_containers(engine: Connection, records: Sequence[Record]) -> None:
+    """Stop all containers of a group for good, each after those that depend on it.
 
     The engine starts a stopped container again with itself unless its restart policy is "no".
     """
-    containers = present_containers(engine, record.project)
+    needs = _needs_in_group(records)
+    containers = [
+        _in_group(record, container)
+        for record in records
+        for container in present_containers(engine, record.project)
+    ]
     _for_each(engine, containers, _forbid_restarts)
     live = [one for one in containers if one.is_live]
     tried = {one.id: threading.Event() for one in live}
@@ -57,7 +64,7 @@ def stop_containers(engine: Connection, record: Record) -> None:
     def stop(own: Connection, container: Container) -> None:
         try:
             for other in live:
-                if container.service in record.needs.get(other.service, ()):
+                if container.service in needs.get(other.service, ()):
                     tried[other.id].wait()
             own.timeout_s += max(container.grace_s, 0)
             own.request("POST", f"/containers/{container.id}/stop")
@@ -97,7 +104,7 @@ def restore_networks(engine: Connection, record: Record) -> None:
         _for_each(engine, members, functools.partial(_reconnect, network=name))
 
 
-def start_containers(engine: Connection, record: Record, timeout_s: float) -> list[str]:
+def start_containers(engine: Connection, records: Sequence[Record], timeout_s: float) -> list[str]:
     """Give the containers their restart policies back, and start those that ran, as Compose does.
 
     Returns the names of those that are gone, unhealthy, or do not stay up. The others are started
@@ -106,8 +113,10 @@ def start_containers(engine: Connection, record: Record, timeout_s: float) -> li
     Raises:
         StackError: a container does not start.
     """
-    _for_each(engine, record.containers, _allow_restarts)
-    live = [one for one in record.containers if one.is_live]
+    needs = _needs_in_group(records)
+    containers = [_in_group(record, one) for record in records for one in record.containers]
+    _for_each(engine, containers, _allow_restarts)
+    live = [one for one in containers if one.is_live]
     unhealthy: list[str] = []
 
     def wait_until_healthy(containers: Iterable[Container]) -> None:
@@ -115,9 +124,9 @@ def start_containers(engine: Connection, record: Record, timeout_s: float) -> li
             if not unhealthy and not _becomes_healthy(engine, container, timeout_s):
                 unhealthy.append(container.name)
 
-    for group in in_start_order(live, record.needs):
-        needs = (need for one in group for need in record.needs.get(one.service, {}).items())
-        awaited = {name for name, condition in needs if condition == "service_healthy"}
+    for group in in_start_order(live, needs):
+        needed = (need for one in group for need in needs.get(one.service, {}).items())
+        awaited = {name for name, condition in needed if condition == "service_healthy"}
         wait_until_healthy(one for one in live if one.service in awaited)
         _for_each(engine, group, _start)
     wait_until_healthy(live)
@@ -133,6 +142,25 @@ def remove_containers(engine: Connection, project: str) -> None:
     for network in engine.request("GET", "/networks", query):
         with contextlib.suppress(EngineError):  # other containers use it
             engine.request("DELETE", f"/networks/{network['Id']}")
+
+
+def _in_group(record: Record, container: Container) -> Container:
+    """Return a container whose service has a name that is unique in its group."""
+    return replace(container, service=f"{record.project}/{container.service}")
+
+
+def _needs_in_group(records: Sequence[Record]) -> dict[str, dict[str, str]]:
+    """Return the `needs` of all records, to which the services of earlier stages are added."""
+    needs = {}
+    for record in records:
+        earlier = [other for other in records if other.stage < record.stage]
+        started = {
+            f"{one.project}/{name}": "service_started" for one in earlier for name in one.needs
+        }
+        for service, conditions in record.needs.items():
+            own = {f"{record.project}/{name}": condition for name, condition in conditions.items()}
+            needs[f"{record.project}/{service}"] = started | own
+    return needs
 
 
 def _listed(engine: Connection, *labels: str) -> list[Json]:

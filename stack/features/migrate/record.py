@@ -1,13 +1,14 @@
 """Keeps the state of a migration in a file on the server, from its first change until its end.
 
 The file is written before each phase, so a later run knows what a killed run may have done. Only
-the process that holds the project's lock writes it.
+the process that holds the project's lock writes it. Each project of a group has a file, and a phase
+begins only when all of them have it.
 """
 
 import contextlib
 import fcntl
 import os
-from collections.abc import Iterator, Mapping
+from collections.abc import Iterable, Iterator, Mapping
 from pathlib import Path
 from typing import Final, Literal
 
@@ -24,8 +25,11 @@ RECORDS: Final = Path("/var/lib/stackyard-migrations")
 RUNS: Final = Path("/run/stackyard-migrate")
 """Has the locks, and the output of the processes on the server."""
 
-FORMAT: Final = 1
+FORMAT: Final = 2
 """The newest format of a record. The user's machine and the server may have different releases."""
+
+FORMAT_WITHOUT_SHARING: Final = 1
+"""That of a project which shares nothing, so that release 0.5.0 can end its migration too."""
 
 _PRIVATE: Final = 0o700
 
@@ -62,6 +66,10 @@ class Record(_Numbered, frozen=True, kw_only=True):
         images: the digests of the images that were stored, by the full names of the services.
         mounts: what the migration's deployment mounts for writing.
         advice: the lines that are printed once the stack serves.
+        partners: the other projects of its group.
+        shared_networks: those of `networks` that become the cluster's, and belong to no stack.
+        stage: it starts after the projects of its group with a lower number, and stops before them.
+        is_only_proxy: it has nothing but a front proxy, so the built-in one may replace its stack.
     """
 
     project: str
@@ -75,9 +83,24 @@ class Record(_Numbered, frozen=True, kw_only=True):
     images: Mapping[str, str]
     mounts: Mounts = {}
     advice: tuple[str, ...] = ()
+    partners: tuple[str, ...] = ()
+    shared_networks: tuple[str, ...] = ()
+    stage: int = 0
+    is_only_proxy: bool = False
+
+    @property
+    def group(self) -> tuple[str, ...]:
+        """The projects that switch together."""
+        return tuple(sorted((self.project, *self.partners)))
 
 
-def read_record(host: Host, project: str) -> Record | None:
+def read_records(host: Host, projects: Iterable[str]) -> list[Record]:
+    """Return the records that exist of some projects, in the order in which these start."""
+    records = filter(None, (_read_record(host, project) for project in projects))
+    return sorted(records, key=lambda record: record.stage)
+
+
+def _read_record(host: Host, project: str) -> Record | None:
     """Return the record of a project on a server; None if no migration is under way."""
     path = _path_of(project)
     text = host.run('[ ! -e "$1" ] || cat "$1"', str(path))
@@ -143,13 +166,15 @@ def lock_of(project: str) -> Path:
 
 
 @contextlib.contextmanager
-def locked(project: str) -> Iterator[None]:
-    """Wait for the project's lock and hold it, for this process and children that inherit it."""
+def locked(projects: Iterable[str]) -> Iterator[None]:
+    """Wait for the projects' locks and hold them, for this process and the children it starts."""
     RUNS.mkdir(mode=_PRIVATE, exist_ok=True)
-    with lock_of(project).open("a") as lock:
-        fcntl.flock(lock, fcntl.LOCK_EX)
-        os.set_inheritable(lock.fileno(), True)  # noqa: FBT003
-        (RUNS / f"{project}.pid").write_text(f"{os.getpid()}\n")
+    with contextlib.ExitStack() as locks:
+        for project in sorted(set(projects)):  # in one order, so that two runs cannot deadlock
+            lock = locks.enter_context(lock_of(project).open("a"))
+            fcntl.flock(lock, fcntl.LOCK_EX)
+            os.set_inheritable(lock.fileno(), True)  # noqa: FBT003
+            (RUNS / f"{project}.pid").write_text(f"{os.getpid()}\n")
         yield
 
 

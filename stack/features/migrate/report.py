@@ -1,4 +1,4 @@
-"""Puts a `plan` into words: what will happen, and afterwards the steps to production."""
+"""Puts a `plan` into words: what will happen, and afterwards what the user should know."""
 
 import json
 import posixpath
@@ -6,14 +6,18 @@ import shlex
 from collections.abc import Iterator, Sequence
 from typing import Final
 
-from stack.engine_api.proxy import HAND_OVER, HTTP_PORT
+from stack.engine_api.front_proxies import ASKING_THE_ENGINE
 from stack.features.migrate.facts import Facts
-from stack.features.migrate.plan import ColocatedServices, Kind, MigrationPlan, Storage
+from stack.features.migrate.front_proxy import is_behind, is_only_proxy, proxies_of
+from stack.features.migrate.groups import start_stages
+from stack.features.migrate.plan import ColocatedServices, Kind, MigrationPlan, Storage, make_plan
 from stack.project_files.names import relative_path
 from stack.project_files.uses import has_replicas
 
 SWITCH_S: Final = 5
 """What a migration may add to Compose's own stop and start; `scripts/bench/migrate` measures it."""
+
+_SAFE_MANAGERS: Final = 3
 
 _OUTCOMES: Final[dict[Kind, str]] = {
     "named": "stays the volume {volume}, without a copy",
@@ -41,36 +45,51 @@ def announcement(plan: MigrationPlan) -> Iterator[str]:
     yield "  All keep the images that they run now; the next deployment looks the tags up."
     if plan.ports:
         yield f"  Every node will accept connections on port {', '.join(map(str, plan.ports))}."
+
+
+def switch_of(group: Sequence[Facts], shared_networks: Sequence[str]) -> Iterator[str]:
+    """Yield the lines that follow the `announcement` of each project of a group."""
+    if len(group) > 1:
+        names = ", ".join(facts.compose.name for facts in group)
+        yield f"{names} stay separate stacks, and switch together or not at all."
+    for name in shared_networks:
+        yield f"The network {name} becomes one of the cluster, with all its names."
+    stages = start_stages(group)
+    stops_s: dict[int, int] = {}  # by stage
+    for facts in group:
+        stage = stages[facts.compose.name]
+        stops_s[stage] = max(stops_s.get(stage, 0), make_plan(facts).longest_stop_s)
+    more_s = SWITCH_S * len(group)
     yield "Downtime:"
-    yield f"  As long as 'docker compose stop' and 'start' take, and up to {SWITCH_S} s more."
-    yield f"  Stopping takes up to {plan.longest_stop_s} s if containers have to be killed."
+    yield f"  As long as 'docker compose stop' and 'start' take, and up to {more_s} s more."
+    yield f"  Stopping takes up to {sum(stops_s.values())} s if containers have to be killed."
 
 
-def advice(facts: Facts, plan: MigrationPlan, nodes: int) -> Iterator[str]:
-    """Yield the lines that end a migration; `nodes` is the size of the cluster."""
-    yield f"From now on deploy it with this command, in {facts.directory} or a copy with its files:"
-    yield _deploy_command(facts)
-    steps = [
-        *_backups(facts, plan.storage),
-        *_without_backups(plan.storage),
-        *_spreading(facts, plan),
-    ]
-    if HTTP_PORT in plan.ports:
-        steps.append(f"# For a domain with HTTPS, {HAND_OVER}. It begins with:")
-        steps.append("stack proxy up --standby")
-    if nodes == 1:
-        steps[:0] = [
-            "# Backups and failover need further servers:",
-            "stack node add --managers 2 root@SERVER2 root@SERVER3",
-        ]
-    if steps:
-        yield "Steps to production:"
-        yield from steps
+def runs(projects: Sequence[str]) -> str:
+    """Return the start of a sentence, such as "blog, shop run"."""
+    return f"{', '.join(projects)} {'runs' if len(projects) == 1 else 'run'}"
 
 
-def _deploy_command(facts: Facts) -> str:
-    """Return the command that loads the same files as Compose did, and no override beside them."""
-    words = ["stack", "deploy"]
+def advice(facts: Facts, plan: MigrationPlan) -> Iterator[str]:
+    """Yield the lines about a project that end its migration."""
+    name = facts.compose.name
+    yield f"From now on deploy {name} with this command, in {facts.directory} or a copy of it:"
+    yield deploy_command(facts)
+    yield from _without_backups(plan.storage)
+    yield from _spreading(facts, plan)
+
+
+def further_servers(managers: int) -> Iterator[str]:
+    """Yield the command that gives a cluster enough managers to survive the loss of one."""
+    logins = [f"root@SERVER{number + 1}" for number in range(managers, _SAFE_MANAGERS)]
+    if logins:
+        yield "# Backups and failover need further servers:"
+        yield f"stack node add --managers {len(logins)} {' '.join(logins)}"
+
+
+def deploy_command(facts: Facts, *options: str) -> str:
+    """Return the command that loads the files of `facts`, and no override beside them."""
+    words = ["stack", "deploy", *options]
     for option, paths in (("-c", facts.files), ("--env-file", facts.env_files)):
         for path in paths:
             words += [option, relative_path(path, facts.directory)]
@@ -91,20 +110,8 @@ def _placement(group: ColocatedServices) -> str:
     return f"{names} stays on one node, with {reasons}"
 
 
-def _backups(facts: Facts, storage: Sequence[Storage]) -> Iterator[str]:
-    """Yield the block that turns on the backups that are missing."""
-    is_lacking = any(one.has_data and not one.has_backups for one in storage)
-    if not is_lacking or facts.compose.volume_defaults.backups:
-        return
-    yield "# This data has no backups. Merge these lines into the compose file, and deploy:"
-    yield "x-stack:"
-    yield "  volumes: {backups: 1, every: 5m, before_deploy: true}"
-    yield "# Add `failover_after: 2m` there, and the site comes back by itself if its server dies."
-    yield "# It then lacks the last minutes of writes, and it stops while most managers are down."
-
-
 def _without_backups(storage: Sequence[Storage]) -> Iterator[str]:
-    """Yield advice on the data that the block of `_backups` does not cover."""
+    """Yield advice on the data that no backup of the cluster can have."""
     for one in storage:
         if one.kind == "host" and one.is_binding:
             yield f"# {one.shown} is a path of the server: back it up yourself, or use a volume."
@@ -113,7 +120,7 @@ def _without_backups(storage: Sequence[Storage]) -> Iterator[str]:
 def _spreading(facts: Facts, plan: MigrationPlan) -> Iterator[str]:
     """Yield what keeps the services that visitors reach on one node, and the ways out."""
     is_held_by_data = False
-    for name in plan.front:
+    for name in _applications(facts, plan):
         group = next(one for one in plan.groups if name in one.services)
         own = [one for one in group.storage if any(name == at.service for at in one.places)]
         if not own:
@@ -129,6 +136,15 @@ def _spreading(facts: Facts, plan: MigrationPlan) -> Iterator[str]:
         yield "# Keep such files in object storage, or in a new volume on a file server:"
         yield '    driver_opts: {type: nfs, o: "addr=SERVER", device: ":/PATH"}'
         yield "# See docs/volumes.md#why-an-application-stays-on-one-node"
+
+
+def _applications(facts: Facts, plan: MigrationPlan) -> list[str]:
+    """Return the services that visitors reach, without a proxy that only stands before them."""
+    if is_only_proxy(facts):
+        return []
+    proxies = proxies_of(facts)
+    reached = (one.name for one in facts.services if one.name in plan.front or is_behind(one))
+    return [name for name in reached if proxies.get(name) not in ASKING_THE_ENGINE]
 
 
 def _replicas(facts: Facts, plan: MigrationPlan, name: str) -> Iterator[str]:

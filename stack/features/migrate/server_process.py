@@ -5,6 +5,7 @@ switch leaves no site down, and the next run only has to wait for the process.
 """
 
 import base64
+from collections.abc import Sequence
 from typing import Final
 
 from stack.console.terminal import say
@@ -19,10 +20,11 @@ _ERRORS: Final = {one.exit_code: one for one in (UsageError, RolledBack)}
 _ERROR: Final = "error: "
 _REMARKS: Final = ("warning: ", "note: ")
 
+# $2 is what the usage line of the command must have.
 _START: Final = """
-stack system migrate --help >/dev/null 2>&1 ||
-    fail "its release of Stackyard cannot migrate projects: run 'stack cluster upgrade'"
-mkdir -p -m 700 "$1"; run=$(mktemp -d "$1/run.XXXXXX"); shift
+stack system migrate --help 2>/dev/null | grep -qF "$2" ||
+    fail "its release of Stackyard cannot migrate these projects: run 'stack cluster upgrade'"
+mkdir -p -m 700 "$1"; run=$(mktemp -d "$1/run.XXXXXX"); shift 2
 : >"$run/log"
 DOCKER_HOST=unix:///run/stackyard/stackd.sock setsid sh -c '
     stack system migrate "$@"; echo $? >"$0/ended"; mv "$0/ended" "$0/code"
@@ -57,14 +59,15 @@ def wait_for_earlier_run(host: Host, project: str) -> None:
         host.run('flock "$1" true', lock, timeout_s=_LONGEST_RUN_S)
 
 
-def run_on_server(host: Host, arguments: list[str], shown: set[str]) -> None:
+def run_on_server(host: Host, action: list[str], group: Sequence[str], shown: set[str]) -> None:
     """Run ``stack system migrate`` until it ends; warnings in `shown` are not repeated.
 
     Raises:
         StackError: it has failed, with this message and exit code.
         ConnectionLost: its end is not known.
     """
-    directory, process_id = host.run(_START, str(RUNS), *arguments).split()
+    usage = "PROJECT..." if len(group) > 1 else "PROJECT"
+    directory, process_id = host.run(_START, str(RUNS), usage, *action, *group).split()
     output = _Output(shown)
     state = "running"
     while state == "running":

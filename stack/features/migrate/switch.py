@@ -1,291 +1,215 @@
-"""Replaces the containers of Compose by a stack. It runs on the server, under the project's lock.
+"""Replaces the containers of a group of projects by stacks, on the server and under their locks.
 
 Everything that takes time is done while Compose still serves. The `record` is written before each
-phase, and `settle` brings a migration that was killed to one of its two ends.
+phase, and `settle` brings a migration that was killed to one of its two ends. `project_switch` has
+the steps of a single project.
 """
 
 import contextlib
-from collections.abc import Callable
-from dataclasses import dataclass
-from typing import Final
+from collections.abc import Collection, Mapping, Sequence
 
-import msgspec
-
-from stack.compose.loader import Loaded
-from stack.compose.path_choices import PathChoices
+from stack.compose.types import Network
 from stack.console.command_context import print_warnings
 from stack.console.output.deploy_output import Output
 from stack.console.terminal import say
-from stack.deploy.deployment import Deployment, DeployOptions
+from stack.deploy.converge import list_ended
 from stack.deploy.deployment_status import last_rollout
-from stack.deploy.options import StackOptions, WaitOptions
-from stack.deploy.path_table import check_take_overs, take_over
-from stack.deploy.poller import Poller
-from stack.deploy.rollout import follow_rollout
-from stack.deploy.trial import try_stack
-from stack.engine.client import EngineClient
-from stack.engine.local_engine import LocalEngine
+from stack.deploy.poller import INTERVAL_S, Poller
+from stack.deploy.proxy_delivery import specs_of, wait_for_routes
+from stack.deploy.rollout import RolloutWatch
 from stack.errors import NotConverged, RolledBack, StackError
-from stack.features.migrate import anonymous_data, old_containers, phases, placement, report
-from stack.features.migrate.containers import carried_files
-from stack.features.migrate.facts import Facts
-from stack.features.migrate.host_names import forget_recorded_names, with_host_names
-from stack.features.migrate.images import StoredImages, store_images
+from stack.features.migrate import (
+    anonymous_data,
+    old_containers,
+    phases,
+    placement,
+    report,
+    shared_networks,
+)
 from stack.features.migrate.obstacles import obstacles
-from stack.features.migrate.plan import anonymous_volumes, data_files, make_plan, needs_of
+from stack.features.migrate.project_switch import ProjectSwitch, Server
 from stack.features.migrate.record import (
     SERVED_BY_STACK,
     Record,
     enter_phase,
-    read_record,
+    read_records,
     remove_record,
 )
-from stack.features.migrate.returned_data import UNWRITTEN
-from stack.features.migrate.sqlite_logs import take_logs
-from stack.features.migrate.stack_changes import Mounts, written_mounts
-from stack.features.migrate.survey import Survey, inspect_containers, survey
+from stack.features.migrate.survey import inspect_containers, survey
 from stack.features.migrate.way_back import break_own_lease, return_to_compose
-from stack.hosts.host import Host
 from stack.translate.object_names import stack_label
-from stack.translate.stack_spec import StackSpec
-
-_STABLE_S: Final = 5.0
-"""How long all tasks must stay up, as with ``stack deploy``. The site serves during this time."""
-
-
-@dataclass(frozen=True)
-class Server:
-    """The server on which this process runs, and the project that it works on.
-
-    `client` is connected to the server's own stackd, and `translate` makes a stack of a project as
-    ``stack deploy`` does.
-    """
-
-    host: Host
-    engine: LocalEngine
-    client: EngineClient
-    translate: Callable[[Loaded], StackSpec]
-    project: str
-    timeout_s: float
-
-    def node_id(self) -> str:
-        """Return the ID of the server's node."""
-        return str(self.client.info()["Swarm"]["NodeID"])
-
-    def return_to_compose(self, record: Record) -> None:
-        """Take the `way_back`."""
-        return_to_compose(self.client, self.engine, record, self.timeout_s)
 
 
 def migrate(server: Server, *, discards_files: bool) -> None:
-    """Migrate the project, unless an earlier run has done that.
+    """Migrate the group, unless an earlier run has done that.
 
     Raises:
-        RolledBack: the deployment has failed, and Compose serves again.
+        RolledBack: a deployment has failed, and Compose serves again.
         StackError: Compose has served all the time, or the way back has failed too.
     """
     if settle(server):
         return
-    found = survey(server.host, server.project, inspect_containers(server.host))
-    if refused := obstacles(found.facts, discards_files=discards_files):
+    shown = inspect_containers(server.host)
+    surveys = [survey(server.host, project, shown) for project in server.projects]
+    group = [found.facts for found in surveys]
+    shared = shared_networks.read_shared_networks(server.host, group)
+    refused = list(shared_networks.network_obstacles(server.client, shared))
+    for facts in group:
+        refused += obstacles(facts, group, discards_files=discards_files)
+    if refused:
         raise StackError("\n".join(refused))
-    switch = _Switch(server, found)
+    switches = [ProjectSwitch(server, found, group, shared) for found in surveys]
     try:
-        switch.prepare()
-        switch.carry_out()
-    except Exception as error:  # whatever has failed, the site must not stay down
-        record = read_record(server.host, server.project)
-        if record is None or record.phase == "preparing":
-            if record is not None:
-                server.return_to_compose(record)
+        _prepare(switches)
+        _carry_out(server, switches, shared)
+    except Exception as error:  # whatever has failed, no site may stay down
+        records = _records(server)
+        if not records or any(record.phase == "preparing" for record in records):
+            _return_to_compose(server, records)
             error.add_note("Compose still serves.")
             raise
         print_warnings([f"the switch has failed: {error}"])
-        server.return_to_compose(record)
-        raise RolledBack(f"{error}\n{server.project} runs with Compose again.") from None
-    _complete(server, switch.record)
+        _return_to_compose(server, records)
+        raise RolledBack(f"{error}\n{report.runs(server.projects)} with Compose again.") from None
+    _complete(server, _records(server))
 
 
 def settle(server: Server) -> bool:
-    """End what an earlier run has begun, and return whether the project runs on the cluster.
+    """End what an earlier run has begun, and return whether the group runs on the cluster.
 
-    A deployment that the managers have accepted may still succeed. In any other case the project
+    Deployments that the managers have accepted may still succeed. In any other case the group
     returns to Compose.
     """
-    record = read_record(server.host, server.project)
-    if record is None:
+    records = _records(server)
+    if not records:
         return False
-    if record.phase == "switching" and _has_succeeded(server):
-        _complete(server, record)
+    found = {record.phase for record in records}
+    if found.issubset(SERVED_BY_STACK):
+        old_containers.stop_containers(server.engine, records)  # somebody may have started them
         return True
-    if record.phase in SERVED_BY_STACK:
-        old_containers.stop_containers(server.engine, record)  # somebody may have started them
+    was_completing = found == {"switching", "migrated"}
+    if was_completing or (found == {"switching"} and _has_succeeded(server)):
+        _complete(server, records)
         return True
-    server.return_to_compose(record)
+    _return_to_compose(server, records)
     return False
 
 
 def undo(server: Server) -> None:
-    """Return the project to Compose, unless it is there."""
-    record = read_record(server.host, server.project)
-    if record is None:
-        return
-    if record.phase == "finishing":
+    """Return the group to Compose, unless it is there."""
+    records = _records(server)
+    if any(record.phase == "finishing" for record in records):
         raise StackError("the old containers are being removed: run the command with --finish")
-    server.return_to_compose(record)
+    _return_to_compose(server, records)
 
 
 def finish(server: Server) -> None:
     """Remove the old containers, which ends the migration."""
-    record = read_record(server.host, server.project)
-    if record is None:
+    records = _records(server)
+    if not records:
         return
-    if record.phase not in SERVED_BY_STACK:
+    if any(record.phase not in SERVED_BY_STACK for record in records):
         raise StackError("an earlier run was interrupted: run the command without an option first")
     say(phases.FINISHING)
-    record = enter_phase(record, "finishing")
-    old_containers.remove_containers(server.engine, server.project)
-    anonymous_data.remove_emptied(server.engine, record.anonymous)
-    remove_record(record)
+    for record in records:
+        enter_phase(record, "finishing")
+    for record in records:
+        old_containers.remove_containers(server.engine, record.project)
+        anonymous_data.remove_emptied(server.engine, record.anonymous)
+        remove_record(record)
+
+
+def _records(server: Server) -> list[Record]:
+    """Return the group's records, and refuse to work on a part of another group."""
+    records = read_records(server.host, server.projects)
+    for record in records:
+        if set(record.group) != set(server.projects):
+            raise StackError(
+                f"another migration has {', '.join(record.group)} by now: run the command again"
+            )
+    return records
+
+
+def _return_to_compose(server: Server, records: Sequence[Record]) -> None:
+    if records:
+        return_to_compose(server.client, server.engine, records, server.timeout_s)
+
+
+def _prepare(switches: Sequence[ProjectSwitch]) -> None:
+    for switch in switches:
+        switch.check_cluster()
+    say(phases.STORING)
+    for switch in switches:
+        switch.store_images()
+    say(phases.PREPARING)
+    for switch in switches:
+        switch.prepare()
+    for switch in switches:
+        switch.check_unchanged()
+
+
+def _carry_out(
+    server: Server, switches: Sequence[ProjectSwitch], shared: Mapping[str, Network]
+) -> None:
+    """Stop the old containers, and deploy the stacks; those of one stage start side by side."""
+    records = [enter_phase(record, "switching") for record in _records(server)]
+    say(phases.STOPPING)
+    old_containers.stop_containers(server.engine, records)
+    say(phases.DEPLOYING)
+    for record in records:
+        old_containers.remove_networks(server.engine, record)
+    shared_networks.create_networks(server.client, shared, [one.facts for one in switches])
+    watches: list[RolloutWatch] = []
+    for stage in sorted({record.stage for record in records}):
+        watches = _follow(watches, until_up=True)
+        for switch in (one for one in switches if one.stage == stage):
+            project = switch.facts.compose.name
+            ended_before = list_ended(server.client, project)
+            switch.deploy()
+            watches.append(_watch(server, project, ended_before))
+    _follow(watches, until_up=False)
+    for project in server.projects:
+        specs = specs_of(server.client.services({"label": stack_label(project)}))
+        wait_for_routes(server.client, specs, server.timeout_s, Poller(), Output().show)
+
+
+def _watch(server: Server, project: str, ended_before: Collection[str]) -> RolloutWatch:
+    rollout = last_rollout(server.client, project)
+    if not rollout:
+        raise NotConverged(f"stack {project} was removed during the deployment")
+    revision = rollout["Revision"]
+    return RolloutWatch(server.client, project, revision, ended_before, Output().show, Poller())
+
+
+def _follow(watches: Sequence[RolloutWatch], *, until_up: bool) -> list[RolloutWatch]:
+    """Wait until deployments have succeeded, or only until they run; return the undecided ones.
+
+    The managers end each deployment in time.
+
+    Raises:
+        NotConverged: one has failed.
+    """
+    while True:
+        watches = [watch for watch in watches if not watch.look()]
+        if all(until_up and watch.is_up for watch in watches):
+            return watches
+        Poller().sleep(INTERVAL_S)
 
 
 def _has_succeeded(server: Server) -> bool:
-    """Wait for the deployment of a killed run, if there is one, and return whether it succeeds."""
-    client = server.client
-    break_own_lease(client, server.project)
-    rollout = last_rollout(client, server.project)
-    if not rollout or not client.services({"label": stack_label(server.project)}):
-        return False
+    """Wait for the deployments of a killed run, and return whether all exist and succeed."""
+    for project in server.projects:
+        break_own_lease(server.client, project)
+        if not server.client.services({"label": stack_label(project)}):
+            return False
     say(phases.DEPLOYING)
     with contextlib.suppress(NotConverged):
-        follow_rollout(client, server.project, rollout["Revision"], (), Output().show, Poller())
+        _follow([_watch(server, project, ()) for project in server.projects], until_up=False)
         return True
     return False
 
 
-def _complete(server: Server, record: Record) -> None:
-    placement.release(server.client, server.project, server.node_id())
-    enter_phase(record, "migrated")
-
-
-class _Switch:
-    """One attempt: `prepare` while Compose serves, and then `carry_out`."""
-
-    record: Record
-    _images: StoredImages
-
-    def __init__(self, server: Server, found: Survey) -> None:
-        self._server = server
-        self._client = server.client
-        self._facts = found.facts
-        choices = PathChoices(data_files=data_files(found.facts))
-        self._loaded = msgspec.structs.replace(found.loaded, choices=choices)
-        self._node_id = server.node_id()
-        self._held: set[str] = set()
-
-    def prepare(self) -> None:
-        """Store the images, have the managers try the deployment, and take directories over."""
-        server = self._server
-        client = self._client
-        facts = self._facts
-        _check_cluster(client, facts, self._node_id)
-        held = placement.services_to_hold(facts, client.node(self._node_id))
-        if len(client.nodes()) > 1:
-            self._held = held
-        say(phases.STORING)
-        stored = store_images(server.engine, client, facts)
-        self._images = StoredImages(stored)
-        say(phases.PREPARING)
-        wanted = server.translate(self._loaded)
-        self._try(wanted)
-        names = (one["Name"] for one in wanted.networks)
-        record = Record(
-            project=server.project,
-            directory=facts.directory,
-            home=self._loaded.environment["HOME"],
-            phase="preparing",
-            containers=facts.containers,
-            needs=needs_of(facts),
-            networks=old_containers.local_networks(server.engine, names),
-            anonymous=tuple(anonymous_volumes(facts)),
-            images={name: one.digest for name, one in stored.items()},
-            mounts=_mounts(facts, wanted),
-            advice=tuple(report.advice(facts, make_plan(facts), len(client.nodes()))),
-        )
-        self.record = enter_phase(record, "preparing")
-        # A single file is copied, so it has to wait until nothing writes to it.
-        directories = tuple(one for one in wanted.take_overs if not one.is_file)
-        early = msgspec.structs.replace(wanted, take_overs=directories)
-        print_warnings(take_over(client, early, lease_token=""))
-        if wanted.send_packs is not None:
-            wanted.send_packs()
-        self._check_unchanged()
-
-    def carry_out(self) -> None:
-        """Stop the old containers, and deploy the stack."""
-        server = self._server
-        self.record = enter_phase(self.record, "switching")
-        say(phases.STOPPING)
-        old_containers.stop_containers(server.engine, self.record)
-        say(phases.DEPLOYING)
-        old_containers.remove_networks(server.engine, self.record)
-        take_logs(server.engine, carried_files(self._facts.containers, data_files(self._facts)))
-        forget_recorded_names(server.engine, self._facts)
-        anonymous_data.hand_over(server.engine, self.record)
-        wanted = server.translate(self._loaded)  # again, as containers have written until now
-        if _mounts(self._facts, wanted) != self.record.mounts:
-            changed = msgspec.structs.replace(self.record, mounts=_mounts(self._facts, wanted))
-            self.record = enter_phase(changed, "switching")
-        options = DeployOptions(
-            images=self._images,
-            waiting=WaitOptions(server.timeout_s, _STABLE_S),
-            stack=StackOptions(atomic=True, no_backup=True),  # only a deployed service has backups
-        )
-        wanted = placement.held_on(wanted, self._held, self._node_id)
-        wanted = with_host_names(wanted, self._facts)
-        Deployment(self._client, wanted, Output().show, options, Poller()).run()
-
-    def _try(self, wanted: StackSpec) -> None:
-        """Fail if the managers would refuse the stack, or if no node could run a task."""
-        _, verdict = try_stack(self._client, self._images.pinned(wanted), beside_compose=True)
-        if lacks := [one.message for one in verdict.lacks if one.failure]:
-            raise StackError("\n".join(lacks))
-        check_take_overs(self._client, wanted)
-
-    def _check_unchanged(self) -> None:
-        """Fail if Compose has replaced containers since they were read."""
-        present = old_containers.present_containers(self._server.engine, self._server.project)
-        if {one.id for one in present} != {one.id for one in self._facts.containers}:
-            raise StackError(
-                "the project's containers have changed meanwhile: run the command again"
-            )
-
-
-def _mounts(facts: Facts, wanted: StackSpec) -> Mounts:
-    """Return what a stack mounts for writing, with the VOLUMEs of its images."""
-    mounts = written_mounts(wanted.services)
-    for volume in anonymous_volumes(facts):
-        mounts[volume.service][volume.target] = ""
-    return mounts
-
-
-def _check_cluster(client: EngineClient, facts: Facts, node_id: str) -> None:
-    """Refuse if the cluster has a stack or data that would be used in place of Compose's."""
-    stack = facts.compose.name
-    if client.services({"label": stack_label(stack)}):
-        raise StackError(f"the cluster has a stack {stack} already: 'stack rm {stack}' removes it")
-    kinds = {one.volume: one.kind for one in make_plan(facts).storage if one.kind != "remote"}
-    for one in client.volumes()["Volumes"]:
-        name = one["Name"]
-        if name not in kinds or one["Use"] == "copy" or one.get("Content") in UNWRITTEN:
-            continue
-        is_home = one["Use"] == "data" or "IsHome" in one
-        is_here = one["NodeID"] == node_id
-        is_in_place = is_here and one.get("Directory") in facts.paths
-        is_foreign = is_home and not is_here if kinds[name] == "named" else not is_in_place
-        if is_foreign:
-            raise StackError(
-                f"the cluster has other data in the volume {name} on {one['Node']}: save it with"
-                f" 'stack volume save', and remove it with 'stack volume rm --node {one['Node']}"
-                f" {name}'"
-            )
+def _complete(server: Server, records: Sequence[Record]) -> None:
+    for record in records:
+        placement.release(server.client, record.project, server.node_id())
+        enter_phase(record, "migrated")

@@ -1,11 +1,11 @@
-"""Returns a project to Compose on its current data, on the server.
+"""Returns a group of projects to Compose on their current data, on the server.
 
 That is ``stack migrate --undo``, and also what follows a failed deployment. It continues from any
-phase of the `record`.
+phase of the `record`, even if a killed run has left the projects in different ones.
 """
 
 import contextlib
-from collections.abc import Iterator
+from collections.abc import Iterator, Sequence
 
 from stack.console.terminal import say
 from stack.deploy.lease import StackLease, author
@@ -14,7 +14,7 @@ from stack.deploy.removal import remove_stack
 from stack.engine.client import EngineClient
 from stack.engine.connection import Connection
 from stack.errors import NotFound, StackError
-from stack.features.migrate import anonymous_data, old_containers, phases
+from stack.features.migrate import anonymous_data, old_containers, phases, shared_networks
 from stack.features.migrate.record import Record, enter_phase, remove_record
 from stack.features.migrate.returned_data import ReturnedData
 from stack.features.migrate.stack_changes import moved_data
@@ -23,31 +23,37 @@ from stack.translate.object_names import stack_label
 
 
 def return_to_compose(
-    client: EngineClient, engine: Connection, record: Record, timeout_s: float
+    client: EngineClient, engine: Connection, records: Sequence[Record], timeout_s: float
 ) -> None:
-    """Remove the stack, give the data back, and start the old containers.
+    """Remove the stacks, give the data back, and start the old containers.
 
     Raises:
         StackError: a step has failed; another call continues there.
     """
-    if record.phase == "preparing":  # Compose has served all the time
-        ReturnedData(client, engine, record).remove_volumes()
-        remove_record(record)
+    if any(record.phase == "preparing" for record in records):  # Compose has served all the time
+        for record in sorted(records, key=lambda one: one.phase == "preparing"):  # that sign last
+            ReturnedData(client, engine, record).remove_volumes()
+            remove_record(record)
         return
-    if record.phase not in {"returned", "starting"}:
-        _empty_the_cluster(client, engine, record, timeout_s)
-        record = enter_phase(record, "returned")  # from here on, no volume may be copied again
-    if record.phase == "returned":
+    returned = [one for one in records if one.phase in {"returned", "starting"}]
+    if in_cluster := [one for one in records if one not in returned]:
+        _empty_the_cluster(client, engine, in_cluster, timeout_s)
+        # From here on, no volume may be copied again.
+        returned += (enter_phase(record, "returned") for record in in_cluster)
+    for record in (one for one in returned if one.phase == "returned"):
         ReturnedData(client, engine, record).remove_volumes()
+        shared_networks.remove_networks(client, record.shared_networks)
         old_containers.restore_networks(engine, record)
-        record = enter_phase(record, "starting")
+        enter_phase(record, "starting")
     say(phases.STARTING)
-    failing = old_containers.start_containers(engine, record, timeout_s)
-    remove_record(record)
+    failing = old_containers.start_containers(engine, records, timeout_s)
+    for record in records:
+        remove_record(record)
     if failing:
+        directories = ", ".join(record.directory for record in records)
         raise StackError(
-            f"Compose has the project and its data again, but {', '.join(failing)} does not work:"
-            f" see 'docker compose ps -a' and 'docker compose logs' in {record.directory}"
+            f"Compose has the containers and their data again, but {', '.join(failing)} does not"
+            f" work: see 'docker compose ps -a' and 'docker compose logs' in {directories}"
         )
 
 
@@ -58,34 +64,54 @@ def break_own_lease(client: EngineClient, project: str) -> None:
 
 
 def _empty_the_cluster(
-    client: EngineClient, engine: Connection, record: Record, timeout_s: float
+    client: EngineClient, engine: Connection, records: Sequence[Record], timeout_s: float
 ) -> None:
-    project = record.project
-    data = ReturnedData(client, engine, record)
-    if record.phase == "migrated":
-        if refused := list(_obstacles(client, engine, record)):
-            raise StackError("\n".join([*refused, "nothing was changed"]))
+    if all(record.phase == "migrated" for record in records):
+        _prepare(client, engine, records, timeout_s)
+    else:
+        for record in records:
+            break_own_lease(client, record.project)
+    say(phases.REMOVING_STACK)
+    for record in records:
+        enter_phase(record, "returning")
+    old_containers.stop_containers(engine, records)  # a killed run may still be stopping them
+    for record in reversed(records):
+        with _lease(client, record, timeout_s) as lease:
+            remove_stack(
+                client,
+                record.project,
+                timeout_s=timeout_s,
+                report=say,
+                poller=lease.poller,
+                at_once=lease.can_remove,
+            )
+    for record in records:
+        old_containers.wait_for_tasks_to_end(engine, record.project, timeout_s)
+    say(phases.RETURNING_DATA)
+    for record in records:
+        data = ReturnedData(client, engine, record)
+        data.move_here()  # containers on other nodes may have written for the first time meanwhile
+        data.copy_to_paths()
+        anonymous_data.take_back(engine, record.anonymous)
+
+
+def _prepare(
+    client: EngineClient, engine: Connection, records: Sequence[Record], timeout_s: float
+) -> None:
+    """Do all that may fail or take time while the stacks still serve."""
+    if refused := [line for one in records for line in _obstacles(client, engine, one)]:
+        raise StackError("\n".join([*dict.fromkeys(refused), "nothing was changed"]))
+    for record in records:
+        data = ReturnedData(client, engine, record)
         data.move_here()
         data.check_room()
-    else:
-        break_own_lease(client, project)
-    say(phases.REMOVING_STACK)
-    with StackLease.acquire(client, project, author(), wait_s=timeout_s, poller=Poller()) as lease:
-        record = enter_phase(record, "returning")
-        old_containers.stop_containers(engine, record)  # a killed run may still be stopping them
-        remove_stack(
-            client,
-            project,
-            timeout_s=timeout_s,
-            report=say,
-            poller=lease.poller,
-            at_once=lease.can_remove,
-        )
-    old_containers.wait_for_tasks_to_end(engine, project, timeout_s)
-    say(phases.RETURNING_DATA)
-    data.move_here()  # containers on other nodes may have written for the first time meanwhile
-    data.copy_to_paths()
-    anonymous_data.take_back(engine, record.anonymous)
+    for record in records:
+        with _lease(client, record, timeout_s):
+            pass  # a deployment that was under way has ended
+
+
+def _lease(client: EngineClient, record: Record, timeout_s: float) -> StackLease:
+    return StackLease.acquire(client, record.project, author(), wait_s=timeout_s, poller=Poller())
 
 
 def _obstacles(client: EngineClient, engine: Connection, record: Record) -> Iterator[str]:
@@ -97,5 +123,6 @@ def _obstacles(client: EngineClient, engine: Connection, record: Record) -> Iter
             " the migration with --finish"
         )
     yield from taken_ports(client, record.project, record.containers)
+    yield from shared_networks.other_users(client, record.shared_networks, record.group)
     services = client.services({"label": stack_label(record.project)})
     yield from moved_data(record.mounts, (one["Spec"] for one in services))

@@ -2,13 +2,12 @@
 
 The tests share two servers, and each begins where the one before has ended. The Django shop founds
 a cluster on h1 and leaves it for h2. Then h1 joins that cluster with the kiosk, which is small
-enough to be migrated many times. The notes depend on their host name and on SQLite's log. Each class
+enough to be migrated many times. The market is a group of projects behind nginx. Each class
 also runs without the others. `scripts/soak migrate` runs these tests on both engines.
 """
 
 from __future__ import annotations
 
-import json
 import os
 import re
 import signal
@@ -18,6 +17,7 @@ from contextlib import contextmanager
 
 import pytest
 
+from stack.compose.source import OWN_OVERRIDE
 from stack.features.migrate import phases
 from stack.features.migrate.record import RUNS
 from tools.lab.cluster import wait_for
@@ -25,12 +25,13 @@ from tools.lab.systemd_host import SYSTEMD
 from tools.workloads.compose_server import (
     COMPOSE_SERVICE,
     OLD_SERVER,
-    ComposeProject,
     Json,
     Servers,
     compose_servers,
+    printed_steps,
 )
-from tools.workloads.real_databases import POSTGRES_IMAGE, REDIS_IMAGE
+from tools.workloads.market import Market
+from tools.workloads.real_databases import POSTGRES_IMAGE
 from tools.workloads.shops import (
     DATABASE_PASSWORD,
     KIOSK_FILES,
@@ -40,7 +41,6 @@ from tools.workloads.shops import (
     Site,
     ordering,
 )
-from tools.workloads.sqlite_notes import ADDRESS, notes_service
 
 pytestmark = pytest.mark.skipif(not SYSTEMD.exists(), reason="systemd is not installed")
 
@@ -50,12 +50,6 @@ ORDER_PAUSE_S = 0.6  # orders take CPU time for as long as the tests last
 ANOTHER_PHASE = pytest.mark.variant(
     of="test_after_a_kill_a_second_run_ends_with_one_side_serving[preparing-returning]"
 )
-BLOG = f"""
-services:
-  cache: {{image: "{REDIS_IMAGE}", networks: [shop]}}
-networks:
-  shop: {{name: shop_default, external: true}}
-"""
 
 
 @pytest.fixture(scope="module")
@@ -229,22 +223,6 @@ class TestShop:
         print(said)
         assert "/app/report.csv" in said
 
-    @pytest.mark.variant(of="test_a_file_outside_the_volumes_stops_it_before_any_change")
-    def test_a_network_shared_with_another_project_stops_it_before_any_change(
-        self, shop: Shop
-    ) -> None:
-        blog = ComposeProject(shop.servers, "blog")
-        blog.write({"compose.yaml": BLOG})
-        blog.run("docker compose up -d")
-        try:
-            with nothing_changes(shop):
-                said = shop.migrate(code=1)
-        finally:
-            blog.run("docker compose down -v")
-        print(said)
-        assert "shop_default" in said
-        assert "blog" in said
-
     def test_a_unit_that_starts_compose_stops_it(self, shop: Shop) -> None:
         unit = shop.servers.hosts.path_in(OLD_SERVER, "/etc/systemd/system/site.service")
         unit.write_text(
@@ -333,6 +311,7 @@ class TestKiosk:
         kiosk.migrate("--undo")
         assert_compose_serves(kiosk, customer)
 
+    @pytest.mark.variant(of="test_if_one_project_fails_to_start_all_run_under_compose_again")
     def test_a_failed_deployment_brings_the_old_containers_back(
         self, kiosk: Kiosk, customer: Customer
     ) -> None:
@@ -369,18 +348,18 @@ class TestKiosk:
         assert_compose_serves(kiosk, customer)
         assert restart_policies(kiosk) == policies
 
-    def test_the_printed_lines_turn_backups_on_from_a_checkout_on_the_laptop(
+    def test_the_override_turns_backups_on_from_a_checkout_on_the_laptop(
         self, kiosk: Kiosk, customer: Customer
     ) -> None:
         servers = kiosk.servers
-        said = kiosk.migrate()
-        [lines] = re.findall(r"^x-stack:\n(?:[^#].*\n)+", said, re.MULTILINE)
+        kiosk.migrate()
+        print(kiosk.migrate("--write-overrides"))
         checkout = servers.hosts.home / kiosk.name
         checkout.mkdir()
-        for name, text in {**KIOSK_FILES, "backups.yaml": lines}.items():
+        override = (kiosk.files / OWN_OVERRIDE).read_text()
+        for name, text in {**KIOSK_FILES, OWN_OVERRIDE: override}.items():
             (checkout / name).write_text(text)
-        files = ("-c", f"{checkout}/compose.yaml", "-c", f"{checkout}/backups.yaml")
-        print(servers.stack("deploy", "--stable", "0", *files))
+        servers.type(f"cd {checkout}; stack deploy --stable 0")
         assert_cluster_serves(kiosk, customer)
         backups = servers.stack("backup", "ls")
         assert "kiosk_orders" in backups
@@ -431,32 +410,101 @@ class TestKiosk:
         assert nodes(kiosk.servers) == ["h2"]
 
 
-class TestNotes:
-    def test_a_migration_and_its_undo_keep_the_host_name_and_the_rows_in_a_sqlite_log(
-        self, servers: Servers
+class TestMarket:
+    @pytest.fixture(scope="class")
+    @staticmethod
+    def market(servers: Servers) -> Market:
+        return Market(servers)
+
+    @pytest.fixture(scope="class")
+    @staticmethod
+    def customer(market: Market) -> Iterator[Customer]:
+        with ordering(market, ORDER_PAUSE_S) as one:
+            yield one
+
+    @staticmethod
+    def assert_served(market: Market, customer: Customer, *, by_cluster: bool) -> None:
+        customer.check()
+        for project in market.projects:
+            assert bool(project.running_in_cluster()) == by_cluster, project.name
+            assert bool(project.running_under_compose()) != by_cluster, project.name
+
+    def test_if_one_project_fails_to_start_all_run_under_compose_again(
+        self, market: Market, customer: Customer
     ) -> None:
-        servers.load_images("hello")
-        project = ComposeProject(servers, "notes")
-        service = notes_service("./db.sqlite3:/srv/db.sqlite3")
-        project.write(
-            {"compose.yaml": json.dumps({"services": {"app": service}}), "db.sqlite3": ""}
-        )
+        refusal = market.notes.migrate(code=1)
+        assert "network market is shared with" in refusal
+        command = refusal.partition("takes front, stall along: ")[2].strip()
+        policies = restart_policies(market)
+        market.run("docker ps -q -f name=stall-web-1 >data/licence")
+        try:
+            said = market.servers.type(command, code=3)
+        finally:
+            market.run("rm data/licence")
+        assert "nginx is a front proxy (nginx)" in said
+        assert "the licence is for another container" in said
+        assert "front, notes, stall run with Compose again" in said
+        self.assert_served(market, customer, by_cluster=False)
+        assert restart_policies(market) == policies
 
-        def inside(command: str) -> list[str]:
-            script = f"docker exec $(docker ps -q -f name=notes) {command}"
-            return wait_for("an answer", lambda: project.run(script)).split()
+    def test_nginx_finds_the_containers_by_their_names_even_after_they_are_replaced(
+        self, market: Market, customer: Customer
+    ) -> None:
+        market.add_note("first")
+        name = market.host_name_of_notes()
+        print(market.migrate())
+        self.assert_served(market, customer, by_cluster=True)
+        assert market.host_name_of_notes() == name
+        assert market.add_note("second") == ["first", "second"]
+        market.servers.stack("service", "update", "--force", "stall_web")
+        customer.check()
+        assert str(max(customer.acknowledged())) in market.shared_orders()
 
-        def add(word: str) -> list[str]:
-            return inside(f"wget -qO- --post-data= {ADDRESS}/{word}")
+    def test_a_site_with_a_login_gets_no_domain_and_keeps_the_old_proxy(
+        self, market: Market
+    ) -> None:
+        said = market.migrate("--write-overrides")
+        print(said)
+        assert "(notes.test) gets no domain, as it has the directive auth_basic" in said
+        assert "stall.test:8000" in (market.files / OWN_OVERRIDE).read_text()
+        assert "http" not in (market.notes.files / OWN_OVERRIDE).read_text()
+        assert not any("service rm" in line for line in printed_steps(said))
 
-        project.run("docker compose up -d")
-        add("first")
-        name = inside("hostname")
-        project.migrate()
-        assert project.running_in_cluster() == {"app"}
-        assert inside("hostname") == name
-        assert add("second") == ["first", "second"]
-        project.migrate("--undo")
-        assert project.running_under_compose() == {"app"}
-        assert add("third") == ["first", "second", "third"]
-        assert not list(project.files.glob("db.sqlite3-*"))
+    @pytest.mark.variant(of="test_the_override_turns_backups_on_from_a_checkout_on_the_laptop")
+    def test_the_printed_deployments_work_on_a_worker_and_an_edited_override_is_kept(
+        self, market: Market, customer: Customer
+    ) -> None:
+        servers = market.servers
+        servers.stack("node", "add", *servers.package, f"root@h{NEW_SERVER}")
+        edited = "services: {app: {x-stack: {http: 'notes.test:8000'}}}"
+        market.notes.write({OWN_OVERRIDE: edited})
+        *steps, last = printed_steps(market.migrate("--write-overrides"))
+        assert last == "stack service rm front_nginx"
+        assert (market.notes.files / OWN_OVERRIDE).read_text() == edited
+        for line in (one for one in steps if not re.match("stack (node add|proxy up)", one)):
+            servers.type(line)
+        self.assert_served(market, customer, by_cluster=True)
+
+    def test_the_undo_of_one_project_returns_its_group_with_the_rows_in_a_sqlite_log(
+        self, market: Market, customer: Customer
+    ) -> None:
+        assert "also applies to front, stall" in market.notes.migrate("--undo")
+        self.assert_served(market, customer, by_cluster=False)
+        assert market.add_note("third") == ["first", "second", "third"]
+        assert not list(market.notes.files.glob("db.sqlite3-*"))
+
+    @ANOTHER_PHASE
+    def test_after_kills_the_whole_group_is_on_one_side_and_can_leave_the_server(
+        self, market: Market, customer: Customer
+    ) -> None:
+        kill_on_both_sides(market, "Creating service stall_web")  # nginx is not deployed yet
+        print(market.migrate())
+        self.assert_served(market, customer, by_cluster=True)
+        kill_on_both_sides(market, "notes_app", "--undo")
+        print(market.migrate("--undo"))
+        self.assert_served(market, customer, by_cluster=False)
+        market.migrate()
+        print(market.migrate("--leave"))
+        self.assert_served(market, customer, by_cluster=True)
+        assert not any(project.old_containers() for project in market.projects)
+        assert market.add_note("fourth") == ["first", "second", "third", "fourth"]

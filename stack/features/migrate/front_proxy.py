@@ -1,0 +1,122 @@
+"""Finds the front proxies of a group of projects, and says what a migration means for them.
+
+`stack.engine_api.front_proxies` recognises them.
+
+This module matches text of Traefik: the names of its labels and options.
+"""
+
+from collections.abc import Iterator, Sequence
+
+from stack.compose.types import Service
+from stack.engine_api.front_proxies import (
+    ASKING_THE_ENGINE,
+    Program,
+    ProxyKind,
+    has_routes,
+    image_name,
+    proxy_kind,
+)
+from stack.features.migrate.containers import Settings
+from stack.features.migrate.facts import Facts
+from stack.features.migrate.network_names import joined_networks
+from stack.project_files.uses import has_replicas
+from stack.translate.object_names import scoped
+
+
+def program_of(service: Service, running: Settings) -> Program:
+    """Return what a service runs with; `running` adds what its container has from the image."""
+    return Program(
+        image=service.image,
+        command=(
+            *(service.entrypoint or running.entrypoint),
+            *(service.command or running.command),
+        ),
+        environment={**running.environment, **service.environment},
+        mounts={mount.target: mount.source for mount in service.mounts},
+        published={port.published for port in service.ports},
+    )
+
+
+def proxies_of(facts: Facts) -> dict[str, ProxyKind]:
+    """Return the kinds of a project's front proxies, by service."""
+    proxies = {}
+    for service in facts.services:
+        for container in facts.containers_of(service.name)[:1]:
+            if kind := proxy_kind(program_of(service, facts.settings[container.id])):
+                proxies[service.name] = kind
+    return proxies
+
+
+def is_companion(service: Service) -> bool:
+    """Whether a service only gets the certificates of nginx-proxy, and fails without it."""
+    return image_name(service.image) in {"acme-companion", "letsencrypt-nginx-proxy-companion"}
+
+
+def is_only_proxy(facts: Facts) -> bool:
+    """Whether nothing is left of a project once the built-in proxy has replaced its own."""
+    proxies = proxies_of(facts)
+    return all(service.name in proxies or is_companion(service) for service in facts.services)
+
+
+def is_behind(service: Service) -> bool:
+    """Whether a service has the labels or variables of some front proxy."""
+    return any(has_routes(kind, service.labels, service.environment) for kind in ASKING_THE_ENGINE)
+
+
+def announcement(facts: Facts, group: Sequence[Facts]) -> Iterator[str]:
+    """Yield the lines of the plan about a project's proxies."""
+    for proxy, kind in _proxies(facts):
+        yield f"  {proxy.name} is a front proxy ({kind}), and goes on serving."
+        neighbours = _neighbours(facts, proxy, group).items()
+        behind = [name for name, one in neighbours if has_routes(kind, one.labels, one.environment)]
+        if behind:
+            yield f"  It sees only its own node, so these stay with it: {', '.join(behind)}"
+
+
+def proxy_obstacles(facts: Facts, group: Sequence[Facts]) -> Iterator[str]:
+    """Yield why a project's proxy would not serve its sites after a migration."""
+    for proxy, kind in _proxies(facts):
+        if kind in ASKING_THE_ENGINE and proxy.network_mode == "host":
+            yield (
+                f"{proxy.name} ({kind}) has network_mode: host, from where it cannot reach the"
+                " networks of a cluster: put it into a network with its sites, publish its ports,"
+                " and run 'docker compose up -d'"
+            )
+        options = " ".join((*proxy.command, *proxy.environment)).lower()
+        if kind != "Traefik" or "defaultrule" not in options:
+            continue
+        for name, service in _neighbours(facts, proxy, group).items():
+            if is_behind(service) and not any(key.endswith(".rule") for key in service.labels):
+                yield (
+                    f"{name} has its domain from Traefik's defaultRule, and its container gets"
+                    " another name on a cluster: add a label traefik.http.routers.NAME.rule, and"
+                    " run 'docker compose up -d'"
+                )
+
+
+def proxy_cautions(facts: Facts, group: Sequence[Facts]) -> Iterator[str]:
+    """Yield a warning for each service whose addresses a project's nginx may keep for too long."""
+    for proxy, kind in _proxies(facts):
+        for name, service in _neighbours(facts, proxy, group).items():
+            if kind == "nginx" and has_replicas(service):
+                yield (
+                    f"nginx looks names up only when it starts, and a replica of {name} gets a new"
+                    f" address at each restart: if {proxy.name} names single replicas, write"
+                    f" {service.name} in their place"
+                )
+
+
+def _proxies(facts: Facts) -> list[tuple[Service, ProxyKind]]:
+    kinds = proxies_of(facts)
+    return [(service, kinds[service.name]) for service in facts.services if service.name in kinds]
+
+
+def _neighbours(facts: Facts, proxy: Service, group: Sequence[Facts]) -> dict[str, Service]:
+    """Return the other services in a proxy's networks, by their full names."""
+    networks = joined_networks(facts.compose, proxy)
+    return {
+        scoped(member.compose.name, service.name): service
+        for member in group
+        for service in member.services
+        if service is not proxy and networks & joined_networks(member.compose, service)
+    }

@@ -1,0 +1,1 @@
+"""``stack migrate --write-overrides``: the steps from a migrated server to production, as files."""
