@@ -190,7 +190,7 @@ class Author:
     """Uses the blog through the server `host`."""
 
     def __init__(self, server: TraefikServer) -> None:
-        self.acknowledged: dict[str, float] = {}  # the Unix time of each post, by its title
+        self.acknowledged: dict[str, float] = {}  # the monotonic time of each post, by its title
         self.host = 1
         self._server = server
         self._numbers = itertools.count()
@@ -221,11 +221,11 @@ class Author:
             return False
         post = {"post_title": title, "post_content": upload["url"], "post_status": "publish"}
         if self._call("newPost", post) is not None:
-            self.acknowledged[title] = time.time()
+            self.acknowledged[title] = time.monotonic()
         return title in self.acknowledged
 
     def check(self, before_s: float = float("inf")) -> int:
-        """Assert that both sites work, and have what was acknowledged before a Unix time.
+        """Assert that both sites work, and have what was acknowledged before a monotonic time.
 
         Returns the number of those posts.
         """

@@ -59,7 +59,7 @@ def test_eight_printed_commands_lead_to_sites_that_survive_the_old_server() -> N
             *steps, removal = printed_steps(servers.type(overrides))
             assert len([first, migration, addition, overrides, *steps, removal]) <= MAX_COMMANDS
 
-            unprotected_until_s = time.time()
+            unprotected_until_s = time.monotonic()
             with author.writing():
                 for line in steps:
                     servers.type(line)

@@ -73,7 +73,7 @@ def _of_server(
 ) -> Iterator[Rule]:
     names = [name.lower() for one in _named(server, "server_name") for name in one.arguments]
     hosts = tuple(name for name in names if name not in {"", "_", "localhost"})
-    name = f"nginx's server {hosts[0]}" if hosts else "nginx's default server"
+    name = "nginx's server" if hosts else "nginx's default server"
     locations = [one for one in _named(server, "location") if not _is_harmless(one)]
     around = [one for one in server if one.name != "location"]
     if not locations:  # such a server may turn away the requests that no other one takes
@@ -103,6 +103,7 @@ def _of_location(
 ) -> Rule:
     block = location.block or []
     *modifiers, path = location.arguments
+    rule = rule._replace(name=f"the location {path} of {rule.name}")
     lost = [*rule.lost, *lost_directives(one for one in block if one.name != "proxy_pass")]
     if modifiers not in ([], ["^~"]):
         lost.append("a location that is no prefix")

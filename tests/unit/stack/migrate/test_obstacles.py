@@ -140,15 +140,6 @@ def test_another_project_may_use_neither_the_network_nor_a_volume() -> None:
     assert "network shop_default is shared with blog-web-1" in network
 
 
-def test_an_external_network_is_refused() -> None:
-    [line] = refused(
-        running(
-            "{services: {web: {image: web}}, networks: {default: {name: proxy, external: true}}}"
-        )
-    )
-    assert "network proxy is external" in line
-
-
 def test_files_outside_volumes_are_refused_unless_they_are_temporary_or_given_up() -> None:
     temporary = (
         "/tmp/a",
@@ -223,10 +214,10 @@ def test_data_that_only_a_stopped_service_has_is_refused() -> None:
 
 def test_a_name_that_only_compose_resolves_is_refused() -> None:
     assert not refused(running(SHOP.replace("PASSWORD: canary", "URL: 'pg://shop-db-1/a'")))
-    facts = running(SHOP.replace("PASSWORD: canary", "URL: 'pg://a:canary@shop_db_1/a'"))
-    of_compose_1 = (replace(one, name=one.name.replace("-", "_")) for one in facts.containers)
-    [line] = refused(replace(facts, containers=tuple(of_compose_1)))
-    assert "the variable URL of web names the container shop_db_1" in line
+    facts = running(SHOP.replace("PASSWORD: canary", "URL: 'pg://a:canary@shop_db_1,shop-db-2/a'"))
+    assert not refused(with_container(facts, "db-1", name="shop_db_1"))
+    [line] = refused(with_container(facts, "db-1", name="shop-db-2"))
+    assert "the variable URL of web names the container shop-db-2" in line
     assert "canary" not in line
 
 

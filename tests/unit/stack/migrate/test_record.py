@@ -15,12 +15,14 @@ FORMAT_1 = """{
 
 def test_the_first_format_is_read_and_written_whole():
     record = decode_record(FORMAT_1, "shop.json")
-    assert msgspec.json.decode(msgspec.json.encode(record)) == msgspec.json.decode(FORMAT_1)
+    written = msgspec.json.decode(msgspec.json.encode(record))
+    assert written.items() >= msgspec.json.decode(FORMAT_1).items()
+    assert record.group == ("shop",)
 
 
 @pytest.mark.parametrize(
     ("text", "message"),
-    [('{"format": 2, "phase": "new"}', "has format 2"), (FORMAT_1[:50], "cannot be read")],
+    [('{"format": 3, "phase": "new"}', "has format 3"), (FORMAT_1[:50], "cannot be read")],
 )
 def test_a_later_or_damaged_record_is_refused(text, message):
     with pytest.raises(StackError, match=f"shop.json {message}"):

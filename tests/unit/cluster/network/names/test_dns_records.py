@@ -275,3 +275,12 @@ def test_a_task_finds_itself_under_its_services_name_as_the_leader_says(
         assert texts(look_up(directory, "front000", "10.0.1.11", name)) == [answer]
         assert texts(look_up(directory, "front000", "10.0.1.12", name)) == ["10.0.1.2"]
     assert len(texts(look_up(directory, "front000", "10.0.1.11", b"tasks.web"))) == 2
+
+
+def test_the_name_of_a_single_container_is_a_virtual_address_and_hides_no_service() -> None:
+    web, *others = sorted(front().services, key=lambda service: not service.vip)
+    web = replace(web, container_names=("shop-web-1", "rr"))
+    network = replace(front(), services=(web, *others))
+    directory = build_directory(replace(view(), networks=(network,)))
+    assert look_up(directory, "front000", "10.0.1.31", b"shop-web-1").addresses == (WEB,)
+    assert WEB not in look_up(directory, "front000", "10.0.1.31", b"rr").addresses
