@@ -3,24 +3,20 @@
 from __future__ import annotations
 
 import json
-import re
 import shutil
 from pathlib import Path
 
 import yaml
 
 from tools.applications.catalogue import Application
+from tools.applications.client import PAUSE_S, READY_LIMIT_S, Client
 from tools.lab.cluster import Container, wait_for
 from tools.lab.host import LabError
 from tools.workloads.deploying_machines import Machine
 
 PROJECTS = Path(__file__).with_name("projects")
-READY_LIMIT_S = 420.0
-"""All applications start at once on two cores, some of them several times."""
 
 _CLIENT_LIMIT_S = 120.0
-_PAUSE_S = 2.0
-_WORD = re.compile(r"order\d+")
 
 
 class Installation:
@@ -28,14 +24,13 @@ class Installation:
 
     Attributes:
         name: of the project or stack.
-        written: the words that the application has acknowledged.
     """
 
     def __init__(self, application: Application, machine: Machine) -> None:
         self.application = application
         self.is_stack = machine.is_stackyard
         self.name = application.name if self.is_stack else f"compose-{application.name}"
-        self.written: set[str] = set()
+        self.client = Client(application, self.name, self._run)
         self._machine = machine
         self._cluster = machine.cluster
         self._directory = machine.directory / self.name
@@ -84,24 +79,7 @@ class Installation:
                 return False
             return all(map(self._is_healthy, containers)) and not self.starts() & former_starts
 
-        wait_for(f"{self.name} to be healthy", is_healthy, limit_s=READY_LIMIT_S, pause_s=_PAUSE_S)
-
-    def write(self, number: int) -> None:
-        """Store a word, as soon as the application takes it."""
-        word = f"order{number}"
-
-        def is_stored() -> bool:
-            self.application.write(self._run, word)
-            return True
-
-        wait_for(f"{self.name} to take a write", is_stored, pause_s=_PAUSE_S)
-        self.written.add(word)
-
-    def read(self) -> set[str]:
-        """Return the words in the first answer of the application."""
-        what = f"{self.name} to answer"
-        [answer] = wait_for(what, lambda: [self.application.read(self._run)], pause_s=_PAUSE_S)
-        return set(_WORD.findall(answer))
+        wait_for(f"{self.name} to be healthy", is_healthy, limit_s=READY_LIMIT_S, pause_s=PAUSE_S)
 
     def _is_healthy(self, container: Container) -> bool:
         if self.is_stack:

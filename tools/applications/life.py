@@ -75,7 +75,7 @@ class _Life:
     def event(self, name: str, *, recreates: bool = False, restarts: bool = True) -> Iterator[None]:
         """Write, let something happen that `restarts` all containers, and read."""
         number = next(self._numbers)
-        self.each(lambda one: one.write(number))
+        self.each(lambda one: one.client.write(number))
         starts = {one: one.starts() if restarts else set() for one in self._installations}
         began_s = time.monotonic()
         yield
@@ -84,12 +84,12 @@ class _Life:
         self._report(f"{name}: passed after {time.monotonic() - began_s:.0f} s")
 
     def _compare(self, installation: Installation, event: str, *, recreates: bool) -> None:
-        found = installation.read()
+        found = installation.client.read()
         if recreates and installation.application.needs_its_container and not installation.is_stack:
-            lost = len(installation.written - found)
+            lost = len(installation.client.written - found)
             self._report(f"{event}: {installation.name} has lost {lost} writes with its container")
-            installation.written &= found
-        expected = installation.written
+            installation.client.written &= found
+        expected = installation.client.written
         assert found == expected, f"{event}: {installation.name} has {found}, and not {expected}"
 
     def cut_power(self) -> None:

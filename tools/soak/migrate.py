@@ -3,7 +3,8 @@
 "site" runs tests/e2e/migrate/test_migrate.py, for which scripts/test has only one engine. "projects" has
 Docker Compose start each project of tools/workloads/compose_projects.txt and run its checks, which write
 data. After the migration, and again after `--undo`, each service must still have its variables and
-every line of the files that it mounts, including those that it wrote in the cluster.
+every line of the files that it mounts, including those that it wrote in the cluster. "applications" does
+the same with the real programs of `scripts/soak applications`, whose clients write and read.
 """
 
 from __future__ import annotations
@@ -15,11 +16,13 @@ import subprocess
 import sys
 import tempfile
 import traceback
-from collections.abc import Iterable, Sequence
+from collections.abc import Callable, Iterable, Mapping, Sequence
 from concurrent.futures import ThreadPoolExecutor
 from functools import partial
 from pathlib import Path
 
+from tools.applications.catalogue import APPLICATIONS, Application
+from tools.applications.migration import migrate_and_undo
 from tools.lab.docker_release import VARIABLE
 from tools.lab.ending import until_signal
 from tools.lab.host import ROOT, LabError, run
@@ -34,7 +37,7 @@ from tools.workloads.compose_server import (
 )
 from tools.workloads.deploying_machines import IDLE, STAND_IN, stand_in_archive
 
-PARTS = ("site", "projects")
+PARTS = ("site", "projects", "applications")
 SIDE_BY_SIDE = 4  # a migration mostly waits
 _TOP = "/srv/projects"
 
@@ -55,21 +58,29 @@ done 2>/dev/null
 def main() -> int:
     """Print a line for each project; the exit code says whether all have passed."""
     parser = argparse.ArgumentParser(prog="scripts/soak migrate", description=__doc__)
-    parser.add_argument("names", metavar="PROJECT", nargs="*", help="only these, and not the site")
+    parser.add_argument(
+        "names", metavar="NAME", nargs="*", help="only these projects or applications"
+    )
     parser.add_argument("--engines", default="20.10,28", help="one after the other")
     parser.add_argument("--only", choices=PARTS)
     arguments = parser.parse_args()
     known = {name: one for name, one in projects().items() if "checks" in one.parts}
-    if unknown := {*arguments.names} - {*known}:
-        parser.error(f"no such project with checks: {', '.join(sorted(unknown))}")
-    chosen = [known[name] for name in arguments.names or known]
-    only = "projects" if arguments.names else arguments.only
+    names = arguments.names or [*known, *APPLICATIONS]
+    if unknown := {*names} - {*known, *APPLICATIONS}:
+        parser.error(f"no such application or project with checks: {', '.join(sorted(unknown))}")
+    chosen = [one for name, one in known.items() if name in names]
+    applications = [one for name, one in APPLICATIONS.items() if name in names]
+    parts = [arguments.only] if arguments.only else PARTS
     results = []
     for engine in arguments.engines.split(","):
-        if only != "projects":
+        if "site" in parts and not arguments.names:
             results.append(_site_passes(engine))
-        if only != "site":
+        if "projects" in parts and chosen:
             results.append(_projects_pass(engine, chosen))
+        if "applications" in parts and applications:
+            results.append(_applications_pass(engine, applications))
+    if not results:
+        parser.error(f"the part {arguments.only} has none of these names")
     return int(not all(results))
 
 
@@ -86,23 +97,38 @@ def _projects_pass(engine: str, chosen: Sequence[Project]) -> bool:
         for image in {image for project in chosen for image in project.images}:
             servers.run(f"docker tag {STAND_IN} {image}")
         servers.run(f"mkdir {_TOP}")
-        pool = ThreadPoolExecutor(SIDE_BY_SIDE)
-        try:
-            passed = sum(pool.map(partial(_passes, servers), chosen))
-        finally:
-            pool.shutdown(wait=False, cancel_futures=True)  # a signal must not wait for the rest
-    print(f"engine {engine}: {passed} of {len(chosen)} are migrated and given back", flush=True)
-    return passed == len(chosen)
+        moves = {one.name: partial(_move_there_and_back, servers, one) for one in chosen}
+        return _all_pass(servers, engine, moves)
 
 
-def _passes(servers: Servers, project: Project) -> bool:
+def _applications_pass(engine: str, chosen: Sequence[Application]) -> bool:
+    with compose_servers("soak-migrate", 2, engine) as servers:
+        servers.stack("node", "add", *servers.package, "root@h1", "root@h2")
+        for images in sorted({application.images for application in chosen}):
+            servers.load_images(images)
+        moves = {one.name: partial(migrate_and_undo, servers, one) for one in chosen}
+        return _all_pass(servers, engine, moves)
+
+
+def _all_pass(servers: Servers, engine: str, moves: Mapping[str, Callable[[], None]]) -> bool:
+    """Make the moves of some projects side by side."""
+    pool = ThreadPoolExecutor(SIDE_BY_SIDE)
     try:
-        _move_there_and_back(servers, project)
+        passed = sum(pool.map(partial(_passes, servers), moves.keys(), moves.values()))
+    finally:
+        pool.shutdown(wait=False, cancel_futures=True)  # a signal must not wait for the rest
+    print(f"engine {engine}: {passed} of {len(moves)} are migrated and given back", flush=True)
+    return passed == len(moves)
+
+
+def _passes(servers: Servers, name: str, move: Callable[[], None]) -> bool:
+    try:
+        move()
     except (AssertionError, LabError):
-        print(f"---- {project.name}\n{traceback.format_exc(limit=-2)}", flush=True)
-        servers.stack("rm", project.name, code=None)
+        print(f"---- {name}\n{traceback.format_exc(limit=-2)}", flush=True)
+        servers.stack("rm", name, code=None)
         return False
-    print(f"{project.name}: migrated and given back", flush=True)
+    print(f"{name}: migrated and given back", flush=True)
     return True
 
 
