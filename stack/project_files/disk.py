@@ -3,28 +3,29 @@
 A link that stays within the path is kept. A link to another part of the project is replaced by its
 target. Reading stops at the limits, so a huge directory takes no longer than one that just fits.
 
-A `place` is an absolute path on this machine in which links are resolved.
+A `place` is an absolute path in which links are resolved. A `FileSystem` reads the files.
 """
 
 import functools
-import hashlib
 import os
 import stat
-from collections.abc import Collection, Iterator
+from collections.abc import Callable, Collection, Iterator
 from itertools import islice, takewhile
-from typing import Final
+from typing import Final, Literal
 
 import msgspec
 from msgspec.structs import replace
 
 from stack.compose.variables import is_utf8
 from stack.engine_api.host_paths import is_within
-from stack.engine_api.project_files import Entry, Stored
+from stack.engine_api.project_files import Entry
 from stack.project_files.access import Checkout
 from stack.project_files.content import PLACEHOLDERS, Content, Kind, Limits
+from stack.project_files.file_system import FileSystem, OwnFileSystem
 from stack.project_files.names import relative_path
 from stack.project_files.packing import packed
-from stack.project_files.tracked import Tracked, ignore_rules, repository_of, tracked_in
+from stack.project_files.tracked import Tracked, ignore_rules, tracked_in
+from stack.project_files.use_index import upwards
 
 _OF_DATABASES: Final = frozenset({"PG_VERSION", "ibdata1", "WiredTiger", "aria_log_control"})
 _DEEPEST: Final = 100
@@ -33,21 +34,23 @@ _USUAL_MODE: Final = 0o644
 
 
 class ProjectDisk:
-    """The files of the project in `directory`."""
+    """The files of the project in `directory`, by default on this machine."""
 
     packed = staticmethod(packed)
 
-    def __init__(self, directory: str, compose_file: str) -> None:
+    def __init__(self, directory: str, compose_file: str, files: FileSystem | None = None) -> None:
         self._directory = directory
-        self._real = functools.cache(os.path.realpath)  # many files have the same directory
-        self._tracked_in = functools.cache(tracked_in)
-        self._checkout = _checkout(compose_file if os.path.isfile(compose_file) else directory)
+        self._files = files or OwnFileSystem()
+        self._real = functools.cache(self._files.realpath)  # many files have the same directory
+        self._tracked: dict[str, Tracked] = {}  # by repository
+        beside = compose_file if self.kind(compose_file) == "file" else directory
+        self._checkout = _checkout(self._files, beside)
         self.deployer = (self._checkout.user, self._checkout.group)
 
     def kind(self, path: str) -> Kind:
         """Return what a path is; one that cannot be looked at counts as a directory."""
         try:
-            mode = os.stat(path).st_mode
+            mode = self._files.stat(path).st_mode
         except (FileNotFoundError, NotADirectoryError, ValueError):
             return "missing"
         except OSError:
@@ -68,12 +71,13 @@ class ProjectDisk:
             return Content(problem=f"is a link to {real}, which is outside the project")
         if (kind := self.kind(path)) in {"missing", "special"}:
             return Content(problem="is a socket, device or pipe" if kind == "special" else "")
-        if os.path.islink(real):
+        if _is_link(self._files, real):
             return Content(problem="is a link that leads to itself")
         left = {os.path.relpath(one, path) for one in without}
         needs_git = limits.for_volume or limits.only_tracked or self._checkout.is_strict
         tracked = self._tracked_at(real) if needs_git else Tracked()
-        return _Walk(top, real, project, left, limits, self._checkout, tracked).content()
+        walk = _Walk(self._files, top, real, project, left, limits, self._checkout, tracked)
+        return walk.content()
 
     def has_untracked(self, path: str, without: Collection[str], since_ns: int = 0) -> bool:
         """Whether a path has a file newer than `since_ns` that is untracked or differs from git."""
@@ -82,12 +86,28 @@ class ProjectDisk:
         real = self._real_path(path)
         tracked = self._tracked_at(real)
         left = {os.path.join(real, os.path.relpath(one, path)) for one in without}
-        files = _files_at(real, left)
-        newer = (one for one in files if not since_ns or os.lstat(one).st_mtime_ns > since_ns)
+        files = _files_at(self._files, real, left)
+        newer = (place for place, found in files if not since_ns or found.st_mtime_ns > since_ns)
         try:
-            return any(tracked.origin(one) != "tracked" or tracked.is_changed(one) for one in newer)
+            return any(
+                tracked.origin(one) != "tracked" or _is_changed(self._files, tracked, one)
+                for one in newer
+            )
         except OSError:
             return True
+
+    def has_files(self, path: str) -> bool:
+        """Whether a path has a file that `has_untracked` would count without git."""
+        try:
+            return any(_files_at(self._files, self._real_path(path), ()))
+        except OSError:
+            return self.kind(path) != "missing"
+
+    def in_git(self, path: str) -> Literal["same", "other", "unknown"]:
+        """Return whether git tracks all files of a path as they are; "unknown" without git."""
+        if not self._tracked_at(self._real_path(path)).paths:
+            return "unknown"
+        return "other" if self.has_untracked(path, ()) else "same"
 
     def ignore_rules(self, path: str, names: Collection[str]) -> dict[str, str]:
         """Return the rule by which git ignores each of some names in a directory, if it does."""
@@ -97,41 +117,79 @@ class ProjectDisk:
         # Git fails for a path in a submodule, which counts as tracked, and for one beyond a link.
         new = (one for one in places if tracked.origin(one) == "untracked")
         asked = (one for one in new if self._real(os.path.dirname(one)) == os.path.dirname(one))
-        rules = ignore_rules(repository_of(real), asked)
+        rules = ignore_rules(self._repository_of(real), asked)
         return {name: rules[place] for place, name in places.items() if place in rules}
 
     def _real_path(self, path: str) -> str:
         parent, name = os.path.split(path)
-        return self._real(path) if os.path.islink(path) else os.path.join(self._real(parent), name)
+        if _is_link(self._files, path):
+            return self._real(path)
+        return os.path.join(self._real(parent), name)
 
     def _tracked_at(self, real: str) -> Tracked:
-        return self._tracked_in(repository_of(real), self._real(self._directory))
+        repository = self._repository_of(real)
+        if repository not in self._tracked:
+            index = self._files.index_of(repository)
+            self._tracked[repository] = tracked_in(repository, self._real(self._directory), index)
+        return self._tracked[repository]
+
+    def _repository_of(self, place: str) -> str:
+        """Return the top of the nearest checkout at or above a place; "" if there is none."""
+        tops = (one for one in upwards(place) if _exists(self._files, os.path.join(one, ".git")))
+        return next(tops, "")
 
 
-def _checkout(beside: str) -> Checkout:
+def _checkout(files: FileSystem, beside: str) -> Checkout:
     """Take the usual owner and mode from the file `beside`, or else from this process."""
     try:
-        found = os.stat(beside)
+        found = files.stat(beside)
     except OSError:
         return Checkout(os.geteuid(), os.getegid(), _USUAL_MODE)
     return Checkout(found.st_uid, found.st_gid, found.st_mode)
 
 
-def _files_at(real: str, without: Collection[str]) -> Iterator[str]:
+def _files_at(
+    files: FileSystem, real: str, without: Collection[str]
+) -> Iterator[tuple[str, os.stat_result]]:
     """Lazily yield the files and links at a path that could be containers' data."""
-    if os.path.isfile(real):
-        yield real
+    found = files.stat(real)
+    if stat.S_ISREG(found.st_mode):
+        yield real, found
         return
     directories = [real]
     while directories:
-        with os.scandir(directories.pop()) as listing:
-            for one in listing:
-                if one.name in {".git", _CACHE, *PLACEHOLDERS} or one.path in without:
-                    continue
-                if one.is_dir(follow_symlinks=False):
-                    directories.append(one.path)
-                elif one.is_symlink() or one.is_file():
-                    yield one.path
+        directory = directories.pop()
+        for name in files.names_in(directory):
+            place = os.path.join(directory, name)
+            if name in {".git", _CACHE, *PLACEHOLDERS} or place in without:
+                continue
+            found = files.lstat(place)
+            if stat.S_ISDIR(found.st_mode):
+                directories.append(place)
+            elif stat.S_ISLNK(found.st_mode) or stat.S_ISREG(found.st_mode):
+                yield place, found
+
+
+def _is_changed(files: FileSystem, tracked: Tracked, place: str) -> bool:
+    """Whether a file differs from git's index; one that git filters on checkout always does."""
+    blob = tracked.blobs.get(place)
+    return blob is not None and not _is_link(files, place) and not files.has_blob(place, blob)
+
+
+def _is_link(files: FileSystem, path: str) -> bool:
+    return stat.S_ISLNK(_mode_of(files.lstat, path))
+
+
+def _exists(files: FileSystem, path: str) -> bool:
+    return bool(_mode_of(files.stat, path))
+
+
+def _mode_of(look: Callable[[str], os.stat_result], path: str) -> int:
+    """Return the mode of a path; 0 if it cannot be looked at."""
+    try:
+        return look(path).st_mode
+    except (OSError, ValueError):
+        return 0
 
 
 class _TooMuch(Exception):  # ends the walk of a path that exceeds the limits
@@ -145,6 +203,7 @@ class _Walk(msgspec.Struct):
     `project` is the directory that links must not leave.
     """
 
+    files: FileSystem
     top: str
     real: str
     project: str
@@ -188,7 +247,7 @@ class _Walk(msgspec.Struct):
         """Add what is at `place` as `path`; `parents` are the directories that led to it."""
         if len(self._entries) >= self.limits.entries or len(parents) > _DEEPEST:
             raise _TooMuch
-        found = os.lstat(place)
+        found = self.files.lstat(place)
         if stat.S_ISLNK(found.st_mode):
             self._add_link(path, place, parents)
         elif stat.S_ISREG(found.st_mode):
@@ -206,11 +265,11 @@ class _Walk(msgspec.Struct):
         At most one name more than the limit is listed, which is enough to exceed it.
         """
         never = {".git", _CACHE} if self.limits.for_volume else {".git"}
-        with os.scandir(place) as listing:
-            wanted = (one.name for one in listing if self._is_wanted(one.path))
-            sent = (name for name in wanted if name not in never)
-            names = (name for name in sent if os.path.join(path, name) not in self.without)
-            first = sorted(islice(names, self.limits.entries + 1))
+        listed = self.files.names_in(place)
+        wanted = (name for name in listed if self._is_wanted(os.path.join(place, name)))
+        sent = (name for name in wanted if name not in never)
+        names = (name for name in sent if os.path.join(path, name) not in self.without)
+        first = sorted(islice(names, self.limits.entries + 1))
         self._is_database |= not _OF_DATABASES.isdisjoint(first)
         return first
 
@@ -240,18 +299,17 @@ class _Walk(msgspec.Struct):
     def _with_content(self, entry: Entry) -> Entry:
         if entry.kind != "file":
             return entry
-        if self.limits.doubts_changes and self.tracked.is_changed(self._places[entry.path]):
+        place = self._places[entry.path]
+        if self.limits.doubts_changes and _is_changed(self.files, self.tracked, place):
             entry = replace(entry, origin="untracked")
-        with open(self._places[entry.path], "rb") as file:
-            if not self.limits.is_stored:
-                return replace(entry, content=file.read(os.fstat(file.fileno()).st_size))
-            digest = hashlib.file_digest(file, "sha256").digest()
-            return replace(entry, stored=Stored(digest, file.tell()))
+        if self.limits.is_stored:
+            return replace(entry, stored=self.files.stored(place))
+        return replace(entry, content=self.files.content(place))
 
     def _add_link(self, path: str, place: str, parents: tuple[str, ...]) -> None:
         """Add a link within the mounted path as a link, and another as its target or not at all."""
-        real = os.path.realpath(place)
-        written = os.readlink(place)
+        real = self.files.realpath(place)
+        written = self.files.readlink(place)
         here = os.path.dirname(os.path.join(self.real, path))
         named = os.path.normpath(os.path.join(os.path.dirname(path), written))
         if is_within(real, self.real):
@@ -261,7 +319,7 @@ class _Walk(msgspec.Struct):
             self._entries.append(self._with_origin(link, place))
         elif not is_within(real, self.project):
             self._leave_out(path, f"is a link to {written}, which is outside the project")
-        elif not os.path.exists(real):
+        elif not _exists(self.files, real):
             self._leave_out(path, f"is a link to {written}, which does not exist")
         elif any(is_within(one, real) for one in parents):
             self._leave_out(path, f"is a link to {written}, which contains it")

@@ -44,6 +44,36 @@ def mounted(layout: Layout) -> Compose:
     )
 
 
+def data_in(layout: Layout, use: Use, container: Service) -> Iterator[tuple[str, str]]:
+    """Yield the paths with data that a mount shows, each with its target in the container.
+
+    An inner path is left out if the bind mount around it shows the same directory already, or
+    if another mount of the container covers its target.
+    """
+    outer = normal_path(use.mount.target)
+    if layout.holder_of(use.local):
+        yield use.local, use.mount.target
+    inner_paths = layout.below(use.local)
+    if not inner_paths:
+        return
+    targets = [normal_path(one.target) for one in container.mounts]
+    covering = [one for one in targets if one != outer and is_within(one, outer)]
+    for inner in inner_paths:
+        target = posixpath.join(outer, posixpath.relpath(inner, use.local))
+        above = layout.holder_of(posixpath.dirname(inner))
+        kept = None if _is_sent(layout, use) else OnHost(use.local)
+        around = layout.data.get(above, kept)
+        held = layout.data[inner]
+        there = around.name + inner.removeprefix(above or use.local) if around else ""
+        is_there = isinstance(held, OnHost) and held.name == there
+        if not is_there and not any(is_within(target, one) for one in covering):
+            yield inner, target
+
+
+def _is_sent(layout: Layout, use: Use) -> bool:
+    return use.local in layout.sent and not layout.keeps_bind(use)
+
+
 class _Archives:
     """Collects, by key, the secrets with the project's files and the first mount of each."""
 
@@ -91,7 +121,7 @@ class _Mounts:
         self._uses = {id(one.mount): one for one in layout.uses if one.service is service}
         self._secrets: dict[str, FileReference] = {}  # by target
         self._held: dict[str, str] = {}  # node IDs by the bind sources that tie the service there
-        sent = {one.local for one in self._uses.values() if self._is_sent(one)}
+        sent = {one.local for one in self._uses.values() if _is_sent(layout, one)}
         self._files = sorted(one for one in sent if self._is_file(one))
 
     def service(self) -> Service:
@@ -116,7 +146,7 @@ class _Mounts:
         archives: dict[str, str] = {}
         for mount in container.mounts:
             use = self._uses.get(id(mount))
-            if use is not None and self._is_sent(use):
+            if use is not None and _is_sent(layout, use):
                 paths = self._files if self._is_file(use.local) else [use.local]
                 if paths[0] not in archives:
                     archives[paths[0]] = self._attach_secret(self._archives.of_sent(use, paths))
@@ -125,7 +155,7 @@ class _Mounts:
                 files.append(ProjectFile(archive=archive, path=path, target=mount.target))
             elif use is None or not layout.holder_of(use.local):
                 mounts.append(mount)
-            for local, target in self._data_in(use, container) if use else ():
+            for local, target in data_in(layout, use, container) if use else ():
                 assert use is not None
                 holder = layout.holder_of(local)
                 held = layout.data[holder]
@@ -150,9 +180,6 @@ class _Mounts:
         )
         return replace(container, mounts=tuple(mounts), container=settings)
 
-    def _is_sent(self, use: Use) -> bool:
-        return use.local in self._layout.sent and not self._layout.keeps_bind(use)
-
     def _is_file(self, sent_path: str) -> bool:
         return self._layout.sent[sent_path][0].kind == "file"
 
@@ -167,32 +194,6 @@ class _Mounts:
         """Add a secret to the service, and return its target."""
         self._secrets[secret.target] = secret
         return secret.target
-
-    def _data_in(self, use: Use, container: Service) -> Iterator[tuple[str, str]]:
-        """Yield the paths with data that a mount shows, each with its target in the container.
-
-        An inner path is left out if the bind mount around it shows the same directory already, or
-        if another mount of the container covers its target.
-        """
-        layout = self._layout
-        outer = normal_path(use.mount.target)
-        if layout.holder_of(use.local):
-            yield use.local, use.mount.target
-        inner_paths = layout.below(use.local)
-        if not inner_paths:
-            return
-        targets = [normal_path(one.target) for one in container.mounts]
-        covering = [one for one in targets if one != outer and is_within(one, outer)]
-        for inner in inner_paths:
-            target = posixpath.join(outer, posixpath.relpath(inner, use.local))
-            above = layout.holder_of(posixpath.dirname(inner))
-            kept = None if self._is_sent(use) else OnHost(use.local)
-            around = layout.data.get(above, kept)
-            held = layout.data[inner]
-            there = around.name + inner.removeprefix(above or use.local) if around else ""
-            is_there = isinstance(held, OnHost) and held.name == there
-            if not is_there and not any(is_within(target, one) for one in covering):
-                yield inner, target
 
     def _bind(self, use: Use, held: OnHost, below: str, target: str) -> Mount:
         """Return a bind mount, and note in `_held` the node on which the service must stay.

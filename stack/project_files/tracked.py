@@ -5,7 +5,6 @@ is run. So it is safe for root to do this in another user's checkout. Git refuse
 unless it is told where the repository is, hence ``--git-dir``.
 """
 
-import hashlib
 import os
 import posixpath
 import subprocess
@@ -18,12 +17,13 @@ from stack.engine_api.host_paths import is_within
 from stack.engine_api.project_files import Origin
 from stack.project_files.use_index import upwards
 
+LIST_INDEX: Final = ("ls-files", "--stage", "-z")
+WITHOUT_FETCHING: Final = {"GIT_NO_LAZY_FETCH": "1", "GIT_ALLOW_PROTOCOL": ""}
+
 _TIMEOUT_S: Final = 60
-_SHA1_DIGITS: Final = 40
 _FIELDS_OF_A_MATCH: Final = 4
 _MODE_OF_SUBMODULES: Final = "160000"
 _WITHOUT_PROGRAMS: Final = ("-c", "core.fsmonitor=", "-c", f"core.hooksPath={os.devnull}")
-_WITHOUT_FETCHING: Final = {"GIT_NO_LAZY_FETCH": "1", "GIT_ALLOW_PROTOCOL": ""}
 
 
 class Tracked(msgspec.Struct, frozen=True):
@@ -41,33 +41,16 @@ class Tracked(msgspec.Struct, frozen=True):
             return "tracked"
         return "untracked"
 
-    def is_changed(self, place: str) -> bool:
-        """Whether a file differs from the index; one that git filters on checkout always does."""
-        blob = self.blobs.get(place)
-        if blob is None or os.path.islink(place):  # noqa: PTH114
-            return False
-        algorithm = "sha1" if len(blob) == _SHA1_DIGITS else "sha256"
-        with open(place, "rb") as file:  # noqa: PTH123 (pathlib is slow to import)
-            header = b"blob %d\0" % os.fstat(file.fileno()).st_size
-            digest = hashlib.file_digest(file, lambda: hashlib.new(algorithm, header))
-        return digest.hexdigest() != blob
 
-
-def repository_of(place: str) -> str:
-    """Return the top of the nearest checkout at or above a real path; "" if there is none."""
-    holders = (one for one in upwards(place) if os.access(posixpath.join(one, ".git"), os.F_OK))
-    return next(holders, "")
-
-
-def tracked_in(repository: str, project: str) -> Tracked:
-    """Return what a checkout tracks.
+def tracked_in(repository: str, project: str, index: Iterable[str]) -> Tracked:
+    """Return what a checkout tracks, from the lines of its `index`.
 
     A repository that contains the directory `project` but tracks nothing in it counts as none.
     """
     paths: set[str] = set()
     submodules: list[str] = []
     blobs: dict[str, str] = {}
-    for line in index_of(repository):
+    for line in index:
         facts, _, name = line.partition("\t")
         place = posixpath.join(repository, name)
         blobs[place] = facts.split()[1]
@@ -84,7 +67,7 @@ def tracked_in(repository: str, project: str) -> Tracked:
 
 def index_of(repository: str) -> list[str]:
     """Return the lines of a checkout's index; none if git is missing or cannot read it."""
-    return _ask_git(repository, "ls-files", "--stage", "-z")
+    return _ask_git(repository, *LIST_INDEX)
 
 
 def ignore_rules(repository: str, places: Iterable[str]) -> dict[str, str]:
@@ -99,18 +82,22 @@ def ignore_rules(repository: str, places: Iterable[str]) -> dict[str, str]:
     return rules
 
 
+def git_command(repository: str) -> list[str]:
+    """Return the words that run git in a checkout; it also needs `WITHOUT_FETCHING`."""
+    places = (f"--git-dir={posixpath.join(repository, '.git')}", f"--work-tree={repository}")
+    return ["git", "-C", repository, *places, *_WITHOUT_PROGRAMS]
+
+
 def _ask_git(repository: str, *arguments: str, given: bytes = b"") -> list[str]:
     """Return the fields that a command prints with ``-z``; none if it fails."""
     if not repository:
         return []
-    places = (f"--git-dir={posixpath.join(repository, '.git')}", f"--work-tree={repository}")
     # In a hook, git's variables name another index.
     inherited = {key: value for key, value in os.environ.items() if not key.startswith("GIT_")}
     try:
         listed = subprocess.run(
-            ["git", *places, *_WITHOUT_PROGRAMS, *arguments],
-            cwd=repository,
-            env=inherited | _WITHOUT_FETCHING,
+            [*git_command(repository), *arguments],
+            env=inherited | WITHOUT_FETCHING,
             input=given,
             capture_output=True,
             timeout=_TIMEOUT_S,

@@ -1,0 +1,98 @@
+"""Defines the questions that `stack.project_files.disk` asks about single files.
+
+`OwnFileSystem` answers for this machine. ``stack migrate`` answers for a server, so that its plan
+follows the same rules as a deployment. A `place` is an absolute path whose directory has no links.
+"""
+
+import hashlib
+import os
+from collections.abc import Iterator
+from typing import Final, Protocol
+
+from stack.engine_api.project_files import Stored
+from stack.project_files import tracked
+
+_SHA1_DIGITS: Final = 40
+
+
+class FileSystem(Protocol):
+    """The files of a machine. The methods raise `OSError` as those of `os` do."""
+
+    def stat(self, path: str, /) -> os.stat_result:
+        """Return the status of a path, following links."""
+        ...
+
+    def lstat(self, path: str, /) -> os.stat_result:
+        """Return the status of a path, which may be a link."""
+        ...
+
+    def realpath(self, path: str, /) -> str:
+        """Return a path with its links resolved, as far as it exists."""
+        ...
+
+    def readlink(self, place: str, /) -> str:
+        """Return the target of a link as it is written."""
+        ...
+
+    def names_in(self, place: str, /) -> Iterator[str]:
+        """Yield the names in a directory, in any order."""
+        ...
+
+    def content(self, place: str, /) -> bytes:
+        """Return the bytes of a file."""
+        ...
+
+    def stored(self, place: str, /) -> Stored:
+        """Return the digest and the size of a file."""
+        ...
+
+    def index_of(self, repository: str, /) -> list[str]:
+        """Return the lines of a checkout's index; none if git is missing or cannot read it."""
+        ...
+
+    def has_blob(self, place: str, blob: str, /) -> bool:
+        """Whether a tracked file has the content to which git gives the ID `blob`."""
+        ...
+
+
+class OwnFileSystem:
+    """The files of this machine."""
+
+    stat = staticmethod(os.stat)
+    lstat = staticmethod(os.lstat)
+
+    def realpath(self, path: str, /) -> str:
+        """Resolve the links in a path."""
+        return os.path.realpath(path)
+
+    def readlink(self, place: str, /) -> str:
+        """Read a link."""
+        return os.readlink(place)  # noqa: PTH115 (pathlib is slow to import)
+
+    def names_in(self, place: str, /) -> Iterator[str]:
+        """Read a directory only as far as its names are taken."""
+        with os.scandir(place) as listing:
+            yield from (one.name for one in listing)
+
+    def content(self, place: str, /) -> bytes:
+        """Read a file, but not what is appended meanwhile."""
+        with open(place, "rb") as file:  # noqa: PTH123
+            return file.read(os.fstat(file.fileno()).st_size)
+
+    def stored(self, place: str, /) -> Stored:
+        """Hash a file."""
+        with open(place, "rb") as file:  # noqa: PTH123
+            digest = hashlib.file_digest(file, "sha256").digest()
+            return Stored(digest, file.tell())
+
+    def index_of(self, repository: str, /) -> list[str]:
+        """Ask git."""
+        return tracked.index_of(repository)
+
+    def has_blob(self, place: str, blob: str, /) -> bool:
+        """Hash a file as git does without its filters."""
+        algorithm = "sha1" if len(blob) == _SHA1_DIGITS else "sha256"
+        with open(place, "rb") as file:  # noqa: PTH123
+            header = b"blob %d\0" % os.fstat(file.fileno()).st_size
+            digest = hashlib.file_digest(file, lambda: hashlib.new(algorithm, header))
+        return digest.hexdigest() == blob
