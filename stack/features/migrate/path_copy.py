@@ -5,6 +5,7 @@ The path becomes equal to the volume. Files that this replaces or removes are ke
 
 import os
 import posixpath
+import re
 import stat
 import subprocess
 import tempfile
@@ -39,7 +40,7 @@ def copy_back(top: Path, local: str, *, is_file: bool, without: Iterable[str]) -
     if is_file:
         command += [str(top / posixpath.basename(local)), str(target)]
     else:
-        command += [f"--exclude={path.removeprefix(local)}" for path in without]
+        command += [f"--exclude={_pattern_for(path.removeprefix(local))}" for path in without]
         for name in _NOT_DELIVERED:
             command += [f"--filter=protect {name}", f"--filter=protect {name}/**"]
         command += ["--delete", f"{top}/", f"{target}/"]
@@ -53,6 +54,16 @@ def copy_back(top: Path, local: str, *, is_file: bool, without: Iterable[str]) -
         return kept
     kept.rmdir()
     return None
+
+
+def _pattern_for(path: str) -> str:
+    """Return the pattern of rsync that matches only this path.
+
+    A backslash escapes only in a pattern that has a wildcard character, and else stands for itself.
+    """
+    if not re.search(r"[*?[]", path):
+        return path
+    return re.sub(r"[*?[\\]", r"\\\g<0>", path)
 
 
 def _run(command: list[str], local: str) -> None:

@@ -3,7 +3,8 @@
 import base64
 import functools
 import posixpath
-from collections.abc import Callable, Iterable, Mapping
+from collections.abc import Callable, Iterable, Iterator, Mapping
+from itertools import takewhile
 from typing import Final, NamedTuple
 
 from stack.compose.env_file import read_env_text
@@ -48,8 +49,7 @@ def read_server_files(host: Host, labels: Mapping[str, str], mounted: Iterable[s
     read = functools.cache(functools.partial(_read_file, host))
 
     def named_in(label: str) -> tuple[SourceFile, ...]:
-        names = filter(None, labels.get(label, "").split(","))
-        return tuple(_find(read, directory, name) for name in names)
+        return tuple(_files_in(labels.get(label, ""), read, directory))
 
     named = named_in(_ENV_FILES_LABEL)
     default = posixpath.join(directory, ".env")
@@ -70,8 +70,37 @@ def _read_file(host: Host, path: str) -> bytes | None:
     return content if found else None
 
 
-def _find(read: Callable[[str], bytes | None], directory: str, name: str) -> SourceFile:
-    """Read a file that a label names.
+def _files_in(
+    label: str, read: Callable[[str], bytes | None], directory: str
+) -> Iterator[SourceFile]:
+    """Read the files that a label names.
+
+    Compose joins their names with commas, which a name may have too. So the longest name counts
+    that a file has, and no comma of the project's directory ends a name.
+    """
+    masked = label.replace(f"{directory}/", "\0")
+    parts = [part.replace("\0", f"{directory}/") for part in masked.split(",")] if label else []
+    while parts:
+        for end in range(len(parts), 0, -1):
+            if file := _find(read, directory, ",".join(parts[:end])):
+                yield file
+                del parts[:end]
+                break
+        else:
+            path = normal_path(posixpath.join(directory, _first_name(parts)))
+            raise ComposeError(f"{path}: the containers were made from this file: put it back")
+
+
+def _first_name(parts: list[str]) -> str:
+    """Return the likely name of a missing file; after an absolute name the next is absolute too."""
+    first, *others = parts
+    if not first.startswith("/"):
+        return first
+    return ",".join([first, *takewhile(lambda part: not part.startswith("/"), others)])
+
+
+def _find(read: Callable[[str], bytes | None], directory: str, name: str) -> SourceFile | None:
+    """Read a file that a label names, if it exists.
 
     Compose 1 names it relative to the user's directory, which is the project's or one above it.
     """
@@ -83,7 +112,7 @@ def _find(read: Callable[[str], bytes | None], directory: str, name: str) -> Sou
         content = read(path)
         if content is not None:
             return SourceFile(path, content)
-    raise ComposeError(f"{paths[0]}: the containers were made from this file: put it back")
+    return None
 
 
 def _home(host: Host, directory: str, mounted: Iterable[str]) -> str:

@@ -74,3 +74,16 @@ def test_a_single_file_is_copied_back_alone(tmp_path: Path) -> None:
     kept = copy_back(top, str(project / "app.db"), is_file=True, without=())
     assert kept is not None
     assert read(project) == {"app.db": "new", "compose.yaml": "own", f"{kept.name}/app.db": "old"}
+
+
+@needs_rsync
+@pytest.mark.parametrize("name", ["a [b]", "a*", "a ?", "a\\b", "a\\[b", "***", "- a:b\n", "a b "])
+def test_no_name_is_taken_for_a_pattern(tmp_path: Path, name: str) -> None:
+    path = write(tmp_path / "shop" / name, {f"{name}/data": "own", "a b/data": "old"})
+    top = write(tmp_path / "volume", {"a b/data": "new"})
+    kept = copy_back(top, str(path), is_file=False, without=[f"{path}/{name}"])
+    assert read(path) == {f"{name}/data": "own", "a b/data": "new"}
+    assert read(kept) == {"a b/data": "old"}
+    top = write(tmp_path / "of a file", {name: "new", "a b": "other"})
+    copy_back(top, str(tmp_path / name), is_file=True, without=())
+    assert (tmp_path / name).read_text() == "new"
