@@ -45,7 +45,8 @@ class Mounted(msgspec.Struct, frozen=True, kw_only=True):
 class Container(msgspec.Struct, frozen=True, kw_only=True):
     """A container as it was before the migration.
 
-    `networks` has, by network name, the settings with which it is connected again.
+    `networks` has, by network name, the settings with which it is connected again. `image_id`
+    is that of an equal image if a build has replaced the container's own (`running_images`).
     """
 
     id: str
@@ -86,6 +87,7 @@ class Settings(msgspec.Struct, frozen=True, kw_only=True):
     health_test: tuple[str, ...] = ()
     labels: Mapping[str, str] = {}
     ports: frozenset[str] = frozenset()
+    extra_hosts: frozenset[tuple[str, str]] = frozenset()  # names with their addresses
 
     def __repr__(self) -> str:
         """Omit the values."""
@@ -156,7 +158,9 @@ def settings_of(shown: Json) -> Settings:
     """Read an inspected container or image."""
     config = shown.get("Config") or {}
     variables = (text.partition("=") for text in config.get("Env") or ())
-    bindings = (shown.get("HostConfig") or {}).get("PortBindings") or {}
+    of_host = shown.get("HostConfig") or {}
+    hosts = (text.partition(":") for text in of_host.get("ExtraHosts") or ())
+    bindings = of_host.get("PortBindings") or {}
     return Settings(
         image=config.get("Image", ""),
         environment={name: value for name, has_value, value in variables if has_value},
@@ -167,6 +171,7 @@ def settings_of(shown: Json) -> Settings:
         hostname=config.get("Hostname", ""),
         health_test=tuple((config.get("Healthcheck") or {}).get("Test") or ()),
         labels=config.get("Labels") or {},
+        extra_hosts=frozenset((name, address.strip("[]")) for name, _, address in hosts),
         ports=frozenset(
             port_text(one.get("HostIp", ""), one.get("HostPort", ""), target)
             for target, published in bindings.items()

@@ -1,11 +1,11 @@
 """Compares a container of Compose with its service in the compose files, for `obstacles`.
 
 They differ if the files were edited since, or if a variable came from a shell. No value of a
-variable, and no command, is ever part of the result.
+variable or of a driver's option, and no command, is ever part of the result.
 """
 
 import posixpath
-from collections.abc import Iterator
+from collections.abc import Iterator, Mapping
 
 from stack.compose.types import Compose, FileObject, Mount, Port, Service
 from stack.engine_api.host_paths import normal_path
@@ -19,6 +19,8 @@ def differences(facts: Facts, service: Service, container: Container) -> Iterato
     """Yield what a container has otherwise than the files say, such as "the variable KEY"."""
     running = facts.settings[container.id]
     image = facts.settings.get(container.image_id, Settings())
+    if container.id in facts.without_image:
+        image = running  # whatever the files do not say may have come from the image
     wanted = {**image.environment, **service.environment}
     for name in sorted(wanted.keys() | running.environment.keys()):
         # Compose takes a variable of the image away if the file names it without a value.
@@ -44,6 +46,8 @@ def differences(facts: Facts, service: Service, container: Container) -> Iterato
     }
     for name in sorted(container.networks.keys() - joined - PREDEFINED_NETWORKS.keys()):
         yield f"the network {name}"
+    yield from _other_volume_options(facts, service)
+    yield from _other_network_options(facts, service, container)
 
 
 def file_targets(compose: Compose, service: Service) -> dict[str, FileObject]:
@@ -70,6 +74,8 @@ def _other_texts(service: Service, running: Settings) -> Iterator[str]:
     for name, value in service.labels.items():
         if running.labels.get(name) != value:
             yield f"the label {name}"
+    for name in sorted({name for name, _ in running.extra_hosts ^ set(service.extra_hosts)}):
+        yield f"the address of {name} in extra_hosts"
 
 
 def _is_other_command(
@@ -101,6 +107,46 @@ def _other_mounts(compose: Compose, service: Service, container: Container) -> I
                 yield f"the mount at {target} (its data is in an anonymous volume)"
         elif wanted.get(target) != mounted.source:
             yield f"the mount at {target} (it has {mounted.source})"
+
+
+def _other_volume_options(facts: Facts, service: Service) -> Iterator[str]:
+    """Yield the options in which a volume on another node would differ from the server's."""
+    keys = (one.source for one in service.mounts if one.type == "volume" and one.source)
+    for volume in (facts.compose.volumes[key] for key in dict.fromkeys(keys)):
+        driver = facts.volume_drivers.get(full_name(facts.compose.name, volume))
+        if driver is None or volume.external:
+            continue
+        named = volume.driver or "local"
+        if driver.name not in {named, f"{named}:latest"}:
+            yield f"volumes.{volume.key}.driver (it has {driver.name})"
+        elif driver.name == "local" or driver.options:  # a plugin may keep its options to itself
+            wanted = _with_normal_device(volume.driver_opts or {})
+            present = _with_normal_device(driver.options)
+            for name in sorted({name for name, _ in wanted.items() ^ present.items()}):
+                yield f"volumes.{volume.key}.driver_opts.{name}"
+
+
+def _with_normal_device(options: Mapping[str, str]) -> Mapping[str, str]:
+    device = options.get("device", "")
+    return {**options, "device": normal_path(device)} if device.startswith("/") else options
+
+
+def _other_network_options(facts: Facts, service: Service, container: Container) -> Iterator[str]:
+    """Yield the options of the files that do not apply. The engine adds others of its own."""
+    for joined in service.networks:
+        network = facts.compose.networks[joined.name]
+        name = full_name(facts.compose.name, network)
+        driver = facts.network_drivers.get(name)
+        if driver is not None and not network.external:
+            for option in _lacking(network.driver_opts, driver.options):
+                yield f"networks.{network.key}.driver_opts.{option}"
+        endpoint = container.networks.get(name, {})
+        for option in _lacking(joined.driver_opts, endpoint.get("DriverOpts") or {}):
+            yield f"services.{service.name}.networks.{joined.name}.driver_opts.{option}"
+
+
+def _lacking(wanted: Mapping[str, str] | None, present: Mapping[str, str]) -> list[str]:
+    return sorted(name for name, value in (wanted or {}).items() if present.get(name) != value)
 
 
 def _source_of(compose: Compose, mount: Mount) -> str:

@@ -5,8 +5,11 @@ from typing import Literal
 
 import msgspec
 
-from stack.compose.types import Compose, Service
+from stack.compose.types import Compose, Service, Volume
 from stack.features.migrate.containers import Container, Settings
+
+PathKind = Literal["directory", "file", "empty", "editable", "sent", "host"]
+"""What a deployment makes of a path; `plan.Kind` explains the words."""
 
 
 class PathFacts(msgspec.Struct, frozen=True, kw_only=True):
@@ -22,6 +25,32 @@ class PathFacts(msgspec.Struct, frozen=True, kw_only=True):
     changed_at: str = ""
 
 
+class DecidedMount(msgspec.Struct, frozen=True, kw_only=True):
+    """A mount that a deployment makes for the path `source` of the project.
+
+    `shown` is that path, or the one around it whose volume or bind mount it shares. A bind mount
+    that `is_held` keeps its services on the server.
+    """
+
+    kind: PathKind
+    shown: str
+    source: str
+    target: str
+    volume: Volume | None = None
+    is_held: bool = False
+
+
+class Driver(msgspec.Struct, frozen=True):
+    """The driver of a volume or network, and its options."""
+
+    name: str
+    options: Mapping[str, str]
+
+    def __repr__(self) -> str:
+        """Omit the options, which may have a password."""
+        return f"Driver({self.name!r})"
+
+
 class Facts(msgspec.Struct, frozen=True, kw_only=True):
     """A Compose project on a server.
 
@@ -33,6 +62,12 @@ class Facts(msgspec.Struct, frozen=True, kw_only=True):
         settings: those of containers and images, by their IDs.
         written: by container ID, the files that were written outside of mounts.
         paths: the mounted paths of the project, by their absolute names.
+        decided: by service and target, what takes the place of each mount of such a path.
+        refusals: the paths and images that cannot be deployed, each with its way out.
+        path_warnings: the deployment's warnings about the paths.
+        without_image: the IDs of the containers whose image the engine no longer has.
+        volume_drivers: those of the containers' volumes, by name.
+        network_drivers: those of the containers' networks, by name.
         other_files: by container ID, the targets of configs and secrets with another content.
         filled: the anonymous volumes of stopped containers that have files.
         files: the compose files, in their order.
@@ -48,6 +83,12 @@ class Facts(msgspec.Struct, frozen=True, kw_only=True):
     settings: Mapping[str, Settings] = {}
     written: Mapping[str, tuple[str, ...]] = {}
     paths: Mapping[str, PathFacts] = {}
+    decided: Mapping[tuple[str, str], tuple[DecidedMount, ...]] = {}
+    refusals: tuple[str, ...] = ()
+    path_warnings: tuple[str, ...] = ()
+    without_image: frozenset[str] = frozenset()
+    volume_drivers: Mapping[str, Driver] = {}
+    network_drivers: Mapping[str, Driver] = {}
     other_files: Mapping[str, tuple[str, ...]] = {}
     filled: frozenset[str] = frozenset()
     files: tuple[str, ...] = ()

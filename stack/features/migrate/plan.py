@@ -1,8 +1,6 @@
 """Predicts what a migration makes of a project's data and services; `report` puts it into words.
 
-The deployment itself decides about the project's paths (`stack.project_files.decision`). That needs
-a cluster and the server's disk, so the prediction follows its rules from the few `facts` that a
-shell can collect.
+The deployment's own rules have decided about the project's paths (`path_decision`).
 """
 
 from collections.abc import Iterator, Mapping, Sequence
@@ -10,24 +8,21 @@ from typing import Final, Literal, NamedTuple
 
 import msgspec
 
-from stack.compose.types import Port, Volume
+from stack.compose.types import Mount, Port, Volume
 from stack.engine_api.anonymous_volumes import anonymous_name
-from stack.engine_api.host_paths import is_within, may_hold_data, normal_path
-from stack.engine_api.project_files import shown_path
+from stack.engine_api.host_paths import may_hold_data, normal_path
 from stack.engine_api.well_known import SCRATCH
 from stack.features.migrate.containers import Container
-from stack.features.migrate.facts import Facts
-from stack.project_files.names import relative_path, volume_key
+from stack.features.migrate.facts import DecidedMount, Facts, PathKind
 from stack.project_files.uses import Use, uses_in
 from stack.translate.object_names import full_name, scoped
 
-Kind = Literal[
-    "named", "remote", "anonymous", "directory", "file", "empty", "editable", "sent", "host"
-]
+Kind = Literal["named", "remote", "anonymous"] | PathKind
 """What a mount is, and so what becomes of it.
 
-"remote" is a volume with a driver or device. A "directory" or "file" of the project has data, an
-"empty" one may get some, and an "editable" one has only the project's files and may be written.
+"remote" is a volume with a driver or device. A "directory" of the project has data and is taken
+over in place. A "file" is copied once, as is a directory that cannot be taken over or sent. An
+"empty" path may get data, and an "editable" one has only the project's files and may be written.
 The files of a "sent" path are only read. A "host" path stays a bind mount.
 """
 
@@ -46,7 +41,8 @@ class MountPoint(NamedTuple):
 class Storage(msgspec.Struct, frozen=True, kw_only=True):
     """A volume or a mounted path.
 
-    `shown` is its name in the compose file, and `volume` that in the cluster, if it has one.
+    `shown` is its name in the compose file, and `volume` that in the cluster, if it has one. A
+    path of the server that `is_held` keeps its services there, even if they only read it.
     """
 
     kind: Kind
@@ -55,6 +51,7 @@ class Storage(msgspec.Struct, frozen=True, kw_only=True):
     places: tuple[MountPoint, ...] = ()
     has_backups: bool = False
     is_scratch: bool = False
+    is_held: bool = False
 
     @property
     def has_data(self) -> bool:
@@ -65,7 +62,8 @@ class Storage(msgspec.Struct, frozen=True, kw_only=True):
     def is_binding(self) -> bool:
         """Whether its services must run on one node."""
         if self.kind == "host":
-            return any(one.is_written for one in self.places) and may_hold_data(self.shown)
+            is_written = any(one.is_written for one in self.places)
+            return self.is_held or (is_written and may_hold_data(self.shown))
         return self.has_data or self.kind == "editable"
 
 
@@ -195,20 +193,21 @@ def _is_data_file(facts: Facts, use: Use) -> bool:
 
 
 def _of_mounts(facts: Facts) -> Iterator[Storage]:
-    uses = list(uses_in(facts.compose))
     for service in facts.services:
         for mount in service.mounts:
-            use = next((one for one in uses if one.mount is mount), None)
+            decided = facts.decided.get((service.name, mount.target))
             if mount.type == "volume" and mount.source:
                 found = _of_volume(facts, facts.compose.volumes[mount.source])
-            elif use is not None and use.path.is_relative and not use.is_on_hosts:
-                found = _of_path(facts, use, uses)
+            elif decided is not None:
+                yield from (_of_path(facts, service.name, mount, one) for one in decided)
+                continue
             elif mount.type == "bind":
                 found = Storage(kind="host", shown=normal_path(mount.source))
             else:
                 continue
-            source = _shown(facts, use.local) if use is not None else found.shown
-            place = MountPoint(service.name, source, mount.target, is_written=not mount.read_only)
+            place = MountPoint(
+                service.name, found.shown, mount.target, is_written=not mount.read_only
+            )
             yield msgspec.structs.replace(found, places=(place,))
 
 
@@ -225,48 +224,12 @@ def _of_volume(facts: Facts, volume: Volume) -> Storage:
     )
 
 
-def _of_path(facts: Facts, use: Use, uses: Sequence[Use]) -> Storage:
-    """Return what a path of the project becomes, or the directory with data around it."""
-    written = {one.local for one in uses if one.is_data and not one.is_on_hosts}
-    around = sorted((one for one in written if is_within(use.local, one)), key=len)
-    if not around:
-        return Storage(kind="sent", shown=_shown(facts, use.local))
-    with_data = (one for one in around if _kind_of(facts, one) == "directory")
-    local = next(with_data, around[-1])
-    kind = _kind_of(facts, local)
-    if kind == "host":
-        return Storage(kind=kind, shown=local)
-    shown = _shown(facts, local)
-    is_file = facts.paths[local].kind in {"text", "binary"}
-    key = volume_key(shown.removeprefix("./"), is_file=is_file)
-    return Storage(
-        kind=kind,
-        shown=shown,
-        volume=scoped(facts.compose.name, key),
-        has_backups=bool(use.path.policy.backups),
-        is_scratch=use.path.role == SCRATCH,
-    )
-
-
-def _kind_of(facts: Facts, local: str) -> Kind:
-    """Return the kind of a path that may be written."""
-    found = facts.paths[local]
-    match found.kind:
-        case "special":
-            return "host"
-        case "empty":
-            return "empty"
-        case "directory":
-            return "editable" if found.in_git == "same" else "directory"
-        case "text" | "binary":
-            return "file" if local in data_files(facts) else "editable"
-
-
-def _shown(facts: Facts, local: str) -> str:
-    for use in uses_in(facts.compose):
-        if use.path.home and is_within(local, use.local):
-            return f"~/{relative_path(local, use.path.home)}"
-    return shown_path(relative_path(local, facts.directory))
+def _of_path(facts: Facts, service: str, mount: Mount, decided: DecidedMount) -> Storage:
+    place = MountPoint(service, decided.source, decided.target, is_written=not mount.read_only)
+    found = Storage(kind=decided.kind, shown=decided.shown, is_held=decided.is_held)
+    if decided.volume is not None:
+        found = _of_volume(facts, decided.volume)
+    return msgspec.structs.replace(found, kind=decided.kind, shown=decided.shown, places=(place,))
 
 
 def _of_anonymous(facts: Facts) -> Iterator[Storage]:

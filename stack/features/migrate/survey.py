@@ -7,10 +7,10 @@ through SSH, and the process on the server uses the same scripts.
 import hashlib
 import json
 import re
-from collections.abc import Sequence
+from collections.abc import Collection, Sequence
 from typing import Final, NamedTuple
 
-import msgspec
+from msgspec.structs import replace
 
 from stack.compose.loader import Loaded, load
 from stack.compose.resolve import Options, resolve
@@ -20,7 +20,10 @@ from stack.engine.payloads import Json
 from stack.errors import StackError
 from stack.features.migrate.containers import Container, container_of, project_of, settings_of
 from stack.features.migrate.differences import file_targets
-from stack.features.migrate.facts import Facts, PathFacts
+from stack.features.migrate.facts import Driver, Facts
+from stack.features.migrate.path_decision import with_decision
+from stack.features.migrate.running_images import images_of, refusals_of_lost_images
+from stack.features.migrate.server_disk import ServerDisk
 from stack.features.migrate.server_files import read_server_files
 from stack.hosts.host import Host
 from stack.project_files.uses import uses_in
@@ -34,12 +37,18 @@ ids=$(docker ps -aq --no-trunc)
     docker version >/dev/null
 echo end
 """
-_IMAGES: Final = """docker image inspect --format '{{json .}}' "$@" """
+
+# Prints volumes or networks, as $1 says. The network of a stopped container may be gone.
+_OBJECTS: Final = """
+kind=$1; shift
+docker "$kind" inspect --format '{{json .}}' "$@" 2>/dev/null || docker version >/dev/null
+"""
 
 # Prints those of some volumes that have files.
 _FILLED: Final = """
 for name; do
-    [ -z "$(ls -A "$(docker volume inspect --format '{{.Mountpoint}}' "$name")")" ] || echo "$name"
+    top=$(docker volume inspect --format '{{.Mountpoint}}' "$name")
+    [ -z "$(find "$top/" -mindepth 1 -print -quit)" ] || echo "$name"
 done
 """
 
@@ -52,47 +61,33 @@ done
 """
 
 # Prints the files with content that a running container has added or changed, except its mount
-# points. Caches are left out early, as they may have very many files.
+# points. Caches are left out early, as they may have very many files. The engine also lists a file
+# that only has another owner, as many entrypoints run chown. So files are compared with those in
+# the image's layers, if the container's root is an overlay, for up to about a minute.
 _WRITTEN: Final = r"""
 process=/proc/$(docker container inspect --format '{{.State.Pid}}' "$1")
 [ -e "$process" ] || exit 0 # it is restarting, which is reported as such
-mount_points=$(cut -d ' ' -f 5 "$process/mountinfo")
+# The kernel writes a space or backslash in a name as an octal number.
+mount_points=$(printf %b "$(cut -d ' ' -f 5 "$process/mountinfo" | sed 's/\\/\\0/g')")
+layers=$(sed -n 's|^\([^ ]* \)\{4\}/ .*[ ,]lowerdir=\(/[^,]*\).*|\2|p' "$process/mountinfo" |
+    tr : ' ')
+comparisons=20000
+is_as_in_image() {
+    [ $((comparisons -= 1)) -ge 0 ] || return 1
+    for layer in $layers; do
+        if [ -f "$layer$1" ]; then cmp -s "$layer$1" "$process/root$1"; return; fi
+    done
+    return 1
+}
 changes=$(docker diff "$1")
 printf '%s\n' "$changes" | grep -vE '^. /(tmp|var/cache)/|/(__pycache__|[.]cache)/' |
     while read -r change path; do
         file=$process/root$path
         if [ "$change" != D ] && [ ! -L "$file" ] && [ -f "$file" ] && [ -s "$file" ]; then
+            if [ "$change" = C ] && is_as_in_image "$path"; then continue; fi
             printf '%s\n' "$mount_points" | grep -qxF -- "$path" || printf '%s\n' "$path"
         fi
     done | head -n 10000
-"""
-
-# Prints a line for each path: its kind, whether it is as git tracks it, and when it was changed.
-# Git writes nothing, and runs no program of the repository's configuration.
-_PATHS: Final = """
-listed() { git -c safe.directory='*' -c core.fsmonitor= -C "$directory" ls-files "$@" 2>/dev/null; }
-hashes() { listed -z -- "$1" | xargs -0 git -C "$directory" hash-object --no-filters -- || true; }
-files() { find "$1/" ! -type d ! -name .gitkeep ! -name .gitignore ! -name .keep -print -quit; }
-for path; do
-    directory=$path name=.
-    [ -d "$path" ] || directory=${path%/*} name=${path##*/}
-    if [ -f "$path" ]; then
-        if [ ! -s "$path" ] || grep -qI '' "$path"; then kind=text; else kind=binary; fi
-    elif [ -d "$path" ] && [ -n "$(files "$path")" ]; then
-        kind=directory
-    elif [ -d "$path" ] || [ ! -e "$path" ]; then
-        kind=empty
-    else
-        kind=special
-    fi
-    in_git=unknown
-    if listed -- :/ | grep -q .; then in_git=other; fi
-    blobs=$(listed --stage -- "$name" | cut -d ' ' -f 2)
-    if [ -n "$blobs" ] && ! listed --others -x __pycache__ -- "$name" | grep -q .; then
-        [ "$blobs" != "$(hashes "$name")" ] || in_git=same
-    fi
-    echo "$kind $in_git $(date -u -r "$path" +%Y-%m-%dT%H:%M:%S 2>/dev/null || echo -)"
-done
 """
 
 # Prints the units and crontabs that start Compose, and match the pattern $1 outside of comments.
@@ -103,9 +98,9 @@ for file in /etc/systemd/system/*.service /etc/systemd/system/*.wants/*@*.servic
     [ -f "$file" ] || continue
     instance=$(basename "$file" .service | sed -n 's/^[^@]*@\([[:alnum:]_.-]*\)$/\1/p')
     lines=$(sed "/^[[:space:]]*[#;]/d; s/%[iI]/$instance/g" "$file")
-    if echo "$lines" | grep -qE 'docker[ -]compose( .*)? (up|start|restart)( |$)' &&
-        echo "$lines" | grep -qE -- "$1"; then
-        echo "$file"
+    if printf '%s\n' "$lines" | grep -qE 'docker[ -]compose( .*)? (up|start|restart)( |$)' &&
+        printf '%s\n' "$lines" | grep -qE -- "$1"; then
+        printf '%s\n' "$file"
     fi
 done
 """
@@ -148,15 +143,21 @@ def survey(host: Host, project: str, shown: Sequence[Json]) -> Survey:
         host, newest["Config"]["Labels"], (one.source for one in mounts)
     )
     loaded = _load(source, project, {container_of(one).service for one in running})
-    images = host.run(_IMAGES, *{one["Image"] for one in own}).strip().split("\n")
+    images = images_of(host, own)
+    image_ids = {container: image["Id"] for container, image in images.items()}
+    networks = {name for container in containers for name in container.networks}
     facts = Facts(
         compose=loaded.compose,
         directory=source.directory,
-        containers=containers,
+        containers=tuple(
+            replace(one, image_id=image_ids.get(one.id, one.image_id)) for one in containers
+        ),
+        without_image=frozenset(one.id for one in containers if one.id not in images),
         others=tuple(container_of(one) for one in shown if project_of(one) != project),
-        settings={one["Id"]: settings_of(one) for one in (*own, *map(json.loads, images))},
+        settings={one["Id"]: settings_of(one) for one in (*own, *images.values())},
         written={one["Id"]: tuple(host.run(_WRITTEN, one["Id"]).splitlines()) for one in running},
-        paths=read_paths(host, sorted({use.local for use in uses_in(loaded.compose)})),
+        volume_drivers=_drivers(host, "volume", {one.source for one in mounts if one.is_volume}),
+        network_drivers=_drivers(host, "network", networks),
         other_files={
             one.id: _other_files(host, loaded.compose, one) for one in map(container_of, running)
         },
@@ -168,18 +169,20 @@ def survey(host: Host, project: str, shown: Sequence[Json]) -> Survey:
     )
     if len(facts.services) < len(loaded.compose.services):
         names = tuple(one.name for one in facts.services)
-        loaded = msgspec.structs.replace(loaded, services=names, no_deps=True)
-    return Survey(facts, loaded)
+        loaded = replace(loaded, services=names, no_deps=True)
+    facts = with_paths(host, facts, loaded.root.mark.file)
+    refusals = (*facts.refusals, *refusals_of_lost_images(facts))
+    return Survey(replace(facts, refusals=refusals), loaded)
 
 
-def read_paths(host: Host, paths: Sequence[str]) -> dict[str, PathFacts]:
-    """Return what absolute paths are on a server."""
-    found = {}
-    for path, line in zip(paths, host.run(_PATHS, *paths).splitlines(), strict=True):
-        kind, in_git, changed_at = line.split()
-        members = {"kind": kind, "in_git": in_git, "changed_at": changed_at}
-        found[path] = msgspec.convert(members, PathFacts)
-    return found
+def with_paths(host: Host, facts: Facts, compose_file: str) -> Facts:
+    """Return the facts with the project's mounted paths, and what a deployment makes of them."""
+    mounted = sorted({use.local for use in uses_in(facts.compose)})
+    if not mounted:
+        return facts
+    disk = ServerDisk(host, facts.directory, compose_file, mounted)
+    paths = {path: disk.facts_of(path) for path in mounted}
+    return with_decision(replace(facts, paths=paths), disk, host.name)
 
 
 def _not_running(host: Host, project: str, shown: Sequence[Json]) -> StackError:
@@ -195,6 +198,12 @@ def _load(source: Source, project: str, running: set[str]) -> Loaded:
     known = resolve(source, Options(project)).whole.entries_at("services")
     options = Options(project, services=tuple(name for name in known if name in running))
     return load(source, project, resolved=resolve(source, options))
+
+
+def _drivers(host: Host, kind: str, names: Collection[str]) -> dict[str, Driver]:
+    lines = host.run(_OBJECTS, kind, *names).split("\n") if names else []
+    shown = (json.loads(line) for line in lines if line)
+    return {one["Name"]: Driver(one["Driver"], one.get("Options") or {}) for one in shown}
 
 
 def _other_files(host: Host, compose: Compose, container: Container) -> tuple[str, ...]:

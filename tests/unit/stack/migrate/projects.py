@@ -1,12 +1,15 @@
 """Makes the facts of a project that Compose runs exactly as its file says."""
 
-from collections.abc import Mapping
+from collections.abc import Collection, Mapping
 
 from msgspec.structs import replace
 
 from stack.compose.types import Compose, Service
+from stack.engine_api.project_files import Entry
 from stack.features.migrate.containers import Container, Mounted, Settings, port_text
 from stack.features.migrate.facts import Facts, PathFacts
+from stack.features.migrate.path_decision import with_decision
+from stack.project_files.content import Content, Limits
 from stack.project_files.uses import uses_in
 from stack.translate.object_names import full_name
 from tests.unit.stack.project import load_texts
@@ -27,13 +30,14 @@ def running(text: str, paths: Mapping[str, PathFacts] = {}) -> Facts:
             settings[container.id] = _settings(service)
     known = {use.local: PathFacts(kind="directory") for use in uses_in(compose)}
     known.update({f"/srv/shop/{path}": found for path, found in paths.items()})
-    return Facts(
+    facts = Facts(
         compose=compose,
         directory="/srv/shop",
         containers=tuple(containers),
         settings=settings,
         paths=known,
     )
+    return with_decision(facts, _Disk(known), "h1")
 
 
 def with_container(facts: Facts, container_id: str, **members: object) -> Facts:
@@ -71,7 +75,8 @@ def _container(compose: Compose, service: Service, number: int) -> Container:
         image_id=f"image-of-{service.name}",
         mounts=tuple(mounts),
         networks={
-            full_name(compose.name, compose.networks[one.name]): {} for one in service.networks
+            full_name(compose.name, compose.networks[one.name]): {"DriverOpts": one.driver_opts}
+            for one in service.networks
         },
     )
 
@@ -85,4 +90,33 @@ def _settings(service: Service) -> Settings:
         environment=service.environment,
         command=service.command,
         ports=frozenset(ports),
+        extra_hosts=frozenset(service.extra_hosts),
     )
+
+
+class _Disk:
+    """Has the smallest files that fit the facts of each path."""
+
+    deployer = (0, 0)
+
+    def __init__(self, paths: Mapping[str, PathFacts]) -> None:
+        self._paths = paths
+
+    def kind(self, path: str) -> str:
+        kind = self._paths[path].kind
+        return {"text": "file", "binary": "file", "empty": "directory"}.get(kind, kind)
+
+    def read(self, path: str, _without: Collection[str], limits: Limits) -> Content:
+        found = self._paths[path]
+        if limits.only_tracked and found.in_git != "same":
+            return Content()
+        entries = [Entry(path, "", self.kind(path), b"\0" if found.kind == "binary" else b"")]
+        if found.kind == "directory":
+            entries.append(Entry(path, "file", "file"))
+        return Content(entries=tuple(entries))
+
+    def has_untracked(self, path: str, _without: Collection[str], _since_ns: int = 0) -> bool:
+        return self._paths[path].kind != "empty" and self._paths[path].in_git != "same"
+
+    def ignore_rules(self, _path: str, _names: Collection[str]) -> dict[str, str]:
+        return {}

@@ -1,4 +1,4 @@
-"""The script with which `stack migrate` looks at a server's paths, run by this machine's shell."""
+"""The scripts with which `stack migrate` looks at a server's files, run by this machine's shell."""
 
 import os
 import subprocess
@@ -6,9 +6,9 @@ from pathlib import Path
 
 import pytest
 
-from stack.features.migrate.survey import read_paths
-from stack.hosts.destination import THIS_HOST
-from stack.hosts.host import Host
+from stack.errors import ComposeError
+from stack.features.migrate.server_disk import ServerDisk
+from tests.unit.stack.migrate.servers import HOST, files_of
 
 FILES = {
     "nginx.conf": b"text",
@@ -30,9 +30,9 @@ def project(tmp_path: Path) -> Path:
 
 
 def read(project: Path, *names: str) -> list[tuple[str, str]]:
-    host = Host(THIS_HOST, project, lambda *_: None)
-    found = read_paths(host, [str(project / name) for name in names])
-    return [(one.kind, one.in_git) for one in found.values()]
+    paths = [str(project / name) for name in names]
+    disk = ServerDisk(HOST, str(project), str(project / "compose.yaml"), paths)
+    return [(one.kind, one.in_git) for one in map(disk.facts_of, paths)]
 
 
 def test_the_kinds_of_paths_are_told_apart(project: Path) -> None:
@@ -54,3 +54,23 @@ def test_a_path_that_differs_from_git_is_noticed(project: Path) -> None:
     (project / "data/written").write_text("2")
     found = read(project, "nginx.conf", "src", "state.json", "data")
     assert [in_git for _, in_git in found] == ["same", "same", "other", "other"]
+
+
+@pytest.mark.parametrize("name", ["shop, old", "shop,", "a,,b/c,d", "[a]*\\n 'b'\n"])
+@pytest.mark.parametrize("is_relative", [False, True])
+def test_files_are_found_and_missed_by_their_whole_names(
+    tmp_path: Path, name: str, *, is_relative: bool
+) -> None:
+    (tmp_path / "shop").touch()
+    directory = tmp_path / name
+    directory.mkdir(parents=True)
+    files = [directory / "a.yml", directory / "b,c.yml"]
+    for file in files:
+        file.touch()
+    label = ",".join(file.name if is_relative else str(file) for file in files)
+    found = files_of(directory, {"config_files": label, "environment_file": label})
+    assert [one.name for one in found.source.files] == [*found.env_files] == [*map(str, files)]
+    files[0].unlink()
+    with pytest.raises(ComposeError) as raised:
+        files_of(directory, {"config_files": label})
+    assert str(raised.value).startswith(f"{files[0]}: the containers were made from")

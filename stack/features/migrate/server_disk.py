@@ -1,0 +1,52 @@
+"""Gives the decision about a project's paths the disk of a server, for `survey`."""
+
+import time
+from collections.abc import Collection, Sequence
+
+from stack.engine_api.project_files import Entry, Overwrite
+from stack.features.migrate.facts import PathFacts
+from stack.features.migrate.server_file_system import ServerFileSystem
+from stack.hosts.host import Host
+from stack.project_files.content import Packed
+from stack.project_files.disk import ProjectDisk
+
+
+class ServerDisk(ProjectDisk):
+    """A project's files without their contents: enough to decide, but not to deploy."""
+
+    def __init__(
+        self, host: Host, directory: str, compose_file: str, mounted: Collection[str]
+    ) -> None:
+        self._server = ServerFileSystem(host, mounted)
+        super().__init__(directory, compose_file, self._server)
+
+    def facts_of(self, path: str) -> PathFacts:
+        """Describe one of the mounted paths."""
+        kind = self.kind(path)
+        if kind == "special":
+            return PathFacts(kind="special")
+        in_git = self.in_git(path)
+        if kind != "file":
+            return PathFacts(kind="directory" if self.has_files(path) else "empty", in_git=in_git)
+        place = self._server.realpath(path)
+        changed = time.gmtime(self._server.lstat(place).st_mtime)
+        return PathFacts(
+            kind="binary" if self._server.is_binary(place) else "text",
+            in_git=in_git,
+            changed_at=time.strftime("%Y-%m-%dT%H:%M:%S", changed),
+        )
+
+    @staticmethod
+    def packed(
+        stack: str,  # noqa: ARG004
+        local: str,
+        entries: Sequence[Entry],  # noqa: ARG004
+        parts: tuple[str, ...] = (),  # noqa: ARG004
+        overwrite: Overwrite | None = None,  # noqa: ARG004
+    ) -> Packed:
+        """Return no blobs, as nothing is sent."""
+        return Packed(archive=b"", labels={}, shown=local, blobs=())
+
+    def ignore_rules(self, path: str, names: Collection[str]) -> dict[str, str]:  # noqa: ARG002
+        """Return no rules. They explain why a running stack loses files, and there is none yet."""
+        return {}
