@@ -11,6 +11,7 @@ from msgspec.structs import replace
 
 from cluster.commands.ipv6 import unused_addresses
 from cluster.commands.storage.storage_warnings import spec_warnings
+from cluster.locality.fronts.warnings import placement_warnings
 from cluster.locality.mount_conflicts import other_writers
 from cluster.model.constraint import node_fits
 from cluster.model.container import Mount
@@ -42,6 +43,7 @@ def service_warnings(state: ClusterState, spec: ServiceSpec) -> tuple[str, ...]:
         *_open_beside_restricted(spec),
         *_unencrypted_ingress(state, spec),
         *spec_warnings(state, spec),
+        *placement_warnings(state, spec),
         *(text for one in state.admission for text in one.warnings(state, spec)),
         *(f"{text}: {remedy}" for _, text, remedy in other_writers(state, spec)),
     )

@@ -69,6 +69,7 @@ from cluster.executor.payloads.create_payload import (
     stop_grace_s,
 )
 from cluster.executor.payloads.extension_payload import port_guards
+from cluster.executor.payloads.front_payload import show_to_front_proxy
 from cluster.executor.payloads.network_payload import JoinedNetwork, further_endpoints, join_first
 from cluster.executor.payloads.node_policy import check_policy
 from cluster.executor.payloads.template_context import TemplateContext
@@ -239,6 +240,7 @@ class ContainerController:
         limit_log(payload["HostConfig"], self._node.logging())
         if joined:
             join_first(payload, joined, read_engine_resolver())
+            show_to_front_proxy(payload, self.task, joined)
         names = [network.engine_name for network in joined]
         check_policy(payload, self._node.forbidden, networks=names, further=endpoints)
         check_hooks(self.task, self._node.forbidden)

@@ -153,6 +153,16 @@ class TaskPlaces:
                 return True
         return False
 
+    def nodes_of(self, storage: Storage) -> frozenset[NodeId]:
+        """Return the nodes that have the data of some storage; none if it may be made anywhere."""
+        if storage.kind == "volume":
+            return self.volumes.nodes_with_data(storage.name)
+        if storage.kind != "path":
+            return frozenset()
+        nodes = {home.node_id for home in homes_of_path(self._state, storage)}
+        nodes = nodes or self._first_nodes_of(storage)
+        return frozenset(one for one in nodes if not is_on_network(self._state, one, storage))
+
     def _must_follow(self, task: Task, group: StorageGroup) -> bool:
         """Whether a group without data cannot stay on the node of a task, but can use another."""
         if any(storage.kind != "temporary" for storage in group.storage):
@@ -195,7 +205,7 @@ class TaskPlaces:
         if (nodes := self._data.get(group.storage)) is None:
             nodes = self._nodes_for(group)
             renewed = self._renewal(group).volumes
-            kept = (self._nodes_of(one) for one in group.storage if one.name not in renewed)
+            kept = (self.nodes_of(one) for one in group.storage if one.name not in renewed)
             for having in filter(None, kept):
                 nodes = [node for node in nodes if node.id in having]
             self._data[group.storage] = nodes
@@ -203,19 +213,9 @@ class TaskPlaces:
 
     def _renewal(self, group: StorageGroup) -> Renewal:
         if group.storage not in self._renewals:
-            nodes = {one: self._nodes_of(one) for one in group.storage}
+            nodes = {one: self.nodes_of(one) for one in group.storage}
             self._renewals[group.storage] = renewal_of(self._state, group, nodes, self._now)
         return self._renewals[group.storage]
-
-    def _nodes_of(self, storage: Storage) -> frozenset[NodeId]:
-        """Return the nodes that have the data of some storage; none if it may be made anywhere."""
-        if storage.kind == "volume":
-            return self.volumes.nodes_with_data(storage.name)
-        if storage.kind != "path":
-            return frozenset()
-        nodes = {home.node_id for home in homes_of_path(self._state, storage)}
-        nodes = nodes or self._first_nodes_of(storage)
-        return frozenset(one for one in nodes if not is_on_network(self._state, one, storage))
 
     def _first_nodes_of(self, path: Storage) -> set[NodeId]:
         """Return the nodes that the services' labels name for a path that no task has used yet."""

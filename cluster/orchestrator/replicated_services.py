@@ -11,6 +11,7 @@ from typing import NamedTuple
 from msgspec.structs import replace
 
 from cluster.locality.claims import with_remaining
+from cluster.locality.fronts.places import FrontPlaces
 from cluster.locality.storage import has_storage_of_slots
 from cluster.locality.task_places import TaskPlaces
 from cluster.model.constraint import attribute
@@ -119,7 +120,8 @@ def _surplus(
 
     Otherwise slots without a running task go first. Then come those in the branches of the spread
     preferences with the most tasks, then on the nodes with the most, then the highest numbers. So
-    the remaining tasks are spread as if they had just been placed.
+    the remaining tasks are spread as if they had just been placed. Tasks that are with their front
+    proxy stay before all others.
     """
     if len(slots) <= service.spec.replicas:
         return []
@@ -136,7 +138,10 @@ def _surplus(
             return [slot for slot in slots if slot is not at_home[0]]
     if service.anonymous_targets:
         return list(slots[service.spec.replicas :])
-    return _evenly_spread_first(slots, service, state, reconciler)[service.spec.replicas :]
+    ordered = _evenly_spread_first(slots, service, state, reconciler)
+    if nodes := FrontPlaces(state).nodes_to_keep(service):
+        ordered.sort(key=lambda slot: slot.running is None or slot.running.node_id not in nodes)
+    return ordered[service.spec.replicas :]
 
 
 def _evenly_spread_first(

@@ -277,8 +277,8 @@ class Pipeline:
                 return False
         return True
 
-    def explain(self, loads: Iterable[NodeLoad]) -> str:
-        """Return why all the nodes were refused, the most frequent reason first."""
+    def explain(self, loads: Iterable[NodeLoad], remark: str = "") -> str:
+        """Return why all the nodes were refused: the most frequent reason first, `remark` last."""
         refusals = dict.fromkeys((rule.refusal for rule in self._filters), 0)
         for load in loads:
             for rule in self._filters:
@@ -290,6 +290,7 @@ class Pipeline:
             for refusal, count in Counter(refusals).most_common()
             if count
         )
+        reasons = "; ".join(filter(None, (reasons, remark)))
         return f"{NO_SUITABLE_NODE} ({reasons})" if reasons else NO_SUITABLE_NODE
 
 

@@ -11,6 +11,7 @@ from collections.abc import Iterable
 
 from msgspec.structs import replace
 
+from cluster.locality.fronts.members import fronts_in
 from cluster.locality.storage import storage_map
 from cluster.model.cluster import Cluster, Rebalancing
 from cluster.model.ids import NewId
@@ -91,8 +92,10 @@ class Rebalancer:
 
 
 def _may_move(state: ClusterState, service: Service) -> bool:
-    """Whether a service is replicated, has no schedule, and is not bound to nodes by its data."""
+    """Whether a service is replicated, has no schedule, and neither data nor a front binds it."""
     if service.spec.mode_name != "replicated" or service.timetable is not None:
+        return False
+    if fronts_in(state).has(service.id):
         return False
     policy = service.spec.task_template.restart_policy
     if policy is not None and policy.condition == "none":

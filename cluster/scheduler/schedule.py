@@ -17,6 +17,8 @@ A pass decides in this order, and each decision counts for the following ones:
    `cluster.locality.task_places` finds it, and the same plan records that node for new storage.
    A task that takes over storage waits until the former writer has ended, and the plan stops it.
    If a task leaves volumes that are made anew, the same plan records that (`renewal`).
+   Front proxies that see only one node come first, then the services behind them. Where their data
+   leaves a choice, they go where `cluster.locality.fronts.places` wants them.
 
 For a group `requirements` holds what its tasks need, `filters` exclude nodes, `preferences` spread
 the tasks over labels, and `ranking` picks the node with the fewest tasks of the service. `node_set`
@@ -44,8 +46,10 @@ from cluster.errors import InvalidArgument
 from cluster.locality.anonymous import has_anonymous, node_of_unwritten
 from cluster.locality.claims import with_claims
 from cluster.locality.former_writers import FormerWriters
+from cluster.locality.fronts.places import FrontPlaces
 from cluster.locality.left_directories import why_outdated
 from cluster.locality.place import AllowedNodes
+from cluster.locality.places import suits
 from cluster.locality.renewal import runs_left_with, with_renewed
 from cluster.locality.runs import tasks_at_work, why_not_beside, written_alone
 from cluster.locality.storage import Storage, StorageGroup, has_storage_of_slots, may_have_storage
@@ -110,8 +114,8 @@ class Scheduler:
                 )
             case Node() | Cluster():  # the latter has the homes of volumes
                 may_help = True
-            case Service() as service:  # its constraints count for its storage group
-                may_help = may_have_storage(service)
+            case Service() as service:  # its spec counts for its storage group and its front
+                may_help = may_have_storage(service) or bool(service.spec.task_template.networks)
             case _:
                 may_help = False
         waits = may_help and state.tasks.count("state", TaskState.PENDING.name) > 0
@@ -196,6 +200,7 @@ class _Refusal(NamedTuple):
     tasks: list[Task]
     pipeline: Pipeline
     loads: Iterable[NodeLoad]
+    reason: str = ""  # why no other nodes were tried
 
 
 class _Pass:
@@ -215,6 +220,7 @@ class _Pass:
         self._cache = cache
         self._offers = offers
         self._places = TaskPlaces(state, now)
+        self._fronts = FrontPlaces(state)
         self._renewed: Cluster | None = None  # once volumes were made anew
         self._updated: list[Task] = []
         self._stopped: dict[str, Task] = {}  # former writers, by ID
@@ -238,18 +244,24 @@ class _Pass:
         for tasks in (starting, replacing):
             for group, pipeline in self._groups(tasks):
                 self._confirm(group, pipeline.at_home)
-        for group, pipeline in self._groups(t for t in pending if not t.node_id):
-            if self._may_have_data(group[0]):
+        groups = self._groups(task for task in pending if not task.node_id)
+        for group, pipeline in sorted(groups, key=lambda one: self._turn_of(one[0][0])):
+            if self._may_have_data(group[0]) or self._fronts.fronts.has(group[0].service_id):
                 self._assign_to_data(group, pipeline)
             else:
                 self._assign(group, pipeline)
-        for tasks, pipeline, loads in self._refused:  # last, with all assignments counted
-            self._refuse(tasks, pipeline.explain(loads))
+        for tasks, pipeline, loads, reason in self._refused:  # last, with all assignments counted
+            self._refuse(tasks, pipeline.explain(loads, reason))
         cluster = with_claims(self._state, self._placed(), self._places) or self._renewed
         changed: list[Task | Cluster] = [*self._updated, *self._stopped.values()]
         if cluster is not None:
             changed.append(cluster)
         return ChangePlan(update=tuple(changed), wake_at=min(self._wakes, default=None))
+
+    def _turn_of(self, task: Task) -> tuple[bool, bool]:
+        """Return the key that sorts watchers first, and then the services behind them."""
+        fronts = self._fronts.fronts
+        return task.service_id not in fronts.of_watcher, task.service_id not in fronts.before
 
     def _placed(self) -> list[Task]:
         return [task for task in self._updated if task.status.state is TaskState.ASSIGNED]
@@ -370,7 +382,7 @@ class _Pass:
         return refused
 
     def _assign_to_data(self, group: list[Task], pipeline: Pipeline) -> None:
-        """Assign tasks with mounts to the nodes that have their data."""
+        """Assign tasks with mounts to the nodes that have their data, or else their front."""
         free: list[Task] = []
         others = self._places.volumes.nodes_with_volumes(group[0])  # each is tried once
         for task in group:
@@ -380,7 +392,10 @@ class _Pass:
             place = self._place_of(task)
             if place.refusal:
                 self._refuse([task], self._why_refused(place))
-            elif not self._assign_to_preferred(task, place, others, pipeline):
+            elif not (
+                self._decide_by_front(task, place, pipeline)
+                or self._assign_to_preferred(task, place, others, pipeline)
+            ):
                 if place.nodes:
                     self._assign_within(task, place, pipeline)
                 elif self._places.needs_of(task):  # the next task may need the same storage
@@ -403,6 +418,28 @@ class _Pass:
         if place.refusal or len(place.nodes) == 1:
             return place
         return self._with_room_for_group(task, place)
+
+    def _decide_by_front(self, task: Task, place: AllowedNodes, pipeline: Pipeline) -> bool:
+        """Assign a task to the node of its front, or let it wait; return whether either happened.
+
+        A further replica for which that node has no room does not wait.
+        """
+        wish = self._fronts.wish_of(task)
+        if not wish.choices:
+            return False
+        allowed = self._nodes_with_paths(task, place) or place.nodes or self._nodes.nodes.keys()
+        tried: dict[NodeId, NodeLoad] = {}
+        for choice in wish.choices:
+            nodes = sorted(one for one in choice if one in allowed and one in self._nodes.nodes)
+            if self._assign_among(task, nodes, pipeline):
+                return True
+            tried |= {one: self._nodes.nodes[one] for one in nodes}
+        loads = [load for load in tried.values() if suits(task.spec, load.node)]
+        is_seen = any(one.is_ready and one.tasks_of_service.get(task.service_id) for one in loads)
+        if not wish.reason or not loads or is_seen:
+            return False
+        self._refused.append(_Refusal([task], pipeline.at_home, loads, wish.reason))
+        return True
 
     def _assign_to_preferred(
         self, task: Task, place: AllowedNodes, having: Iterator[NodeId], pipeline: Pipeline
@@ -442,8 +479,7 @@ class _Pass:
         if not self._assign_among(task, place.nodes, pipeline):
             loads = [self._nodes.nodes[node_id] for node_id in place.nodes]
             reason = place.reason or "it shares storage with other services"
-            unclosed = pipeline.at_home.explain(loads)[:-1]  # without its closing parenthesis
-            self._refuse([task], f"{unclosed}; {reason})")
+            self._refuse([task], pipeline.at_home.explain(loads, reason))
 
     def _record_placement(self, placed: Task) -> None:
         """Make a placement count for the following decisions of this pass.
@@ -565,6 +601,7 @@ class _Pass:
         given = self._nodes.assign(task, load, requirements, allowance.generic)
         placed = replace(task, node_id=load.id, status=status, assigned_generic_resources=given)
         self._updated.append(placed)
+        self._fronts.note(placed)
         if task.one_off is not None:
             self._runs.append(placed)
 

@@ -32,6 +32,7 @@ from cluster.model.units import Timestamp
 from cluster.store.change import Change, Deleted, StoredObject
 from cluster.store.table import Table
 from stack.engine_api.extensions import dependencies_of, routes_of
+from stack.engine_api.front_proxies import is_engine_socket
 
 PREPARED: Final = "prepared"
 """Key of the index `load` for assigned tasks that must not run yet."""
@@ -94,6 +95,11 @@ def is_swarm_cronjob(spec: ServiceSpec) -> bool:
     """Whether a service has the image of swarm-cronjob, from any registry."""
     image = spec.image.partition("@")[0]
     return image.rpartition("/")[2].partition(":")[0] == "swarm-cronjob"
+
+
+def _has_engine_socket(service: Service) -> bool:
+    mounts = service.spec.task_template.container.mounts
+    return any(mount.type == "bind" and is_engine_socket(mount.source) for mount in mounts)
 
 
 def _name_keys(item: Service | Network | Secret | Config) -> tuple[str, ...]:
@@ -174,6 +180,7 @@ class ClusterState(ObjectStruct, frozen=True, kw_only=True, gc=False, eq=False):
             "domain": lambda service: _distinct(r.name for r in routes_of(service.spec.labels)),
             "route": lambda service: _distinct(r.address for r in routes_of(service.spec.labels)),
             "swarm-cronjob": lambda service: ("",) if is_swarm_cronjob(service.spec) else (),
+            "engine socket": lambda service: ("",) if _has_engine_socket(service) else (),
             "dependency": lambda service: _distinct(
                 name.lower() for name in dependencies_of(service.spec.labels)
             ),

@@ -9,6 +9,7 @@ from stack.check.proxy_rules import OF_STACKD, proxy_of
 from stack.check.rule import Found, FoundInService, Rule, RuleTable, Severity
 from stack.compose.tree import Scalar
 from stack.compose.volume_keys import SAFE_RESTORE, restore_risk
+from stack.engine_api.front_proxies import Program, one_node_kind
 from stack.engine_api.host_paths import is_within
 
 _OF_THE_SYSTEM = ("/etc/localtime", "/etc/timezone", "/proc", "/sys", "/dev", "/run/udev")
@@ -17,6 +18,7 @@ _ON_MANAGERS = (
     f"mount the directory {OF_STACKD}:{OF_STACKD}, keep the service on managers "
     "(deploy.placement.constraints: [node.role == manager]), and"
 )
+_OWN_PROXY = "replace it by the built-in reverse proxy (docs/domains.md)"
 _OFFICIAL = re.compile(r"(?:docker\.io/)?(?:library/)?(?P<name>\w+)(?::(?P<major>\d{1,4})?.*)?")
 _LAST_POSTGRES_WITH_DATA = 17  # later images declare /var/lib/postgresql itself
 
@@ -87,7 +89,8 @@ def _is_system_path(source: str) -> bool:
     "engine-socket",
     Severity.WARNING,
     "Mount of the Docker socket",
-    "The Docker socket only shows one node's containers. A manager's stackd shows the cluster.",
+    "The Docker socket only shows one node's containers. A manager's stackd shows the cluster. "
+    "A proxy on the Docker socket works, but the services behind it are kept on its node.",
     f"{_ON_MANAGERS} let it ask {OF_STACKD}/stackd.sock for services and tasks; a program that "
     "only knows containers needs deploy.mode: global instead",
     in_deploy=True,
@@ -100,13 +103,35 @@ def _engine_socket(project: Project) -> Found:
             f"{source} is the engine of the node that runs the task: it has no services, "
             "and only the containers of that node"
         )
+        kind = one_node_kind(_program(service))
+        if kind and service.is_global:
+            text = f"each task of {kind} serves only the containers of its own node"
+        elif kind:
+            text = (
+                f"{kind} sees only the containers of its own node, so the services behind it are"
+                " kept there: they do not spread, and a failover can take them out of its sight"
+            )
         if proxy := proxy_of(service):
-            yield mount.place, text, f"{_ON_MANAGERS} {proxy.setting}"
+            yield mount.place, text, f"{_OWN_PROXY}; or {_ON_MANAGERS} {proxy.setting}"
+        elif kind:
+            yield mount.place, text, _OWN_PROXY
         elif "swarm-cronjob" in service.text("image"):
             instead = "remove this service (--prune): the cluster follows the labels by itself"
             yield mount.place, f"swarm-cronjob starts no job, as {text}", instead
         elif not service.is_pinned and not service.is_global:
             yield mount.place, text
+
+
+def _program(service: ServicePart) -> Program:
+    variables = service.below("environment")
+    ports = (port.partition("/")[0] for port, _ in service.published_ports())
+    return Program(
+        image=service.text("image"),
+        command=[word for key in ("entrypoint", "command") for word, _ in service.texts(key)],
+        environment={name: variables.text(name) for name, _ in variables.children()},
+        mounts={mount.text("target"): mount.text("source") for mount in service.items("volumes")},
+        published=[int(port) for port in ports if port.isdecimal()],
+    )
 
 
 VOLUME_REPLICAS = Rule(

@@ -15,6 +15,7 @@ from stack.console.option_groups import repeated_option
 from stack.console.output.listings import show_tasks
 from stack.console.output.tables import Listing, list_options, object_format_option, show_objects
 from stack.console.terminal import say
+from stack.deploy.front_warnings import front_warnings
 from stack.deploy.node_data import NodeData, data_on
 from stack.deploy.rebalancing import request_rebalancing, wait_until_balanced, wait_until_empty
 from stack.engine.client import EngineClient, repeated_if_changed
@@ -188,6 +189,8 @@ def update(
     if not (availability or added or removed):
         raise UsageError("nothing to change: use --availability, --label-add or --label-rm")
 
+    if availability == "drain":
+        print_warnings(front_warnings(client, _find(client, name)["ID"]))
     members = {"Availability": availability} if availability else {}
     _update_node(client, name, pairs("--label-add", added), removed, **members)
     say(name)
@@ -266,6 +269,7 @@ def drain(
     # The warnings are collected first, because a drain gives up some volumes at once.
     warnings = list(_drain_warnings(data_on(client, found)))
     for one in found:
+        print_warnings(front_warnings(client, one["ID"]))
         _update_node(client, one["ID"], {}, Availability="drain")
         say(node_name(one))
     print_warnings(warnings)

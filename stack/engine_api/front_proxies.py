@@ -18,6 +18,8 @@ ASKING_THE_ENGINE: Final[tuple[ProxyKind, ...]] = ("Traefik", "nginx-proxy", "ca
 
 _SOCKET: Final = "/docker.sock"
 _SOCKET_OF_NGINX_PROXY: Final = "/tmp/docker.sock"  # noqa: S108 - a path in its container
+_OF_STACKD: Final = "/run/stackyard"
+_ENGINE_ADDRESS: Final = re.compile(r"docker[._](?:host|endpoint)[= ](?:tcp|http)://([\w.-]*)")
 _IMAGES: Final[dict[str, ProxyKind]] = {
     "traefik": "Traefik",
     "nginx-proxy": "nginx-proxy",
@@ -55,6 +57,39 @@ def proxy_kind(program: Program) -> ProxyKind | None:
     return "Caddy" if has_web_port and "caddy" in hints else None
 
 
+def one_node_kind(program: Program) -> ProxyKind | None:
+    """Return the kind of a proxy that sees only one engine's containers; None for all others."""
+    kind = proxy_kind(program)
+    if kind not in ASKING_THE_ENGINE:
+        return None
+    settings = _settings(program).replace("_", ".")
+    asks_stackd = any(_OF_STACKD in path for path in (settings, *program.mounts.values()))
+    asks_for_services = asks_stackd or "providers.swarm" in settings
+    has_docker_provider = "providers.docker" in settings and "swarmmode" not in settings
+    return kind if has_docker_provider or not asks_for_services else None
+
+
+def kind_through(program: Program, image: str, names: Collection[str]) -> ProxyKind | None:
+    """Return the `one_node_kind` of a program, if a certain neighbour passes the socket on to it.
+
+    The neighbour has the engine's socket, the `image` and the host `names`. If the program's
+    settings have no address, that may be in a file, so the name of the image decides.
+    """
+    if _has_socket(program):
+        return None
+    if address := _ENGINE_ADDRESS.search(_settings(program)):
+        is_asked = address[1] in map(str.lower, names)
+    else:
+        is_asked = "socket" in image_name(image)
+    with_socket = program._replace(mounts={**program.mounts, _SOCKET: _SOCKET})
+    return one_node_kind(with_socket) if is_asked else None
+
+
+def is_engine_socket(path: str) -> bool:
+    """Whether the source of a bind mount is the socket of a Docker Engine."""
+    return path.endswith(_SOCKET)
+
+
 def has_routes(kind: ProxyKind, labels: Mapping[str, str], variables: Collection[str]) -> bool:
     """Whether a container's labels or variables ask a proxy of this kind to serve it."""
     match kind:
@@ -76,8 +111,13 @@ def image_name(image: str) -> str:
 
 def _asks_the_engine(program: Program) -> bool:
     """Whether a program has the engine's socket, or the address of a service that passes it on."""
-    if any(source.endswith(_SOCKET) for source in program.mounts.values()):
-        return True
+    return _has_socket(program) or bool(_ENGINE_ADDRESS.search(_settings(program)))
+
+
+def _has_socket(program: Program) -> bool:
+    return any(map(is_engine_socket, program.mounts.values()))
+
+
+def _settings(program: Program) -> str:
     variables = (f"{name}={value}" for name, value in program.environment.items())
-    settings = " ".join((*program.command, *variables)).lower()
-    return bool(re.search(r"docker[._](host|endpoint)[= ](tcp|http)://", settings))
+    return " ".join((*program.command, *variables)).lower()

@@ -320,6 +320,9 @@ OWN_OPERATIONS: dict[str, str] = {
     "POST /stackyard/stack-restores/{name}": _WHOLE_STACK,
     "GET /stackyard/volumes/{name}/undo": _WHOLE_STACK,
     "POST /stackyard/volumes/{name}/undo": _WHOLE_STACK,
+    "GET /stackyard/nodes/{id}/front-warnings": (
+        "e2e/proxy/test_front_proxies.py::test_sites_stay_with_traefik_or_the_cluster_says_how_they_return"
+    ),
     "GET /stackyard/volumes/{name}/load": _VOLUMES,
     "GET /stackyard/elsewhere/restore": _REHEARSAL,
     "POST /stackyard/elsewhere/rehearsal": _REHEARSAL,

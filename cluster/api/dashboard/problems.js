@@ -44,7 +44,7 @@ function domainProblems(domains, now) {
   for (const route of domains) {
     const trouble = domainTrouble(route, domains, now);
     const title = domains.nodes.length ? route.Name : "Domains";
-    if (trouble) found.set(title, { ...trouble, id: `domain ${title}`, title, href: `#/services/${route.Service}`, where: "", at: 0, times: 1 });
+    if (trouble && found.get(title)?.kind !== "bad") found.set(title, { ...trouble, id: `domain ${title}`, title, href: `#/services/${route.Service}`, where: "", at: 0, times: 1 });
   }
   return found.values();
 }
@@ -55,6 +55,10 @@ export function domainTrouble(route, domains, now = serverTime()) {
   if (!domains.nodes.length)
     return trouble("bad", "reverse proxy is not running", domains.isDeployed ? "stack ps stackyard-entry" : "stack proxy up");
   if (route.IsShadowed) return trouble("warn", "served by another service", "stack proxy status");
+  if (!route.Tasks && !route.Redirect && !route.IsStopped) {
+    const command = `stack ps ${route.Service}`;
+    return route.IsStarting ? trouble("warn", "no healthy task yet", command) : trouble("bad", "does not answer: no healthy task", command);
+  }
   if (!route.Certificate) return trouble("warn", "no certificate yet", route.CertificateError || "stack proxy status");
   if (route.expiresAt < now) return trouble("bad", "certificate has expired", "stack proxy status");
   if (route.CertificateError) return trouble("warn", "certificate cannot be renewed", route.CertificateError);

@@ -150,9 +150,10 @@ function take(news) {
     const changed = news[member] ?? [];
     if (news.IsWhole) known.clear();
     const gone = (news.Removed ?? []).filter((id) => known.delete(id));
-    // only a changed spec can change domains, and the leader reads all certificates for them
+    // the leader reads all certificates for the domains, so only a changed spec or an outage renews them
     const isUpdated = (item) => known.get(item.ID)?.updatedAt !== Date.parse(item.UpdatedAt);
-    if (member === "Services" && (gone.length || changed.some(isUpdated))) refreshPolls("domains");
+    const isUpOrDown = (item) => !known.get(item.ID)?.running !== !item.ServiceStatus?.RunningTasks;
+    if (member === "Services" && (gone.length || changed.some(isUpdated) || changed.some(isUpOrDown))) refreshPolls("domains");
     for (const item of changed) known.set(item.ID, shape(item));
     const hasChanged = news.IsWhole || changed.length || gone.length;
     if (!hasChanged && !cell.get().error) continue;

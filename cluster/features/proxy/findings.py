@@ -3,6 +3,7 @@
 from collections.abc import Iterator
 
 from cluster.features.proxy.certificates import DomainStatus, statuses
+from cluster.features.proxy.outages import outage_findings
 from cluster.features.proxy.rules import possible_replicas, unknown_routes
 from cluster.model.cron import time_text
 from cluster.model.diagnosis import Finding, Severity, finding
@@ -13,8 +14,9 @@ from stack.engine_api.proxy import HAND_OVER, ON_MANAGERS, UP_AGAIN
 
 
 def proxy_findings(state: ClusterState, now: Timestamp) -> list[Finding]:
-    """Return the problems of the proxy and its domains; there are none unless it is deployed."""
+    """Return the problems of the proxy and its domains."""
     return [
+        *outage_findings(state),
         *_replica_findings(state),
         *_port_findings(state),
         *_route_findings(state),

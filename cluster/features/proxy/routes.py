@@ -12,6 +12,7 @@ from cluster.features.proxy import attempts
 from cluster.features.proxy.certificates import DomainStatus, statuses
 from cluster.features.proxy.deliveries import lost_nodes, running_replicas
 from cluster.features.proxy.leader import ProxyKeeper
+from cluster.features.proxy.outages import is_starting
 from cluster.features.proxy.renewal import request_renewal
 from cluster.features.proxy.rules import possible_replicas, unknown_routes
 from cluster.model.spec_struct import Json
@@ -54,6 +55,7 @@ async def show_proxy(api: RequestContext, request: ApiRequest) -> web.StreamResp
             "Protocol": route.protocol or "http",
             "HasPassword": bool(route.password),
             "IsStopped": service.spec.is_stopped,
+            "IsStarting": is_starting(state, service),
             "IsPublic": route.public,
             "StripsPrefix": route.strip_prefix,
             "NeedsNewerProxy": route in unknown,

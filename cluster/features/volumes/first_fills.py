@@ -16,7 +16,7 @@ from cluster.commands.access.token_scope import denied
 from cluster.commands.deployments.leases import held_lease
 from cluster.commands.deployments.stacks import Deployment, deploy_stack
 from cluster.errors import RUN_AGAIN, FailedPrecondition, InvalidArgument, Unavailable
-from cluster.features.volumes.rules import why_not_on
+from cluster.features.volumes.rules import nodes_with_front, why_not_on
 from cluster.locality.homes import check_homes, forget_home, hold_volume, homes_of, release_volume
 from cluster.locality.places import VolumePlaces
 from cluster.locality.storage import Storage, Use, storage_map, uses_of
@@ -128,6 +128,8 @@ def plan_first_fill(state: ClusterState, fill: FirstFill, new_id: NewId) -> Fill
         raise FailedPrecondition(place.refusal)
     candidates = [node for node in state.nodes if not place.nodes or node.id in place.nodes]
     candidates.sort(key=lambda node: (state.tasks.count("load", carried_key(node.id)), node.id))
+    with_front = nodes_with_front(tx.state, [fill.volume])
+    candidates.sort(key=lambda node: node.id not in with_front)
     nodes = []
     refusals = [place.reason] if place.reason else []
     for node in candidates:

@@ -40,6 +40,7 @@ from cluster.features.volumes.leader.replacements import NewData, Replacement
 from cluster.features.volumes.path_table import table_of
 from cluster.features.volumes.paths import forget_path, use_path
 from cluster.features.volumes.take_overs import SHOWN_PATH_LETTERS
+from cluster.locality.fronts.warnings import drain_warnings, move_warnings
 from cluster.locality.homes import forget_home, home_node, homes_of, load_target, use_volume
 from cluster.model.audit import Deed
 from cluster.model.node import Node
@@ -180,6 +181,19 @@ async def move_volume(api: RequestContext, request: ApiRequest) -> web.StreamRes
     return await job_begun(api, job_id, [name], target)
 
 
+@ROUTES.add("GET", "/stackyard/nodes/{id}/front-warnings")
+async def warn_of_fronts(api: RequestContext, request: ApiRequest) -> web.StreamResponse:
+    """Say which services a front proxy loses if a node is drained, or if it gets a ``volume``."""
+    state = api.state
+    node = find_node(state, request.parameter("id"))
+    name = request.query.get("volume")
+
+    def warnings() -> list[str]:
+        return move_warnings(state, {name: node}) if name else list(drain_warnings(state, node))
+
+    return json_response({"Warnings": await compute(warnings)})
+
+
 @ROUTES.add("GET", "/stackyard/volumes/{name}/archive", audit="volume save")
 async def save_volume(api: RequestContext, request: ApiRequest) -> web.StreamResponse:
     """Send an archive of a volume; a connection that breaks off means that it is incomplete.
@@ -231,6 +245,7 @@ async def plan_load(api: RequestContext, request: ApiRequest) -> web.StreamRespo
     consequences = [
         f"Volume {name} on {node.shown_name} gets the data of the archive, and no other.",
         *about_present_data(state, {name: node}, keeps_former=True),
+        *(f"The {warning}." for warning in move_warnings(state, {name: node})),
     ]
     return json_response({"Target": node.shown_name, "Consequences": consequences})
 

@@ -16,6 +16,7 @@ from typing import Final, NamedTuple
 from cluster.errors import FailedPrecondition, NotFound, Unavailable, Unimplemented
 from cluster.features.volumes.paths import kept_paths, next_task
 from cluster.features.volumes.steps import COMPARES
+from cluster.locality.fronts.places import FrontPlaces
 from cluster.locality.homes import check_free, check_homes, home_node, homes_of
 from cluster.locality.paths import is_on_network
 from cluster.locality.places import VolumePlaces, suits
@@ -206,11 +207,20 @@ def plan_moves(
         else:
             moves.append(move)
 
-    def rank(move: Move) -> tuple[int, int, str]:
+    with_front = nodes_with_front(state, names)
+
+    def rank(move: Move) -> tuple[int, bool, int, str]:
         node_id = move.target.id
-        return len(move.parts), state.tasks.count("load", carried_key(node_id)), node_id
+        tasks = state.tasks.count("load", carried_key(node_id))
+        return len(move.parts), node_id not in with_front, tasks, node_id
 
     return sorted(moves, key=rank), refusals
+
+
+def nodes_with_front(state: ClusterState, names: Sequence[str]) -> set[NodeId]:
+    """Return the nodes on which the services of some volumes would be with their front proxy."""
+    places = FrontPlaces(state)
+    return places.nodes_for(_services_of(state, names)) if places.fronts.before else set()
 
 
 def why_not_on(state: ClusterState, node: Node, names: Sequence[str]) -> str:

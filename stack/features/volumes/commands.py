@@ -16,6 +16,7 @@ from stack.console.confirmation import confirm, yes_option
 from stack.console.output import tables
 from stack.console.output.rows import table_columns
 from stack.console.terminal import say
+from stack.deploy.front_warnings import front_warnings
 from stack.engine.client import EngineClient
 from stack.engine.payloads import Json
 from stack.engine_api.anonymous_volumes import TARGET_LABEL, is_anonymous
@@ -231,6 +232,7 @@ def use(client: EngineClient, name: str, node: str, *, stack: str | None, yes: b
     VOLUME may be the absolute path of a bind mount. Copy its files to NODE first.
     """
     if is_path(name):
+        print_warnings(front_warnings(client, node, volume=normal_path(name)))
         confirm(f"Go on with the files that {node} has in {name}? Nothing is copied.", yes=yes)
         query = {"path": name, "node": node, "stack": stack}
         for path in client.request("POST", "/stackyard/paths/use", query)["Paths"]:
@@ -238,6 +240,7 @@ def use(client: EngineClient, name: str, node: str, *, stack: str | None, yes: b
         return
     if stack is not None:
         raise UsageError(f"--stack is for paths, and {name} is a volume: leave it out")
+    print_warnings(front_warnings(client, node, volume=name))
     namesakes = [one for one in client.volumes()["Volumes"] if one["Name"] == name]
     if not any(node in (one["Node"], one["NodeID"]) for one in namesakes):
         confirm(f"Begin with an empty volume {name} on {node}?", yes=yes)

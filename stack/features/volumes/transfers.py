@@ -21,12 +21,13 @@ from typing import IO, cast
 
 import click
 
-from stack.console.command_context import now_s, pass_client
-from stack.console.confirmation import confirm, yes_option
+from stack.console.command_context import now_s, pass_client, print_warnings
+from stack.console.confirmation import can_ask, confirm, yes_option
 from stack.console.duration_type import duration
 from stack.console.files import whole_file
 from stack.console.terminal import say
 from stack.console.volume_jobs import follow_job
+from stack.deploy.front_warnings import front_warnings
 from stack.deploy.poller import INTERVAL_S, Poller
 from stack.deploy.volume_upload import send_archive
 from stack.engine.client import EngineClient
@@ -63,19 +64,27 @@ no_mirror_option = click.option(
 @click.argument("name", metavar="VOLUME")
 @click.argument("node", metavar="NODE")
 @no_mirror_option
+@yes_option
 @pass_client
-def move(client: EngineClient, name: str, node: str, *, no_mirror: bool) -> None:
+def move(client: EngineClient, name: str, node: str, *, no_mirror: bool, yes: bool) -> None:
     """Move a volume with its data to another node, where its services continue.
 
     The other volumes of these services move with it. Most of the data is copied while they run.
     They stop for the final sync, and start on the new node. If anything fails before that, they
     continue where they were: run the command again. The old copy stays until 'stack volume prune'.
+
+    On a terminal, the command asks before it takes a service away from its front proxy.
     """
     if is_path(name):
         raise UsageError(
             "the path of a bind mount is not moved: stop what writes to it, copy the files, and run"
             f" `stack volume use {quote(name)} {quote(node)}`"
         )
+    # A script gets these warnings as the first step of the move.
+    warnings = front_warnings(client, node, volume=name) if can_ask() and not yes else []
+    if warnings:
+        print_warnings(warnings)
+        confirm(f"Move volume {name} to {node} anyway?", yes=False)
     move_volume(client, name, node, no_mirror=no_mirror)
 
 

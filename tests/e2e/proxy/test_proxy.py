@@ -352,3 +352,31 @@ def test_no_request_is_lost_during_updates_scaling_a_drain_and_a_move_of_the_pro
         counts = run_soak(cluster, authority, 1, 10, print, response_s=0.25)
     assert counts["answered"] > 100
     assert not [what for what in counts if what.startswith("lost")], counts
+
+
+@pytest.mark.variant(of="test_an_outage_is_one_problem_from_its_start_to_its_end")
+def test_the_doctor_and_the_dashboard_show_a_domain_without_a_healthy_task(
+    cluster: Cluster, authority: Authority
+) -> None:
+    set_names(cluster.lab, {"app.test": cluster.address(1)})
+    on_h3 = {"constraints": ["node.hostname==h3"]}
+    cluster.deploy("shop", {"web": echo("web", "app.test", placement=on_h3, update_config={})})
+    assert "as the reverse proxy is not started" in str(cluster.problems())
+    cluster.stack("proxy", "up", *authority.options)
+    with (
+        dashboard_address(cluster.lab.host(1).stackd_socket) as address,
+        chromium() as browser,
+        opened(browser, address) as watched,
+    ):
+        main = watched.page.locator("main")
+        outage = main.filter(has_text="does not answer: no healthy task")
+        main.filter(has_text="app.test").wait_for()
+        cluster.stack("node", "drain", "--wait", "h3")
+        outage.wait_for()
+        assert "app.test does not answer, as service shop_web" in str(cluster.problems(code=1))
+        cluster.stack("node", "update", "--availability", "active", "h3")
+        outage.wait_for(state="detached")
+        cluster.stack("service", "scale", "shop_web=0")
+        main.filter(has_text="as its service is stopped").wait_for()
+        assert "does not answer" not in str(cluster.problems())
+        assert watched.wrong == []

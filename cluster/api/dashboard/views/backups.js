@@ -22,7 +22,8 @@ export function NewestBackups({ isWhole, text = "" }) {
   if (!volumes) return null;
   const rows = volumes.backups.filter((one) => one.Wanted || one.Elsewhere).map(withNewest);
   const saved = new Set(rows.map((one) => one.Name));
-  const unsaved = volumes.filter((one) => one.Use === "data" && !saved.has(one.Name)).map((one) => one.Name);
+  const hasLiveData = (one) => one.Use === "data" && one.Services.length > 0 && !one.IsRenewable;
+  const unsaved = volumes.filter((one) => hasLiveData(one) && !saved.has(one.Name)).map((one) => one.Name);
   if (!rows.length && !unsaved.length) return null;
   const place = (one) => (begun.has(one.Name) ? 0 : one.newestAt); // a new backup must not push its result out of sight
   const shown = rows.filter((one) => one.Name.toLowerCase().includes(text)).sort((one, other) => place(one) - place(other));

@@ -13,6 +13,7 @@ export function Domains({ services }) {
   const aside = domains.nodes.length > 0 && html`<span class="muted small">reverse proxy on ${domains.nodes.join(", ")}</span>`;
   const more = (route) => {
     const { kind, what, why } = domainTrouble(route, domains) ?? {};
+    if (!what && route.IsStopped && !route.Redirect) return html`<span class="muted">answers with status 503, as its service is stopped</span>`;
     return what && html`<${StateDot} state=${kind === "bad" ? "failed" : "warning"} label=${what} /> <span class="muted">${why}</span>`;
   };
   return html`<${Card} title="Domains" aside=${aside}><${Table} caption="Domains" columns=${COLUMNS} rows=${rows} more=${more} /></${Card}>`;

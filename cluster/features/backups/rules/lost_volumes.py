@@ -19,7 +19,7 @@ from cluster.features.backups.rules.lease_limits import limits_of
 from cluster.features.backups.rules.obstacles import shown_name, stranded
 from cluster.features.backups.rules.restore_plan import DAMAGE_HINT
 from cluster.features.backups.rules.stack_runs import common_moment, sets_at, were_together
-from cluster.features.volumes.rules import why_not_on
+from cluster.features.volumes.rules import nodes_with_front, why_not_on
 from cluster.locality.homes import check_free, home_node, homes_of
 from cluster.locality.storage import Storage, storage_map
 from cluster.model.node import Node
@@ -149,9 +149,12 @@ def best_place(
         has_backup = any(b.volume == first and b.shows(kept.taken_at) for b in kept.node.backups)
         return has_backup and not why_not_on(state, kept.node, peer.names)
 
-    def rank(kept: groups.BackupSet) -> tuple[bool, bool, int]:
+    def rank(kept: groups.BackupSet) -> tuple[bool, bool, int, bool]:
         cannot_start = bool(why_not_on(state, kept.node, kept.names))
-        return kept.is_damaged, cannot_start, -sum(can_join(peer, kept) for peer in peers)
+        joined = sum(can_join(peer, kept) for peer in peers)
+        of_stack = [*kept.names, *(peer.names[0] for peer in peers)]
+        is_unseen = kept.node.id not in nodes_with_front(state, of_stack)
+        return kept.is_damaged, cannot_start, -joined, is_unseen
 
     return usable[0] if len(usable) == 1 else min(usable, key=rank)
 

@@ -10,6 +10,7 @@ from typing import Final, NamedTuple
 from cluster.errors import FailedPrecondition
 from cluster.features.backups.rules.groups import BackupSet, below_dumps, desired_backups
 from cluster.features.volumes.asides import Aside, about_present_data
+from cluster.locality.fronts.warnings import move_warnings
 from cluster.locality.homes import check_free, home_node
 from cluster.locality.renewal import is_renewable
 from cluster.locality.storage import Storage, storage_map
@@ -149,6 +150,7 @@ def consequences_of(state: ClusterState, plan: RestorePlan) -> list[str]:
         )
     keeps_former = plan.options.keeps_former
     sentences += about_present_data(state, plan.targets, keeps_former=keeps_former)
+    sentences += (f"The {warning}." for warning in move_warnings(state, plan.targets))
     return sentences + _kept_directories(state, tuple(plan.targets))
 
 

@@ -20,6 +20,7 @@ from cluster.dispatcher.network_views import mtu_of, peer_of, tunnel_ports
 from cluster.dispatcher.node_queries import Response
 from cluster.features.doctor.findings import exposure
 from cluster.features.doctor.findings.disks import aside_findings, disk_findings
+from cluster.features.doctor.findings.fronts import front_findings
 from cluster.features.doctor.findings.rollbacks import rollback_findings
 from cluster.features.doctor.findings.services import (
     database_findings,
@@ -175,6 +176,7 @@ def findings(
     found += _crashing_engines(state)
     found += _few_managers(state)
     found += service_findings(state, now)
+    found += front_findings(state)
     found += database_findings(state)
     found += rollback_findings(state)
     found += storage_findings(state)

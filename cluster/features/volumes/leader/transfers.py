@@ -24,6 +24,7 @@ from cluster.errors import RUN_AGAIN, ClusterError, FailedPrecondition, NotLeade
 from cluster.features.volumes import rules, steps
 from cluster.features.volumes.first_fills import begin_first_fill
 from cluster.features.volumes.leader.pipes import TRANSFER_TIMEOUT_S, Write, pass_on, pipe, relay
+from cluster.locality.fronts.warnings import move_warnings
 from cluster.locality.homes import (
     begin_transfer,
     check_free,
@@ -104,6 +105,8 @@ class VolumeTransfers:
         if not move.parts:
             report("is there already")
             return
+        for warning in move_warnings(self._store.view(), dict.fromkeys(move.names, move.target)):
+            report(f"warning: {warning}")
         target_name = move.target.shown_name
         transfer_id = self._new_id()
         try:

@@ -321,10 +321,19 @@ test("sizes are those of the command line", () => {
 
 test("a domain without a good certificate or without the proxy needs attention", () => {
   const inDays = (days) => NOW / 1000 + days * 86_400;
-  const route = (Name, days, Path = "") => ({ Name, Path, Certificate: days && { Expires: inDays(days), RenewBy: inDays(days - 14) } });
+  const route = (Name, days, Path = "") => ({ Name, Path, Tasks: 1, Certificate: days && { Expires: inDays(days), RenewBy: inDays(days - 14) } });
   const Routes = [route("old", -1), route("old", -1, "/a"), route("own", 3), route("long", 60), route("new")];
   const said = (Nodes) =>
     findProblems({ nodes: [], services: [], tasks: [], domains: domainsOf({ Routes, Nodes }) }, NOW).map(({ title, what }) => `${title}: ${what}`);
   assert.deepEqual(said(["h1"]), ["old: certificate has expired", "own: certificate expires soon", "new: no certificate yet"]);
   assert.deepEqual(said([]), ["Domains: reverse proxy is not running"]);
+});
+
+test("a domain without a healthy task needs attention, unless it redirects or is stopped", () => {
+  const Certificate = { Expires: NOW, RenewBy: NOW };
+  const route = (Name, more) => ({ Name, Path: "", Tasks: 0, Certificate, ...more });
+  const starting = { IsStarting: true, Path: "/a" };
+  const Routes = [route("down"), route("down", starting), route("new", starting), route("www", { Redirect: "down" }), route("off", { IsStopped: true })];
+  const found = findProblems({ nodes: [], services: [], tasks: [], domains: domainsOf({ Routes, Nodes: ["h1"] }) }, NOW);
+  assert.deepEqual(found.map(({ title, kind }) => `${title}: ${kind}`), ["down: bad", "new: warn"]);
 });

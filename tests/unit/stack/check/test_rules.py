@@ -514,3 +514,11 @@ def test_a_cron_job_is_warned_of_a_servers_restart(restart: str) -> None:
     found = look(web(f"restart: {restart}", "x-stack: {schedule: daily}"))
     said = [one.severity for one in found if "repeated without end" in one.message]
     assert said == [Severity.WARNING] * (restart != "on-failure:3")
+
+
+@pytest.mark.parametrize("image", ["traefik:v3.1", "nginxproxy/nginx-proxy:1"])
+def test_a_proxy_at_the_engine_is_said_to_keep_its_services_on_one_node(image: str) -> None:
+    text = web("volumes: [/var/run/docker.sock:/s]", PINNED).replace("nginx:1.27", image)
+    [found] = (one for one in look(text) if one.rule == "engine-socket")
+    assert "the services behind it are kept there" in found.message
+    assert found.instead.startswith("replace it by the built-in reverse proxy")

@@ -1,0 +1,1 @@
+"""Keeps services on the node of a front proxy that sees only that node's containers."""
