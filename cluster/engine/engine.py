@@ -378,13 +378,17 @@ class Engine:
         return image_origin(inspected, await self.origin_source())
 
     async def image_volumes(self, image: str) -> list[str]:
-        """Return the paths of an image's ``VOLUME`` lines.
+        """Return the paths of an image's ``VOLUME`` lines; raises as `image_config`."""
+        return list((await self.image_config(image)).get("Volumes") or ())
+
+    async def image_config(self, image: str) -> Json:
+        """Return the settings that an image gives its containers.
 
         Raises:
             NotFound: the engine does not have the image.
         """
         inspected = await self._sdk.call(lambda sdk: sdk.inspect_image(image))  # type: ignore[no-untyped-call]
-        return list((inspected.get("Config") or {}).get("Volumes") or ())
+        return dict(inspected.get("Config") or {})
 
     async def image_creation(self, image: str) -> str:
         """Return when an image was made, in RFC 3339; "" if it does not say."""

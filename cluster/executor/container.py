@@ -69,7 +69,7 @@ from cluster.executor.payloads.create_payload import (
     stop_grace_s,
 )
 from cluster.executor.payloads.extension_payload import port_guards
-from cluster.executor.payloads.front_payload import show_to_front_proxy
+from cluster.executor.payloads.front_payload import name_network, needs_ports, with_ports
 from cluster.executor.payloads.network_payload import JoinedNetwork, further_endpoints, join_first
 from cluster.executor.payloads.node_policy import check_policy
 from cluster.executor.payloads.template_context import TemplateContext
@@ -240,7 +240,7 @@ class ContainerController:
         limit_log(payload["HostConfig"], self._node.logging())
         if joined:
             join_first(payload, joined, read_engine_resolver())
-            show_to_front_proxy(payload, self.task, joined)
+            name_network(payload, self.task, joined)
         names = [network.engine_name for network in joined]
         check_policy(payload, self._node.forbidden, networks=names, further=endpoints)
         check_hooks(self.task, self._node.forbidden)
@@ -587,6 +587,9 @@ class ContainerController:
         return container.container_id
 
     async def _create(self, payload: dict[str, Any], api_version: ApiVersion) -> None:
+        if self.task.networks and needs_ports(payload):
+            config = await self._engine.image_config(payload["Image"])
+            payload = with_ports(payload, self.task, config)
         node = await self._node.describe()
         payload = await self._node.slots.mounted(self.task, payload)
         payload = await self._node.databases.mounted(self.task, self._node.source, payload)

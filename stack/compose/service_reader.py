@@ -111,6 +111,7 @@ def read_service(name: str, reader: Reader, context: LoadContext) -> Service:
         schedule=schedule,
         time_limit_ns=own.parsed("time_limit", lambda text: duration_ns(usual_duration(text)), 0),
         links={alias or linked: linked for linked, _, alias in links},
+        expose=tuple(reader.strings("expose")),
         extra_hosts=tuple((host, address) for host, _, address in hosts),
         ulimits=_ulimits(reader.below("ulimits")),
         logging=logging.read(Logging) if logging.is_given else None,

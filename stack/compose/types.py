@@ -219,6 +219,7 @@ class Service(_Part, frozen=True, kw_only=True):
     read_only: bool = False
     healthcheck: Healthcheck | None = None
     ports: tuple[Port, ...] = ()
+    expose: tuple[str, ...] = ()  # only a front proxy looks at these
     mounts: tuple[Mount, ...] = ()
     networks: tuple[ServiceNetwork, ...] = ()  # "default" when none is named; none with a mode
     deploy: Deploy = Deploy()

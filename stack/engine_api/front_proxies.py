@@ -16,6 +16,9 @@ ProxyKind = Literal["Traefik", "nginx-proxy", "caddy-docker-proxy", "nginx", "Ca
 
 ASKING_THE_ENGINE: Final[tuple[ProxyKind, ...]] = ("Traefik", "nginx-proxy", "caddy-docker-proxy")
 
+EXPOSE_LABEL: Final = "com.stackyard.expose"
+"""Of a container that `names_no_port`: the entries of its `expose`, separated by blanks."""
+
 _SOCKET: Final = "/docker.sock"
 _SOCKET_OF_NGINX_PROXY: Final = "/tmp/docker.sock"  # noqa: S108 - a path in its container
 _OF_STACKD: Final = "/run/stackyard"
@@ -102,6 +105,13 @@ def has_routes(kind: ProxyKind, labels: Mapping[str, str], variables: Collection
             return any(re.match(r"caddy(_\d+)?(\.|$)", name) for name in labels)
         case "nginx" | "Caddy":
             return False
+
+
+def names_no_port(labels: Mapping[str, str], variables: Collection[str]) -> bool:
+    """Whether a container has routes for which its proxy has to choose among the exposed ports."""
+    if has_routes("Traefik", labels, variables):
+        return not any(name.lower().endswith((".server.port", ".server.url")) for name in labels)
+    return "VIRTUAL_HOST" in variables and "VIRTUAL_PORT" not in variables
 
 
 def image_name(image: str) -> str:

@@ -18,6 +18,7 @@ from typing import Final, NamedTuple, Protocol
 
 from msgspec.structs import replace
 
+from stack.deploy.front_warnings import front_warnings
 from stack.deploy.node_data import data_on
 from stack.deploy.rebalancing import request_rebalancing, wait_until_balanced
 from stack.engine.client import EngineClient
@@ -135,6 +136,8 @@ class Reboot:
             yield f"Step {number}: {one.name} ({one.role}{remark})"
             for line in reboot_rules.consequences(now, nodes[one.id], moves_all=moves_all):
                 yield f"  {line}"
+            if not moves_all:
+                yield from (f"  {line}" for line in front_warnings(self._client, one.id))
         yield "Clients that know only one host's address get no answer while that host reboots."
         if (self._client.cluster()["Spec"].get("EncryptionConfig") or {}).get("AutoLockManagers"):
             yield (

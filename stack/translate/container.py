@@ -2,6 +2,7 @@
 
 from stack.compose.types import Compose, Service
 from stack.engine.payloads import Json
+from stack.engine_api.front_proxies import EXPOSE_LABEL, names_no_port
 from stack.translate.json_members import filled
 from stack.translate.mounts import mount_payloads
 from stack.translate.object_names import full_image, labelled
@@ -20,10 +21,13 @@ def container_spec(compose: Compose, service: Service) -> Json:
         "Search": service.dns_search,
         "Options": service.dns_opt,
     }
+    labels = dict(service.labels)
+    if service.expose and names_no_port(labels, service.environment):
+        labels[EXPOSE_LABEL] = " ".join(service.expose)
     spec = filled(
         {
             "Image": full_image(service.image),
-            "Labels": labelled(compose.name, service.labels),
+            "Labels": labelled(compose.name, labels),
             "Command": service.entrypoint,
             "Args": service.command,
             "Hostname": service.hostname,

@@ -321,7 +321,7 @@ OWN_OPERATIONS: dict[str, str] = {
     "GET /stackyard/volumes/{name}/undo": _WHOLE_STACK,
     "POST /stackyard/volumes/{name}/undo": _WHOLE_STACK,
     "GET /stackyard/nodes/{id}/front-warnings": (
-        "e2e/proxy/test_front_proxies.py::test_sites_stay_with_traefik_or_the_cluster_says_how_they_return"
+        "unit/cluster/locality/test_fronts.py::test_commands_warn_and_a_move_asks_a_person"
     ),
     "GET /stackyard/volumes/{name}/load": _VOLUMES,
     "GET /stackyard/elsewhere/restore": _REHEARSAL,

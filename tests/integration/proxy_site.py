@@ -17,13 +17,13 @@ import pytest
 from aiohttp import web
 
 from cluster.features.proxy import rules
-from cluster.features.proxy.feature import PROXY
 from cluster.features.proxy.issuer import Issuer
 from cluster.features.proxy.node import WriteFiles, write_files
 from stack.engine_api.proxy import DIRECTORY, SERVICE
 from tests.support.manual_clock import ManualClock
 from tests.support.proxy_leader import allocate
 from tests.unit.cluster.features.proxy.proxied_projects import UP, add_nodes
+from tests.unit.cluster.features.proxy.proxy_objects import setup_findings
 from tests.unit.cluster.rules.shop_project import DEPLOY, Shop
 from tools.lab.cluster import wait_for
 from tools.lab.host import run
@@ -145,7 +145,7 @@ class Site:
         return port
 
     def findings(self) -> list[str]:
-        return [one.text for one in PROXY.findings(self.shop.state, self.clock.now())]
+        return [one.text for one in setup_findings(self.shop.state, self.clock.now())]
 
 
 @pytest.fixture

@@ -2,30 +2,79 @@
 
 Such a proxy takes a container's address and port from the engine. A task with a published port or
 a domain is also in the ingress network, which carries no connections between tasks, and the engine
-does not know the ports that are published there. `container` applies this to its create request.
+then shows no ports at all. So labels tell Traefik what it would have found by itself. `container`
+applies this to its create request; no label of the user or the image is changed.
+
+This module matches text of Traefik: the names of its labels.
 """
 
-from collections.abc import Sequence
+import re
+from collections.abc import Collection, Iterator, Sequence
 from typing import Final
 
 from cluster.executor.payloads.network_payload import JoinedNetwork
 from cluster.model.spec_struct import Json
+from cluster.model.stack import stack_of
 from cluster.model.task import Task
-from stack.engine_api.front_proxies import ASKING_THE_ENGINE, has_routes
+from stack.engine_api.front_proxies import EXPOSE_LABEL, has_routes
 
 _NETWORK_LABEL: Final = "traefik.docker.network"  # without it, Traefik takes any network
+_PORT: Final = re.compile(r"([1-9][0-9]{0,4})(?:-[0-9]+)?(?:/(tcp|udp))?")  # of a range, the first
+_BALANCER: Final = re.compile(r"(?i)traefik\.(?:http|tcp|udp)\.services\.[^.]+\.loadbalancer")
 
 
-def show_to_front_proxy(payload: Json, task: Task, networks: Sequence[JoinedNetwork]) -> None:
-    """Add to the request for a container with routes its ports, and its only own network."""
+def name_network(payload: Json, task: Task, networks: Sequence[JoinedNetwork]) -> None:
+    """Tell Traefik the only network that a task has beside the ingress network."""
+    labels = payload["Labels"]
+    own = [one for one in networks if not one.is_ingress]
+    is_named = any(name.lower() == _NETWORK_LABEL for name in labels)
+    has_two = len(own) == len(task.spec.networks) == 1 < len(networks)
+    if has_two and not is_named and has_routes("Traefik", labels, ()):
+        labels[_NETWORK_LABEL] = own[0].engine_name
+
+
+def needs_ports(payload: Json) -> bool:
+    """Whether a request has routes for a proxy that looks at the container's ports."""
     labels = payload["Labels"]
     variables = {entry.partition("=")[0] for entry in payload.get("Env", ())}
-    kinds = [kind for kind in ASKING_THE_ENGINE if has_routes(kind, labels, variables)]
-    own = [one for one in networks if not one.is_ingress]
-    if not kinds or len(own) == len(networks):
-        return
-    for port in task.endpoint_spec.ports if task.endpoint_spec else ():
-        payload.setdefault("ExposedPorts", {})[f"{port.target_port}/{port.protocol or 'tcp'}"] = {}
-    is_named = any(name.lower() == _NETWORK_LABEL for name in labels)
-    if "Traefik" in kinds and not is_named and len(own) == len(task.spec.networks) == 1:
-        labels[_NETWORK_LABEL] = own[0].engine_name
+    return has_routes("Traefik", labels, ()) or has_routes("nginx-proxy", labels, variables)
+
+
+def with_ports(payload: Json, task: Task, image_config: Json) -> Json:
+    """Return a request that exposes the ports that Compose would, and gives Traefik the lowest."""
+    labels = dict(payload["Labels"])
+    published = task.endpoint_spec.ports if task.endpoint_spec else ()
+    texts = [f"{port.target_port}/{port.protocol or 'tcp'}" for port in published]
+    texts += labels.get(EXPOSE_LABEL, "").split()
+    texts += image_config.get("ExposedPorts") or ()
+    ports = list(filter(None, map(_PORT.fullmatch, texts)))
+    if not ports:
+        return payload
+    if has_routes("Traefik", labels, ()):
+        lowest = min((port[1] for port in ports), key=int)
+        names = [*labels, *(image_config.get("Labels") or ())]
+        labels |= {f"{one}.server.port": lowest for one in _without_port(task, names)}
+    exposed: Json = {f"{port[1]}/{port[2] or 'tcp'}": {} for port in ports}
+    return payload | {"Labels": labels, "ExposedPorts": payload.get("ExposedPorts", {}) | exposed}
+
+
+def _without_port(task: Task, labels: Collection[str]) -> Iterator[str]:
+    """Yield the prefix of the labels of each of Traefik's services that lacks a port.
+
+    If the labels define no service, Traefik makes one. That gets the name that it has under
+    Compose, so all replicas share it.
+    """
+    known = {name.lower() for name in labels}
+    for prefix in sorted({found[0] for found in map(_BALANCER.match, labels) if found}):
+        if known.isdisjoint(f"{prefix.lower()}.server.{key}" for key in ("port", "url")):
+            yield prefix
+    stack = stack_of(task.service_labels)
+    words = re.findall("[A-Za-z0-9]+", f"{task.service_name.removeprefix(f'{stack}_')} {stack}")
+
+    def has(section: str) -> bool:
+        return any(name.startswith(f"traefik.{section}.") for name in known)
+
+    for protocol in list(filter(has, ("http", "tcp", "udp"))) or ["http"]:
+        is_used = protocol == "http" or has(f"{protocol}.routers")
+        if is_used and not has(f"{protocol}.services"):
+            yield f"traefik.{protocol}.services.{'-'.join(words)}.loadbalancer"

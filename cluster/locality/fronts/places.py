@@ -51,6 +51,9 @@ class FrontPlaces:
         self._placed: defaultdict[ServiceId, set[NodeId]] = defaultdict(set)
         self._stored: dict[ServiceId, set[NodeId]] = {}
         self._last: dict[ServiceId, set[NodeId]] = {}
+        self._kept: dict[frozenset[Storage], set[NodeId]] = {}
+        self._meeting: dict[ServiceId, set[NodeId]] = {}  # by watcher
+        self._leading: dict[ServiceId, list[Service]] = {}  # by watcher
         self._ties: dict[ServiceId, set[NodeId]] = {}
 
     def note(self, task: Task) -> None:
@@ -84,11 +87,7 @@ class FrontPlaces:
         for service in services:
             fronts = self.fronts.of_watcher.get(service.id) or self.fronts_before(service)
             for watcher in (front.watcher for front in fronts):
-                nodes = self._open(self.position_of(watcher))
-                if not nodes:
-                    choices = map(self._open, self._nodes_of_leaders(watcher))
-                    nodes = next(filter(None, choices), set())
-                found |= nodes
+                found |= self._open(self.position_of(watcher)) or self._next_node_of(watcher)
         return found
 
     def fronts_before(self, service: Service) -> Sequence[Front]:
@@ -127,18 +126,13 @@ class FrontPlaces:
     def ties_of(self, service: Service) -> set[NodeId]:
         """Return the nodes to which a service is tied."""
         if service.id not in self._ties:
-            state = self._state
-            data = self.data_of(service)
-            kept = (data[one] for one in data if not _may_be_left(state, one))
-            nodes = {node for having in kept for node in having if node in state.nodes}
+            nodes = {node for group in self._groups_of(service) for node in self._kept_on(group)}
             self._ties[service.id] = nodes or self._pinned_to(service)
         return self._ties[service.id]
 
     def data_of(self, service: Service) -> dict[Storage, frozenset[NodeId]]:
         """Return the nodes of the existing storage that a service or its storage groups need."""
-        storages = storage_map(self._state)
-        groups = (storages.group_of(one) for one in storages.needs_of(service))
-        needed = sorted({one for group in groups for one in group.storage})
+        needed = sorted({one for group in self._groups_of(service) for one in group})
         found = {one: self._data.nodes_of(one) for one in needed}
         return {one: nodes for one, nodes in found.items() if nodes}
 
@@ -163,6 +157,13 @@ class FrontPlaces:
             return Wish([last, *self._nodes_of_leaders(watcher)])
         return Wish([*self._nodes_of_leaders(watcher), last])
 
+    def _next_node_of(self, watcher: Service) -> set[NodeId]:
+        """Return the open node to which the leading services draw a watcher, if there is one."""
+        if not self._meeting.get(watcher.id):
+            choices = map(self._open, self._nodes_of_leaders(watcher))
+            self._meeting[watcher.id] = next(filter(None, choices), set())
+        return self._meeting[watcher.id]
+
     def _nodes_of_leaders(self, watcher: Service) -> list[set[NodeId]]:
         """Return a choice for each node of a leading service; most ties come first."""
         leaders = self._leaders(watcher)
@@ -176,6 +177,8 @@ class FrontPlaces:
         return [one for front in fronts for one in front.behind if not one.spec.is_stopped]
 
     def _leaders(self, watcher: Service) -> list[Service]:
+        if watcher.id in self._leading:
+            return self._leading[watcher.id]
         own = stack_of(watcher.spec.labels)
         tokens = [one for one in self._state.tokens if not (one.is_read_only or one.covers(own))]
 
@@ -183,7 +186,24 @@ class FrontPlaces:
             is_of_token = any(token.covers(stack) for token in tokens)
             return stack == own or not (is_of_token or is_preview(self._state, stack))
 
-        return [one for one in self._behind(watcher) if may_lead(stack_of(one.spec.labels))]
+        found = [one for one in self._behind(watcher) if may_lead(stack_of(one.spec.labels))]
+        self._leading[watcher.id] = found
+        return found
+
+    def _groups_of(self, service: Service) -> set[frozenset[Storage]]:
+        storages = storage_map(self._state)
+        return {storages.group_of(one).storage for one in storages.needs_of(service)}
+
+    def _kept_on(self, group: frozenset[Storage]) -> set[NodeId]:
+        """Return the nodes with data that the services of a storage group cannot leave."""
+        if group not in self._kept:
+            kept: set[NodeId] = set()
+            for storage in group:
+                nodes = self._data.nodes_of(storage)
+                if not nodes <= kept and not _may_be_left(self._state, storage):
+                    kept |= nodes
+            self._kept[group] = {node for node in kept if node in self._state.nodes}
+        return self._kept[group]
 
     def _last_of(self, service: Service) -> set[NodeId]:
         if service.id not in self._last:

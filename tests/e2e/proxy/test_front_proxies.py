@@ -13,6 +13,7 @@ from tools.lab.cluster import HOSTS, Cluster, wait_for
 from tools.lab.programs import tool
 
 SITES = ("blog", "static", "ported")
+VOLUMES = {"data": {}, "saved": {"x-stack": {"backups": 1, "failover_after": "1m"}}}
 
 
 def site(name: str, **more: Any) -> dict[str, Any]:
@@ -27,10 +28,22 @@ def site(name: str, **more: Any) -> dict[str, Any]:
 
 def deploy(cluster: Cluster, name: str, services: dict[str, Any], **network: bool) -> None:
     networks = {"default": {"name": "proxy", **network}}
-    file = cluster.compose_file(
-        {"services": services, "networks": networks, "volumes": {"data": {}}}
-    )
+    file = cluster.compose_file({"services": services, "networks": networks, "volumes": VOLUMES})
     cluster.stack("deploy", "-c", file, "--stable", "0", "--resolve-image", "never", name)
+
+
+def start_traefik(cluster: Cluster) -> None:
+    socket = cluster.lab.host(1).directory.parent / "{{.Node.Hostname}}" / "docker.sock"
+    engine = {"type": "bind", "source": str(socket), "target": "/var/run/docker.sock"}
+    traefik = {
+        "image": "stackyard/test:1",
+        "entrypoint": ["/tools/bin/traefik", "--providers.docker", "--api.insecure"],
+        "command": ["--entrypoints.web.address=:80", "--global.checknewversion=false"],
+        "stop_signal": "SIGKILL",
+        "ports": ["80:80", "8080:8080"],
+        "volumes": [f"{tool('traefik')}:/tools:ro", engine],
+    }
+    deploy(cluster, "edge", {"traefik": traefik})
 
 
 def answers(cluster: Cluster, name: str, status: str = "200") -> bool:
@@ -46,17 +59,7 @@ def wait_for_sites(cluster: Cluster, *names: str) -> None:
 
 @pytest.mark.variant(of="test_a_front_waits_for_the_node_to_which_a_member_is_tied")
 def test_sites_stay_with_traefik_or_the_cluster_says_how_they_return(cluster: Cluster) -> None:
-    socket = cluster.lab.host(1).directory.parent / "{{.Node.Hostname}}" / "docker.sock"
-    engine = {"type": "bind", "source": str(socket), "target": "/var/run/docker.sock"}
-    traefik = {
-        "image": "stackyard/test:1",
-        "entrypoint": ["/tools/bin/traefik", "--providers.docker", "--api.insecure"],
-        "command": ["--entrypoints.web.address=:80", "--global.checknewversion=false"],
-        "stop_signal": "SIGKILL",
-        "ports": ["80:80", "8080:8080"],
-        "volumes": [f"{tool('traefik')}:/tools:ro", engine],
-    }
-    deploy(cluster, "edge", {"traefik": traefik})
+    start_traefik(cluster)
     sites = {
         "blog": site("blog", expose=[8000], volumes=["data:/data"])
         | {"x-stack": {"http": "b.test:8000"}},
@@ -71,6 +74,10 @@ def test_sites_stay_with_traefik_or_the_cluster_says_how_they_return(cluster: Cl
         (container,) = cluster.containers(f"web_{name}")
         address = cluster.inspect(container)["NetworkSettings"]["Networks"]["proxy"]["IPAddress"]
         assert f"http://{address}:8000" in known
+
+    assert "blog-web@docker" in known, "its name under Compose"
+    cluster.stack("service", "scale", "web_static=2")
+    assert {one.host for one in cluster.wait_running("web_static", 2)} == {home}
 
     def follow_the_doctor(name: str) -> None:
         cluster.wait_running(f"web_{name}", 1)
@@ -92,3 +99,25 @@ def test_sites_stay_with_traefik_or_the_cluster_says_how_they_return(cluster: Cl
 
     cluster.stack("node", "drain", "--wait", "--move-volumes", f"h{home}")
     wait_for_sites(cluster, *SITES)
+
+
+@pytest.mark.variant(of="test_a_proxy_without_data_follows_a_restored_volume")
+def test_traefik_and_its_sites_follow_a_failover(cluster: Cluster) -> None:
+    for name in ("h1", "h2"):
+        cluster.stack("node", "update", "--availability", "pause", name)
+    start_traefik(cluster)
+    for name in ("h1", "h2"):
+        cluster.stack("node", "update", "--availability", "active", name)
+    sites = {
+        "blog": site("blog", expose=[8000], volumes=["saved:/data"]),
+        "static": site("static", expose=[8000]),
+    }
+    deploy(cluster, "web", sites, external=True)
+    cluster.stack("exec", "web_blog", "sh", "-c", "echo post > /data/post")
+    cluster.stack("backup", "run", "web_saved")
+    cluster.lab.poweroff(3)
+    try:
+        cluster.wait_for_node(3, "down")
+        wait_for_sites(cluster, "blog", "static")
+    finally:
+        cluster.restore()  # fixtures of later modules need all hosts

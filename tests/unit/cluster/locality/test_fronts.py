@@ -2,12 +2,12 @@
 
 from __future__ import annotations
 
+import io
 from typing import Any
 
 import pytest
 from msgspec.structs import replace
 
-from cluster.model.node import NETWORK_PLUGIN
 from cluster.commands.service_actions import restarted
 from cluster.features.backups.rules.restore_plan import (
     OnNode,
@@ -23,13 +23,19 @@ from cluster.locality.homes import use_volume
 from cluster.model.container import Mount
 from cluster.model.ids import TokenId
 from cluster.model.meta import Meta
+from cluster.model.node import NETWORK_PLUGIN
 from cluster.model.service import Service
 from cluster.model.token import DeployToken
 from cluster.model.volume import VolumeBackup
+from cluster.store.transaction import Transaction
+from stack.engine_api.front_proxies import EXPOSE_LABEL
 from stack.engine_api.well_known import NAMESPACE_LABEL
 from tests.support.storage_cases import bind, mounting, volume
 from tests.unit.cluster.locality.reporting_hosts import ReportingHosts, having
+from tests.unit.cluster.rules.shop_project import Shop, shop, wanted_by
 from tools.support.builders import make_network, make_state
+
+__all__ = ["shop"]
 
 SOCKET = bind("/var/run/docker.sock")
 ROUTED = {"labels": {"traefik.enable": "true"}}
@@ -255,3 +261,31 @@ def test_a_restore_elsewhere_says_so_in_its_plan() -> None:
     node = model.node("b")
     part = RestorePart("posts", node, {}, OnNode(node, VolumeBackup(volume="posts", id="1")))
     assert "requests for blog will fail" in consequences_of(model.state, RestorePlan([part]))[-1]
+
+
+async def test_commands_warn_and_a_move_asks_a_person(
+    shop: Shop, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    state = started(PROXY, BLOG).state
+
+    def copy(tx: Transaction) -> None:
+        for item in (*state.nodes, *state.networks, *state.services, *state.tasks):
+            tx.create(item)
+
+    await shop.node.store().update(copy)
+    monkeypatch.setattr("sys.stdin", io.StringIO("n\n"))
+    monkeypatch.setattr("sys.stdin.isatty", lambda: True)
+    monkeypatch.setattr("sys.stderr.isatty", lambda: True)
+    said = await shop("volume", "move", "posts", "b", code=1)
+    assert "its requests for blog will fail" in said
+    assert "nothing was changed" in said
+    assert "blog cannot leave a" in await shop("node", "update", "--availability", "drain", "a")
+
+
+async def test_expose_reaches_the_cluster_only_if_the_proxy_has_to_choose_a_port(
+    shop: Shop,
+) -> None:
+    file = "services: {web: {image: i, expose: [8000], labels: [%s=1]}}"
+    assert EXPOSE_LABEL in str(wanted_by(file % "traefik.enable"))
+    for label in ("other", "traefik.http.services.a.loadbalancer.server.port"):
+        assert EXPOSE_LABEL not in str(wanted_by(file % label))

@@ -29,6 +29,7 @@ from tests.unit.stack.translate.translated import translate
 NOT_TRANSLATED = {
     "configs", "secrets",  # refused by the loader in this version
     "http",  # has a form of its own; see test_entry_names.py
+    "expose",  # only for a front proxy; see test_fronts.py
     "pre_deploy",  # turns the service into a job; see test_pre_deploy.py
     "container",  # its members are below
     "project_files", "volume_fills",  # are made from mounts; see tests/unit/stack/project_files/

@@ -2,8 +2,11 @@
 
 from typing import Any
 
-from cluster.executor.payloads.front_payload import show_to_front_proxy
+import pytest
+
+from cluster.executor.payloads.front_payload import name_network, needs_ports, with_ports
 from cluster.executor.payloads.network_payload import JoinedNetwork
+from stack.engine_api.front_proxies import EXPOSE_LABEL
 from tools.support.builders import make_service, make_task
 
 ROUTED = {"traefik.enable": "true"}
@@ -14,12 +17,12 @@ def request(labels: dict[str, str], *networks: str) -> dict[str, Any]:
     task = make_task("t", make_service("web", networks=networks, ingress_ports=[80]))
     joined = [JoinedNetwork(None, None, one == "ingress", one) for one in (*networks, "ingress")]
     payload = {"Labels": dict(labels)}
-    show_to_front_proxy(payload, task, joined)
+    name_network(payload, task, joined)
     return payload
 
 
-def test_the_only_own_network_and_the_ports_are_named() -> None:
-    expected = {"Labels": ROUTED | {LABEL: "proxy"}, "ExposedPorts": {"80/tcp": {}}}
+def test_the_only_own_network_is_named() -> None:
+    expected = {"Labels": ROUTED | {LABEL: "proxy"}}
     assert request(ROUTED, "proxy") == expected
 
 
@@ -30,3 +33,27 @@ def test_the_choice_of_the_user_or_of_the_proxy_stands() -> None:
 
 def test_a_container_without_routes_is_unchanged() -> None:
     assert request({}, "proxy") == {"Labels": {}}
+    assert not needs_ports({"Labels": {"traefik.enable": "false"}})
+
+
+OWN = "traefik.http.services.own.loadBalancer"
+DEFAULT = "traefik.http.services.web.loadbalancer.server.port"
+
+
+@pytest.mark.parametrize(
+    ("labels", "added"),
+    [
+        (ROUTED, {DEFAULT: "443"}),
+        (ROUTED | {EXPOSE_LABEL: "9000 80-82/tcp x"}, {DEFAULT: "80"}),
+        ({f"{OWN}.sticky.cookie": "true"}, {f"{OWN}.server.port": "443"}),
+        ({f"{OWN}.server.Port": "1"}, {}),
+        ({f"{OWN}.server.url": "http://a"}, {}),
+        ({"traefik.tcp.routers.a.rule": "x"}, {DEFAULT.replace("http", "tcp"): "443"}),
+    ],
+)
+def test_traefik_gets_the_lowest_port_unless_one_is_named(
+    labels: dict[str, str], added: dict[str, str]
+) -> None:
+    task = make_task("t", make_service("web", ingress_ports=[1000]))
+    image = {"ExposedPorts": {"443/tcp": {}}}
+    assert with_ports({"Labels": labels}, task, image)["Labels"] == labels | added

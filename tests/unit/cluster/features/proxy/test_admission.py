@@ -9,7 +9,6 @@ from typing import Any
 import pytest
 
 from cluster.features.proxy import storage
-from cluster.features.proxy.feature import PROXY
 from cluster.features.proxy.rules import credentials, proxy_files
 from cluster.store.formats import format_of
 from stack.engine_api.extensions import routes_of
@@ -26,6 +25,7 @@ from tests.unit.cluster.features.proxy.proxied_projects import (
     project,
     spec,
 )
+from tests.unit.cluster.features.proxy.proxy_objects import setup_findings
 from tests.unit.cluster.rules.shop_project import DEPLOY, DRY_RUN, Shop, shop, wanted_by
 from tools.support.builders import counting_ids, make_task_spec
 
@@ -193,7 +193,7 @@ async def test_the_proxy_gets_a_second_replica_when_a_second_manager_can_run_it(
     assert "change --constraint" in await shop(*UP, code=1)
     for findings, replicas in ((0, 1), (1, 2), (0, 2)):
         await add_nodes(shop, "manager")
-        assert len(list(PROXY.findings(shop.state, 0))) == findings
+        assert len(list(setup_findings(shop.state, 0))) == findings
         await shop(*UP)
         assert shop.state.service_by_name(SERVICE).spec.replicas == replicas
 
@@ -326,7 +326,7 @@ async def test_the_proxy_of_an_earlier_release_never_gets_a_setting_that_it_lack
     files = proxy_files(shop.state, shop.state.service_by_name(SERVICE).spec.task_template)
     assert [Path(path).name for path in files if path.startswith("routes/")] == [",api=stopped"]
     assert not proxy_files(shop.state, make_task_spec()), "the proxy before that"
-    errors = [one.text for one in PROXY.findings(shop.state, 0) if one.severity == "error"]
+    errors = [one.text for one in setup_findings(shop.state, 0) if one.severity == "error"]
     assert "too old" in errors[0]
     said = await shop(*DEPLOY, code=1, file=project(web={**route, "name": f"{route['name']}/v2"}))
     assert "'stack proxy up' again" in said

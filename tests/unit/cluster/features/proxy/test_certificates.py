@@ -5,12 +5,11 @@ import time
 import msgspec
 import pytest
 
-from cluster.features.proxy.feature import PROXY
 from cluster.model.meta import Meta
 from cluster.model.secrets_configs import Secret, SecretSpec
 from cluster.model.units import SECOND_NS
 from cluster.store.proxy import SECRET_PREFIX
-from tests.unit.cluster.features.proxy.proxy_objects import CADDY, WEB
+from tests.unit.cluster.features.proxy.proxy_objects import CADDY, WEB, setup_findings
 from tools.lab.host import run
 from tools.support.builders import make_state
 
@@ -24,11 +23,11 @@ def test_a_certificate_is_found_in_the_last_quarter_of_its_lifetime(day, found, 
     data = msgspec.msgpack.encode({"certificates/ca/a.test/a.test.crt": pem.encode()})
     stored = Secret(id="s", meta=Meta(), spec=SecretSpec(name=f"{SECRET_PREFIX}1", data=data))
     now = time.time_ns() + day * 86_400 * SECOND_NS
-    assert [one.severity for one in PROXY.findings(make_state(WEB, CADDY, stored), now)] == found
-    assert not list(PROXY.findings(make_state(CADDY, stored), now)), "no service has the domain"
+    assert [one.severity for one in setup_findings(make_state(WEB, CADDY, stored), now)] == found
+    assert not list(setup_findings(make_state(CADDY, stored), now)), "no service has the domain"
 
 
 def test_a_domain_without_a_certificate_is_found_if_the_proxy_is_deployed() -> None:
-    [found] = PROXY.findings(make_state(WEB, CADDY), 0)
+    [found] = setup_findings(make_state(WEB, CADDY), 0)
     assert (found.severity, found.text) == ("warning", "domain a.test has no certificate yet")
-    assert not list(PROXY.findings(make_state(WEB), 0))
+    assert not list(setup_findings(make_state(WEB), 0))

@@ -6,6 +6,7 @@ from msgspec.structs import replace
 
 from cluster.features.alerts.problem_stacks import without_previews
 from cluster.features.alerts.rules import FIRING_AFTER_S, ReceiverState, decide
+from cluster.features.proxy.findings import proxy_findings
 from cluster.features.proxy.outages import outage_findings
 from cluster.model.cluster import AlertReceiver
 from cluster.model.diagnosis import Finding
@@ -25,7 +26,7 @@ TWO = ({"name": "b.test", "port": 80}, {"name": "c.test", "port": 80})
 
 
 def found(*objects: StoredObject) -> list[Finding]:
-    return list(outage_findings(make_state(*objects)))
+    return [one for one in proxy_findings(make_state(*objects), 0) if one.check == "services"]
 
 
 def site(*routes: object, replicas: int = 1) -> Service:
