@@ -57,11 +57,11 @@ def proxy_of(service: ServicePart) -> Proxy | None:
     "Labels for a proxy on containers",
     "Traefik's swarm provider and caddy-docker-proxy find the tasks of all nodes by the labels of "
     "the service. The 'labels' key sets container labels, which they do not see.",
-    "move them to deploy.labels",
+    "move them to deploy.labels, unless your proxy runs on the Docker socket as under Compose",
     in_deploy=True,
 )
 def _proxy_labels(project: Project) -> Found:
-    for service in project.services:
+    for service in (one for one in project.services if not one.below("x-stack").has("http")):
         for proxy in (_TRAEFIK, _CADDY):
             labels = _labels(service, proxy)
             if labels and not _labels(service.deploy, proxy) and not _is_off(service):

@@ -74,7 +74,7 @@ class Announcement:
         ):
             say(line)
         refused = obstacles(facts, group, discards_files=self._discards_files)
-        refused += self._check_files(found, group)
+        refused += self._check_files(found)
         print_warnings([*cautions(facts, group), *front_proxy.proxy_cautions(facts, group)])
         if self._discards_files:
             print_warnings(files_outside_volumes(facts))
@@ -84,14 +84,17 @@ class Announcement:
                 refused.append(f"the cluster has a stack {name} already: 'stack rm' removes it")
         return refused
 
-    def _check_files(self, found: Survey, group: Sequence[Facts]) -> list[str]:
+    def _check_files(self, found: Survey) -> list[str]:
         """Warn as a deployment of the compose files does, and return what any cluster refuses."""
         wanted = translated(found.loaded)
         names = [scoped(wanted.name, one.name) for one in found.facts.services]
         nodes = len(self._client.nodes()) if self._client else 1
-        ignored = ["proxy-labels"] if any(map(front_proxy.proxies_of, group)) else []
+        ignored = ["proxy-labels"]  # the plan says what becomes of a front proxy and its sites
+        if front_proxy.is_only_proxy(found.facts):
+            ignored.append("engine-socket")
         warnings = [str(one) for one in (*found.loaded.notices, *wanted.notes) if one.in_deploy]
         warnings += deploy_warnings(wanted, names, ignored, lambda: nodes)
+        warnings += found.facts.path_warnings
         print_warnings(warnings)
         self.shown.update(f"warning: {one_line(text)}" for text in warnings)
         return list(map(str, refusals(wanted)))

@@ -14,9 +14,10 @@ from stack.engine_api.front_proxies import (
     ProxyKind,
     has_routes,
     image_name,
+    is_engine_socket,
     proxy_kind,
 )
-from stack.features.migrate.containers import Settings
+from stack.features.migrate.containers import Container, Settings
 from stack.features.migrate.facts import Facts
 from stack.features.migrate.network_names import joined_networks
 from stack.project_files.uses import has_replicas
@@ -75,13 +76,11 @@ def announcement(facts: Facts, group: Sequence[Facts]) -> Iterator[str]:
 
 def proxy_obstacles(facts: Facts, group: Sequence[Facts]) -> Iterator[str]:
     """Yield why a project's proxy would not serve its sites after a migration."""
+    if any(map(is_behind, facts.services)) and not any(map(proxies_of, group)):
+        yield from (_out_of_reach(one.name) for one in facts.others if _is_proxy_on_host(one))
     for proxy, kind in _proxies(facts):
         if kind in ASKING_THE_ENGINE and proxy.network_mode == "host":
-            yield (
-                f"{proxy.name} ({kind}) has network_mode: host, from where it cannot reach the"
-                " networks of a cluster: put it into a network with its sites, publish its ports,"
-                " and run 'docker compose up -d'"
-            )
+            yield _out_of_reach(proxy.name)
         options = " ".join((*proxy.command, *proxy.environment)).lower()
         if kind != "Traefik" or "defaultrule" not in options:
             continue
@@ -104,6 +103,21 @@ def proxy_cautions(facts: Facts, group: Sequence[Facts]) -> Iterator[str]:
                     f" address at each restart: if {proxy.name} names single replicas, write"
                     f" {service.name} in their place"
                 )
+
+
+def _is_proxy_on_host(container: Container) -> bool:
+    """Whether a container of another project is a proxy that needs no network with its sites."""
+    has_socket = any(is_engine_socket(mount.source) for mount in container.mounts)
+    is_named_so = any(word in container.name for word in ("traefik", "caddy", "proxy"))
+    return container.is_live and "host" in container.networks and has_socket and is_named_so
+
+
+def _out_of_reach(proxy: str) -> str:
+    return (
+        f"the proxy {proxy} has network_mode: host, from where it cannot reach the networks of a"
+        " cluster: put it into a network with its sites, publish its ports, and run 'docker compose"
+        " up -d'"
+    )
 
 
 def _proxies(facts: Facts) -> list[tuple[Service, ProxyKind]]:

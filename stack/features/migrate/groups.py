@@ -103,7 +103,9 @@ def _needs(facts: Facts, other: Facts) -> bool:
     for service, needed in itertools.product(facts.services, other.services):
         networks = joined_networks(facts.compose, service)
         names = names_in(networks, other.compose, needed) - own_names
-        if names and service.name in proxies and proxies[service.name] not in ASKING_THE_ENGINE:
+        if proxies.get(service.name) in ASKING_THE_ENGINE:
+            continue  # it finds each site when that starts
+        if names and service.name in proxies:
             return True
         if any(names.intersection(words) for words in words_in_settings(service).values()):
             return True

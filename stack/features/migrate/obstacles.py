@@ -31,7 +31,7 @@ def obstacles(facts: Facts, group: Sequence[Facts] = (), *, discards_files: bool
     With `discards_files`, files outside volumes are no obstacle.
     """
     group = group or [facts]
-    found = [*_of_unknown_containers(facts), *_of_stopped_services(facts)]
+    found = [*facts.refusals, *_of_unknown_containers(facts), *_of_stopped_services(facts)]
     found += (
         f"container {other.name} writes to {mount.source} too, and is not of this project: stop it,"
         " or add it to the compose files"

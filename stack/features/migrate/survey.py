@@ -142,7 +142,7 @@ def survey(host: Host, project: str, shown: Sequence[Json]) -> Survey:
     source, env_files = read_server_files(
         host, newest["Config"]["Labels"], (one.source for one in mounts)
     )
-    loaded = _load(source, project, {container_of(one).service for one in running})
+    loaded = load_project(source, project, {container_of(one).service for one in running})
     images = images_of(host, own)
     image_ids = {container: image["Id"] for container, image in images.items()}
     networks = {name for container in containers for name in container.networks}
@@ -164,7 +164,7 @@ def survey(host: Host, project: str, shown: Sequence[Json]) -> Survey:
         filled=_filled(host, [one for one in containers if not one.is_live]),
         files=tuple(file.name for file in source.files),
         env_files=env_files,
-        profiles=_profiles(loaded, {container_of(one).service for one in running}),
+        profiles=profiles_of(loaded, {container_of(one).service for one in running}),
         starters=_starters(host, project, source.directory),
     )
     if len(facts.services) < len(loaded.compose.services):
@@ -185,19 +185,28 @@ def with_paths(host: Host, facts: Facts, compose_file: str) -> Facts:
     return with_decision(replace(facts, paths=paths), disk, host.name)
 
 
+def load_project(source: Source, project: str, running: set[str]) -> Loaded:
+    """Load a project with the profiles of its `running` services."""
+    known = resolve(source, Options(project)).whole.entries_at("services")
+    options = Options(project, services=tuple(name for name in known if name in running))
+    return load(source, project, resolved=resolve(source, options))
+
+
+def profiles_of(loaded: Loaded, running: set[str]) -> tuple[str, ...]:
+    """Return a profile for each running service that needs one."""
+    services = loaded.root.entries_at("services")
+    listed = (
+        entry.value.texts_at("profiles") for name, entry in services.items() if name in running
+    )
+    return tuple(sorted({next(iter(names)) for names in listed if names and "" not in names}))
+
+
 def _not_running(host: Host, project: str, shown: Sequence[Json]) -> StackError:
     projects = {project_of(one) for one in shown if one["State"]["Running"]} - {""}
     text = f"no container of the Compose project {project} runs on {host.name}"
     if projects:
         return StackError(f"{text}; these projects do: {', '.join(sorted(projects))}")
     return StackError(f"{text}: start it with 'docker compose up -d', or use 'stack deploy'")
-
-
-def _load(source: Source, project: str, running: set[str]) -> Loaded:
-    """Load a project with the profiles of its `running` services."""
-    known = resolve(source, Options(project)).whole.entries_at("services")
-    options = Options(project, services=tuple(name for name in known if name in running))
-    return load(source, project, resolved=resolve(source, options))
 
 
 def _drivers(host: Host, kind: str, names: Collection[str]) -> dict[str, Driver]:
@@ -223,15 +232,6 @@ def _other_files(host: Host, compose: Compose, container: Container) -> tuple[st
 def _filled(host: Host, containers: Sequence[Container]) -> frozenset[str]:
     names = [one.source for each in containers for one in each.mounts if one.is_anonymous]
     return frozenset(host.run(_FILLED, *names).split())
-
-
-def _profiles(loaded: Loaded, running: set[str]) -> tuple[str, ...]:
-    """Return a profile for each running service that needs one."""
-    services = loaded.root.entries_at("services")
-    listed = (
-        entry.value.texts_at("profiles") for name, entry in services.items() if name in running
-    )
-    return tuple(sorted({next(iter(names)) for names in listed if names and "" not in names}))
 
 
 def _starters(host: Host, project: str, directory: str) -> tuple[str, ...]:

@@ -6,7 +6,6 @@
 import ipaddress
 import re
 import ssl
-from collections.abc import Iterable, Mapping
 from pathlib import Path
 from typing import Any, Final
 
@@ -32,16 +31,16 @@ from stack.deploy.options import WaitOptions
 from stack.deploy.poller import Poller
 from stack.deploy.proxy_delivery import wait_for_files
 from stack.engine.client import EngineClient
-from stack.engine.payloads import Json, Service
-from stack.engine_api.proxy import ACCOUNT_LINE, HAND_OVER, ON_MANAGERS, SERVICE, STACK
+from stack.engine.payloads import Json
+from stack.engine_api.proxy import ACCOUNT_LINE, ON_MANAGERS, SERVICE, STACK
 from stack.errors import StackError, TimedOut, UsageError
 from stack.features.proxy.certificates import expiry_of, next_attempt_of
 from stack.features.proxy.kept_options import ALL, dropped_values, earlier_options, kept_options
+from stack.features.proxy.port_holders import check_ports, port_holders, waiting_warnings
 from stack.features.proxy.probe import problems_of
 from stack.features.proxy.rules import (
     IMAGE,
     LOCAL_CA,
-    PORTS,
     ProxyOptions,
     keeps_silent_streams,
     proxy_project,
@@ -147,8 +146,8 @@ def up(
                 f"no active, up-to-date node matches {', '.join(options.constraint)}: "
                 "change --constraint, or run 'stack cluster upgrade'"
             )
-        holders = _port_holders(services)
-        _check_ports(holders, found, is_standby=standby or bool(found.get("AwaitedPorts")))
+        holders = port_holders(services)
+        check_ports(holders, found, is_standby=standby or bool(found.get("AwaitedPorts")))
         if kept:
             flags = ", ".join(f"--{_flag(name)}" for name in kept)
             say(f"Keeping the earlier {flags}; --reset returns an option to its default.", err=True)
@@ -160,8 +159,7 @@ def up(
         wanted = replace(wanted, tree=None)  # messages must not name lines of this generated file
         choices = DeployOptions(images=StackPinning(images, client), waiting=waiting)
         Deployment(client, wanted, output.show, choices, output.poller()).run()
-        for port, service in holders.items():
-            text = f"the reverse proxy waits for port {port}: {_next_steps(service)}"
+        for text in waiting_warnings(holders):
             output.show(WarningEvent(message=text))
         if not keeps_silent_streams(options.image):
             text = (
@@ -170,43 +168,6 @@ def up(
             )
             output.show(WarningEvent(message=text))
     output.end(is_detached=waiting.is_detached)
-
-
-def _port_holders(services: Iterable[Service]) -> dict[int, str]:
-    """Return the other services that publish the proxy's ports, by port."""
-    holders = {}
-    for service in services:
-        name = service["Spec"]["Name"]
-        for port in (service.get("Endpoint") or {}).get("Ports") or ():
-            is_tcp = port.get("Protocol", "tcp") == "tcp"
-            if is_tcp and port.get("PublishedPort") in PORTS and name != SERVICE:
-                holders[port["PublishedPort"]] = name
-    return dict(sorted(holders.items()))
-
-
-def _check_ports(holders: Mapping[int, str], found: Json, *, is_standby: bool) -> None:
-    """Refuse ports that other services have, unless the proxy is to wait for them and can."""
-    if not holders:
-        return
-    port, service = next(iter(holders.items()))
-    conflict = f"port '{port}' is already in use by service '{service}'"
-    if not is_standby:
-        raise StackError(
-            f"{conflict}. To keep that site up, repeat this command with --standby. Then "
-            f"{_next_steps(service)}"
-        )
-    if "AwaitedPorts" not in found:
-        raise StackError(
-            f"{conflict}, and --standby needs this release on all managers: run "
-            "'stack cluster upgrade'"
-        )
-
-
-def _next_steps(service: str) -> str:
-    return (
-        f"give {service} a domain with x-stack: {{http: DOMAIN}} and deploy it, and once "
-        f"'stack proxy' finds no problem, remove its port and deploy again; {HAND_OVER}"
-    )
 
 
 def _check(options: ProxyOptions) -> None:

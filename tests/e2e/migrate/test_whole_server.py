@@ -17,12 +17,18 @@ pytestmark = [
 ]
 
 MAX_COMMANDS = 8
+VOLUMES = 4  # the database, the uploads, the files of WordPress, and the static site
 
 
 def sides(server: TraefikServer) -> set[str]:
     """Who runs containers of the projects."""
     found = {"Compose" for project in server.projects if project.running_under_compose()}
     return found | {"cluster" for project in server.projects if project.running_in_cluster()}
+
+
+def has_backups(server: TraefikServer) -> bool:
+    rows = server.servers.stack("backup", "ls").splitlines()
+    return len({row.split()[0] for row in rows if " ok " in row}) == VOLUMES
 
 
 def migrate_twice(server: TraefikServer, author: Author, command: str) -> str:
@@ -62,7 +68,9 @@ def test_eight_printed_commands_lead_to_sites_that_survive_the_old_server() -> N
             unprotected_until_s = time.monotonic()
             with author.writing():
                 for line in steps:
-                    servers.type(line)
+                    said = servers.type(line)
+                    assert "give traefik_traefik a domain" not in said
+                    assert "deploy.labels" not in said
                     author.check()
                 began_s = time.monotonic()
                 servers.type(removal)
@@ -74,12 +82,8 @@ def test_eight_printed_commands_lead_to_sites_that_survive_the_old_server() -> N
                 )
                 author.check()
             servers.run(f"echo '{checksums.strip()}' | sha256sum --check")
-            wait_for(
-                "the first backups",
-                lambda: "No problems found" in servers.stack("cluster", "doctor", code=None),
-                limit_s=120,
-                pause_s=10,
-            )
+            servers.type("stack cluster doctor")
+            wait_for("the first backups", lambda: has_backups(server), pause_s=5)
 
             hosts = servers.hosts
             hosts.lab.poweroff(OLD_SERVER)

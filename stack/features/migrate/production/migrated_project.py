@@ -14,8 +14,7 @@ from stack.features.migrate.containers import PROJECT_LABEL, project_of, setting
 from stack.features.migrate.facts import Facts
 from stack.features.migrate.record import Record
 from stack.features.migrate.server_files import read_server_files
-from stack.features.migrate.survey import _load as load_project
-from stack.features.migrate.survey import _profiles as profiles_of
+from stack.features.migrate.survey import load_project, profiles_of
 from stack.hosts.host import Host
 
 # The file appears whole or not at all, and never in the place of another file or a link.

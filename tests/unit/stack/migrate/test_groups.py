@@ -110,3 +110,10 @@ def test_a_proxy_that_would_no_longer_find_its_sites_is_refused(settings: str, n
     front = f"image: traefik, volumes: ['{SOCKET}'], {settings}"
     [line] = refused(server(front=front, blog=f"{SITE}, labels: [traefik.enable=true]"), "front")
     assert named in line
+
+
+def test_a_site_cannot_leave_a_proxy_in_the_network_of_the_host() -> None:
+    blog = server(traefik=TRAEFIK, blog="image: blog, labels: [traefik.enable=true]")["blog"]
+    blog = replace(blog, others=(replace(blog.others[0], networks={"host": {}}),))
+    [line] = obstacles(blog, discards_files=False)
+    assert "the proxy traefik-traefik-1 has network_mode: host" in line

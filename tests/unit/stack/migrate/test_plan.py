@@ -14,7 +14,6 @@ from stack.features.migrate.plan import (
 )
 from stack.features.migrate.report import advice, announcement
 from tests.unit.stack.migrate.projects import running, with_container
-from tests.unit.stack.project import load_texts
 
 SHOP = """
 services:
@@ -47,8 +46,8 @@ AFTER = "2026-01-11T00:00:00"
 PATHS = {"nginx.conf": PathFacts(kind="text", changed_at=BEFORE)}
 
 
-def advised(facts: Facts, nodes: int = 3) -> list[str]:
-    return list(advice(facts, make_plan(facts), nodes))
+def advised(facts: Facts) -> list[str]:
+    return list(advice(facts, make_plan(facts)))
 
 
 def test_each_volume_and_path_is_named_once_with_what_it_becomes() -> None:
@@ -128,30 +127,16 @@ def test_a_single_file_is_data_if_a_container_may_have_written_it(
     assert data_files(running(text % ":ro", {"state": found})) == ()
 
 
-def test_the_printed_lines_turn_on_all_missing_backups() -> None:
-    lines = advised(running(SHOP, PATHS))
-    start = lines.index("x-stack:")
-    end = next(at for at in range(start, len(lines)) if lines[at].startswith("#"))
-    snippet = "\n".join(lines[start:end])
-    defaults = load_texts(SHOP, snippet).compose.volume_defaults
-    assert (defaults.backups, defaults.every_s, defaults.before_deploy) == (1, 300, True)
-    assert "failover_after" in lines[end]
-
-
 def test_the_steps_say_what_keeps_the_web_services_on_one_node() -> None:
     lines = advised(running(SHOP, PATHS))
     assert "# web cannot use other servers because of uploads, ./data." in lines
     assert '      - "./nginx.conf:/etc/nginx.conf:ro"' in lines
-    assert not any("worker" in line or "node add" in line for line in lines)
+    assert not any("worker" in line for line in lines)
 
 
-def test_a_built_service_without_data_only_needs_servers_and_replicas() -> None:
-    lines = advised(running("services: {web: {build: ., ports: ['8080:80']}}"), nodes=1)
-    assert [line for line in lines[2:] if not line.startswith("#")] == [
-        "Steps to production:",
-        "stack node add --managers 2 root@SERVER2 root@SERVER3",
-        "    deploy: {replicas: 3}",
-    ]
+def test_a_built_service_without_data_only_needs_replicas() -> None:
+    lines = advised(running("services: {web: {build: ., ports: ['8080:80']}}"))
+    assert [line for line in lines[2:] if not line.startswith("#")] == ["    deploy: {replicas: 3}"]
 
 
 @pytest.mark.parametrize(
