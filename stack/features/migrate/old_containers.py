@@ -19,6 +19,7 @@ from stack.engine.payloads import Json
 from stack.engine_api.well_known import NAMESPACE_LABEL, TASK_ID_LABEL
 from stack.errors import EngineError, NotFound, StackError
 from stack.features.migrate.containers import ONE_OFF_LABEL, PROJECT_LABEL, Container, container_of
+from stack.features.migrate.network_stand_ins import add_stand_ins, remove_unused_stand_ins
 from stack.features.migrate.plan import in_start_order
 from stack.features.migrate.record import Record
 
@@ -96,6 +97,7 @@ def restore_networks(engine: Connection, record: Record) -> None:
 
     A container refers to a network by its ID, so it does not find a new one of the same name.
     """
+    add_stand_ins(engine, record.project)
     for network in record.networks:
         if _ensure_network(engine, network) == network["Id"]:
             continue
@@ -138,6 +140,7 @@ def remove_containers(engine: Connection, project: str) -> None:
     for container in present_containers(engine, project):
         with contextlib.suppress(NotFound):
             engine.request("DELETE", f"/containers/{container.id}", {"force": "1"})
+    remove_unused_stand_ins(engine)
     query = {"filters": {"label": {f"{PROJECT_LABEL}={project}": True}}}
     for network in engine.request("GET", "/networks", query):
         with contextlib.suppress(EngineError):  # other containers use it

@@ -414,6 +414,7 @@ class TestMarket:
     @pytest.fixture(scope="class")
     @staticmethod
     def market(servers: Servers) -> Market:
+        servers.stack("node", "add", *servers.package, f"root@h{NEW_SERVER}")
         return Market(servers)
 
     @pytest.fixture(scope="class")
@@ -475,7 +476,6 @@ class TestMarket:
         self, market: Market, customer: Customer
     ) -> None:
         servers = market.servers
-        servers.stack("node", "add", *servers.package, f"root@h{NEW_SERVER}")
         edited = "services: {app: {x-stack: {http: 'notes.test:8000'}}}"
         market.notes.write({OWN_OVERRIDE: edited})
         *steps, last = printed_steps(market.migrate("--write-overrides"))
@@ -490,6 +490,7 @@ class TestMarket:
     ) -> None:
         assert "also applies to front, stall" in market.notes.migrate("--undo")
         self.assert_served(market, customer, by_cluster=False)
+        market.front.run("docker network prune -f; docker compose restart")
         assert market.add_note("third") == ["first", "second", "third"]
         assert not list(market.notes.files.glob("db.sqlite3-*"))
 
@@ -506,5 +507,6 @@ class TestMarket:
         market.migrate()
         print(market.migrate("--leave"))
         self.assert_served(market, customer, by_cluster=True)
+        assert not market.run("docker network ls -q -f label=com.stackyard.former-network")
         assert not any(project.old_containers() for project in market.projects)
         assert market.add_note("fourth") == ["first", "second", "third", "fourth"]

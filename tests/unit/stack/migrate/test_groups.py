@@ -10,7 +10,7 @@ from stack.features.migrate.groups import groups_of, missing_partners, start_sta
 from stack.features.migrate.obstacles import obstacles
 from stack.features.migrate.plan import make_plan
 from stack.features.migrate.report import advice
-from tests.unit.stack.migrate.projects import running
+from tests.unit.stack.migrate.projects import running, with_settings
 
 NGINX = "image: nginx, ports: ['80:80'], networks: [proxy]"
 SOCKET = "/var/run/docker.sock:/var/run/docker.sock"
@@ -115,5 +115,6 @@ def test_a_proxy_that_would_no_longer_find_its_sites_is_refused(settings: str, n
 def test_a_site_cannot_leave_a_proxy_in_the_network_of_the_host() -> None:
     blog = server(traefik=TRAEFIK, blog="image: blog, labels: [traefik.enable=true]")["blog"]
     blog = replace(blog, others=(replace(blog.others[0], networks={"host": {}}),))
+    blog = with_settings(blog, "blog-1", labels={"traefik.enable": "true"})
     [line] = obstacles(blog, discards_files=False)
     assert "the proxy traefik-traefik-1 has network_mode: host" in line
