@@ -56,7 +56,7 @@ export function domainTrouble(route, domains, now = serverTime()) {
     return trouble("bad", "reverse proxy is not running", domains.isDeployed ? "stack ps stackyard-entry" : "stack proxy up");
   if (route.IsShadowed) return trouble("warn", "served by another service", "stack proxy status");
   if (!route.Tasks && !route.Redirect && !route.IsStopped) {
-    const command = `stack ps ${route.Service}`;
+    const command = `stack service ps ${route.Service}`;
     return route.IsStarting ? trouble("warn", "no healthy task yet", command) : trouble("bad", "does not answer: no healthy task", command);
   }
   if (!route.Certificate) return trouble("warn", "no certificate yet", route.CertificateError || "stack proxy status");

@@ -69,7 +69,9 @@ def _of_service(state: ClusterState, service: Service, addresses: Sequence[str])
     if is_starting(state, service):
         severity = "warning"
         text += " yet"
-    return finding(severity, "services", None, text, f"stack ps {name}", f"domains of {name}")
+    return finding(
+        severity, "services", None, text, f"stack service ps {name}", f"domains of {name}"
+    )
 
 
 def _serves(state: ClusterState, service: Service) -> bool:

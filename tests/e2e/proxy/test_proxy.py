@@ -374,7 +374,7 @@ def test_the_doctor_and_the_dashboard_show_a_domain_without_a_healthy_task(
         cluster.stack("node", "drain", "--wait", "h3")
         outage.wait_for()
         assert "app.test does not answer, as service shop_web" in str(cluster.problems(code=1))
-        assert "no suitable node" in cluster.stack("ps", "shop_web").stdout
+        assert "no suitable node" in cluster.stack("service", "ps", "shop_web").stdout
         cluster.stack("node", "update", "--availability", "active", "h3")
         outage.wait_for(state="detached")
         cluster.stack("service", "scale", "shop_web=0")

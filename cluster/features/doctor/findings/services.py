@@ -186,7 +186,7 @@ def _down_with(node: Node | None, facts: ServiceFacts) -> Finding | None:
     if node is None:
         return None
     text = f"service {facts.name}: no task is running: its node is down"
-    remedy = f"bring the node back, or see what the service waits for: stack ps {facts.name}"
+    remedy = f"bring the node back, or see why its task waits: stack service ps {facts.name}"
     subject = _subject(facts)
     return Finding("error", "services", node.id, node.shown_name, text, remedy, subject)
 
