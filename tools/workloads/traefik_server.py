@@ -156,7 +156,8 @@ class TraefikServer:
         (self._directory / "root.crt").write_text(root)
         caddy = caddy_archive()
         for host in servers.indexes:
-            servers.run(f"echo '{own.read_text()}' >>/etc/ssl/certs/ca-certificates.crt", host)
+            trusted = "/usr/local/share/ca-certificates/pebble.crt"
+            servers.run(f"echo '{own.read_text()}' >{trusted}; update-ca-certificates", host)
             servers.run(f"echo '{servers.addresses[0]} {BLOG} {SITE}' >>/etc/hosts", host)
             servers.hosts.path_in(host, "/root/caddy.tar").write_bytes(caddy)
             servers.run(f"docker import /root/caddy.tar {CADDY}", host)

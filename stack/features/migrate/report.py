@@ -157,5 +157,7 @@ def _replicas(facts: Facts, plan: MigrationPlan, name: str) -> Iterator[str]:
     is_built = service.image in facts.compose.built_images
     if is_built and not has_replicas(service) and all(one.kind == "sent" for one in mounted):
         condition = " in place of container_name" if service.container_name else ""
+        if is_behind(service):
+            condition += ", once the built-in proxy serves it"
         yield f"# {name} can use all servers, with this line in the service{condition}:"
         yield "    deploy: {replicas: 3}"

@@ -76,10 +76,13 @@ def with_own_networks(loaded: Loaded, shared: Mapping[str, Network]) -> Loaded:
 def create_networks(
     client: EngineClient, shared: Mapping[str, Network], group: Sequence[Facts]
 ) -> None:
-    """Create the cluster's networks, once those of the server are gone."""
+    """Create the cluster's networks, once those of the server are gone.
+
+    They are attachable only if the files say so, or Compose could start a second writer in them.
+    """
     for name, network in shared.items():
         stacks = (one.compose.name for one in group if name in networks_of(one.compose))
-        request = network_request("", replace(network, name=name, attachable=True))
+        request = network_request("", replace(network, name=name))
         request["Labels"] = {**network.labels, SHARED_BY_LABEL: " ".join(stacks)}
         _, warnings = client.create_network(request)
         print_warnings(warnings)

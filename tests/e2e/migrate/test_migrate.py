@@ -454,6 +454,7 @@ class TestMarket:
         market.add_note("first")
         name = market.host_name_of_notes()
         print(market.migrate())
+        market.notes.run("if docker compose up -d; then exit 1; fi")  # it would be a second writer
         self.assert_served(market, customer, by_cluster=True)
         assert market.host_name_of_notes() == name
         assert market.add_note("second") == ["first", "second"]

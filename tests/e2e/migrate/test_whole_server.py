@@ -38,6 +38,8 @@ def migrate_twice(server: TraefikServer, author: Author, command: str) -> str:
         assert "traefik is a front proxy (Traefik)" in said
         assert "object storage" not in said.partition("deploy traefik")[2]
         author.check()
+        for command_of_compose in ("up -d", "run --rm web true"):  # neither may add a writer
+            server.projects[1].run(f"if docker compose {command_of_compose}; then exit 1; fi")
         assert sides(server) == {"cluster"}
         servers.type(f"{command} --undo")
         author.check()

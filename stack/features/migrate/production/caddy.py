@@ -16,7 +16,7 @@ from stack.features.migrate.production.proxy_rules import Backend, OldProxy, Rul
 
 _CADDYFILE: Final = "/etc/caddy/Caddyfile"
 _HARMLESS: Final = frozenset({"encode", "log"})
-_UPSTREAMS: Final = r"\{\{\s*upstreams\s*(?P<scheme>https?)?\s*(?P<port>[0-9]+)?\s*\}\}"
+_UPSTREAMS: Final = r"\{\{ ?upstreams(?: (?P<scheme>https?))?(?: (?P<port>[0-9]+))? ?\}\}"
 
 
 def rules_of(proxy: OldProxy) -> Iterator[Rule]:
@@ -66,7 +66,7 @@ def _directives_in_labels(backend: Backend, prefix: str) -> Iterator[Directive]:
             continue
         name = re.sub(r"^\d+_|_\d+$", "", label.removeprefix(prefix))
         arguments = tuple(value.split())
-        if own := re.fullmatch(_UPSTREAMS, value.strip()):
+        if own := re.fullmatch(_UPSTREAMS, " ".join(arguments)):
             port = f":{own['port']}" if own["port"] else ""
             arguments = (f"{own['scheme'] or 'http'}://{backend.service}{port}",)
         yield Directive(name, arguments)

@@ -21,7 +21,8 @@ _MAIN_FILE: Final = "/etc/nginx/nginx.conf"
 _MAX_INCLUDE_DEPTH: Final = 10
 _HARMLESS: Final = re.compile(
     r"listen|server_names?\w*|server_tokens|http2|ssl_(?!verify_client)\w+|\w+_log|log_format"
-    r"|client_\w+_size|\w+_timeout|proxy_\w*buffer\w*|proxy_http_version|proxy_redirect"
+    r"|client_\w+_size|\w+_timeout|proxy_(busy_|request_)?buffer\w*"
+    r"|proxy_http_version|proxy_redirect"
     r"|proxy_cache_bypass|gzip\w*|sendfile|tcp_\w+|types\w*|default_type|resolver|map|upstream"
 )
 _USUAL_HEADER: Final = re.compile(
