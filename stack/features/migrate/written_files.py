@@ -23,6 +23,8 @@ _TRANSIENT_PLACES: Final = (
     *("/tmp", "/var/tmp", "/run", "/var/run", "/var/lock", "/dev"),  # noqa: S108
     *("/var/cache", "/var/log", "/etc/ld.so.cache"),
     "/etc/nginx/conf.d/default.conf",  # the official image rewrites it at each start
+    "/etc/nginx/dhparam/dhparam.pem",  # as nginx-proxy does with this one
+    *("/config/caddy/autosave.json", "/config/caddy/Caddyfile.autosave"),  # and Caddy with these
 )
 _TRANSIENT_PARTS: Final = ("/__pycache__/", "/.cache/", "/.npm/", "/.next/cache/")
 _TRANSIENT_ENDINGS: Final = (".pid", ".pyc")

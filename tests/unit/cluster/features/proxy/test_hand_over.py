@@ -80,6 +80,16 @@ async def test_the_proxy_waits_for_the_port_and_gets_it_without_a_new_spec(shop:
     assert service(shop, SERVICE).spec_version == waiting.spec_version
 
 
+async def test_a_front_proxy_is_to_be_removed_and_not_given_a_domain(shop: Shop) -> None:
+    await add_nodes(shop, "manager")
+    socket = "/var/run/docker.sock:/var/run/docker.sock"
+    traefik = {"image": "traefik", "ports": ["80:80", "443:443"], "volumes": [socket]}
+    await shop(*DEPLOY, file=json.dumps({"services": {"web": traefik}}))
+    said = await shop(*UP, "--standby")
+    assert said.count(f"deploy them, and run 'stack service rm {SITE}'") == 1
+    assert f"give {SITE} a domain" not in said
+
+
 async def test_the_proxy_waits_for_a_port_in_mode_host(shop: Shop) -> None:
     await stand_by(shop, {"target": 80, "published": 80, "mode": "host"})
     assert await ports(shop) == AT_FIRST
