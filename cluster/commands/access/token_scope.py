@@ -185,11 +185,10 @@ def check_own(token: DeployToken, kind: str, name: str, labels: Labels | None) -
         where = f"of stack {stack}" if stack else "of no stack"
         raise denied(token, f"make or change {kind} {name} {where}")
     if not name.startswith(f"{stack}_"):
-        raise denied(
-            token,
-            f"make or change {kind} {name} of stack {stack}",
-            f"its name has to begin with {stack}_ (leave `name:` out of the file)",
-        ).at("Name")
+        remedy = f"its name has to begin with {stack}_ (leave `name:` out of the file)"
+        if kind == "network":
+            remedy += "; to join one that stacks share, the token needs --network"
+        raise denied(token, f"make or change {kind} {name} of stack {stack}", remedy).at("Name")
 
 
 def check_container_name(token: DeployToken, name: str, labels: Labels | None) -> None:

@@ -47,7 +47,7 @@ async def test_a_token_needs_the_permission_for_it(
     network_id = await create_network(shop, {SHARED_BY_LABEL: "shop"})
     await shop(*DEPLOY, file=FILE % "web:1")
     monkeypatch.setenv("STACK_TOKEN", await shop.token())
-    assert "network proxy" in await shop(*DEPLOY, file=FILE % "web:2", code=1)
+    assert "needs --network" in await shop(*DEPLOY, file=FILE % "web:2", code=1)
     monkeypatch.setenv("STACK_TOKEN", await shop.token(Name="other", Networks=["proxy"]))
     await shop(*DEPLOY)
     assert joined(shop) == [network_id]
