@@ -126,7 +126,8 @@ class ComposeProject:
 
     def run(self, script: str) -> str:
         """Run a script in the project's directory. The lab's Compose has no BuildKit."""
-        return self.servers.run(f"cd {self.directory}; export DOCKER_BUILDKIT=0\n{script}")
+        directory = shlex.quote(self.directory)
+        return self.servers.run(f"cd {directory}; export DOCKER_BUILDKIT=0\n{script}")
 
     def migration(self, *options: str) -> tuple[str, ...]:
         """The arguments of `stack` that migrate the project."""

@@ -129,7 +129,8 @@ def _spreading(facts: Facts, plan: MigrationPlan) -> Iterator[str]:
             yield f"# {name} stays on one node as it may write to {one.shown}. If it only reads:"
             mounts = (f"{at.source}:{at.target}:ro" for at in one.places if at.service == name)
             yield from (f"      - {json.dumps(mount)}" for mount in mounts)
-        if data := [one.shown for one in own if one.kind != "editable"]:
+        data = [one.shown for one in own if one.kind != "editable"]
+        if data and name not in proxies_of(facts):  # certificates belong on no file server
             yield f"# {name} cannot use other servers because of {', '.join(data)}."
             is_held_by_data = True
     if is_held_by_data:
