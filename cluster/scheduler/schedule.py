@@ -424,21 +424,21 @@ class _Pass:
 
         A further replica for which that node has no room does not wait.
         """
-        wish = self._fronts.wish_of(task)
-        if not wish.choices:
+        affinity = self._fronts.affinity_of(task)
+        if not affinity.choices:
             return False
         allowed = self._nodes_with_paths(task, place) or place.nodes or self._nodes.nodes.keys()
         tried: dict[NodeId, NodeLoad] = {}
-        for choice in wish.choices:
+        for choice in affinity.choices:
             nodes = sorted(one for one in choice if one in allowed and one in self._nodes.nodes)
             if self._assign_among(task, nodes, pipeline):
                 return True
             tried |= {one: self._nodes.nodes[one] for one in nodes}
         loads = [load for load in tried.values() if suits(task.spec, load.node)]
         is_seen = any(one.is_ready and one.tasks_of_service.get(task.service_id) for one in loads)
-        if not wish.reason or not loads or is_seen:
+        if not affinity.reason or not loads or is_seen:
             return False
-        self._refused.append(_Refusal([task], pipeline.at_home, loads, wish.reason))
+        self._refused.append(_Refusal([task], pipeline.at_home, loads, affinity.reason))
         return True
 
     def _assign_to_preferred(

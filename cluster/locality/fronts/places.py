@@ -30,7 +30,7 @@ from stack.engine_api.wording import name_some
 MOST_NAMED: Final = 5  # nodes or services in one message; the others are counted
 
 
-class Wish(NamedTuple):
+class Affinity(NamedTuple):
     """The nodes for a task: each choice has equally good ones, and the best choice comes first.
 
     With a `reason` the task waits for these nodes, unless its data or constraints exclude them.
@@ -61,25 +61,29 @@ class FrontPlaces:
         if self.fronts.has(task.service_id):
             self._placed[task.service_id].add(task.node_id)
 
-    def wish_of(self, task: Task) -> Wish:
+    def affinity_of(self, task: Task) -> Affinity:
         """Return where a task belongs because of a front; no choices if none concerns it."""
         service = self._state.service_of(task) if self.fronts.before else None
         if service is None:
-            return Wish()
+            return Affinity()
         if not self.fronts.has(service.id):  # it may decide the node of a member's new volume
             group = self._data.group_of(task)
-            return Wish([self.nodes_for(group.services)]) if group else Wish()
+            return Affinity([self.nodes_for(group.services)]) if group else Affinity()
         former = _last_node(self._state.tasks_of_service(service.id, task.slot))
         if service.id in self.fronts.of_watcher:
-            return self._wish_of_watcher(service) if service.spec.replicas == 1 else Wish([former])
+            return (
+                self._affinity_of_watcher(service)
+                if service.spec.replicas == 1
+                else Affinity([former])
+            )
         watchers = [front.watcher for front in self.fronts_before(service)]
         nodes = self.watched_for(service)
         if not nodes:
-            return Wish([self.nodes_for([service])])
+            return Affinity([self.nodes_for([service])])
         if has_own_entrance(service) or all(one.spec.is_stopped for one in watchers):
-            return Wish([former & nodes, nodes])
+            return Affinity([former & nodes, nodes])
         reason = f"its front proxy sees only the containers on {self.names_of(nodes)}"
-        return Wish([former & nodes, nodes], reason)
+        return Affinity([former & nodes, nodes], reason)
 
     def nodes_for(self, services: Iterable[Service]) -> set[NodeId]:
         """Return the open nodes on which the data of some services would be with their fronts."""
@@ -146,16 +150,18 @@ class FrontPlaces:
         found = filter(None, map(self._state.node, nodes))
         return name_some(sorted(node.shown_name for node in found), MOST_NAMED)
 
-    def _wish_of_watcher(self, watcher: Service) -> Wish:
+    def _affinity_of_watcher(self, watcher: Service) -> Affinity:
         last = self._last_of(watcher)
         sees_leader = any(last & self.nodes_of(one) for one in self._leaders(watcher))
         if last & self.ties_of(watcher):
-            return Wish([last], f"this front proxy cannot leave {self.names_of(last)}")
+            return Affinity([last], f"this front proxy cannot leave {self.names_of(last)}")
         if sees_leader or self.is_held(watcher):
-            return Wish([last], f"a service behind this front proxy is on {self.names_of(last)}")
+            return Affinity(
+                [last], f"a service behind this front proxy is on {self.names_of(last)}"
+            )
         if any(last & self.nodes_of(one) for one in self._behind(watcher)):
-            return Wish([last, *self._nodes_of_leaders(watcher)])
-        return Wish([*self._nodes_of_leaders(watcher), last])
+            return Affinity([last, *self._nodes_of_leaders(watcher)])
+        return Affinity([*self._nodes_of_leaders(watcher), last])
 
     def _next_node_of(self, watcher: Service) -> set[NodeId]:
         """Return the open node to which the leading services draw a watcher, if there is one."""
