@@ -81,6 +81,12 @@ ln -s /proc/self/fd "$root/dev/fd"
 mount -t tmpfs -o mode=755 tmpfs "$root/run"
 mkdir -p "$root/var/lib/docker"
 mount --bind "$1/docker" "$root/var/lib/docker"
+if [ -e "$1/disk.img" ]; then  # of tools.lab.disk
+    mkdir -p "$root$1/disk" "$root/var/lib/stackyard"
+    mount -o loop "$1/disk.img" "$root$1/disk"
+    mount --bind "$root$1/disk/data" "$root/var/lib/docker"
+    mount --bind "$root$1/disk/stackd" "$root/var/lib/stackyard"
+fi
 for unit in $2; do ln -sf /dev/null "$root/etc/systemd/system/$unit"; done
 : >"$root/etc/fstab"
 mkdir "$root/run/old"

@@ -1,0 +1,1 @@
+"""Runs the example of high availability on three servers, for `scripts/soak availability`."""
