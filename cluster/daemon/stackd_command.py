@@ -10,13 +10,10 @@ import click
 from click.core import ParameterSource
 
 from cluster.daemon.install.commands import install, uninstall
-from cluster.daemon.interpreter.process_settings import (
-    prepare_process,
-    return_large_blocks,
-    run_process,
-)
+from cluster.daemon.interpreter.process_settings import prepare_process, run_process
 from cluster.daemon.settings.command_line import errors_printed, version_option
 from cluster.daemon.settings.options import daemon_config, daemon_options
+from cluster.system.heap import heap
 
 if TYPE_CHECKING:
     from cluster.features.interface import Feature
@@ -50,7 +47,7 @@ def stackd(ctx: click.Context, /, *, log_level: str, **options: Any) -> None:
         return
     config = daemon_config(options)
     prepare_process(log_level)
-    return_large_blocks()
+    heap.return_large_blocks()
     sys.setswitchinterval(SWITCH_INTERVAL_S)
     os.environ.setdefault("GRPC_VERBOSITY", "ERROR")
     with errors_printed("stackd"):

@@ -17,7 +17,6 @@ from cluster.system import libc
 _USUAL_FULL_EVERY: Final = 10  # collections of the middle generation; Python's own default
 _RARE_FULL_EVERY: Final = 100
 
-_LARGE_BYTES: Final = 128 << 10
 
 _LARGE_HEAP_BLOCKS: Final = 1_000_000
 """The leader of 2,000 nodes has allocated about 1.4 million."""
@@ -42,15 +41,6 @@ def prepare_process(log_level: str) -> None:
     # glibc gives each thread its own heap, and what one of them frees is of no use to the others.
     # Python lets its threads take turns, so that they hardly wait for each other on a single one.
     libc.mallopt(libc.M_ARENA_MAX, 1)
-
-
-def return_large_blocks() -> None:
-    """Have large blocks of memory go back to the system as soon as they are freed.
-
-    On the heap they would leave lasting gaps. `stack-netd` does not use this, because there it
-    doubles the CPU time of a change of rules.
-    """
-    libc.mallopt(libc.M_MMAP_THRESHOLD, _LARGE_BYTES)
 
 
 async def run_process(run: Callable[[asyncio.Event], Awaitable[None]], trim_s: float) -> None:

@@ -15,6 +15,7 @@ from msgspec.structs import replace
 from cluster.dispatcher.node_requests import NodeRequests, time_limit
 from cluster.errors import FailedPrecondition
 from cluster.features.volumes.steps import PipedStep, Push
+from cluster.model.ids import NodeId
 from cluster.model.node import Node
 from cluster.model.volume import BACKUPS_FEATURE, LINK_PORT, LINKED, LISTEN
 from cluster.rpc.running_request import RunningRequest
@@ -34,6 +35,9 @@ _MOST_ASKED_BYTES: Final = 32 * 1024 * 1024
 _MOST_ASKED_DIGITS: Final = 9
 """Limits for one request of a node to send more, so that it cannot use up the cluster's rate."""
 
+_UNPACED_GRANT_BYTES: Final = 16 * 1024 * 1024
+"""What a source may send before it asks again, if neither its rate nor its progress is watched."""
+
 _MOST_ANSWER_BYTES: Final = 300
 """What is read of a node's offer of a link, or of its reason why there is none."""
 
@@ -51,6 +55,24 @@ class Piped(NamedTuple):
     is_relayed: bool
 
 
+class Pipes:
+    """The pipes of one transfer; a direct link that has failed is not tried again."""
+
+    def __init__(self, requests: NodeRequests) -> None:
+        self._requests = requests
+        self._relayed: set[tuple[NodeId, NodeId]] = set()
+
+    async def run(self, source: End, target: End) -> int:
+        """Carry out both steps as `pipe` does, and return the bytes that the source has sent."""
+        source_node, _ = source
+        target_node, _ = target
+        link = (source_node.id, target_node.id)
+        piped = await pipe(self._requests, source, target, tries_link=link not in self._relayed)
+        if piped.is_relayed:
+            self._relayed.add(link)
+        return piped.size_bytes
+
+
 def silence_limit_s(size_bytes: int) -> float:
     """Return how long a node may send nothing while it works through so much data on its disk."""
     return min(NODE_TIMEOUT_S + size_bytes / _SLOWEST_DISK_BYTES_PER_S, TRANSFER_TIMEOUT_S)
@@ -63,6 +85,7 @@ async def pipe(
     pace: Pace | None = None,
     *,
     idle_s: float = TRANSFER_TIMEOUT_S,
+    tries_link: bool = True,
 ) -> Piped:
     """Carry out both steps, each with the output of the other as its input.
 
@@ -82,13 +105,16 @@ async def pipe(
 
     source_node, _ = source
     target_node, _ = target
+    can_link = source_node.supports(BACKUPS_FEATURE) and target_node.supports(BACKUPS_FEATURE)
+    is_watched = pace is not None or idle_s < TRANSFER_TIMEOUT_S
+    granted = LINKED if is_watched else LINKED + b"%d" % _UNPACED_GRANT_BYTES
     stalled = f"the transfer from {source_node.shown_name} has made no progress for {idle_s:.0f} s"
     async with (
         time_limit(target_node, TRANSFER_TIMEOUT_S),
         unavailable_after(idle_s, stalled) as idle_limit,
     ):
-        if source_node.supports(BACKUPS_FEATURE) and target_node.supports(BACKUPS_FEATURE):
-            obstacle = await _directly(requests, source, target, count)
+        if can_link and tries_link:
+            obstacle = await _directly(requests, source, target, count, granted)
             if not obstacle:
                 return Piped(size, is_relayed=False)
             log.warning(
@@ -98,11 +124,13 @@ async def pipe(
     return Piped(size, is_relayed=True)
 
 
-async def _directly(requests: NodeRequests, source: End, target: End, count: Pace) -> str:
+async def _directly(
+    requests: NodeRequests, source: End, target: End, count: Pace, granted: bytes
+) -> str:
     """Carry out both steps over a direct link; return "", or why no link could be made.
 
     The target listens, and offers the digest of its certificate and a ticket. The source connects
-    with these. It then reports each amount that it sends, and waits for the answer to go on.
+    with these. It then reports each amount that it sends, and waits for the answer `granted`.
     """
     source_node, source_step = source
     target_node, target_step = target
@@ -130,7 +158,7 @@ async def _directly(requests: NodeRequests, source: End, target: End, count: Pac
                             f"node {sender.node_name} sent an invalid response"
                         )
                     await count(min(int(digits), _MOST_ASKED_BYTES))
-                    await sender.send(LINKED)
+                    await sender.send(granted)
                 await has_all.wait()
 
             await run_beside(grant(), watch())

@@ -17,13 +17,13 @@ import asyncio
 from collections.abc import AsyncIterator, Callable, Sequence
 from contextlib import AsyncExitStack, asynccontextmanager
 from functools import partial
-from typing import Final
+from typing import Final, NamedTuple
 
 from cluster.dispatcher.node_requests import NodeRequests, time_limit
 from cluster.errors import RUN_AGAIN, ClusterError, FailedPrecondition, NotLeader, Unavailable
 from cluster.features.volumes import rules, steps
 from cluster.features.volumes.first_fills import begin_first_fill
-from cluster.features.volumes.leader.pipes import TRANSFER_TIMEOUT_S, Write, pass_on, pipe, relay
+from cluster.features.volumes.leader.pipes import TRANSFER_TIMEOUT_S, Pipes, Write, pass_on, relay
 from cluster.locality.fronts.warnings import move_warnings
 from cluster.locality.homes import (
     begin_transfer,
@@ -75,6 +75,13 @@ Report = Callable[[str], None]
 """Takes a text that shows users the progress."""
 
 
+class _Transfer(NamedTuple):
+    """What all passes of a move share."""
+
+    id: str
+    pipes: Pipes
+
+
 class VolumeTransfers:
     """Carries out transfers on the leader."""
 
@@ -109,6 +116,7 @@ class VolumeTransfers:
             report(f"warning: {warning}")
         target_name = move.target.shown_name
         transfer_id = self._new_id()
+        transfer = _Transfer(transfer_id, Pipes(self._requests))
         try:
             await self._store.update(lambda tx: _begin_move(tx, name, move, transfer_id))
             others = ", ".join(one for one in move.names if one != name)
@@ -119,11 +127,11 @@ class VolumeTransfers:
             async with AsyncExitStack() as begun:
                 await self._prepare_nodes(begun, move, transfer_id, is_mirrored=is_mirrored)
                 began_s = self._clock.monotonic_s()
-                await self._copy_while_running(move, transfer_id, is_mirrored=is_mirrored)
+                await self._copy_while_running(move, transfer, is_mirrored=is_mirrored)
                 report("stopping the service")
                 await self._stop_services(move, transfer_id)
                 async with self.limited_outage(began_s):
-                    await self._finish(move, transfer_id, report, is_mirrored=is_mirrored)
+                    await self._finish(move, transfer, report, is_mirrored=is_mirrored)
                 await self._store.update(lambda tx: _end_move(tx, move, transfer_id))
             for part in move.parts:  # the user's next command must find them there
                 await self.until_reported(move.target, part.name)
@@ -262,13 +270,13 @@ class VolumeTransfers:
                 await begun.enter_async_context(self._requests.begun(part.source, mirror))
 
     async def _copy_while_running(
-        self, move: rules.Move, transfer_id: str, *, is_mirrored: bool
+        self, move: rules.Move, transfer: _Transfer, *, is_mirrored: bool
     ) -> None:
         """Copy in several passes, so that little is left for the time when the services stop."""
         previous_bytes = None
         for _ in range(LIVE_PASSES):
             sent_bytes = await self._copy_changes(
-                move, transfer_id, is_mirrored=is_mirrored, is_final=False
+                move, transfer, is_mirrored=is_mirrored, is_final=False
             )
             if not _is_worth_another_pass(sent_bytes, previous_bytes):
                 return
@@ -288,42 +296,42 @@ class VolumeTransfers:
             await self._until_unused(part.name, part.source)
 
     async def _finish(
-        self, move: rules.Move, transfer_id: str, report: Report, *, is_mirrored: bool
+        self, move: rules.Move, transfer: _Transfer, report: Report, *, is_mirrored: bool
     ) -> None:
         """Copy the rest, compare it, and put the data in place on the target."""
         report("copying the rest")
-        await self._copy_changes(move, transfer_id, is_mirrored=is_mirrored, is_final=True)
+        await self._copy_changes(move, transfer, is_mirrored=is_mirrored, is_final=True)
         report("comparing")
         for part in move.parts:
-            if not await self._is_equal(part, move.target, transfer_id):
+            if not await self._is_equal(part, move.target, transfer.id):
                 log.warning("transferred volume differs, copying everything", volume=part.name)
-                clean = steps.Clean(volume=part.name, transfer_id=transfer_id, is_move=True)
+                clean = steps.Clean(volume=part.name, transfer_id=transfer.id, is_move=True)
                 await self._carry_out(move.target, clean)
-                await self._rsync(part, move.target, transfer_id, is_mirrored=False, is_final=True)
-                if not await self._is_equal(part, move.target, transfer_id):
+                await self._rsync(part, move.target, transfer, is_mirrored=False, is_final=True)
+                if not await self._is_equal(part, move.target, transfer.id):
                     raise FailedPrecondition(f"volume {part.name} differs after the transfer")
         for part in move.parts:
-            place = steps.PutInPlace(volume=part.name, transfer_id=transfer_id, is_move=True)
+            place = steps.PutInPlace(volume=part.name, transfer_id=transfer.id, is_move=True)
             await self._carry_out(move.target, place)
 
     async def _copy_changes(
-        self, move: rules.Move, transfer_id: str, *, is_mirrored: bool, is_final: bool
+        self, move: rules.Move, transfer: _Transfer, *, is_mirrored: bool, is_final: bool
     ) -> int:
         """Copy what has changed since the last pass; return the number of bytes."""
         size = 0
         if is_mirrored:
             for node, names in move.sources:
                 freeze = steps.Freeze(
-                    volumes=names, transfer_id=transfer_id, is_move=True, is_final=is_final
+                    volumes=names, transfer_id=transfer.id, is_move=True, is_final=is_final
                 )
                 await self._freeze(node, freeze)
         for part in move.parts:
             if is_mirrored:
-                source = part.source, steps.SendPatches(volume=part.name, transfer_id=transfer_id)
-                sink = move.target, steps.ApplyPatches(volume=part.name, transfer_id=transfer_id)
-                size += (await pipe(self._requests, source, sink)).size_bytes
+                source = part.source, steps.SendPatches(volume=part.name, transfer_id=transfer.id)
+                sink = move.target, steps.ApplyPatches(volume=part.name, transfer_id=transfer.id)
+                size += await transfer.pipes.run(source, sink)
             size += await self._rsync(
-                part, move.target, transfer_id, is_mirrored=is_mirrored, is_final=is_final
+                part, move.target, transfer, is_mirrored=is_mirrored, is_final=is_final
             )
         return size
 
@@ -331,19 +339,19 @@ class VolumeTransfers:
         self,
         part: rules.MovedVolume,
         target: Node,
-        transfer_id: str,
+        transfer: _Transfer,
         *,
         is_mirrored: bool,
         is_final: bool,
     ) -> int:
         """Run both ends of rsync; return the number of bytes that the source sends."""
         push = steps.Push(
-            volume=part.name, transfer_id=transfer_id, is_mirrored=is_mirrored, is_final=is_final
+            volume=part.name, transfer_id=transfer.id, is_mirrored=is_mirrored, is_final=is_final
         )
         stage = steps.Stage(
-            volume=part.name, transfer_id=transfer_id, is_mirrored=is_mirrored, is_final=is_final
+            volume=part.name, transfer_id=transfer.id, is_mirrored=is_mirrored, is_final=is_final
         )
-        return (await pipe(self._requests, (part.source, push), (target, stage))).size_bytes
+        return await transfer.pipes.run((part.source, push), (target, stage))
 
     async def _is_equal(self, part: rules.MovedVolume, target: Node, transfer_id: str) -> bool:
         """Whether the staged files on `target` have the names and metadata of the source's."""

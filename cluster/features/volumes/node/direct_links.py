@@ -36,7 +36,7 @@ _KEEPALIVE_IDLE_S: Final = SILENT_S // 10
 """An idle link is probed long before it would count as lost."""
 
 _GRANT_BYTES: Final = 512 * 1024
-"""The source asks the leader each time that it has sent so much."""
+"""The source asks the leader each time that it has sent so much, or what the last answer named."""
 
 _FRAME_BYTES: Final = 1024 * 1024
 _LARGEST_FRAME_BYTES: Final = 16 * _FRAME_BYTES
@@ -84,13 +84,15 @@ class DirectLinks:
             await send((str(error) or "no response").encode())
             return
         unasked = 0
+        granted = _GRANT_BYTES
 
         async def ask(size: int, *, is_last: bool = False) -> None:
-            nonlocal unasked
+            nonlocal unasked, granted
             unasked += size
-            if step.link != LISTEN and (unasked >= _GRANT_BYTES or is_last):
+            if step.link != LISTEN and (unasked >= granted or is_last):
                 await send(b"%d" % unasked)
-                await anext(received, None)
+                amount = (await anext(received, b"")).removeprefix(LINKED)
+                granted = int(amount) if amount.isdigit() else _GRANT_BYTES
                 unasked = 0
 
         try:

@@ -19,6 +19,9 @@ from cluster.features.volumes.node.blocks import Blocks, joined
 SECTION_BYTES: Final = 64 * 1024 * 1024
 """A clone blocks the writers of its original, so no more than this is cloned at once."""
 
+SYNC_BYTES: Final = 4 * 1024 * 1024
+"""A database's commit waits for all writes that are queued before it; so much delays it little."""
+
 _MAX_THREADS: Final = 8  # more would only wait for the memory or the disk
 _FICLONE: Final = 0x40049409  # <linux/fs.h>
 _FICLONERANGE: Final = 0x4020940D
@@ -50,9 +53,12 @@ class FileUpdate:
         self._check_wanted = check_wanted
         self._check_room = check_room
 
-    def write_differences(self, *, is_new: bool) -> None:
-        """Read the original, and the copy unless it `is_new`, and write the blocks that differ."""
-        self._in_sections(partial(self._write_range, is_new=is_new))
+    def write_differences(self, *, is_new: bool, syncs: bool) -> None:
+        """Read the original, and the copy unless it `is_new`, and write the blocks that differ.
+
+        With `syncs`, they reach the disk in portions of `SYNC_BYTES`, and not later all at once.
+        """
+        self._in_sections(partial(self._write_range, is_new=is_new, syncs=syncs))
 
     def clone_differences(self, known: Maps, *, is_last: bool) -> Maps:
         """Clone the parts in which the files do not share their blocks; they must be on XFS.
@@ -110,7 +116,8 @@ class FileUpdate:
         except OSError:  # as when the original has changed its size meanwhile
             self._write_range(offset, offset + length, is_new=False)
 
-    def _write_range(self, offset: int, end: int, *, is_new: bool) -> None:
+    def _write_range(self, offset: int, end: int, *, is_new: bool, syncs: bool = False) -> None:
+        unsynced_bytes = 0
         new = bytearray(min(_CHUNK_BYTES, end - offset))
         old = bytearray(0 if is_new else len(new))
         compared = (self._original,) if is_new else (self._original, self._copy)
@@ -128,6 +135,10 @@ class FileUpdate:
             for start, length in differing:
                 self._written.append((offset + start, length))
                 write_all(self._copy, data[start : start + length], offset + start)
+                unsynced_bytes += length
+            if syncs and unsynced_bytes >= SYNC_BYTES:
+                os.fdatasync(self._copy)
+                unsynced_bytes = 0
             offset += len(data)
 
 

@@ -435,7 +435,8 @@ class _Update:
                 self.maps[inode] = update.clone_differences(known, is_last=self._is_quiet)
                 self._cloned_in_parts.append(name)
             else:
-                update.write_differences(is_new=is_new)
+                is_live_move = self._notes_changes and not self._is_quiet
+                update.write_differences(is_new=is_new, syncs=is_live_move)
                 self._count_reading(original, written)
         finally:
             self._memory.note(inode, written)

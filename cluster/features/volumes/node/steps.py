@@ -43,6 +43,7 @@ from cluster.features.volumes.node.handlers import (
     plain,
     stay,
     streaming,
+    syncing,
     watch_room,
 )
 from cluster.features.volumes.node.mirror import MIRROR_PREFIX, Mirror, apply_patches, can_clone
@@ -53,6 +54,7 @@ from cluster.model.volume import Measures, is_own
 from cluster.runtime.log import log
 from cluster.runtime.task_group import run_beside
 from cluster.system.durable_files import closing_descriptor
+from cluster.system.heap import heap
 from stack.engine_api.host_paths import DIRECTORY_LABEL
 from stack.engine_api.well_known import TASK_ID_LABEL
 
@@ -302,8 +304,9 @@ class VolumeSteps:
 
     async def _send_patches(self, step: steps.SendPatches, _: Received, send: Send) -> None:
         patches = self.mirror(step.transfer_id, step.volume).patches()
-        while batch := await in_thread(next, patches, b""):
-            await send(batch)
+        with heap.reusing_buffers():
+            while batch := await in_thread(next, patches, b""):
+                await send(batch)
 
     async def _push(self, step: steps.Push, received: Received, send: Send) -> None:
         if step.is_final:
@@ -312,7 +315,8 @@ class VolumeSteps:
         root = await self._source(step, step.volume)
         is_quiet = step.is_mirrored or step.is_final
         by_content = bool(step.attempt) or _by_content(step)
-        await push(root, received, send, is_quiet=is_quiet, by_content=by_content)
+        with heap.reusing_buffers():
+            await push(root, received, send, is_quiet=is_quiet, by_content=by_content)
 
     async def _source(self, step: steps.SendArchives | steps.Push, name: str) -> Path:
         if step.is_mirrored:
@@ -413,11 +417,19 @@ class VolumeSteps:
         await self.fill(step, lambda staged: unpack(staged, received))
 
     async def _apply_patches(self, step: steps.ApplyPatches, received: Received, _: Send) -> None:
-        await self.fill(step, lambda staged: _patch(staged, received))
+        await self._fill_from_node(step, lambda staged: _patch(staged, received))
 
     async def _stage(self, step: steps.Stage, received: Received, send: Send) -> None:
         by_content = _by_content(step)
-        await self.fill(step, lambda staged: take(staged, received, send, by_content=by_content))
+        await self._fill_from_node(
+            step, lambda staged: take(staged, received, send, by_content=by_content)
+        )
+
+    async def _fill_from_node(
+        self, step: steps.PipedStep, write: Callable[[Path], Awaitable[None]]
+    ) -> None:
+        with heap.reusing_buffers():
+            await self.fill(step, lambda staged: syncing(staged, write))
 
     async def _clean(self, step: steps.Create | steps.Clean) -> None:
         if step.is_move:  # it also empties the volume
