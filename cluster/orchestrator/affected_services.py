@@ -159,7 +159,7 @@ def _concerns_others(state: ClusterState, service: Service, task: Task | None) -
 def _concerns_update(reconciler: SlotReconciler, place: int | str) -> bool:
     """Whether a slot matters to a rolling update, so that the whole service must be planned.
 
-    The slot may begin an update, make it fail, or be skipped by it.
+    The slot may begin an update, make it fail, be skipped by it, or have its last old task.
     """
     service = reconciler.service
     if service.spec.is_job or is_paused(service.update_status):
@@ -168,7 +168,9 @@ def _concerns_update(reconciler: SlotReconciler, place: int | str) -> bool:
     if not is_in_progress(service.update_status):
         return reconciler.is_all_outdated(slot)
     current = reconciler.current_task(slot)
-    return current is None or bool(current.status.error)
+    if current is None or current.status.error:
+        return True
+    return current.status.state is TaskState.RUNNING and reconciler.serves_outdated(slot)
 
 
 def _dependents(state: ClusterState, name: str) -> list[Service]:

@@ -12,7 +12,8 @@ the next one, unless the policy ignores the failure; `update_failures` applies t
 slot does not block the update if its new task finds no node and no other task runs there.
 
 The last old task waits until a new one has run for `TRIAL_NS`. Without a delay, a version that ends
-right after its start would otherwise replace all tasks before its first failure is known.
+right after its start would otherwise replace all tasks before its first failure is known. With the
+order start-first, the replacement of that task starts meanwhile.
 """
 
 from collections.abc import Sequence
@@ -74,8 +75,9 @@ class RollingUpdate:
             may_finish: False while slots may be missing, so that an update cannot be complete.
         """
         outdated_slots = sum(map(self._reconciler.is_all_outdated, slots))
+        spared = self._spared_slot(slots)
         for slot in slots:
-            self._reconciler.reconcile(slot)
+            self._reconciler.reconcile(slot, keeps_old=slot is spared)
         is_over = self._status is not None and self._status.state.endswith("completed")
         if is_over and not any(map(self._reconciler.needs_update, slots)):
             outdated_slots = 0  # a node has returned that was down during the update
@@ -124,12 +126,26 @@ class RollingUpdate:
         in_flight = sum(self._is_in_flight(slot, failed_at) for slot in (*slots, *starting))
         due = waiting[: max(0, allowed - in_flight)]
         if len(due) == len(waiting) and self._is_on_trial(slots):
-            due.pop()
+            will_be_spared = self._takes_turns(slots) and self._reconciler.is_start_first(due[-1])
+            if not will_be_spared:
+                due.pop()
         for slot in due:
             self._reconciler.replace_outdated(slot)
         if any(str(slot.key) in failed_at for slot in due):  # such a slot may not be in flight
             return self._advance(status, slots, kept, may_finish=may_finish)
         return status
+
+    def _spared_slot(self, slots: Sequence[Slot]) -> Slot | None:
+        """Return the last slot with an old task, if that must outlast the start of a new one."""
+        is_updating = update_failures.is_in_progress(self._status)
+        if not (is_updating and self._config.order == "start-first" and self._takes_turns(slots)):
+            return None
+        last = next(filter(self._reconciler.serves_outdated, reversed(slots)), None)
+        return last if last is not None and self._is_on_trial(slots) else None
+
+    def _takes_turns(self, slots: Sequence[Slot]) -> bool:
+        """Whether `parallelism` is too small to replace all slots at once."""
+        return 0 < self._config.parallelism < len(slots)
 
     def _is_on_trial(self, slots: Sequence[Slot]) -> bool:
         """Whether new tasks run, but none long enough to stop the last old task.

@@ -105,10 +105,11 @@ class SlotReconciler:
                 others.add(task.slot)
         return settled - others
 
-    def reconcile(self, slot: Slot, *, may_create: bool = True) -> None:
+    def reconcile(self, slot: Slot, *, may_create: bool = True, keeps_old: bool = False) -> None:
         """Make all changes to a slot, in place, that do not depend on the rolling update.
 
-        `may_create` is False while the slot's node accepts no new tasks.
+        `may_create` is False while the slot's node accepts no new tasks. With `keeps_old`, an old
+        task goes on beside a replacement that runs.
         """
         if self._is_settled(slot):
             return
@@ -121,7 +122,8 @@ class SlotReconciler:
             return
         current = self.current_task(slot)
         if current is not None:
-            self._hand_over(slot, current)
+            if not (keeps_old and current.status.state is TaskState.RUNNING):
+                self._hand_over(slot, current)
         elif may_create and not self.needs_update(slot):
             self._replace_latest(slot)
 
@@ -144,6 +146,17 @@ class SlotReconciler:
     def needs_update(self, slot: Slot) -> bool:
         """Whether an outdated task runs, and its replacement has not been created."""
         return self.is_all_outdated(slot) and self._has_outdated_running(slot)
+
+    def is_start_first(self, slot: Slot) -> bool:
+        """Whether the service asks for that order, and the storage of a slot allows it."""
+        if not self._asks_start_first or any(has_written(self.state, one) for one in slot.active):
+            return False
+        number = slot.key if isinstance(slot.key, int) else 0  # a global service has no numbers
+        return not self._places.volumes.has_one_writer(self.service, number)
+
+    def serves_outdated(self, slot: Slot) -> bool:
+        """Whether an outdated task runs on a node that is neither lost nor drained."""
+        return any(self._is_outdated_running(t) and not self.is_lost(t) for t in slot.active)
 
     def is_given_up(self, slot: Slot) -> bool:
         """Whether no task is active, and the restart policy allows no other."""
@@ -201,13 +214,12 @@ class SlotReconciler:
         )
 
     def _has_outdated_running(self, slot: Slot) -> bool:
-        """Whether a task runs that only an update would replace."""
-        return any(
-            t.status.state is TaskState.RUNNING
-            and self.is_outdated(t)
-            and not self.is_on_drained_node(t)
-            for t in slot.active
-        )
+        return any(map(self._is_outdated_running, slot.active))
+
+    def _is_outdated_running(self, task: Task) -> bool:
+        """Whether the task runs, and only an update would replace it."""
+        is_running = task.status.state is TaskState.RUNNING
+        return is_running and self.is_outdated(task) and not self.is_on_drained_node(task)
 
     def _shut_down_unneeded(self, slot: Slot) -> None:
         """Shut down tasks that ended or are lost, and stale ones that do not run yet."""
@@ -217,6 +229,9 @@ class SlotReconciler:
         for task in slot.active:
             if task.status.state is not TaskState.RUNNING and self.is_stale(task):
                 slot.set_desired(task, TaskState.SHUTDOWN, self.now)
+        # The spec may change again while an old task is kept beside its replacement.
+        for task in list(filter(self._is_outdated_running, slot.active))[1:]:
+            slot.set_desired(task, TaskState.SHUTDOWN, self.now)
 
     def _replace_latest(self, slot: Slot) -> None:
         """Create the current task of a slot that has none."""
@@ -269,7 +284,7 @@ class SlotReconciler:
     def _create(self, slot: Slot, decision: restart_policy.RestartDecision) -> None:
         waits = decision.start_after > self.now
         is_due = not waits and not self.only_prepares
-        may_run = is_due and (self._is_start_first(slot) or self.have_ended(slot))
+        may_run = is_due and (self.is_start_first(slot) or self.have_ended(slot))
         slot.add(
             new_task(
                 self.service,
@@ -298,7 +313,7 @@ class SlotReconciler:
             return
         if replacement.start_after > self.now:
             self.wake_times.append(replacement.start_after)
-        elif self._is_start_first(slot) or self.have_ended(slot, replacement):
+        elif self.is_start_first(slot) or self.have_ended(slot, replacement):
             slot.set_desired(replacement, self._goal, self.now)
 
     def _may_stop(self, slot: Slot, old: Task, replacement: Task) -> bool:
@@ -306,7 +321,7 @@ class SlotReconciler:
         state = replacement.status.state
         if state is TaskState.RUNNING or old.status.state is not TaskState.RUNNING:
             return True
-        is_start_first = self._is_start_first(slot)
+        is_start_first = self.is_start_first(slot)
         if self.is_on_drained_node(old) and state is TaskState.PENDING and replacement.status.error:
             # all tasks that storage keeps on the node stop, whatever their order
             return not is_start_first or bool(self._places.needs_of(old))
@@ -315,13 +330,6 @@ class SlotReconciler:
         if self._asks_start_first and replacement.desired_state is self._goal:
             return True  # scaled to one meanwhile; the node lets the replacement wait for this stop
         return state >= TaskState.READY and replacement.start_after <= self.now
-
-    def _is_start_first(self, slot: Slot) -> bool:
-        """Whether the service asks for that order, and the storage of a slot allows it."""
-        if not self._asks_start_first or any(has_written(self.state, one) for one in slot.active):
-            return False
-        number = slot.key if isinstance(slot.key, int) else 0  # a global service has no numbers
-        return not self._places.volumes.has_one_writer(self.service, number)
 
 
 def stop_deadline(task: Task, stopped_at: Timestamp) -> Timestamp:
