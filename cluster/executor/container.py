@@ -300,6 +300,7 @@ class ContainerController:
             user = image_user(self.task)
             version = self.task.spec_version
             await self._node.images.refresh(image, self._login(), user, version)
+            payload["Image"] = self._node.images.likely_name(image)
         try:
             await self._create(payload, api_version)
         except NotFound as error:

@@ -45,6 +45,7 @@ _IS_ID: Final = re.compile(r"(sha256:)?[0-9a-f]{64}")
 _INTERRUPTED: Final = re.compile("503 Service Unavailable|unavailable: |unexpected EOF")
 
 _MAX_SERVICES = 10_000  # whose refreshed version is remembered
+_MAX_NAMES = 100  # of images from the managers that are remembered
 
 FILE_NAME: Final = "pulled-images.json"
 MAX_RECORDS: Final = 1000  # the oldest are dropped first
@@ -86,6 +87,17 @@ class Images:
         self._origins: SharedCalls[ImageOrigin | None] = SharedCalls()
         self._refreshing: dict[ServiceId, asyncio.Lock] = {}
         self._refreshed: dict[ServiceId, int] = {}  # for which version of its spec
+        self._from_managers: set[str] = set()
+
+    def likely_name(self, image: str) -> str:
+        """Return the engine's name for an image as of its last `pull`; it may be gone by now.
+
+        This saves each task two inspections, which are slow with containerd's store.
+        """
+        pushed = self.pushed.value
+        if pushed is None or image not in self._from_managers:
+            return image
+        return pushed.name_of(image) or image
 
     async def refresh(
         self, image: str, auth: RegistryAuth | None, service_id: ServiceId, spec_version: int
@@ -145,13 +157,19 @@ class Images:
             NoRoom: it does not fit.
             Unavailable: the engine or the managers cannot be reached.
         """
+        self._from_managers.discard(image)
         try:
             pushed = await self._pulling.call(image, lambda: self._pull_pushed(image))
         except NotFound:  # the managers may have stored it for other platforms only
             with contextlib.suppress(NotFound):
                 return await self._pulling.call((image, auth), lambda: self._pull(image, auth))
             raise
-        return pushed or await self._pulling.call((image, auth), lambda: self._pull(image, auth))
+        if not pushed:
+            return await self._pulling.call((image, auth), lambda: self._pull(image, auth))
+        if len(self._from_managers) >= _MAX_NAMES:
+            self._from_managers.clear()
+        self._from_managers.add(image)
+        return pushed
 
     async def pull_ahead(self, order: ImagesOrder) -> ImagesReport:
         """Pull the images of tasks that start later; one that was built here stays."""

@@ -200,6 +200,19 @@ async def test_no_registry_is_asked_in_place_of_a_slow_manager(pulled: PulledIma
     assert set(puller.auths) == {managers.login}
 
 
+async def test_the_name_of_a_pushed_image_is_known_until_a_pull_fails(pulled: PulledImages) -> None:
+    puller, managers = Puller(), Managers()
+    images = Images(puller, pulled, ExtensionPoint(managers))  # type: ignore[arg-type]
+    assert images.likely_name("app@sha256:1") == "app@sha256:1"
+    managers.is_slow = False
+    await images.pull("app@sha256:1", None)
+    assert images.likely_name("app@sha256:1") == "localhost/app@sha256:1"
+    managers.is_slow = True
+    with pytest.raises(Unavailable):
+        await images.pull("app@sha256:1", None)
+    assert images.likely_name("app@sha256:1") == "app@sha256:1"
+
+
 async def test_a_platform_that_the_managers_lack_comes_from_the_registry(
     pulled: PulledImages,
 ) -> None:
