@@ -104,6 +104,10 @@ class Client:
         elif ballast_bytes:
             self.ask(f"grow {ballast_bytes}", limit_s=900)
 
+    def use_only(self, address: str) -> None:
+        """Connect to one host from now on, as a plain container has its port only there."""
+        self._addresses = itertools.cycle([address])
+
     def ask(self, request: str, limit_s: float = 20) -> str:
         """Send one request on a connection of its own.
 
