@@ -40,6 +40,7 @@ _CLOEXEC: Final = 1  # the same for fsopen, fsmount and memfd_create
 _AT_FDCWD: Final = -100
 _RENAME_EXCHANGE: Final = 2
 _PUNCH_HOLE: Final = 0x03  # FALLOC_FL_PUNCH_HOLE | FALLOC_FL_KEEP_SIZE
+_SYNC_FILE_RANGE_WRITE: Final = 2
 _STATFS_WORDS: Final = 32  # more than `struct statfs` has; its first word is the type
 _TIMEX_BYTES: Final = 256  # more than `struct timex` has
 
@@ -100,6 +101,12 @@ def exchange(first: Path, second: Path) -> None:
 def syncfs(descriptor: int, path: Path | None = None) -> None:
     """Write the file system of an open file to its disk; an error names `path`."""
     _checked(_library.syncfs(descriptor), path)
+
+
+def start_writeback(descriptor: int, offset: int, length: int) -> None:
+    """Begin to write a range of a file to its disk, so that a later sync has less to wait for."""
+    span = ctypes.c_int64(offset), ctypes.c_int64(length)
+    _checked(_library.sync_file_range(descriptor, *span, _SYNC_FILE_RANGE_WRITE))
 
 
 def punch_hole(descriptor: int, offset: int, length: int) -> None:

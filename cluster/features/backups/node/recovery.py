@@ -61,12 +61,11 @@ async def take_backup(directories: BackupDirectories, step: RestoreBackup, stage
 async def _clone_and_check(stored: StoredBackup, staged: Path) -> list[str]:
     """Clone a backup, and return its damaged files; raise if only the clone has gone wrong."""
     try:
-        await stored.clone(staged)
+        names = await stored.clone_and_check(staged)
     except OSError:
         if names := await in_thread(stored.damaged_files):
             return names
         raise
-    names = await in_thread(stored.damaged_in_clone, staged)
     if names and not await in_thread(stored.damaged_files):
         raise FailedPrecondition(f"{names[0]!r} differs from its clone: check the disk")
     return names

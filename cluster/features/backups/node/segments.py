@@ -33,6 +33,7 @@ ZERO_DIGEST: Final = bytes(DIGEST_BYTES)
 """Stands for a block that has only zeros."""
 
 ZERO_DIGESTS: Final = ZERO_DIGEST * SEGMENT_BLOCKS
+_READ_BLOCKS: Final = 8  # so few stay in the processor's cache, and need no fresh pages
 _ZERO_BLOCK: Final = bytes(BLOCK_BYTES)
 
 Position = Annotated[int, msgspec.Meta(ge=0, lt=SEGMENT_BLOCKS)]
@@ -90,6 +91,11 @@ def write_blocks(file: int, numbers: Sequence[int], data: bytes, offset: int = 0
 def with_blocks(digests: bytes, blocks: Blocks) -> bytes:
     """Return the digests of a segment's blocks after some of them were replaced."""
     renewed = bytearray(digests)
+    _renew(renewed, blocks)
+    return bytes(renewed)
+
+
+def _renew(renewed: bytearray, blocks: Blocks) -> None:
     data = memoryview(blocks.data)
     for at, position in enumerate(blocks.positions):
         block = data[at * BLOCK_BYTES : (at + 1) * BLOCK_BYTES]
@@ -97,7 +103,6 @@ def with_blocks(digests: bytes, blocks: Blocks) -> bytes:
         if not _ZERO_BLOCK.startswith(block):
             digest = hashlib.sha256(block).digest()[:DIGEST_BYTES]
         renewed[position * DIGEST_BYTES : (position + 1) * DIGEST_BYTES] = digest
-    return bytes(renewed)
 
 
 def read_digests(
@@ -108,7 +113,11 @@ def read_digests(
 ) -> bytes:
     """Return the digests of a segment's blocks; those outside `positions` come from `rest`."""
     wanted = sorted(positions)
-    return with_blocks(rest, Blocks(wanted, read_blocks(file, wanted, number * SEGMENT_BYTES)))
+    renewed = bytearray(rest)
+    for start in range(0, len(wanted), _READ_BLOCKS):
+        part = wanted[start : start + _READ_BLOCKS]
+        _renew(renewed, Blocks(part, read_blocks(file, part, number * SEGMENT_BYTES)))
+    return bytes(renewed)
 
 
 def numbers_with_data(file: int) -> Iterator[int]:

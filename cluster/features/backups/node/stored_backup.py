@@ -21,11 +21,12 @@ from cluster.features.backups.node.checksums import (
     Listing,
     damaged_files,
     list_files,
-    read_large,
 )
+from cluster.features.backups.node.clone_digests import CloneDigests
 from cluster.features.backups.node.clones import clone_tree
 from cluster.features.backups.node.large_files import LargeFile, filling, read_list
 from cluster.features.volumes.node.files import in_thread
+from cluster.system import libc
 
 FILES: Final = "files"
 TREE: Final = "tree"
@@ -34,7 +35,7 @@ CHECKSUMS: Final = "checksums"
 
 
 class StoredBackup:
-    """A backup on this node's disk. All methods but `clone` block, and may raise `OSError`."""
+    """A backup on this node's disk. Its plain methods block, and all may raise `OSError`."""
 
     def __init__(self, directory: Path) -> None:
         """Read the backup in `directory`, which need not be complete."""
@@ -106,11 +107,16 @@ class StoredBackup:
         stored = map(self.segment, _digests(self.large_files()))
         return not all(segment.is_sound() or segment.check() for segment in stored)
 
-    def damaged_in_clone(self, clone: Path) -> list[str]:
-        """Read a whole clone of the backup, and return the files that differ."""
-        return damaged_files(clone, self.checksums, read_large if self.is_blockwise else None)
+    async def clone_and_check(self, target: Path) -> list[str]:
+        """Make a `clone`, read all of that, and return the files that differ from the checksums."""
+        with CloneDigests() as digests:
+            await self.clone(target, digests=digests)
+            large = digests.content if self.is_blockwise else None
+            return await in_thread(damaged_files, target, self.checksums, large)
 
-    async def clone(self, target: Path, part: Path | None = None) -> None:
+    async def clone(
+        self, target: Path, part: Path | None = None, digests: CloneDigests | None = None
+    ) -> None:
         """Copy the backup, or the directory `part` of its `tree`, to an empty directory.
 
         Raises:
@@ -124,6 +130,8 @@ class StoredBackup:
         for name, file in files.items():
             for number in file.segments:  # one at a time, so that a cancelled step ends soon
                 await in_thread(self._fill, target, name, file, number)
+                if digests is not None:
+                    await digests.begin_reading(target, name, number)
 
     def _large_files_in(self, part: Path) -> dict[bytes, LargeFile]:
         """Return the large files below a directory of the tree, each by one name in there."""
@@ -142,6 +150,7 @@ class StoredBackup:
     def _fill(self, root: Path, name: bytes, file: LargeFile, number: int) -> None:
         with filling(root, name, file) as target:
             self.segment(file.segments[number]).copy_to(target, number)
+            libc.start_writeback(target, number * segments.SEGMENT_BYTES, segments.SEGMENT_BYTES)
 
 
 def _digests(files: list[LargeFile]) -> set[bytes]:

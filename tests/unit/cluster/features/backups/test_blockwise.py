@@ -24,6 +24,7 @@ from msgspec.structs import replace
 
 from cluster.errors import DiskFull, FailedPrecondition
 from cluster.features.backups.node import block_store, block_transfer, segments
+from cluster.features.backups.node.block_store import Segment
 from cluster.features.backups.node.recovery import take_backup
 from cluster.features.backups.node.repairs import examine
 from cluster.features.backups.node.restore_tests import RestoreTests
@@ -277,8 +278,7 @@ async def test_a_terabyte_of_holes_costs_nothing(lab: Lab) -> None:
     backup = await back_up(lab)
     clone = lab.b.engine.root.parent / "clone"
     clone.mkdir()
-    await stored(lab, backup).clone(clone)
-    assert stored(lab, backup).damaged_in_clone(clone) == []
+    assert await stored(lab, backup).clone_and_check(clone) == []
     with (clone / "file").open("rb") as opened:
         assert os.pread(opened.fileno(), 7, 2**39) == b"middle\0"
     assert disk_usage(clone) + used_bytes(lab) < MIB
@@ -558,3 +558,21 @@ async def test_a_backup_is_restored_without_a_file_that_was_deleted_from_it(lab:
     await lab.restore(plan._replace(options=RestoreOptions(allows_damage=True)))
     assert "warning: damaged or missing in data: 'unreadable'" in lab.said
     assert (lab.a.data("copy") / "good").read_text() == "good"
+
+
+@pytest.mark.parametrize("offset", [100, 2**30], ids=["in data", "in a hole"])
+async def test_the_check_of_a_clone_reads_the_clone_itself(
+    lab: Lab, monkeypatch: pytest.MonkeyPatch, offset: int
+) -> None:
+    write(lab.a.data() / "file", 2**31, b"end")
+    backup = stored(lab, await back_up(lab))
+    copy_to = Segment.copy_to
+
+    def copy_badly(segment: Segment, target: int, number: int) -> None:
+        copy_to(segment, target, number)
+        os.pwrite(target, b"wrong bytes", offset)
+
+    monkeypatch.setattr(Segment, "copy_to", copy_badly)
+    clone = lab.b.engine.root.parent / "clone"
+    clone.mkdir()
+    assert await backup.clone_and_check(clone) == ["file"]
