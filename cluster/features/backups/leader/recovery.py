@@ -13,7 +13,6 @@ import asyncio
 import contextlib
 from collections.abc import Callable, Sequence
 from functools import partial
-from itertools import islice
 from typing import Final
 
 from msgspec.structs import replace
@@ -24,12 +23,12 @@ from cluster.errors import ClusterError, FailedPrecondition, Unavailable
 from cluster.features.backups import steps
 from cluster.features.backups.leader.restores import Restores
 from cluster.features.backups.rules import failover, lost_volumes
-from cluster.features.backups.rules.restore_plan import joined
-from cluster.features.backups.rules.stack_runs import were_together
+from cluster.features.backups.rules.restore_plan import RestorePlan, joined
 from cluster.features.volumes.leader.transfers import Report
-from cluster.locality.homes import homes_of, left_volumes, set_home
+from cluster.locality.homes import home_node, homes_of, left_volumes, set_home
 from cluster.model.audit import CLUSTER_ITSELF
 from cluster.model.node import Node
+from cluster.model.units import Timestamp
 from cluster.model.volume_recovery import Lease, LeftVolume
 from cluster.runtime.clock import Clock
 from cluster.runtime.log import log
@@ -82,13 +81,7 @@ class VolumeRecovery:
 
     def due_with(self, name: str) -> list[str]:
         """Return a volume, and one of each group of its stack that fails over together with it."""
-        state = self._store.view()
-        now_s = self._clock.monotonic_s()
-        found = [name]
-        for peer in were_together(state, name):
-            due = (one for one in peer.names if failover.is_due(state, one, self._down_s, now_s))
-            found += islice(due, 1)
-        return found
+        return failover.due_with(self._store.view(), name, self._down_s, self._clock.monotonic_s())
 
     async def fail_over(self, names: Sequence[str], report: Report) -> None:
         """Restore the groups of lost volumes in one step, or if that fails, each that can be.
@@ -113,23 +106,42 @@ class VolumeRecovery:
         def check(tx: Transaction) -> None:
             for name in names:
                 if not failover.is_due(tx.state, name, self._down_s, self._clock.monotonic_s()):
-                    raise Unavailable(f"the node of volume {name} was back or drained meanwhile")
+                    raise _cancelled(name)
 
         def record(tx: Transaction) -> None:
             for part in plan.parts:
                 _record(tx, failover.ACTION, part.volume, part.node)
 
-        state = self._store.view()
-        plan = joined([failover.plan_failover(state, name, self._clock.now()) for name in names])
-        await self._restores.replace(plan, report, check, record)
+        async def wait() -> None:
+            while left_s := self._due_in_s(names):  # noqa: ASYNC110
+                await asyncio.sleep(min(left_s, LOOK_S))
+            if _backups_in(self._plan(names)) != _backups_in(plan):
+                raise Unavailable(f"the newest backup of volume {names[0]} has changed meanwhile")
+
+        is_early = self._due_in_s(names) > 0
+        plan = self._plan(names)
+        await self._restores.replace(plan, report, check, record, wait if is_early else None)
         log.warning("volumes recovered from backups", volumes=",".join(plan.targets))
+
+    def _due_in_s(self, names: Sequence[str]) -> float:
+        """Return the time until the failover of volumes is due, or raise if that is not soon."""
+        state = self._store.view()
+        now_s = self._clock.monotonic_s()
+        for name in names:
+            if not failover.may_begin(state, name, self._down_s, now_s):
+                raise _cancelled(name)
+        return max(failover.due_in_s(state, name, self._down_s, now_s) for name in names)
+
+    def _plan(self, names: Sequence[str]) -> RestorePlan:
+        state = self._store.view()
+        return joined([failover.plan_failover(state, name, self._clock.now()) for name in names])
 
     async def _start_due_failovers(self, start: Start) -> None:
         while True:
             state = self._store.view()
             now_s = self._clock.monotonic_s()
             self._down_s = failover.seen_down(state, self._down_s, now_s)
-            for name in failover.due_volumes(state, self._down_s, now_s):
+            for name in failover.volumes_to_begin(state, self._down_s, now_s):
                 if self._claim_attempt(lost_volumes.lost_with(state, name)):
                     with contextlib.suppress(FailedPrecondition):  # it is being recovered
                         start(name)
@@ -178,8 +190,19 @@ class VolumeRecovery:
         await self._store.update(end)
 
 
+def _cancelled(name: str) -> Unavailable:
+    return Unavailable(f"the node of volume {name} was back or drained meanwhile")
+
+
+def _backups_in(plan: RestorePlan) -> dict[str, Timestamp]:
+    return {part.volume: part.taken_at for part in plan.parts}
+
+
 def _note_failure(tx: Transaction, name: str, text: str) -> None:
     """Store why the failover of a volume has failed, with all volumes that were lost with it."""
+    node = home_node(tx.state, name)
+    if node is not None and node.status.state == "ready":
+        return  # the error would be shown in the node's next outage
     for volume in lost_volumes.lost_with(tx.state, name):
         if home := homes_of(tx.state).get(volume):
             set_home(tx, volume, replace(home, failover_error=text[:_ERROR_CHARACTERS]))

@@ -28,7 +28,13 @@ from cluster.features.backups.rules.restore_plan import (
 )
 from cluster.features.volumes.asides import Aside, older_nodes
 from cluster.features.volumes.leader.control import VolumeControl
-from cluster.features.volumes.leader.replacements import NewData, Replacement, Settle, leave_behind
+from cluster.features.volumes.leader.replacements import (
+    NewData,
+    Replacement,
+    Settle,
+    Wait,
+    leave_behind,
+)
 from cluster.features.volumes.leader.transfers import Report
 from cluster.locality.homes import homes_of, set_home
 from cluster.locality.left_volumes import LEFT_FORMAT
@@ -92,18 +98,20 @@ class Restores:
         report: Report,
         check: Settle | None = None,
         record: Settle | None = None,
+        wait: Wait | None = None,
     ) -> None:
         """Restore as a part of other work, which starts the services or waits for them itself.
 
         `check` may refuse the restore, before any task stops and again when it is decided. `record`
-        runs in the deciding transaction.
+        runs in the deciding transaction. `wait` is awaited when the data is staged, and `check` is
+        then not asked before it.
 
         Raises:
             ClusterError: the volumes are as they were, unless it says that a node has yet to
             finish.
         """
         async with self._undisturbed(plan, report):
-            await self._replace(plan, report, check or _nothing, record or _nothing)
+            await self._replace(plan, report, check or _nothing, record or _nothing, wait)
         report(plan.outcome)
 
     @asynccontextmanager
@@ -121,7 +129,12 @@ class Restores:
                 yield
 
     async def _replace(
-        self, plan: RestorePlan, report: Report, check: Settle, record: Settle
+        self,
+        plan: RestorePlan,
+        report: Report,
+        check: Settle,
+        record: Settle,
+        wait: Wait | None = None,
     ) -> None:
         planned = homes_of(self._store.view())
         former: dict[str, VolumeHome] = {}
@@ -132,7 +145,9 @@ class Restores:
             former.update(homes_of(tx.state))
 
         def begin(tx: Transaction) -> None:
-            check_all(tx)
+            if wait is None:
+                check(tx)
+            _check_homes(tx.state, plan, planned)
             for part in plan.parts:
                 if part.is_lost:
                     use_format(tx, LEFT_FORMAT, "recoveries")
@@ -147,7 +162,7 @@ class Restores:
             record(tx)
 
         await self._store.update(begin)
-        wanted = Replacement(self._new_data(plan), plan.options.keeps_former, check_all, end)
+        wanted = Replacement(self._new_data(plan), plan.options.keeps_former, check_all, end, wait)
         await self._volumes.replacements.replace(wanted, report)
 
     def _new_data(self, plan: RestorePlan) -> list[NewData]:

@@ -7,20 +7,25 @@ requested before the log entry that marked the node down. A leader that has seen
 waits on its own monotonic clock for longer than a lease lasts, and a new leader begins that wait
 anew. No wall clock counts. `leader.recovery` acts on these decisions.
 
+A failover *begins* before it is *due*: the backup is copied and checked at the end of that wait.
+
 A *lease* is the leader's permission to run those containers for a limited time. A volume is *set
 aside* by moving its data to a volume with another name.
 """
 
+import math
 from collections.abc import Mapping
+from itertools import islice
 from typing import Final, Literal
 
 from cluster.errors import FailedPrecondition
 from cluster.features.backups.rules.anonymous import holds_no_data
-from cluster.features.backups.rules.groups import BackupSet
-from cluster.features.backups.rules.lost_volumes import choose_backups, stops_after_s
+from cluster.features.backups.rules.groups import BackupSet, backup_sets
+from cluster.features.backups.rules.lost_volumes import choose_backups, lost_with, stops_after_s
 from cluster.features.backups.rules.obstacles import lacking_with
 from cluster.features.backups.rules.own_backups import plan_lost
 from cluster.features.backups.rules.restore_plan import USUAL_OPTIONS, RestorePlan
+from cluster.features.backups.rules.stack_runs import were_together
 from cluster.features.volumes.rules import users_on, why_not_on
 from cluster.locality.exchanges import exchanges_in, exchanges_on
 from cluster.locality.homes import home_node, homes_of
@@ -42,6 +47,10 @@ DRIFT: Final = 1.05
 MARGIN_S: Final = 5.0
 """The leader waits for a lease times `DRIFT`, as clocks differ, and this long for the kill."""
 
+STAGING_BYTES_PER_S: Final = 100 * 10**6
+"""A small server copies and checks a backup at this rate. A failover begins no earlier than that
+needs, as the lost node may only be rebooting, and no user can restore the volume meanwhile."""
+
 SeenDown = Mapping[tuple[NodeId, Timestamp], float]
 """For each outage of a node, the monotonic time at which this leader first saw it."""
 
@@ -55,24 +64,51 @@ def seen_down(state: ClusterState, before: SeenDown, now_s: float) -> SeenDown:
     return {outage: before.get(outage, now_s) for outage in down}
 
 
-def due_volumes(state: ClusterState, seen: SeenDown, now_s: float) -> list[str]:
-    """Return the volumes for which a task waits, and whose failover is due."""
+def volumes_to_begin(state: ClusterState, seen: SeenDown, now_s: float) -> list[str]:
+    """Return the volumes for which a task waits, and whose failover may begin."""
     waiting = state.tasks.find("state", TaskState.PENDING.name) if seen else ()
     names = {volume.name for task in waiting if task.is_wanted for volume in volumes_of(task)}
-    return [name for name in sorted(names) if is_due(state, name, seen, now_s)]
+    return [name for name in sorted(names) if may_begin(state, name, seen, now_s)]
+
+
+def may_begin(state: ClusterState, name: str, seen: SeenDown, now_s: float) -> bool:
+    """Whether the failover of a volume will be due by the time that its backups are staged."""
+    left_s = due_in_s(state, name, seen, now_s)
+    if math.isinf(left_s):
+        return False
+    size_bytes = 0
+    for first in due_with(state, name, seen, now_s):
+        for volume in lost_with(state, first):
+            size_bytes += sum(one.backups[0].size_bytes for one in backup_sets(state, [volume])[:1])
+    return left_s <= size_bytes / STAGING_BYTES_PER_S
+
+
+def due_with(state: ClusterState, name: str, seen: SeenDown, now_s: float) -> list[str]:
+    """Return a volume, and one of each group of its stack that fails over at the same time."""
+    left_s = due_in_s(state, name, seen, now_s)
+    found = [name]
+    for peer in were_together(state, name):
+        due = (one for one in peer.names if due_in_s(state, one, seen, now_s) == left_s)
+        found += islice(due, 1)
+    return found
 
 
 def is_due(state: ClusterState, name: str, seen: SeenDown, now_s: float) -> bool:
     """Whether every lease for a volume has run out, and its containers have ended."""
+    return due_in_s(state, name, seen, now_s) == 0
+
+
+def due_in_s(state: ClusterState, name: str, seen: SeenDown, now_s: float) -> float:
+    """Return the time until a failover is due: 0 if it is, and infinity if there will be none."""
     node = home_node(state, name)
     if node is None or node.status.state != "down" or doubt_about(state, name):
-        return False
+        return math.inf
     down_s = now_s - seen.get((node.id, node.status.since), now_s)
     try:
         lease_s = stops_after_s(state, name)
     except FailedPrecondition:  # the task that waits says why
-        return False
-    return lease_s > 0 and lease_s * DRIFT < down_s - MARGIN_S
+        return math.inf
+    return max(0.0, lease_s * DRIFT + MARGIN_S - down_s) if lease_s else math.inf
 
 
 def plan_failover(state: ClusterState, name: str, now: Timestamp) -> RestorePlan:

@@ -70,6 +70,7 @@ Fill = Callable[[Report, steps.TransferStep], Awaitable[None]]
 """Fills the staging directory that a step has made, and checks the data."""
 
 Settle = Callable[[Transaction], None]
+Wait = Callable[[], Awaitable[None]]
 
 
 class NewData(NamedTuple):
@@ -86,13 +87,15 @@ class Replacement(NamedTuple):
     """The new data of some volumes.
 
     `check` may refuse the replacement, before the tasks stop and in the deciding transaction.
-    `record` runs in that transaction, after the homes have changed.
+    `record` runs in that transaction, after the homes have changed. `wait` is awaited between
+    steps 1 and 2.
     """
 
     parts: Sequence[NewData]
     keeps_former: bool = True
     check: Settle = lambda _: None
     record: Settle = lambda _: None
+    wait: Wait | None = None
 
     @property
     def targets(self) -> dict[str, Node]:
@@ -168,6 +171,8 @@ class VolumeReplacements:
                 await begun.enter_async_context(self._requests.begun(part.node, create))
                 if part.fill is not None:
                     await part.fill(report, create)
+            if wanted.wait is not None:
+                await wanted.wait()
             try:
                 kept = await self._decide(wanted, transfer_id, began_s, report)
             except ClusterError:

@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import asyncio
 import contextlib
 from typing import Any
 
@@ -300,3 +301,36 @@ async def test_a_failover_has_the_node_check_the_paths_that_the_service_only_rea
         await world.wait(60)
         await world.recover(is_automatic=True)
     assert sent[0].paths == ("/srv/db.conf",)
+
+
+@pytest.mark.parametrize("event", ["", "back", "back and down", "newer backup"])
+async def test_a_large_backup_is_staged_early_and_used_only_after_the_lease(event: str) -> None:
+    world = World(failover_after_s=100)
+    world.keep("b", age_s=250, size_bytes=5 * 10**9)
+    staged = asyncio.Event()
+    world.on_step = lambda _: staged.set()
+    async with world.leading():
+        await world.wait(59)
+        assert not world.started
+        await world.wait(2)
+        assert world.started
+        recovering = asyncio.ensure_future(world.recover(is_automatic=True))
+        await staged.wait()
+        await world.wait(48)
+        home = homes_of(world.store.view())["data"]
+        assert (home.node_id, home.hold, len(world.steps)) == ("a", None, 1)
+        if event.startswith("back"):
+            world.mark("a", "ready")
+        if event == "back and down":
+            world.mark("a", "down")
+        if event == "newer backup":
+            world.keep("c", age_s=200)
+        await world.wait(2)
+        if not event:
+            assert await recovering == {"b"}
+            return
+        with pytest.raises(Unavailable, match="meanwhile"):
+            await recovering
+    home = homes_of(world.store.view())["data"]
+    assert (home.node_id, len(world.steps)) == ("a", 1)
+    assert bool(home.failover_error) == (event != "back")
