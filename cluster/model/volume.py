@@ -166,6 +166,16 @@ class HomeDoubt(ObjectStruct, frozen=True, kw_only=True, gc=False):
     is_fetched: bool = False  # from off-site since, as a user has asked: tasks start and run on
 
 
+class BackupPause(ObjectStruct, frozen=True, kw_only=True, gc=False):
+    """For how long a backup has paused the containers of some volumes, and when that has ended."""
+
+    node_id: NodeId
+    at: Timestamp
+    length_s: float
+    volumes: tuple[str, ...] = ()
+    timeouts: int = 0  # how many pauses in a row have reached `max_pause`, with this one
+
+
 class VolumeHome(ObjectStruct, frozen=True, kw_only=True, gc=False):
     """The node that has the data of a volume; volumes of that name on other nodes are not used.
 
@@ -191,6 +201,7 @@ class VolumeHome(ObjectStruct, frozen=True, kw_only=True, gc=False):
     failover_error: str = msgspec.field(default="", name="recovery_error")
     restore_test: RestoreTest | None = msgspec.field(default=None, name="proof")  # the last one
     content: Content = ""
+    backup_pause: BackupPause | None = None  # the last one, if it was long
 
 
 class AnonymousVolume(ObjectStruct, frozen=True, kw_only=True, gc=False):

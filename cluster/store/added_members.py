@@ -112,6 +112,7 @@ PASSED_OVER: Final = frozenset(
         "TaskStatus.unsafe_databases",
         "TaskStatus.warnings",
         "UpdateStatus.unreported_error",  # without it, the doctor does not warn of the rollback
+        "VolumeHome.backup_pause",  # without it, the next backup measures the pause again
         "VolumeHome.content",
         "VolumeHome.doubt",
     }

@@ -68,7 +68,7 @@ def _on_manager(manager: ManagerContext) -> None:
 def _findings(runs: BackupRuns, state: ClusterState, now: Timestamp) -> Iterator[Finding]:
     yield from backup_findings(state, now, runs.turns.backup_delay)
     yield from restore_test_findings(state, now, runs.turns.test_delay)
-    yield from pause_findings(state, dict(runs.freezer.pauses))
+    yield from pause_findings(state)
 
 
 BACKUPS: Final = Feature(

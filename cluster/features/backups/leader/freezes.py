@@ -24,9 +24,8 @@ from typing import Final, NamedTuple
 from cluster.dispatcher.node_requests import NodeRequests
 from cluster.errors import RUN_AGAIN, ClusterError, FailedPrecondition, Unavailable
 from cluster.features.backups import steps
-from cluster.features.backups.rules import plans
-from cluster.features.backups.rules.groups import BackupGroup, group_of
-from cluster.features.backups.rules.pauses import Pause
+from cluster.features.backups.rules import pauses, plans
+from cluster.features.backups.rules.groups import BackupGroup, group_of, volumes_in
 from cluster.features.backups.rules.stack_runs import dependencies_first
 from cluster.features.volumes.leader.pipes import NODE_TIMEOUT_S, TRANSFER_TIMEOUT_S
 from cluster.features.volumes.rules import common_source
@@ -35,7 +34,13 @@ from cluster.locality.homes import check_free, homes_of
 from cluster.model.ids import NewId, NodeId
 from cluster.model.node import Node
 from cluster.model.units import SECOND_NS, Timestamp
-from cluster.model.volume import BACKUPS_FEATURE, FrozenVolume, VolumeBackup
+from cluster.model.volume import (
+    BACKUPS_FEATURE,
+    MAX_PAUSE_HINT,
+    BackupPause,
+    FrozenVolume,
+    VolumeBackup,
+)
 from cluster.runtime.clock import Clock
 from cluster.runtime.computation import compute
 from cluster.runtime.log import log
@@ -81,6 +86,12 @@ class _Run(NamedTuple):
     sources: dict[tuple[str, ...], Node]  # by group
 
 
+class _CommonPause(NamedTuple):
+    node_id: NodeId
+    volumes: frozenset[str]
+    limit_s: int
+
+
 async def watch_command(store: ClusterStore, name: str, command: tuple[str, ...]) -> None:
     """Raise `Unavailable` once `command` is no longer a volume's `dump` or `restore`.
 
@@ -99,7 +110,6 @@ class Freezer:
 
     Attributes:
         mirrored: the nodes on which volumes have a lasting mirror.
-        pauses: the last pause of each volume.
     """
 
     def __init__(
@@ -110,7 +120,7 @@ class Freezer:
         self._clock = clock
         self._new_id = new_id
         self.mirrored: dict[str, NodeId] = {}
-        self.pauses: dict[str, Pause] = {}
+        self._common_timeouts: dict[_CommonPause, BackupPause] = {}
 
     @asynccontextmanager
     async def frozen(
@@ -195,26 +205,58 @@ class Freezer:
     ) -> None:
         """Freeze the groups of a node in one pause, or if that fails, one after the other."""
         with_files = [group for group in groups if group.names != group.dumps]
-        if len(with_files) > 1:
-            with log.warning_on(ClusterError, event="cannot freeze a stack in one pause"):
-                await self._freeze(run, with_files)
-                return
+        if len(with_files) > 1 and await self._freeze_together(run, with_files):
+            return
         for group in with_files:
             with failures.of(group):
-                await self._freeze(run, [group])
+                await self._freeze_alone(run, group)
 
-    async def _freeze(self, run: _Run, groups: Sequence[BackupGroup]) -> None:
-        """Freeze the volumes that are not dumped, within the shortest of the groups' limits."""
+    async def _freeze_together(self, run: _Run, groups: Sequence[BackupGroup]) -> bool:
+        """Try one pause for all groups, unless that has timed out lately; return if it worked."""
+        node_id = run.sources[groups[0].names].id
+        limit_s = min(map(pauses.limit_s, groups))
+        key = _CommonPause(node_id, frozenset(volumes_in(groups)), limit_s)
+        before = self._common_timeouts.get(key)
+        own = filter(None, (pauses.last_pause(run.state, group) for group in groups))
+        is_one_too_long = any(pause.length_s >= limit_s for pause in own)
+        if is_one_too_long or pauses.delays_retry(before, groups[0].every_ns, self._clock.now()):
+            return False
+        try:
+            await self._freeze(run, groups, limit_s)
+        except ClusterError as error:
+            log.warning("cannot freeze a stack in one pause", error=str(error))
+            if error.hint == MAX_PAUSE_HINT:
+                now = self._clock.now()
+                self._common_timeouts[key] = pauses.timed_out(before, node_id, limit_s, now)
+            return False
+        self._common_timeouts.pop(key, None)
+        return True
+
+    async def _freeze_alone(self, run: _Run, group: BackupGroup) -> None:
+        limit_s = pauses.limit_s(group)
+        try:
+            await self._freeze(run, [group], limit_s)
+        except ClusterError as error:
+            if error.hint == MAX_PAUSE_HINT:
+                before = pauses.last_pause(run.state, group)
+                node_id = run.sources[group.names].id
+                await self._note(
+                    group, pauses.timed_out(before, node_id, limit_s, self._clock.now())
+                )
+            raise
+
+    async def _freeze(self, run: _Run, groups: Sequence[BackupGroup], limit_s: int) -> None:
+        """Freeze the volumes that are not dumped."""
         source = run.sources[groups[0].names]
-        names: list[str] = []
-        limits_s = []
-        for group in groups:
-            own = [name for name in group.names if name not in group.dumps]
-            names += own
-            limits_s.append(max(group.members[name].policy.max_pause_s for name in own))
-        freeze = Freeze(volumes=tuple(names), transfer_id=run.id, pause_s=min(limits_s))
+        names = tuple(name for group in groups for name in pauses.paused_volumes(group))
+        freeze = Freeze(volumes=names, transfer_id=run.id, pause_s=limit_s)
         paused_s = await self._requests.ask(source, freeze, float, timeout_s=TRANSFER_TIMEOUT_S)
-        self.pauses.update(dict.fromkeys(names, Pause(source.id, paused_s)))
+        pause = BackupPause(node_id=source.id, at=self._clock.now(), length_s=paused_s)
+        for group in groups:
+            await self._note(group, pause)
+
+    async def _note(self, group: BackupGroup, pause: BackupPause) -> None:
+        await self._store.update(partial(pauses.note_pause, group=group, pause=pause))
 
     async def _accept(self, run: _Run, group: BackupGroup) -> Frozen:
         """Make the records of a frozen group, or raise if its data must not replace a backup."""

@@ -109,7 +109,6 @@ class BackupRuns:
     async def run(self) -> None:
         """Begin the backup runs that are due, until cancelled."""
         self._last.clear()  # of an earlier term
-        self.freezer.pauses.clear()
         self._examined.clear()
         async with TaskGroup() as tasks:
             while True:
@@ -156,7 +155,7 @@ class BackupRuns:
 
     def _warn(self, group: BackupGroup, report: Report) -> None:
         state = self._store.view()
-        if pause := long_pause(state, group, self.freezer.pauses):
+        if pause := long_pause(state, group):
             report(f"warning: {pause.text}: {pause.remedy}")
         for volume in group.names:
             if gap := gap_in(state, volume):

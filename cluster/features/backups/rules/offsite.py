@@ -24,6 +24,7 @@ from cluster.features.backups.rules.groups import (
     is_starting,
     volumes_in,
 )
+from cluster.features.backups.rules.pauses import delays_retry, last_pause
 from cluster.locality.exchanges import unfinished_volumes
 from cluster.locality.homes import homes_of, set_home
 from cluster.locality.paths import path_homes
@@ -394,6 +395,9 @@ def _ready_groups(state: ClusterState, now: Timestamp) -> Iterator[BackupGroup]:
         if not are_all_in_place or any(doubt_about(state, name) for name in group.names):
             continue
         saved = [setting.saved.get(name, Saved()) for name in group.names]
+        has_failed = any(last.error for last in saved)
+        if has_failed and delays_retry(last_pause(state, group), group.every_ns, now):
+            continue
         overdue_before = now - _OVERDUE_INTERVALS * group.every_ns
         is_overdue = all(0 < last.at < overdue_before for last in saved)
         if not is_overdue and is_starting(state, group, nodes[0]):

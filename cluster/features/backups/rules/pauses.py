@@ -1,49 +1,122 @@
-"""Says when backups pause containers for long, and how to shorten that; pure.
+"""Says when backups pause containers for long, and when a failed one may pause them again; pure.
 
-The leader remembers the last pause of each volume (`leader.runs`), and stores none.
+`leader.freezes` stores a long pause in the volume's *home*, the record of the node with its data,
+so that the next leader knows it too. A pause *times out* when it reaches `max_pause`.
 """
 
-from collections.abc import Iterator, Mapping
-from typing import Final, NamedTuple
+from collections.abc import Iterator
+from typing import Final
+
+from msgspec.structs import replace
 
 from cluster.features.backups.rules.groups import BackupGroup, groups_of
-from cluster.locality.homes import homes_of
-from cluster.model.diagnosis import Finding, finding
+from cluster.locality.homes import homes_of, set_home
+from cluster.model.cron import time_text
+from cluster.model.diagnosis import Finding, Severity, finding
 from cluster.model.ids import NodeId
+from cluster.model.units import SECOND_NS, Timestamp, after
+from cluster.model.volume import BackupPause
 from cluster.store.state import ClusterState
+from cluster.store.transaction import Transaction
 
 LONG_PAUSE_S: Final = 2.0
 """Visitors notice a site that stands still for so long."""
 
+WARNING_SHARE: Final = 1 / 3
+"""A pause of this share of `max_pause` gets a warning: a busy disk easily doubles the next one."""
+
+RETRY_DELAYS_S: Final = (5 * 60, 3600, 18 * 3600)
+"""The waits after timeouts in a row. The last one repeats, and so meets different times of day."""
+
+_RETRY_PAUSES: Final = 10
+"""After a backup has failed for another reason, containers run for so many times its pause."""
+
 SHORTER_PAUSES: Final = 'use a dump, or XFS in place of ext4: see "Long pauses" in docs/backups.md'
+WAYS_OUT: Final = f"allow more with max_pause in x-stack, or {SHORTER_PAUSES}"
 
 
-class Pause(NamedTuple):
-    """For how long a backup has paused the containers of a volume, and on which node."""
-
-    node_id: NodeId
-    length_s: float
+def paused_volumes(group: BackupGroup) -> list[str]:
+    """Return the volumes of a group whose backup needs a pause."""
+    return [name for name in group.names if name not in group.dumps]
 
 
-def long_pause(
-    state: ClusterState, group: BackupGroup, pauses: Mapping[str, Pause]
-) -> Finding | None:
-    """Describe the last pause of a group, if it was long and the next one may be like it."""
+def limit_s(group: BackupGroup) -> int:
+    """Return the `max_pause` of a group that has `paused_volumes`."""
+    return max(group.members[name].policy.max_pause_s for name in paused_volumes(group))
+
+
+def timed_out(
+    before: BackupPause | None, node_id: NodeId, length_s: float, now: Timestamp
+) -> BackupPause:
+    """Return the record of a pause that has reached its limit."""
+    earlier = before.timeouts if before else 0
+    return BackupPause(node_id=node_id, at=now, length_s=length_s, timeouts=earlier + 1)
+
+
+def note_pause(tx: Transaction, group: BackupGroup, pause: BackupPause) -> None:
+    """Store the last pause of a group if it was long, so that most backups write nothing."""
+    is_long = pause.length_s >= min(LONG_PAUSE_S, WARNING_SHARE * limit_s(group))
+    kept = replace(pause, volumes=tuple(paused_volumes(group))) if is_long else None
     for name in group.names:
-        pause = pauses.get(name)
-        home = homes_of(state).get(name)
-        if pause is None or home is None or name in group.dumps:
+        home = homes_of(tx.state).get(name)
+        if home and home.backup_pause != kept:
+            set_home(tx, name, replace(home, backup_pause=kept))
+
+
+def last_pause(state: ClusterState, group: BackupGroup) -> BackupPause | None:
+    """Return the last pause of a group, if it was long and the next one may be like it."""
+    names = paused_volumes(group)
+    for home in filter(None, map(homes_of(state).get, names)):
+        pause = home.backup_pause
+        if pause is None or pause.node_id != home.node_id:
             continue
-        if pause.node_id == home.node_id and pause.length_s >= LONG_PAUSE_S:
-            text = (
-                f"the last backup of volume {name} paused its containers for {pause.length_s:.1f} s"
-            )
-            return finding("note", "volumes", home, text, SHORTER_PAUSES, f"pause {name}")
+        is_raised = pause.timeouts and limit_s(group) > pause.length_s
+        if not is_raised and set(pause.volumes).issubset(names):
+            return pause
     return None
 
 
-def pause_findings(state: ClusterState, pauses: Mapping[str, Pause]) -> Iterator[Finding]:
+def retry_at(pause: BackupPause, every_ns: int) -> Timestamp:
+    """Return when the schedule may repeat a backup that has failed in or after this pause."""
+    if pause.timeouts:
+        delay_s = RETRY_DELAYS_S[min(pause.timeouts, len(RETRY_DELAYS_S)) - 1]
+        return after(pause.at, delay_s * SECOND_NS)
+    return after(pause.at, min(round(_RETRY_PAUSES * pause.length_s * SECOND_NS), every_ns))
+
+
+def delays_retry(pause: BackupPause | None, every_ns: int, now: Timestamp) -> bool:
+    """Whether it is before `retry_at`; a clock that was set back ends the wait."""
+    return pause is not None and pause.at <= now < retry_at(pause, every_ns)
+
+
+def long_pause(state: ClusterState, group: BackupGroup) -> Finding | None:
+    """Describe the `last_pause` of a group."""
+    pause = last_pause(state, group)
+    if pause is None:
+        return None
+    name = pause.volumes[0]
+    text = f"the last backup of volume {name} paused its containers for {pause.length_s:.1f} s"
+    severity: Severity
+    if pause.timeouts:
+        severity = "error"
+        next_time = time_text(retry_at(pause, group.every_ns))
+        text += f" and failed at max_pause, so scheduled backups wait until {next_time}"
+        command = "run" if group.backups else "offsite run"
+        remedy = f"{WAYS_OUT}; `stack backup {command} {name}` tries at once"
+    elif pause.length_s >= WARNING_SHARE * limit_s(group):
+        severity = "warning"
+        text += f", and backups fail at its max_pause of {limit_s(group)} s"
+        remedy = WAYS_OUT
+    elif pause.length_s >= LONG_PAUSE_S:
+        severity = "note"
+        remedy = SHORTER_PAUSES
+    else:
+        return None
+    return finding(severity, "volumes", homes_of(state).get(name), text, remedy, f"pause {name}")
+
+
+def pause_findings(state: ClusterState) -> Iterator[Finding]:
     """Yield the groups whose last backup has paused their containers for long."""
     for group in groups_of(state):
-        if found := long_pause(state, group, pauses):
+        if found := long_pause(state, group):
             yield found

@@ -32,7 +32,7 @@ from cluster.features.backups.rules.groups import (
     volumes_in,
 )
 from cluster.features.backups.rules.health import backed_up_group, good_sets, own_sets, with_data
-from cluster.features.backups.rules.pauses import SHORTER_PAUSES
+from cluster.features.backups.rules.pauses import WAYS_OUT, delays_retry, last_pause
 from cluster.features.backups.rules.retention import current_on
 from cluster.features.backups.rules.stack_runs import peers_of
 from cluster.features.volumes.rules import common_source
@@ -269,7 +269,7 @@ def unused_mirrors(state: ClusterState, mirrored: Mapping[str, NodeId]) -> list[
 
 def error_text(errors: Iterable[ClusterError]) -> str:
     """Return what is stored of the errors of a run, without their hints for the command line."""
-    hints = {MAX_PAUSE_HINT: f": allow more with max_pause in x-stack, or {SHORTER_PAUSES}"}
+    hints = {MAX_PAUSE_HINT: f": {WAYS_OUT}"}
     texts = (error.text + hints.get(error.hint, "") for error in errors)
     return "; ".join(dict.fromkeys(texts))[:_ERROR_CHARACTERS]
 
@@ -291,7 +291,7 @@ def is_due(state: ClusterState, group: BackupGroup, now: Timestamp) -> bool:
     if is_starting(state, group, source.id) and not is_overdue:
         return False  # a database that is half set up makes no good backup
     if any(home.backup_error for home in homes):
-        return True
+        return not delays_retry(last_pause(state, group), group.every_ns, now)
     fresh = sum(0 <= age < group.every_ns for age in ages)
     return fresh < group.backups and (not fresh or fresh < len(targets(state, group, source)))
 

@@ -5,10 +5,22 @@ import os
 import pytest
 from msgspec.structs import replace
 
-from cluster.features.backups.rules.pauses import LONG_PAUSE_S, SHORTER_PAUSES, pause_findings
+from cluster.errors import FailedPrecondition
+from cluster.features.backups.rules import plans
+from cluster.features.backups.rules.pauses import (
+    LONG_PAUSE_S,
+    RETRY_DELAYS_S,
+    SHORTER_PAUSES,
+    WAYS_OUT,
+    pause_findings,
+)
+from cluster.features.backups.steps import Describe
 from cluster.features.volumes.node.handlers import plain
 from cluster.features.volumes.steps import Freeze
 from cluster.model.ids import NodeId
+from cluster.model.units import SECOND_NS
+from cluster.model.volume import MAX_PAUSE_HINT
+from tests.unit.cluster.features.backups.stack_lab import deploy_stack
 
 pytestmark = pytest.mark.skipif(os.geteuid() != 0, reason="needs root: owners and mounts")
 
@@ -21,8 +33,37 @@ def pause_for(lab, length_s):
     lab.a.steps.handle(plain(Freeze, freeze))
 
 
+def need_for_each_volume(lab, length_s):
+    """Let pauses time out as on a slow disk, and return the list of the attempts."""
+    attempts = []
+
+    async def freeze(step):
+        attempts.append(step.volumes)
+        needed_s = length_s * len(step.volumes)
+        if needed_s > step.pause_s:
+            raise FailedPrecondition("the pause has reached its limit", MAX_PAUSE_HINT)
+        await lab.a.steps._freeze(step)
+        return needed_s
+
+    lab.a.steps.handle(plain(Freeze, freeze))
+    return attempts
+
+
+def is_due(lab, after_s):
+    """Whether a new leader, who remembers no run, would begin one so long after the last pause."""
+    state = lab.store.view()
+    paused_at = state.cluster.volume_homes["data"].backup_pause.at
+    return bool(plans.due_runs(state, {}, set(), paused_at + after_s * SECOND_NS, 0))
+
+
+async def fail(lab, reason="max_pause"):
+    lab.runs._last.clear()  # or the run waits for reports of the last one
+    with pytest.raises(FailedPrecondition, match=reason):
+        await lab.run_now()
+
+
 def findings(lab):
-    return list(pause_findings(lab.store.view(), lab.runs.freezer.pauses))
+    return list(pause_findings(lab.store.view()))
 
 
 @pytest.mark.slow
@@ -57,3 +98,69 @@ async def test_a_long_pause_is_not_said_once_the_next_backup_differs(lab):
     }
     lab.store.put(replace(cluster, volume_homes=moved))
     assert not findings(lab)
+
+
+async def test_the_doctor_warns_of_a_pause_near_its_limit_until_that_is_raised(lab):
+    pause_for(lab, 11)
+    assert not await lab.back_up()
+    [found] = findings(lab)
+    assert (found.severity, found.remedy) == ("warning", WAYS_OUT)
+    assert "11.0 s, and backups fail at its max_pause of 30 s" in found.text
+    lab.ask(backups=1, max_pause_s=60)
+    assert [one.severity for one in findings(lab)] == ["note"]
+
+
+async def test_timeouts_delay_the_schedule_more_and_more_but_never_a_command(lab):
+    lab.ask(backups=1, every_s=10)
+    need_for_each_volume(lab, 40)
+    for delay_s in (*RETRY_DELAYS_S, RETRY_DELAYS_S[-1]):
+        await fail(lab)
+        assert not is_due(lab, delay_s - 1)
+        assert is_due(lab, delay_s)
+    assert is_due(lab, -1), "the clock was set back"
+    [found] = findings(lab)
+    assert found.severity == "error"
+    assert "scheduled backups wait until" in found.text
+
+    need_for_each_volume(lab, 0.1)
+    assert not await lab.back_up()
+    assert not findings(lab)
+
+
+@pytest.mark.parametrize(
+    ("policy", "helps"),
+    [
+        ({"max_pause_s": 31}, True),
+        ({"dump": ("dump",), "restore": ("restore",)}, True),
+        ({"max_pause_s": 29}, False),
+        ({"every_s": 10}, False),
+    ],
+)
+async def test_only_a_setting_that_may_help_ends_the_delay(lab, policy, helps):
+    need_for_each_volume(lab, 40)
+    await fail(lab)
+    lab.ask(backups=1, **policy)
+    assert is_due(lab, 1) == helps
+    assert lab.findings(), "the failure is reported until a backup has worked"
+
+
+async def test_a_backup_that_fails_after_a_long_pause_is_not_repeated_at_once(lab):
+    def refuse(_):
+        raise FailedPrecondition("a broken disk")
+
+    pause_for(lab, 20)
+    lab.a.steps.handle(plain(Describe, refuse))
+    await fail(lab, "a broken disk")
+    assert not is_due(lab, 199)
+    assert is_due(lab, 200)
+
+
+async def test_a_common_pause_that_has_timed_out_is_not_tried_in_each_run(lab):
+    deploy_stack(lab)
+    attempts = need_for_each_volume(lab, 20)
+    for _ in range(2):
+        assert not await lab.back_up()
+    assert list(map(len, attempts)) == [2, 1, 1, 1, 1]
+    deploy_stack(lab, max_pause_s=60)
+    assert not await lab.back_up()
+    assert len(attempts[-1]) == 2

@@ -26,7 +26,7 @@ from cluster.model.offsite import (
 from cluster.model.task_state import TaskState
 from cluster.model.timetable import Timetable
 from cluster.model.units import Timestamp
-from cluster.model.volume import NodeVolume, VolumeHome
+from cluster.model.volume import BackupPause, NodeVolume, VolumeHome
 from cluster.orchestrator.restored_state import begin_restored
 from cluster.rules.storage import backup_problems
 from cluster.store.transaction import Transaction
@@ -274,3 +274,12 @@ def test_the_doctor_warns_for_three_days_of_a_volume_that_has_shrunk() -> None:
     assert not offsite_shrinking(last, new, 3_000_000)
     assert not offsite_shrinking(last, replace(new, is_dump=True), 1000)
     assert not offsite_shrinking(last, replace(new, line=seconds(15)), 1000), "other data"
+
+
+def test_a_pause_that_has_timed_out_delays_the_next_upload() -> None:
+    tx = cluster_with_volume(1000, Saved(error="the pause has reached its limit"))
+    home = homes_of(tx.state)["data"]
+    pause = BackupPause(node_id=home.node_id, at=tx.now, length_s=30, volumes=("data",), timeouts=1)
+    set_home(tx, "data", replace(home, backup_pause=pause))
+    assert not list(rules.due_groups(tx.state, seconds(1299)))
+    assert list(rules.due_groups(tx.state, seconds(1300)))
