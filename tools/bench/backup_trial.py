@@ -55,6 +55,16 @@ class Figures:
     target_bytes: int = 0
     lost_s: float | None = None
     oldest_s: float | None = None  # the greatest age that the newest backup has reached
+    back_s: float = (
+        0.0  # from the power cut, or from the command that restores, to the first answer
+    )
+    failover_after_s: int = 0
+    startup_s: float = 0.0  # the database's own share of `back_s`
+
+    @property
+    def overhead_s(self) -> float:
+        """What a failover takes beyond `failover_after` and the database's crash recovery."""
+        return self.back_s - self.failover_after_s - self.startup_s
 
     @property
     def room_bytes(self) -> int:
@@ -71,15 +81,15 @@ class Trial:
     """One size on one file system. Its phases are called in the order in which they stand."""
 
     def __init__(
-        self, lab: Lab, file_system: disk.FileSystem, size_mb: int, directory: Path
+        self, lab: Lab, file_system: disk.FileSystem, size_mb: int, directory: Path, data: Path
     ) -> None:
-        """Take a lab that is down; the trials of one size share `directory`."""
+        """Take a lab that is down; the trials of one size share `directory` and `data`."""
         self.lab = lab
         self.file_system = file_system
         self.size_mb = size_mb
         self.name = f"{size_mb} MB on {file_system}"
         self.figures = Figures()
-        self._generated = directory / "generated"
+        self._generated = data / f"pgbench-{size_mb}"
         self._first_repository = directory / "restic"
         self._own = directory / file_system
         self._own.mkdir()
@@ -107,16 +117,24 @@ class Trial:
         self._say("the cluster is up")
 
     def generate(self) -> None:
-        """Make the database and restic's first backup of it, unless another trial has."""
+        """Make the database, unless another trial has."""
         if self._generated.exists():
             return
-        self._database.generate(self._generated, self.size_mb)
+        unfinished = self._generated.with_suffix(".part")
+        shutil.rmtree(unfinished, ignore_errors=True)
+        self._database.generate(unfinished, self.size_mb)
+        unfinished.rename(self._generated)
         self._say("the database is generated")
+
+    def prepare_restic(self) -> None:
+        """Make restic's first backup of the database, unless another trial has."""
+        if self._first_repository.exists():
+            return
         run(*self._restic(self._first_repository, self._generated, "init"))
         run(*self._restic(self._first_repository, self._generated, "backup", "."))
         self._say("restic has its first backup")
 
-    def deploy(self) -> None:
+    def deploy(self, **keys: Any) -> None:
         """Start the database, and wait until its first backup has taken the files."""
         self._cluster.stack("backup", "rate", str(_UNLIMITED_MB_PER_S))
         for host in (MANAGER, TARGET):
@@ -124,7 +142,7 @@ class Trial:
         self._deploy(backups=0)
         self._say("the database runs")
         self._cluster.stack("node", "update", "--availability", "active", f"h{TARGET}")
-        self._deploy(backups=1)
+        self._deploy(backups=1, **keys)
         wait_for("the first pause", self._pauses_s, limit_s=LIMIT_S)
         self._say(f"the first backup has paused it for {self._pauses_s()[0]:.2f} s, without load")
 
@@ -181,25 +199,39 @@ class Trial:
             f" MB more on its node, and {figures.target_bytes // 10**6} MB on the other one"
         )
 
-    def cut_power(self) -> None:
-        """Cut the power just before a backup is complete, and check the restored database."""
+    def cut_power(self, failover_after_s: int) -> None:
+        """Cut the power just before a backup is complete, and check the restored database.
+
+        If `failover_after_s` is 0, a command restores it.
+        """
+        self.figures.failover_after_s = failover_after_s
         self._cluster.docker("swarm", "update", "--dispatcher-heartbeat", "1s")
-        self._deploy(backups=1, every="10s", failover_after="10s")
+        keys = {"failover_after": f"{failover_after_s}s"} if failover_after_s else {}
+        self._deploy(backups=1, every="10s", **keys)
         with self._database.loaded(), self._database.probed() as probe:
             backup_at = self._wait_for_the_worst_moment()
             self._note_pauses(probe.longest_gap_s())
             self.lab.link(SOURCE, "down")
+            began_s = time.monotonic()
         self.lab.crash(SOURCE)
-        cut_s = time.monotonic()
+        if not failover_after_s:
+            wait_for("the node to be down", self._is_source_down)
+            began_s = time.monotonic()
+            self._cluster.stack("backup", "restore", "--yes", VOLUME)
         restored = Database(self.lab, TARGET, MANAGER)
         restored.wait_until_ready(LIMIT_S)
-        self._say(f"the database is back {time.monotonic() - cut_s:.0f} s after the power cut")
+        self.figures.back_s = time.monotonic() - began_s
+        self.figures.startup_s = restored.startup_s()
+        self._say(f"the database is back after {self.figures.back_s:.1f} s")
         last = restored.check()
         lost = [at for number, at in probe.acknowledged.items() if number > last]
         assert last in probe.acknowledged, f"row {last} is from before this load"
         assert min(lost) > backup_at, "a write from before the backup is missing"
         self.figures.lost_s = max(lost) - min(lost)
         self._say(f"it is sound, and lacks the last {self.figures.lost_s:.1f} s of writes")
+
+    def _is_source_down(self) -> bool:
+        return any(node["Status"]["State"] == "down" for node in self._cluster.api("GET", "/nodes"))
 
     def _deploy(self, **keys: Any) -> None:
         service = {
@@ -233,12 +265,13 @@ class Trial:
     def _wait_for_the_worst_moment(self) -> float:
         """Wait until the newest backup is nearly as old as the last one got; return its time.
 
-        Only backups that were taken under the present load count.
+        Only backups that were taken under the present load count. Each one that arrives sooner
+        than expected widens the margin, as backups may keep getting quicker for minutes.
         """
         loaded_at = _now_s()
         newest_at = 0.0
         ages_s: list[float] = []
-        while not ages_s or _now_s() - newest_at < ages_s[-1] - _CUT_EARLY_S:
+        while not ages_s or _now_s() - newest_at < ages_s[-1] - _CUT_EARLY_S * len(ages_s) ** 2:
             assert _now_s() - loaded_at < LIMIT_S, f"backups do not arrive: {self._listed()}"
             time.sleep(_LOOK_S)
             found_at = self._newest_backup_at()

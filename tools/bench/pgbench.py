@@ -1,6 +1,6 @@
 """PostgreSQL with the tables of pgbench: its files, its load, and a client that notes each write.
 
-`backup_trial` backs such a database up. This module matches text of psql.
+`backup_trial` backs such a database up. This module matches text of psql and PostgreSQL.
 """
 
 from __future__ import annotations
@@ -8,10 +8,12 @@ from __future__ import annotations
 import contextlib
 import mmap
 import os
+import re
 import subprocess
 import threading
 import time
 from collections.abc import Iterator
+from datetime import datetime
 from itertools import pairwise
 from pathlib import Path
 
@@ -30,6 +32,9 @@ _CONNECTIONS = 4
 _PAGE_BYTES = 8192
 _PROBE_EVERY_S = 0.01
 _LONGEST_LOAD_S = 3600
+_START_AND_READY = re.compile(
+    r"^(\S+) .*(?:starting PostgreSQL|ready to accept conn)", re.MULTILINE
+)
 
 # The buffers of a database that has run for hours are full, so that each changed page pushes
 # another one out to the files. Small buffers reach that state within seconds.
@@ -83,6 +88,14 @@ class Database:
     def wait_until_ready(self, limit_s: float = 600) -> None:
         """Wait until the server answers."""
         wait_for("PostgreSQL", lambda: self.sql("select 1"), limit_s=limit_s, pause_s=0.5)
+
+    def startup_s(self) -> float:
+        """Return how long the server has taken to start, with its crash recovery, by its log."""
+        docker = ("docker", "-H", f"unix://{self._lab.host(self._host).engine_socket}")
+        container = run(*docker, "ps", "--quiet", "--filter", f"ancestor={IMAGE}").stdout.strip()
+        log = run(*docker, "logs", "--timestamps", container).stderr
+        started, ready = map(datetime.fromisoformat, _START_AND_READY.findall(log))
+        return (ready - started).total_seconds()
 
     def sql(self, statement: str) -> str:
         """Return the rows of a statement, with "|" between the columns."""

@@ -20,6 +20,9 @@ COMMANDS = (
     "run --rounds 10",
     "logs",
     "backups",
+    "backups --only failover --sizes 5000 --file-systems ext4 --load 10",
+    "backups --only restore --sizes 500 --file-systems ext4 --load 10",
+    "backups --only memory --sizes 5000 --load 20",
     "moves --only postgres --megabytes 500 --rounds 2",
     "migrate",
     "control_plane --only nodes --nodes 2000",
@@ -32,8 +35,11 @@ HEADER = ("| Measurement | Stackyard | Peer | Docker | Command |", "|---|---|---
 
 
 def name_of(command: str) -> str:
-    """Return the benchmark that a command runs."""
-    return command.partition(" ")[0]
+    """Return the benchmark that a command runs; a part with rows of its own is "backups:memory"."""
+    program, *options = command.split()
+    if program in COMMANDS and options[:1] == ["--only"]:
+        return f"{program}:{options[1]}"
+    return program
 
 
 def with_rows(page: str, command: str, rows: Sequence[Row]) -> str:

@@ -156,6 +156,27 @@ def limited_memory(host: Host, size_bytes: int) -> Path:
     return group / "cgroup.procs"
 
 
+def count_host_memory(host: Host) -> None:
+    """Count the memory that a running host takes from now on; cgroup v2 does so from the start."""
+    separate = CGROUPS / "memory"
+    if not separate.is_dir():
+        return
+    group = separate / host.label / "system"
+    group.mkdir(parents=True, exist_ok=True)
+    for pid in (home_cgroup(host) / "cgroup.procs").read_text().split():
+        with contextlib.suppress(ProcessLookupError):
+            (group / "cgroup.procs").write_text(pid)
+
+
+def limit_host_memory(host: Host, size_bytes: int) -> None:
+    """Limit what `count_host_memory` counts: the daemons, the containers and their page cache."""
+    separate = CGROUPS / "memory"
+    if separate.is_dir():
+        (separate / host.label / "memory.limit_in_bytes").write_text(str(size_bytes))
+    else:
+        (CGROUPS / host.label / "memory.max").write_text(str(size_bytes))
+
+
 def remove_cgroups(host: Host) -> None:
     """Remove a host's control groups from all hierarchies."""
     tops = [top for top in (CGROUPS / host.label, *CGROUPS.glob(f"*/{host.label}")) if top.is_dir()]

@@ -48,5 +48,9 @@ def test_each_row_of_the_manual_comes_from_a_benchmark_of_the_table():
 
 
 def test_the_benchmarks_of_the_table_and_of_earlier_releases_exist():
-    wanted = {*RELEASED.split(), *map(name_of, COMMANDS)}
+    wanted = {*RELEASED.split(), *(command.split()[0] for command in COMMANDS)}
     assert wanted - {one.name for one in (ROOT / "scripts/bench").iterdir()} == set()
+
+
+def test_each_command_has_rows_of_its_own():
+    assert len(set(map(name_of, COMMANDS))) == len(COMMANDS)
