@@ -32,7 +32,9 @@ _RETRY_PAUSES: Final = 10
 """After a backup has failed for another reason, containers run for so many times its pause."""
 
 SHORTER_PAUSES: Final = 'use a dump, or XFS in place of ext4: see "Long pauses" in docs/backups.md'
-WAYS_OUT: Final = f"allow more with max_pause in x-stack, or {SHORTER_PAUSES}"
+WAYS_OUT: Final = (
+    'allow more with max_pause in x-stack, or use a dump: see "Long pauses" in docs/backups.md'
+)
 
 
 def paused_volumes(group: BackupGroup) -> list[str]:

@@ -179,10 +179,16 @@ async def test_each_node_hashes_the_changed_blocks_and_audits_one_segment(
         hashed.append(len(blocks.positions))
         return with_blocks(digests, blocks)
 
+    def counting_reads(file, number, positions=range(segments.SEGMENT_BLOCKS), *rest):
+        hashed.append(len(positions))
+        return read_digests(file, number, positions, *rest)
+
     await back_up(lab)
     hashed: list[int] = []
     with_blocks = segments.with_blocks
     monkeypatch.setattr(segments, "with_blocks", counting)
+    read_digests = segments.read_digests
+    monkeypatch.setattr(segments, "read_digests", counting_reads)
     scatter(lab, 20)
     await back_up(lab)
     changed = [count for count in hashed if count <= 20]

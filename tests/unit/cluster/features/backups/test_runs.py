@@ -34,7 +34,7 @@ from cluster.features.backups.rules.groups import (
     backup_sets,
     with_backups,
 )
-from cluster.features.backups.rules.pauses import SHORTER_PAUSES
+from cluster.features.backups.rules.pauses import WAYS_OUT
 from cluster.features.backups.steps import Dump
 from cluster.features.volumes.node.handlers import plain
 from cluster.features.volumes.steps import Create, Freeze, Push
@@ -472,6 +472,4 @@ async def test_a_run_that_took_its_whole_interval_is_followed_once_it_is_reporte
 def test_a_stored_error_has_no_advice_for_the_command_line() -> None:
     again = Unavailable("it is gone", "run the command again")
     text = plans.error_text([again, again, FailedPrecondition("too slow", MAX_PAUSE_HINT)])
-    assert (
-        text == f"it is gone; too slow: allow more with max_pause in x-stack, or {SHORTER_PAUSES}"
-    )
+    assert text == f"it is gone; too slow: {WAYS_OUT}"
