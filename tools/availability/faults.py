@@ -76,6 +76,8 @@ def _describe(site: Site, host: int) -> str:
     roles = ["primary" if host in site.hosts_with_role("primary") else "standby"]
     if site.run_in(host, "address", "hostname"):
         roles.append("address")
-    if f"h{host} Leader" in site.hosts.run(host, "stack node ls --format '{{.Hostname}} {{.ManagerStatus}}'"):
+    if f"h{host} Leader" in site.hosts.run(
+        host, "stack node ls --format '{{.Hostname}} {{.ManagerStatus}}'"
+    ):
         roles.append("leader")
     return f"h{host} ({', '.join(roles)})"

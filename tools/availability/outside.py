@@ -37,16 +37,19 @@ zone:
     acl: site
 """
 
-# As in the official image, no package starts a daemon.
+# As in the official image, no package starts a daemon, and dpkg does not sync.
 _DEBIAN = r"""
 mkdir -p /root/added/etc/apt /root/added/usr/sbin
 cd /root/added
 echo 'deb [trusted=yes] {mirror} ./' >etc/apt/sources.list
 printf '#!/bin/sh\nexit 101\n' >usr/sbin/policy-rc.d
+mkdir -p etc/dpkg/dpkg.cfg.d
+echo force-unsafe-io >etc/dpkg/dpkg.cfg.d/speed
 chmod +x usr/sbin/policy-rc.d
 tar -c --exclude=./apt-repository --exclude='./var/cache/apt/*' --exclude='./var/lib/apt/lists/*' \
     --exclude='./usr/share/doc/*' --exclude='./usr/share/locale/*' --exclude=./etc/apt/sources.list \
-    -C {system} . -C /root/added etc/apt/sources.list usr/sbin/policy-rc.d | docker import - debian:13-slim
+    -C {system} . -C /root/added etc/apt/sources.list usr/sbin/policy-rc.d \
+    etc/dpkg/dpkg.cfg.d/speed | docker import - debian:13-slim
 """
 
 # The official image has only a static program. The one of conda-forge needs its libraries.
@@ -62,9 +65,13 @@ def start_name_server(lab: Lab, directory: Path) -> dict[str, str]:
     address = lab.switch.name_server
     secret = base64.b64encode(secrets.token_bytes(32)).decode()
     directory.mkdir()
-    (directory / "zone").write_text(f"@ 5 SOA ns admin 1 60 60 600 1\n@ 5 NS ns\nns 5 A {address}\n")
+    (directory / "zone").write_text(
+        f"@ 5 SOA ns admin 1 60 60 600 1\n@ 5 NS ns\nns 5 A {address}\n"
+    )
     settings = directory / "knot.conf"
-    settings.write_text(_KNOT.format(address=address, directory=directory, secret=secret, zone=ZONE))
+    settings.write_text(
+        _KNOT.format(address=address, directory=directory, secret=secret, zone=ZONE)
+    )
     libraries = ":".join(map(str, knot.glob("usr/lib/*-linux-gnu")))
     command = (f"{knot}/usr/sbin/knotd", "--config", str(settings))
     _start_on_switch(lab, "env", f"LD_LIBRARY_PATH={libraries}", *command)

@@ -43,7 +43,10 @@ class Site:
 
     def set_up(self) -> None:
         """Make a cluster of three managers with the reverse proxy, and prepare the directory."""
-        for name in ("debian-13-image", "garage"):  # a host may miss files that appear after its boot
+        for name in (
+            "debian-13-image",
+            "garage",
+        ):  # a host may miss files that appear after its boot
             tool(name)
         self.hosts.up(0)
         shutil.copy(release_archive(), self.package)

@@ -40,6 +40,8 @@ class Switch:
             return
         run("ip", "netns", "add", self.name)
         run("ip", "-n", self.name, "link", "add", "bridge", "type", "bridge", "mcast_snooping", "0")
+        # By default a bridge takes the hardware address of a cable, and changes it with the cables.
+        run("ip", "-n", self.name, "link", "set", "bridge", "address", "02:00:00:00:00:fe")
         # A server at this address refuses queries at once, which would otherwise time out.
         run(
             "ip",

@@ -23,12 +23,13 @@ PAGE = """<!doctype html>
 <form action="/pictures" method="post" enctype="multipart/form-data">
   <input type="file" name="picture" accept="image/*" required> <button>Upload</button>
 </form>
-{% for id, title in pictures %}<img src="/pictures/{{ id }}" alt="{{ title }}" height="160">{% endfor %}
+{% for id, title in pictures %}
+<img src="/pictures/{{ id }}" alt="{{ title }}" height="160">
+{% endfor %}
 """
 
 app = Flask(__name__)
 app.config["MAX_CONTENT_LENGTH"] = MAX_UPLOAD_BYTES
-
 
 
 @functools.cache
@@ -87,4 +88,7 @@ def show_health() -> str:
 @app.errorhandler(ClientError)
 def report_outage(error: Exception) -> tuple[str, int]:
     app.logger.error("%s", error)
-    return f"Please try again in a moment ({type(error).__name__}).\n", HTTPStatus.SERVICE_UNAVAILABLE
+    return (
+        f"Please try again in a moment ({type(error).__name__}).\n",
+        HTTPStatus.SERVICE_UNAVAILABLE,
+    )

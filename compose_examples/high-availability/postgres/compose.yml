@@ -10,6 +10,7 @@ x-patient-check: &patient-check
 x-members: &members
   replicas: 3
   placement: {max_replicas_per_node: 1}
+  update_config: {delay: 15s}  # in which both other members find the new one
 
 services:
   # HAProxy sends each connection to the member that is the primary.
@@ -36,6 +37,7 @@ services:
       DB_PASSWORD: ${DB_PASSWORD:?run ./make-env}
     networks: [postgres]
     volumes: ["postgres:/data"]
+    depends_on: [etcd]  # so that a drain stops etcd after the primary has handed over
     shm_size: 256m
     stop_grace_period: 1m
     healthcheck:
@@ -58,6 +60,7 @@ services:
       ETCD_AUTO_COMPACTION_RETENTION: 1h  # or its history grows until it refuses writes
     networks: [postgres]
     volumes: ["etcd:/data"]
+    stop_grace_period: 30s
     healthcheck:
       <<: *patient-check
       test: [CMD, curl, -fsS, "http://127.0.0.1:2379/health"]

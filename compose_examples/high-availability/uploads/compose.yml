@@ -9,9 +9,11 @@ services:
       GARAGE_RPC_SECRET: ${GARAGE_RPC_SECRET:?run ./make-env}
       GARAGE_ADMIN_TOKEN: ${GARAGE_ADMIN_TOKEN:?run ./make-env}
       RUST_LOG: warn
-    volumes:
-      - ./garage.toml:/etc/garage.toml:ro
-      - garage:/data
+    configs: [{source: garage, target: /etc/garage.toml}]
+    volumes: ["garage:/data"]
+    # Requests wait for a dead member until its connection ends, which this brings down to 13 seconds.
+    sysctls: {net.ipv4.tcp_retries2: 5}
+    stop_grace_period: 30s
     # The check needs a second member. It may fail for ten minutes, as a restart would not bring one.
     healthcheck:
       test: [CMD, /garage, bucket, info, uploads]
@@ -21,6 +23,7 @@ services:
     deploy:
       replicas: 3
       placement: {max_replicas_per_node: 1}
+      update_config: {delay: 15s}  # in which both other members find the new one
 
   garage-setup:
     build: .
@@ -48,6 +51,9 @@ services:
     volumes: ["uploads-backup:/backup"]
     restart: on-failure:3
     x-stack: {schedule: "1 * * * *", time_limit: 50m}
+
+configs:
+  garage: {file: ./garage.toml, template_driver: golang}
 
 # A member must never go back to a backup of its own. It gets its data from the others.
 volumes:

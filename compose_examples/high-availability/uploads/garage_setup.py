@@ -74,7 +74,9 @@ def update_layout(member: str, layout: dict[str, Any], ids: dict[str, str]) -> N
     assigned = {role["id"] for role in layout["roles"]}
     if assigned == set(ids.values()):
         return
-    roles = [{"id": ids[name], "zone": name, "capacity": CAPACITY_BYTES, "tags": []} for name in ids]
+    roles = [
+        {"id": ids[name], "zone": name, "capacity": CAPACITY_BYTES, "tags": []} for name in ids
+    ]
     roles += [{"id": former, "remove": True} for former in assigned.difference(ids.values())]
     version = layout["version"] + 1
     call(member, "UpdateClusterLayout", {"roles": roles})
@@ -93,7 +95,9 @@ def allow_key(member: str) -> None:
     if any(key["accessKeyId"] == key_id for key in bucket["keys"]):
         return
     if all(key["id"] != key_id for key in call(member, "ListKeys")):
-        call(member, "ImportKey", {"accessKeyId": key_id, "secretAccessKey": os.environ["S3_SECRET"]})
+        call(
+            member, "ImportKey", {"accessKeyId": key_id, "secretAccessKey": os.environ["S3_SECRET"]}
+        )
     permissions = {"read": True, "write": True}
     grant = {"bucketId": bucket["id"], "accessKeyId": key_id, "permissions": permissions}
     call(member, "AllowBucketKey", grant)

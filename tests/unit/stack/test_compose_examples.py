@@ -3,6 +3,8 @@
 from __future__ import annotations
 
 import json
+import shutil
+import subprocess
 from base64 import b64decode
 from pathlib import Path
 from typing import Any
@@ -33,12 +35,47 @@ def env(body: Any) -> dict[str, str]:
     return dict(pairs)
 
 
+@pytest.fixture
+def variables(tmp_path: Path) -> dict[str, str]:
+    """The variables that the examples' pages tell their users to set."""
+    example = EXAMPLES / "high-availability"
+    subprocess.run([example / "make-env"], cwd=tmp_path, check=True)
+    of_page = (example / "README.md").read_text().split("```text\n")[1].split("```")[0]
+    lines = ((tmp_path / ".env").read_text() + of_page).splitlines()
+    return {"API_KEY": "k", **dict(line.split("=", 1) for line in lines)}
+
+
+@pytest.mark.parametrize("part", ["postgres", "uploads", "address"])
+def test_each_part_of_high_availability_can_be_included_alone(part, variables, tmp_path) -> None:
+    shutil.copytree(EXAMPLES / "high-availability" / part, tmp_path / part)
+    file = tmp_path / "compose.yaml"
+    file.write_text(
+        f"name: shop\ninclude: [{part}/compose.yml]\n"
+        "x-stack: {volumes: {backups: 1, failover_after: 2m}}\n"
+    )
+    findings = check(read_source((str(file),), variables))
+    assert [one for one in findings if one.severity is not Severity.NOTE] == []
+    for body in services(str(file), **variables).values():
+        for mount in body["TaskTemplate"]["ContainerSpec"].get("Mounts") or ():
+            if mount["Type"] != "volume":
+                continue
+            assert mount["Source"].startswith("shop_")
+            is_of_member = "Task.Slot" in mount["Source"]
+            assert ("recover_after_s" in json.dumps(mount)) != is_of_member
+
+
+def test_new_passwords_never_replace_those_in_use(variables, tmp_path) -> None:
+    again = subprocess.run([EXAMPLES / "high-availability/make-env"], cwd=tmp_path, check=False)
+    assert again.returncode != 0
+    assert variables["DB_PASSWORD"] in (tmp_path / ".env").read_text()
+
+
 @pytest.mark.parametrize(
     "directory", sorted(path.name for path in EXAMPLES.iterdir() if path.is_dir())
 )
-def test_every_example_has_a_page_and_no_errors(directory: str) -> None:
+def test_every_example_has_a_page_and_no_errors(directory: str, variables: dict[str, str]) -> None:
     assert (EXAMPLES / directory / "README.md").exists()
-    source = read_source((str(EXAMPLES / directory / "docker-compose.yml"),), {"API_KEY": "k"})
+    source = read_source((str(EXAMPLES / directory / "docker-compose.yml"),), variables)
     assert [one for one in check(source) if one.severity is Severity.ERROR] == []
 
 
