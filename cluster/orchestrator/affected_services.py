@@ -18,6 +18,7 @@ from cluster.model.task import Task
 from cluster.model.task_state import TaskState
 from cluster.model.units import Timestamp
 from cluster.orchestrator.dependencies import unmet_dependencies
+from cluster.orchestrator.drain_order import waiting_for
 from cluster.orchestrator.pre_start import has_steps_left, has_surely_begun
 from cluster.orchestrator.scheduled_services import is_scheduled
 from cluster.orchestrator.slot_reconciler import SlotReconciler
@@ -45,6 +46,7 @@ class ServiceKeys:
             case Task() if isinstance(change, Deleted) or not _is_under_way(state, item):
                 dependents = _dependents(state, item.service_name)
                 keys = {one.id for one in dependents if not has_surely_begun(state, one)}
+                keys.update(one.id for one in waiting_for(state, item))
                 keys.add(self.key_of(state, item.service_id, item.place, item))
             case Node():
                 slots = {(task.service_id, task.place) for task in state.tasks_of_node(item.id)}

@@ -34,7 +34,7 @@ from cluster.model.service import Service
 from cluster.model.task import Task, TaskStatus
 from cluster.model.task_state import TaskState
 from cluster.model.units import SECOND_NS, Timestamp, after
-from cluster.orchestrator import restart_policy
+from cluster.orchestrator import drain_order, restart_policy
 from cluster.orchestrator.outdated_tasks import OutdatedCheck
 from cluster.orchestrator.pre_start import is_first_task, steps_of_next_task
 from cluster.orchestrator.slots import Slot, SlotKey
@@ -324,12 +324,20 @@ class SlotReconciler:
         is_start_first = self.is_start_first(slot)
         if self.is_on_drained_node(old) and state is TaskState.PENDING and replacement.status.error:
             # all tasks that storage keeps on the node stop, whatever their order
-            return not is_start_first or bool(self._places.needs_of(old))
+            must_stop = not is_start_first or bool(self._places.needs_of(old))
+            return must_stop and self._have_dependents_left(old, replacement)
         if is_start_first:
             return False
         if self._asks_start_first and replacement.desired_state is self._goal:
             return True  # scaled to one meanwhile; the node lets the replacement wait for this stop
         return state >= TaskState.READY and replacement.start_after <= self.now
+
+    def _have_dependents_left(self, old: Task, replacement: Task) -> bool:
+        """Whether a drained node no longer needs a task; if not, the limit joins `wake_times`."""
+        deadline = drain_order.needed_until(self.state, old, replacement.meta.created_at)
+        if deadline > self.now:
+            self.wake_times.append(deadline)
+        return deadline <= self.now
 
 
 def stop_deadline(task: Task, stopped_at: Timestamp) -> Timestamp:

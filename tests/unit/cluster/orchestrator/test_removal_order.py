@@ -1,9 +1,10 @@
-"""Services that are removed together stop in the reverse order of `depends_on`."""
+"""Services that are removed or drained together stop in the reverse order of `depends_on`."""
 
 from __future__ import annotations
 
 from typing import Any
 
+import pytest
 from msgspec.structs import replace
 
 from cluster.allocator.address_allocator import AddressAllocator
@@ -123,3 +124,33 @@ def test_names_and_virtual_addresses_stay_as_long() -> None:
     tx.delete(model.tasks("db")[0])
     views.apply(tx.changes, tx.state)
     assert names(views) == {}
+
+
+def drained(image: str) -> ClusterModel:
+    pinned = {"constraints": ["node.hostname==a"]}
+    model = running(
+        service("etcd", **pinned),
+        service("db", "etcd", image=image, **pinned),
+        service("elsewhere", "db", constraints=["node.hostname==b"]),
+    )
+    tx = Transaction(model.state, model.now)
+    before = model.state.node(NodeId("a"))
+    tx.update(replace(before, spec=replace(before.spec, availability="drain")))
+    model._commit(tx)
+    model.settle()
+    return model
+
+
+@pytest.mark.parametrize("changes_leader", [False, True])
+def test_a_drain_stops_a_task_after_its_dependents_on_that_node(changes_leader: bool) -> None:
+    model = drained("slow")
+    assert serving(model, 9) == {"etcd", "elsewhere"}
+    if changes_leader:
+        model.change_leader()
+    assert serving(model, 2) == {"elsewhere"}
+
+
+def test_a_dependent_that_does_not_end_delays_a_drain_for_a_limited_time() -> None:
+    model = drained("stuck")
+    assert serving(model, 39) == {"etcd", "elsewhere"}
+    assert serving(model, 2) == {"elsewhere"}

@@ -1,0 +1,39 @@
+"""Orders the stops on a drained node by ``depends_on``, as Compose does when it stops a project.
+
+This concerns tasks that no other node can take, such as those with data. A worker may need its
+database to end cleanly, and Patroni needs etcd to hand its role over. `slot_reconciler` lets such a
+task wait, and `affected_services` wakes it when a dependent has ended.
+"""
+
+from typing import Final
+
+from cluster.model.service import Service
+from cluster.model.task import Task
+from cluster.model.task_state import TaskState
+from cluster.model.units import SECOND_NS, Timestamp, after
+from cluster.store.state import ClusterState
+from stack.engine_api.extensions import dependencies_of
+
+LEAVING_NS: Final = 30 * SECOND_NS
+"""A dependent has this long to be replaced, besides its grace period. This also ends a cycle."""
+
+
+def needed_until(state: ClusterState, task: Task, began_at: Timestamp) -> Timestamp:
+    """Return until when a task waits for the dependents that run on its node; 0 if none does."""
+    dependents = {one.id for one in state.services.find("dependency", task.service_name.lower())}
+    deadlines = (
+        after(began_at, LEAVING_NS + other.stop_grace_ns)
+        for other in state.tasks_of_node(task.node_id)
+        if other.service_id in dependents and other.status.state is TaskState.RUNNING
+    )
+    return max(deadlines, default=Timestamp(0))
+
+
+def waiting_for(state: ClusterState, task: Task) -> list[Service]:
+    """Return the services whose tasks may be waiting for the end of this one."""
+    node = state.node(task.node_id) if task.node_id else None
+    if node is None or node.spec.availability != "drain":
+        return []
+    service = state.service(task.service_id)
+    names = dependencies_of(service.spec.labels if service else task.service_labels)
+    return list(filter(None, map(state.service_by_name, names)))
