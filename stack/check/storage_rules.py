@@ -238,11 +238,25 @@ def _backup_before_deploy(project: Project) -> Found:
     if defaults.number("backups") or defaults.number("copies"):
         yield defaults.place, f"no backup is made before {jobs[0]} runs"
     project_paths = (mount for _, mount, _ in _mounts(project, "bind"))
-    for volume in (*project.volumes.values(), *project_paths):
+    of_cron_jobs = _only_of_cron_jobs(project)  # such as dumps, whose restore undoes no migration
+    volumes = (volume for name, volume in project.volumes.items() if name not in of_cron_jobs)
+    for volume in (*volumes, *project_paths):
         keys = volume.below("x-stack")
         has_backups = keys.number("backups") or keys.number("copies")
         if has_backups and not keys.has("before_deploy"):
             yield volume.at("x-stack"), f"no backup is made before {jobs[0]} runs"
+
+
+def _only_of_cron_jobs(project: Project) -> set[str]:
+    """Return the named volumes that a cron job mounts, and no other service."""
+    of_cron_jobs: set[str] = set()
+    of_others: set[str] = set()
+    for service, _, source in _mounts(project, "volume"):
+        if service.below("x-stack").has("schedule"):
+            of_cron_jobs.add(source)
+        else:
+            of_others.add(source)
+    return of_cron_jobs - of_others
 
 
 @RULES.add(

@@ -22,6 +22,7 @@ from cluster.features.backups.rules.lost_volumes import (
 )
 from cluster.features.backups.rules.obstacles import shown_name
 from cluster.features.backups.rules.offsite import offsite_of
+from cluster.features.backups.rules.replica_volumes import is_left_to_peers
 from cluster.features.volumes.paths import KeptPath
 from cluster.locality.homes import homes_of
 from cluster.locality.paths import is_on_network
@@ -158,6 +159,9 @@ def _fate_of(
         return Fate(volume, "blocked", text, "", others[0].taken_at)
     if every:
         return Fate(volume, "lost", "Its only backups are on the same node.")
+    if is_left_to_peers(state, volume):
+        text = "Its backups are turned off. Its replica can start empty, and copy from the others."
+        return Fate(volume, "lost", text, f"stack volume use {quote(name)} NODE")
     return Fate(volume, "lost", "It has no backup.")
 
 

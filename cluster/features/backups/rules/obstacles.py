@@ -25,6 +25,7 @@ from cluster.features.backups.rules.groups import (
     groups_of,
 )
 from cluster.features.backups.rules.health import good_sets, with_data
+from cluster.features.backups.rules.replica_volumes import has_peers, is_left_to_peers
 from cluster.features.volumes.paths import KeptPath, kept_paths
 from cluster.features.volumes.rules import why_not_on
 from cluster.locality.homes import homes_of
@@ -192,6 +193,8 @@ def _storage_obstacles(state: ClusterState, group: StorageGroup) -> Iterator[Obs
         volume = anonymous.get(storage.name)
         if volume is not None and named & storages.needs_of_slot(volume.service, volume.slot):
             continue  # it gets backups as soon as the other storage of its slot does
+        if not policies and is_left_to_peers(state, storage):
+            continue
         shown = shown_name(state, storage)
         reason = f"{shown} has no backups"
         if has_failover:
@@ -245,6 +248,11 @@ def _where_to_add(state: ClusterState, group: StorageGroup, volume: Storage) -> 
         shown = shown_path(path)
         mount = f"{{type: bind, source: {shown}, target: {use.mount.target}, {key}}}"
         return f"add `{key}` to its mount in services.{name}.volumes, as `{mount}`, {or_scratch}"
+    if has_peers(state, volume):
+        return (
+            f"add `{key}` to the volume in the compose file, or `x-stack: {{backups: 0, offsite:"
+            " false}` if the replicas copy their data to each other"
+        )
     is_named_by_key = use.mount.source.startswith(prefix) and not use.is_of_slot
     where = f"volumes.{volume.name.removeprefix(prefix)}" if is_named_by_key else "the volume"
     return f"add `{key}` to {where} in the compose file, {or_scratch}"

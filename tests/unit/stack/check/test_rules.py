@@ -24,6 +24,7 @@ OF_SLOT = "volumes: {data: {name: 'd-{{.Task.Slot}}'}}"
 SHARED = "volumes: {data: {x-stack: {shared: true}}}"
 SCRATCH = "volumes: {data: {x-stack: {scratch: true}}}"
 TMPFS = "volumes: {data: {driver_opts: {type: tmpfs, device: tmpfs}}}"
+CRON_DUMP = "  dump: {image: 'd:1', volumes: ['data:/d'], x-stack: {schedule: '@hourly'}}\n"
 BACKED_UP = "volumes: {data: {x-stack: {backups: 1%s}}}"
 CHECKED = "healthcheck: {test: a%s}"
 RESTORED = "volumes: {data: {x-stack: {backups: 1, dump: a, restore: %s}}}"
@@ -218,6 +219,7 @@ QUIET = [
     ("engine-socket", web("volumes: [/var/run/docker.sock:/s]", PINNED)),
     ("bind-absolute", web(f"volumes: [{SAME % '/srv/d'}]")),
     ("backup-before-deploy", web("volumes: [data:/d]", top=BACKED_UP % "")),
+    ("backup-before-deploy", web("x-stack: {pre_deploy: true}", top=CRON_DUMP + BACKED_UP % "")),
     (
         "backup-before-deploy",
         web("x-stack: {pre_deploy: true}", top=BACKED_UP % ", before_deploy: true"),

@@ -227,3 +227,27 @@ def test_only_a_volume_without_writes_is_discarded_when_its_node_returns(
     site.change("a", volumes=(NodeVolume(name="conf", content=content),))
     [left] = with_left(site.state.cluster, "conf", NodeId("a"), "a", 0).left_volumes
     assert failover.fate_of(site.state, left, site.node("a")) == fate
+
+
+def with_replicas(second_node: str, **policy: Any) -> Site:
+    site = Site(
+        service("db", DATA), service("etcd", volume("e-{{.Task.Slot}}", **policy), replicas=2)
+    )
+    homes = homes_of(site.state)
+    moved = replace(homes["shop_e-2"], node_id=NodeId(second_node), node_name=second_node)
+    site.record(volume_homes={**homes, "shop_e-2": moved})
+    return site
+
+
+def test_replicas_on_several_nodes_need_no_backups_once_the_file_declines_them() -> None:
+    remedies = [one.remedy for one in with_replicas("c").findings()]
+    assert len(remedies) == 2
+    assert all("or `x-stack: {backups: 0, offsite: false}` if the" in one for one in remedies)
+    declined = with_replicas("c", offsite=False)
+    assert declined.findings() == []
+    assert declined.listed()["Trouble"] == ""
+
+
+def test_replicas_on_one_node_and_single_volumes_still_need_backups() -> None:
+    assert len(with_replicas("a", offsite=False).findings()) == 2
+    assert Site(service("db", DATA), service("web", volume("media", offsite=False))).findings()
