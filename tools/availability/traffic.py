@@ -78,9 +78,13 @@ class Traffic:
                 for error, count in errors.items():
                     print(f"    {way}: {count} times {error}")
 
+    def pictures(self) -> list[str]:
+        """Return the key and checksum of each acknowledged picture."""
+        return [one.picture for way in URLS for one in self._attempts(way, 0) if one.picture]
+
     def check(self) -> int:
         """Download each acknowledged picture, which needs its row too, and return their number."""
-        pictures = [one.picture for way in URLS for one in self._attempts(way, 0) if one.picture]
+        pictures = self.pictures()
         done = subprocess.run(
             self._command("check", "port"),
             input="\n".join(pictures), capture_output=True, text=True, check=False,

@@ -43,6 +43,8 @@ def restore_and_import(site: Site, traffic: Traffic) -> None:
 def replace_server(site: Site, traffic: Traffic) -> Iterator[Figure]:
     """Replace a dead server, and let the site then depend on the new members."""
     replace, copy_again = commands_under("Replace a dead member")
+    pictures = len(traffic.pictures())
+    blocks = {block for host in site.living_hosts() for block in _blocks_on(site, host)}
     site.lab.crash(DEAD_HOST)
     site.rent([SPARE_HOST])
     traffic.wait_until_steady(time.monotonic())
@@ -57,19 +59,19 @@ def replace_server(site: Site, traffic: Traffic) -> Iterator[Figure]:
     new_member = site.run_in(SPARE_HOST, "postgres", "hostname").strip()
     site.type(copy_again.replace("postgres-2", new_member))
     site.type("stack exec -T garage /garage stats")
-    _wait_for_blocks(site, traffic.check())
-    site.wait_until_whole()
-
-
-def _wait_for_blocks(site: Site, pictures: int) -> None:
-    """Wait until the new member of Garage has a file for each picture on its own disk."""
-    count = "find /var/lib/docker/volumes/site_garage-*/_data/blocks -type f | wc -l"
     wait_for(
-        "the pictures on the new server",
-        lambda: int(site.hosts.run(SPARE_HOST, count)) >= pictures,
+        "the earlier pictures on the new server",
+        lambda: len(blocks & _blocks_on(site, SPARE_HOST)) >= pictures,
         limit_s=RECOVERY_LIMIT_S,
         pause_s=2,
     )
+    site.wait_until_whole()
+
+
+def _blocks_on(site: Site, host: int) -> set[str]:
+    """Return the files of a member of Garage; each picture is one."""
+    script = "cd /var/lib/docker/volumes/site_garage-*/_data/blocks; find . -type f"
+    return set(site.hosts.run(host, script, check=False).split())
 
 
 def _delete_pictures(site: Site) -> None:

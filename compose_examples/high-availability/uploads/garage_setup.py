@@ -5,6 +5,7 @@ and its key. It keeps running, because Garage remembers addresses, which change 
 and because a member on a new server has a new ID. The members serve requests without it.
 """
 
+import contextlib
 import json
 import os
 import time
@@ -16,6 +17,8 @@ MEMBERS = ("garage-1", "garage-2", "garage-3")
 BUCKET = "uploads"
 PERIOD_S = 3
 TIME_LIMIT_S = 5
+SPREAD_S = 15
+"""All members hear of a change within this time."""
 CAPACITY_BYTES = 100 * 10**9
 """This is a weight and no limit: each of three members has every object."""
 
@@ -44,6 +47,7 @@ def set_up() -> str:
     layouts = {member: call(member, "GetClusterLayout") for member in MEMBERS}
     newest = max(MEMBERS, key=lambda member: layouts[member]["version"])
     update_layout(newest, layouts[newest], ids)
+    retire_replaced_member(newest)
     # A member on a new server may not have heard of the bucket yet.
     if not any(has_bucket(member) for member in MEMBERS):
         call(newest, "CreateBucket", {"globalAlias": BUCKET})
@@ -81,8 +85,18 @@ def update_layout(member: str, layout: dict[str, Any], ids: dict[str, str]) -> N
     version = layout["version"] + 1
     call(member, "UpdateClusterLayout", {"roles": roles})
     call(member, "ApplyClusterLayout", {"version": version})
-    if assigned:  # Garage would wait for the replaced member to confirm
+
+
+def retire_replaced_member(member: str) -> None:
+    """Let Garage finish a change of layout without the member that will never confirm it."""
+    history = call(member, "GetClusterLayoutHistory")
+    if all(layout["status"] != "Draining" for layout in history["versions"]):
+        return
+    version = history["currentVersion"]
+    if history["minAck"] < version:
         call(member, "ClusterLayoutSkipDeadNodes", {"version": version, "allowMissingData": False})
+        time.sleep(SPREAD_S)
+        call(member, "LaunchRepairOperation?node=*", {"repairType": "tables"})  # or in ten minutes
 
 
 def has_bucket(member: str) -> bool:
@@ -114,4 +128,5 @@ def call(member: str, operation: str, body: object = None) -> Any:
 
 
 if __name__ == "__main__":
-    main()
+    with contextlib.suppress(KeyboardInterrupt):  # the stop signal
+        main()
