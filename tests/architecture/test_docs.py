@@ -477,6 +477,8 @@ def _resolve(words: list[str]) -> str | None:
                 return f"`{' '.join(path)}` has no command {word}"
             command = child
             path.append(word)
+        elif command.context_settings.get("allow_interspersed_args") is False:
+            break  # the other words belong to the program in the container
     return None
 
 
