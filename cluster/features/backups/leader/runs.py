@@ -13,7 +13,7 @@ A *turn* is a place in one of the queues of `turns`, which limit how much work r
 
 import asyncio
 import contextlib
-from collections import defaultdict
+from collections import Counter, defaultdict
 from collections.abc import AsyncIterator, Awaitable, Callable, Mapping, Sequence
 from contextlib import AsyncExitStack, asynccontextmanager
 from functools import partial
@@ -100,6 +100,7 @@ class BackupRuns:
         self._clock = clock
         self.turns = Turns(self._store)
         self._locks = defaultdict[str, asyncio.Lock](asyncio.Lock)  # by volume
+        self._claims = Counter[str]()  # how many hold the lock of each volume, or wait for it
         self._last: dict[tuple[str, ...], plans.LastRun] = {}  # by group
         self.freezer = Freezer(store, requests, clock, new_id)
         self._examined: set[tuple[NodeId, str, str]] = set()  # damaged backups that runs have read
@@ -204,6 +205,8 @@ class BackupRuns:
                 report(delay)
         async with AsyncExitStack() as held:
             for name in sorted(names):  # so two never wait for each other
+                self._claims[name] += 1
+                held.callback(self._claims.subtract, [name])
                 await held.enter_async_context(self._locks[name])
             yield
 
@@ -244,7 +247,8 @@ class BackupRuns:
         return [groups for groups in due if busy_by_now.isdisjoint(volumes_in(groups))]
 
     def _busy_volumes(self) -> set[str]:
-        return {name for name, lock in self._locks.items() if lock.locked()}
+        """Return the volumes whose lock makes one wait, as it also does between two holders."""
+        return {name for name, claims in self._claims.items() if claims}
 
     async def _unused_mirrors(self) -> list[str]:
         """Return the volumes whose lasting mirror is to be removed."""
