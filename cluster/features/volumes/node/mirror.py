@@ -398,9 +398,11 @@ class _Update:
         elif not is_file:
             os.mknod(target, status.st_mode, status.st_rdev)
         else:
+            # With fs.protected_regular, O_CREAT fails on others' files in a sticky directory.
+            creation = os.O_CREAT | os.O_EXCL if is_new else 0
             with (
                 _opened(source, os.O_RDONLY | os.O_NOATIME) as original,
-                _opened(target, os.O_RDWR | os.O_CREAT) as copy,
+                _opened(target, os.O_RDWR | creation) as copy,
             ):
                 if is_new:  # it may have the inode of a file that was removed
                     self._forget(copy)

@@ -223,3 +223,23 @@ def test_patches_of_another_node_stay_in_their_directory(root, name, size):
     with contextlib.suppress(OSError, FailedPrecondition):
         patch(root, [msgspec.msgpack.encode([Patch(name.format(root.parent).encode(), size)])])
     assert (beside / "file").read_text() == "of the host"
+
+
+def test_a_users_file_in_a_sticky_directory_is_updated(root, monkeypatch):
+    root.chmod(0o1777)
+    (root / "file").write_text("old")
+    os.chown(root / "file", 1234, 1234)
+    mirror = mirror_of(root)
+    mirror.update(is_quiet=False)
+    with (root / "file").open("r+") as file:
+        file.write("new")
+    real_open = os.open
+
+    def protected_open(path, flags, *arguments, **options):
+        """Fail also on a kernel whose fs.protected_regular is 0."""
+        assert not (flags & os.O_CREAT and os.path.lexists(path))
+        return real_open(path, flags, *arguments, **options)
+
+    monkeypatch.setattr(os, "open", protected_open)
+    mirror.update(is_quiet=True)
+    assert (mirror.files / "file").read_text() == "new"
