@@ -485,8 +485,14 @@ def add_keeper(tx: Transaction, group: BackupGroup, node_id: NodeId) -> None:
 
 
 def note_error(tx: Transaction, group: BackupGroup, error: str) -> None:
-    """Store why a run has failed, "" if it has not."""
+    """Store why a run has failed, "" if it has not.
+
+    The loss of the volumes' node is no failure of their backups, and must not prevent a failover.
+    """
     for name in group.names:
+        source = home_node(tx.state, name)
+        if error and source is not None and source.status.state == "down":
+            continue
         home = homes_of(tx.state).get(name)
         if home and home.backup_error != error:
             set_home(tx, name, replace(home, backup_error=error))

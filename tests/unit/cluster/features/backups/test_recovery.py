@@ -11,6 +11,8 @@ from msgspec.structs import replace
 
 from cluster.errors import FailedPrecondition, NotFound, Unavailable
 from cluster.features.backups.leader import recovery as volume_recovery
+from cluster.features.backups.rules.groups import group_of
+from cluster.features.backups.rules.plans import note_error
 from cluster.features.doctor.findings.services import service_findings
 from cluster.locality.homes import forget_home, homes_of, set_home
 from cluster.model.container import Mount
@@ -222,6 +224,16 @@ def test_ended_tasks_without_a_lease_do_not_show_that_the_node_has_stopped() -> 
     world.store.put(replace(old, status=ended, desired_state=TaskState.SHUTDOWN))
     world.store.put(database("data", failover_after_s=10, version=2))
     assert "there is no automatic failover, as it is not known what runs on a" in world.reason
+
+
+async def test_a_long_backup_run_that_the_power_cut_has_ended_prevents_no_failover() -> None:
+    world = World(failover_after_s=10, every_s=10)
+    world.keep("b", age_s=300)
+    group = group_of(world.store.view(), "data")
+    await world.store.update(lambda tx: note_error(tx, group, "node a went away"))
+    async with world.leading():
+        await world.wait(3600)
+    assert world.started
 
 
 @pytest.mark.parametrize("age_s", [100, 7 * 86400])
