@@ -1,13 +1,10 @@
 """Decodes the files of a project: UTF-8, or UTF-16 with a byte order mark as Windows writes it."""
 
-import codecs
-
 from stack.compose.tree import Mark, fail
+from stack.engine_api.text_files import SAVE_AS_UTF_8, UnreadableText, as_utf_8
 
 BLANKS = tuple("\u00a0\u2002\u2003\u2007\u2009\u200b\u202f\u3000")
 """Characters that look like a space in an editor, or like nothing, and are none for YAML."""
-
-_UTF_16 = (codecs.BOM_UTF16_LE, codecs.BOM_UTF16_BE)
 
 
 def decode_text(content: bytes, file: str) -> str:
@@ -17,11 +14,12 @@ def decode_text(content: bytes, file: str) -> str:
         ComposeError: the file has another encoding.
     """
     try:
-        text = content.decode("utf-16" if content.startswith(_UTF_16) else "utf-8")
+        return as_utf_8(content).decode()
+    except UnreadableText as error:
+        raise fail(Mark(file, 1), "", str(error)) from None
     except UnicodeDecodeError as error:
-        line = content.count(b"\n", 0, error.start) + 1
-        raise fail(Mark(file, line), "", "not valid UTF-8: save the file as UTF-8") from None
-    return text.removeprefix("\ufeff")
+        line = error.object.count(b"\n", 0, error.start) + 1
+        raise fail(Mark(file, line), "", f"not valid UTF-8: {SAVE_AS_UTF_8}") from None
 
 
 def odd_blank(where: str, character: str) -> str:

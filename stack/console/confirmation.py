@@ -7,7 +7,7 @@ from typing import Final
 import click
 
 from stack.console.command_context import cluster_in_use, why_cluster_is_used
-from stack.console.files import read_text
+from stack.console.files import read_input_line, read_text
 from stack.console.terminal import harmless, one_line, say
 from stack.errors import StackError, UsageError
 
@@ -50,7 +50,12 @@ def confirm(question: str, *, yes: bool) -> None:
 
 
 def read_secret(
-    file: os.PathLike[str] | None, variable: str, prompt: str, *, twice: bool = False
+    file: os.PathLike[str] | None,
+    variable: str,
+    prompt: str,
+    *,
+    twice: bool = False,
+    is_exact: bool = False,
 ) -> str:
     """Read a secret from a file, an environment variable, or standard input.
 
@@ -59,18 +64,19 @@ def read_secret(
         variable: the environment variable that is used otherwise.
         prompt: what a terminal shows.
         twice: whether the user must repeat it there.
+        is_exact: whether a byte order mark of UTF-8 is part of the secret.
 
     Raises:
         UsageError: the secret is missing or empty.
     """
     if file is not None:
-        secret = read_text(os.fspath(file)).rstrip("\r\n")
+        secret = read_text(os.fspath(file), is_exact=is_exact).rstrip("\r\n")
     elif variable in os.environ:
         secret = os.environ[variable]
     elif sys.stdin.isatty():
         secret = str(click.prompt(prompt, hide_input=True, confirmation_prompt=twice, err=True))
     else:
-        secret = sys.stdin.readline().rstrip("\r\n")
+        secret = read_input_line(is_exact=is_exact)
     if not secret:
         raise UsageError(f"{prompt} missing: pass it in a file, in {variable} or on standard input")
     return secret

@@ -7,11 +7,14 @@ runs programs. The builder alone decides whether the file is valid.
 import re
 import shlex
 from collections.abc import Iterator, Mapping
+from contextlib import suppress
 from pathlib import Path
 from typing import Final, NamedTuple
 
 from stack.compose.builds import Build
 from stack.compose.interpolation import BadTemplate, RequiredVariable, interpolate
+from stack.engine_api.text_files import SAVE_AS_UTF_8, is_wide
+from stack.errors import UsageError
 
 _COMMENT: Final = re.compile(r"^[ \t]*#.*\n?", re.MULTILINE)
 _CONTINUATION: Final = re.compile(r"\\[ \t]*\n")
@@ -52,6 +55,21 @@ def read_dockerfile(build: Build) -> Dockerfile | None:
     needed = _needed_stages(stages, build.target or str(len(stages) - 1))
     runs = any("RUN" in stage.keywords and not stage.has_own_platform for stage in needed)
     return Dockerfile(frozenset(images), runs)
+
+
+def check_encodings(build: Build) -> None:
+    """Refuse files of a build in UTF-16: Docker would ignore nothing, and put secrets in the image.
+
+    Raises:
+        UsageError: the Dockerfile or the list of ignored files has that encoding.
+    """
+    files = [Path(build.context, ".dockerignore")]
+    if not build.dockerfile_inline:
+        files += [Path(dockerfile_path(build) + suffix) for suffix in ("", ".dockerignore")]
+    for file in files:
+        with suppress(OSError):  # the builder reports that
+            if file.is_absolute() and file.is_file() and is_wide(file.read_bytes()):
+                raise UsageError(f"{file}: Docker cannot read UTF-16: {SAVE_AS_UTF_8}")
 
 
 def dockerfile_path(build: Build) -> str:

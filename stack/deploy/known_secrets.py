@@ -14,6 +14,7 @@ from stack.compose.loader import Loaded
 from stack.compose.source import read_from_disk
 from stack.deploy.hidden_values import SHORTEST
 from stack.engine_api.redaction import is_secret_name, secrets_in
+from stack.engine_api.text_files import UnreadableText, as_utf_8
 from stack.errors import ComposeError
 
 _WORD: Final = re.compile("[a-z]{1,9}")
@@ -90,6 +91,8 @@ def _of_builds(loaded: Loaded) -> Iterator[bytes]:
 
 def _of_file(content: bytes) -> Iterator[str]:
     """Yield the lines of a secret, as logs are printed by line, and the passwords in them."""
+    with suppress(UnreadableText):
+        content = as_utf_8(content)
     lines = [line.strip() for line in content.decode(errors="replace").splitlines()]
     for line in lines:
         setting = _SETTING.fullmatch(line)

@@ -15,6 +15,7 @@ from pathlib import Path
 import msgspec
 
 from stack.engine.docker_contexts import config_directory
+from stack.engine_api.text_files import as_utf_8
 from stack.errors import StackError
 
 DOCKER_HUB = "https://index.docker.io/v1/"
@@ -131,7 +132,8 @@ class RegistryLogins:
 
     def _read(self) -> _Config:
         try:
-            return msgspec.json.decode(Path(self._path).read_bytes().strip() or b"{}", type=_Config)
+            content = as_utf_8(Path(self._path).read_bytes())
+            return msgspec.json.decode(content.strip() or b"{}", type=_Config)
         except FileNotFoundError:
             return _Config()
         except (OSError, ValueError, RecursionError) as error:

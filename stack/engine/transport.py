@@ -2,12 +2,14 @@
 
 from __future__ import annotations
 
+import os
 import socket
 from pathlib import Path
 from typing import TYPE_CHECKING
 
 from stack.engine.daemon_start import wait_for_daemon
 from stack.engine.endpoint import Endpoint
+from stack.engine_api.text_files import SAVE_AS_UTF_8, is_wide
 from stack.errors import UsageError
 
 if TYPE_CHECKING:  # slow to import, and most connections have no TLS
@@ -87,6 +89,9 @@ def tls_context(endpoint: Endpoint) -> ssl.SSLContext:
         if certificate.exists():
             context.load_cert_chain(str(certificate), str(directory / "key.pem"))
     except (OSError, ssl.SSLError) as error:
+        for file in (authority, certificate, directory / "key.pem"):
+            if os.access(file, os.R_OK) and file.is_file() and is_wide(file.read_bytes()):
+                raise UsageError(f"{file}: TLS files cannot be UTF-16: {SAVE_AS_UTF_8}") from None
         raise UsageError(f"invalid TLS files in {directory}: {error}") from None
     if not endpoint.verify:
         context.check_hostname = False

@@ -9,7 +9,6 @@ requests with another route of the domain.
 """
 
 import base64
-import codecs
 import re
 from collections.abc import Iterator, Sequence
 from typing import Final
@@ -22,6 +21,7 @@ from cluster.store import proxy
 from cluster.store.state import ClusterState, awaited_ports
 from stack.engine_api.extensions import HttpRoute
 from stack.engine_api.proxy import FILES_FEATURE, PLACEHOLDER_FILE, WILDCARD, WILDCARD_DIRECTORY
+from stack.engine_api.text_files import UnreadableText, as_utf_8
 
 MAX_LOGINS: Final = 20  # of one domain; each is a file on every replica
 MAX_LOGIN_BYTES: Final = 180  # in Base64, a login must fit into the name of a file
@@ -85,9 +85,12 @@ def credentials(secret: bytes) -> list[str]:
 
     The result is empty if there are too many lines, or if one is invalid or holds a hash.
     """
-    if len(secret) > _MAX_LOGINS_BYTES:
+    try:
+        text = as_utf_8(secret)
+    except UnreadableText:
         return []
-    text = secret.removeprefix(codecs.BOM_UTF8)  # which editors on Windows add
+    if len(text) > _MAX_LOGINS_BYTES:
+        return []
     lines = [line for line in text.splitlines() if line]
     if len(lines) > MAX_LOGINS:
         return []

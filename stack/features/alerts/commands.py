@@ -1,11 +1,11 @@
 """``stack alert``: adds, lists, tests and removes the receivers of alerts."""
 
-import sys
 from urllib.parse import quote
 
 import click
 
 from stack.console.command_context import pass_client
+from stack.console.files import read_input_line
 from stack.console.output.tables import Listing, list_options
 from stack.console.terminal import say
 from stack.engine.client import EngineClient
@@ -33,7 +33,7 @@ def add(client: EngineClient, url: str, *, heartbeat: bool) -> None:
     input.
     """
     _receivers(client)  # fails with advice if the server has no alerts
-    url = sys.stdin.readline().strip() if url == "-" else url
+    url = read_input_line().strip() if url == "-" else url
     body = {"Url": url, "Kind": "heartbeat" if heartbeat else "webhook"}
     say(f"Added receiver {client.request('POST', _PATH, body=body)['Name']}; it accepted a test")
     if heartbeat:

@@ -7,7 +7,6 @@ import click
 
 from stack.compose.source import open_file
 from stack.console.command_context import pass_client
-from stack.console.confirmation import read_secret
 from stack.console.files import whole_file
 from stack.console.node_options import node_options, print_address_warnings
 from stack.console.option_groups import text_option
@@ -58,7 +57,7 @@ def write_backup(
     client: EngineClient, file: Path, passphrase_file: Path | None, prompt: str
 ) -> None:
     """Ask for a passphrase unless one is given, and back the cluster up to a file."""
-    passphrase = read_secret(passphrase_file, offsite.PASSPHRASE_VARIABLE, prompt, twice=True)
+    passphrase = offsite.read_passphrase(passphrase_file, prompt, twice=True)
     content = client.backup(passphrase)
     try:
         with whole_file(str(file)) as output:
@@ -129,7 +128,7 @@ def restore(  # noqa: PLR0913 - one for each option
     if not (is_from_file or is_from_offsite):
         raise UsageError("name either a FILE, or a destination with --from and its options")
     client.is_pinned = True
-    passphrase = read_secret(passphrase_file, offsite.PASSPHRASE_VARIABLE, "Passphrase")
+    passphrase = offsite.read_passphrase(passphrase_file)
     request: Json = {"Passphrase": passphrase, **node}
     if not node["DataPathAddr"]:
         del request["DataPathAddr"]  # unknown to earlier releases

@@ -70,6 +70,15 @@ def slow_request(
         client.timeout_s = usual_s
 
 
+def read_passphrase(file: Path | None, prompt: str = "Passphrase", *, twice: bool = False) -> str:
+    """Read a passphrase. A byte order mark of UTF-8 stays, as existing backups may need it."""
+    passphrase = read_secret(file, PASSPHRASE_VARIABLE, prompt, twice=twice, is_exact=True)
+    if passphrase.startswith("\ufeff") or "\0" in passphrase:
+        text = "the passphrase includes invisible characters of its file's encoding"
+        print_warnings([f"{text}: keep that very file, as you cannot type them"])
+    return passphrase
+
+
 def destination_of(url: str, password: str, options: Json) -> Json:
     """Return a destination for the API; the keys of S3 come from the environment.
 
@@ -126,7 +135,7 @@ def set_destination(
     the passphrase, of at least 16 characters, outside the cluster: you cannot restore without it.
     """
     rules = _retention_rules(keep)
-    password = read_secret(passphrase_file, PASSPHRASE_VARIABLE, "Passphrase", twice=True)
+    password = read_passphrase(passphrase_file, twice=True)
     body = {"Destination": destination_of(destination, password, credentials), "Keep": rules}
     print_warnings(ask_destination(client, "POST", "", body=body)["Warnings"])
     say(f"Off-site backups go to {destination}: see 'stack backup offsite ls'.")

@@ -17,7 +17,7 @@ from stack.compose.loader import load
 from stack.compose.source import Source, SourceFile
 from stack.console.command_context import if_unsupported, pass_client, print_warnings
 from stack.console.confirmation import confirm, yes_option
-from stack.console.files import read_text
+from stack.console.files import read_bytes, read_text
 from stack.console.image_options import ImageOptions, StackPinning, image_options
 from stack.console.option_groups import option_group
 from stack.console.output.deploy_output import Output, output_option
@@ -33,6 +33,7 @@ from stack.deploy.proxy_delivery import wait_for_files
 from stack.engine.client import EngineClient
 from stack.engine.payloads import Json
 from stack.engine_api.proxy import ACCOUNT_LINE, ON_MANAGERS, SERVICE, STACK
+from stack.engine_api.text_files import SAVE_AS_UTF_8, is_wide
 from stack.errors import StackError, TimedOut, UsageError
 from stack.features.proxy.certificates import expiry_of, next_attempt_of
 from stack.features.proxy.kept_options import ALL, dropped_values, earlier_options, kept_options
@@ -184,6 +185,13 @@ def _check(options: ProxyOptions) -> None:
             ipaddress.ip_network(text)
         except ValueError:
             raise UsageError(f"--behind {text}: write it like 10.0.0.0/24") from None
+    _check_files(options)
+
+
+def _check_files(options: ProxyOptions) -> None:
+    for file in filter(None, (options.ca_root, options.ca_account, *options.certificate)):
+        if Path(str(file)).is_file() and is_wide(read_bytes(str(file))):  # it is stored as it is
+            raise UsageError(f"{file}: the proxy cannot read UTF-16: {SAVE_AS_UTF_8}")
     if options.ca_account:
         _check_account(str(options.ca_account))
     context = ssl.SSLContext(ssl.PROTOCOL_TLS_SERVER)

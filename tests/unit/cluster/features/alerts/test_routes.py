@@ -47,7 +47,7 @@ async def test_a_receiver_is_added_tested_and_removed_and_its_url_is_never_shown
 ):
     assert "no receivers" in await stack("alert", "test", code=1)
     await stack("alert", "add", hook.url)
-    monkeypatch.setattr("sys.stdin", io.StringIO(f"{hook.url}\n"))
+    monkeypatch.setattr("sys.stdin", io.TextIOWrapper(io.BytesIO(f"{hook.url}\n".encode())))
     await stack("alert", "add", "-")
     await stack("alert", "add", "--heartbeat", f"{hook.url}/beat")
     assert [method for method, _ in hook.requests] == ["POST", "POST", "GET"]

@@ -229,11 +229,15 @@ async def test_node_add_says_how_the_proxy_gets_a_second_replica_and_leaves_its_
     assert not await is_advised()
 
 
-def test_a_byte_order_mark_is_no_part_of_the_first_login() -> None:
-    assert credentials("\ufeffann:hush\r\n".encode()) == credentials(b"ann:hush") != []
+@pytest.mark.parametrize("encoding", ["utf-8", "utf-16-le", "utf-16-be"])
+def test_logins_are_read_in_the_encoding_that_their_byte_order_mark_names(encoding: str) -> None:
+    saved = "\ufeffann:hüsh\r\n".encode(encoding)
+    assert credentials(saved) == credentials("ann:hüsh".encode()) != []
 
 
-@pytest.mark.parametrize("text", ["hunter2", "a:", "a:$2y$05$hunter2", "a:b\n" * 21, "a:" * 99])
+@pytest.mark.parametrize(
+    "text", ["hunter2", "a:", "a:$2y$05$hunter2", "a:b\n" * 21, "a:" * 99, "a\0:\0b\0"]
+)
 async def test_a_secret_without_usable_passwords_is_refused(shop: Shop, text: str) -> None:
     file = """
 services:
