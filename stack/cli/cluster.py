@@ -93,6 +93,20 @@ def use(host: str) -> None:
     help=f"UDP port of encrypted networks on all nodes. Default: {DEFAULT_ENCRYPTION_PORT}.",
 )
 @click.option(
+    "--default-addr-pool",
+    "pools",
+    multiple=True,
+    metavar="CIDR",
+    help="Address range from which networks get their subnets; repeatable. Default: 10.0.0.0/8.",
+)
+@click.option(
+    "--default-addr-pool-mask-length",
+    "mask_length",
+    type=click.IntRange(1, 29),
+    metavar="BITS",
+    help="Prefix length of each network's subnet. Default: 24.",
+)
+@click.option(
     "--force-new-cluster",
     is_flag=True,
     help="Recover from the permanent loss of a majority of managers: this one becomes the only"
@@ -113,6 +127,8 @@ def init(
     autolock: bool,
     encrypt: bool,
     encryption_port: int | None,
+    pools: tuple[str, ...],
+    mask_length: int | None,
     force_new_cluster: bool,
     depose_managers: bool,
     yes: bool,
@@ -127,6 +143,10 @@ def init(
         raise UsageError(
             "--force-new-cluster keeps the cluster's encryption: leave its options out"
         )
+    if (pools or mask_length) and force_new_cluster:
+        raise UsageError(
+            "--force-new-cluster keeps the cluster's address pools: leave their options out"
+        )
     client = _connect_to_node(ctx)
     if force_new_cluster:
         confirm(_FORCE_QUESTION, yes=yes)
@@ -136,6 +156,10 @@ def init(
         "ForceNewCluster": force_new_cluster,
         "Spec": {"Labels": labels} if labels else {},
     }
+    if pools:
+        request["DefaultAddrPool"] = [pool for given in pools for pool in given.split(",")]
+    if mask_length:
+        request["SubnetSize"] = mask_length
     if depose_managers:
         request["DeposeManagers"] = True  # unknown to earlier releases
     node_id = client.init_cluster(request)
