@@ -4,6 +4,7 @@ So the diagnosis and `restarts` can distinguish a stopped ``stackd`` from a host
 """
 
 import asyncio
+import math
 import os
 from collections.abc import Iterable
 from typing import Final
@@ -11,7 +12,7 @@ from typing import Final
 from cluster.model.ids import NodeId
 from cluster.model.node import Node
 from cluster.rpc.join_client import split_addr
-from cluster.runtime.task_group import TaskGroup
+from cluster.runtime.task_group import TaskGroup, run_beside
 
 PORT: Final = 2377
 """Any port would do: a host that refuses the connection responds as well."""
@@ -28,18 +29,15 @@ async def responding_hosts(nodes: Iterable[Node]) -> dict[NodeId, bool]:
 
 
 _CONNECT_TIMEOUT_S: Final = 4.0
+_STEP_S: Final = 0.25  # a stall of this process uses up only so much of a time limit
 
 
-async def host_responds(address: str) -> bool:
+async def host_responds(address: str, port: int = PORT) -> bool:
     """Return whether the host with an IP address accepts or refuses a connection."""
     try:
-        async with asyncio.timeout(TIMEOUT_S):
-            _, writer = await asyncio.open_connection(address, PORT)
-    except ConnectionRefusedError:
-        return True
-    except (OSError, TimeoutError):
-        return False
-    writer.close()
+        await _connect(address, port, TIMEOUT_S)
+    except OSError as error:
+        return isinstance(error, ConnectionRefusedError)
     return True
 
 
@@ -47,13 +45,32 @@ async def connection_error(address: str) -> str:
     """Open a TCP connection; return why that failed, "" if it did not."""
     host, port = split_addr(address)
     try:
-        async with asyncio.timeout(_CONNECT_TIMEOUT_S):
-            _, writer = await asyncio.open_connection(host, port)
+        await _connect(host, port, _CONNECT_TIMEOUT_S)
     except TimeoutError:
         return f"no response within {_CONNECT_TIMEOUT_S:.0f} s"
     except OSError as error:
         if error.errno is not None and error.errno > 0:  # asyncio puts the address into strerror
             return os.strerror(error.errno)
         return error.strerror or str(error)
-    writer.close()
     return ""
+
+
+async def _connect(host: str, port: int, timeout_s: float) -> None:
+    """Open and close a connection, within a time that passes only while this process runs.
+
+    So an overloaded host does not take its own delay for the silence of the other host.
+
+    Raises:
+        OSError: there is no connection; a `TimeoutError` if there was no response.
+    """
+
+    async def connect() -> None:
+        _, writer = await asyncio.open_connection(host, port)
+        writer.close()
+
+    async def give_up() -> None:
+        for _ in range(math.ceil(timeout_s / _STEP_S)):
+            await asyncio.sleep(_STEP_S)
+        raise TimeoutError
+
+    await run_beside(connect(), give_up())

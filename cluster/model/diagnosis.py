@@ -20,10 +20,13 @@ from cluster.model.volume import VolumeHome
 
 _TOPIC_CHARACTERS: Final = 200  # of a headline, which suffice to tell problems apart
 
+PROBE_S: Final = 5.0
+"""For so long a node sends probes to other nodes, and answers theirs."""
+
 Severity = Literal["error", "warning", "note"]
 _Place = Node | VolumeHome | None
 
-FirewallProblem = Literal["open", "missing", "closed", "flushed", "strict"]
+FirewallProblem = Literal["open", "missing", "closed", "flushed", "fallback", "strict"]
 """What a node finds in its firewall; the doctor's `FIREWALLS` describes each."""
 
 
@@ -68,6 +71,7 @@ class DiagnosisOrder(ObjectStruct, frozen=True, kw_only=True, gc=False):
     has_encryption: bool = False
     mtu: int = 0
     ports: tuple[OpenPort, ...] = ()
+    volume_peers: tuple[str, ...] = ()  # the addresses at which to try the port for volumes
 
 
 class PeerReach(ObjectStruct, frozen=True, kw_only=True, gc=False):
@@ -80,6 +84,14 @@ class PeerReach(ObjectStruct, frozen=True, kw_only=True, gc=False):
     has_small: bool = False
     has_large: bool = False
     largest: int = 0
+
+
+class ProbeDelays(ObjectStruct, frozen=True, kw_only=True, gc=False):
+    """The time that a node has needed beyond `PROBE_S`; earlier releases report none."""
+
+    before_s: float = 0.0
+    during_s: float = 0.0
+    after_s: float = 0.0
 
 
 class NetworkDiagnosis(ObjectStruct, frozen=True, kw_only=True, gc=False):
@@ -97,6 +109,7 @@ class NetworkDiagnosis(ObjectStruct, frozen=True, kw_only=True, gc=False):
     firewall: tuple[str, ...] = ()
     bypassed: tuple[BypassedFirewall, ...] = ()
     encrypted: NetworkDiagnosis | None = None  # `mtu` and `peers` through WireGuard
+    delays: ProbeDelays = ProbeDelays()
 
 
 class TaskLimits(ObjectStruct, frozen=True, kw_only=True, gc=False):
@@ -159,6 +172,9 @@ class NodeDiagnosis(ObjectStruct, frozen=True, kw_only=True, gc=False):
     filling_disks: tuple[FillingDisk, ...] = ()
     asides: Mapping[str, Amount] = {}  # the volumes that were set aside, by name
     reboot_reason: str = ""  # why a reboot is due
+    closed_volume_peers: tuple[str, ...] = ()  # those of the order whose port a firewall closes
+    is_netd_running: bool = False  # earlier releases do not say
+    is_engine_slow: bool = False  # `engine_error` is a time-out
 
 
 LEFTOVER: Final = "leftover"

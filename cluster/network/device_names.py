@@ -22,6 +22,9 @@ UPLINK_INSIDE_ADDRESS: Final = "169.254.90.2"
 UPLINK_PREFIX: Final = 30
 UPLINK_SUBNET: Final = "169.254.90.0/30"
 
+GATEWAY_BRIDGE: Final = "docker_gwbridge"
+"""The engine's network and device through which tasks without published ports reach the outside."""
+
 TABLE: Final = "stackyard"
 """Name of all nftables tables of `stack-netd`."""
 

@@ -37,6 +37,8 @@ from cluster.network.stored_state import EngineEndpoint, EnginePort, StoredState
 
 TIMEOUT_S: Final = 20.0
 _MAY_BE_STARTING: Final = ("created", "restarting")
+_BRIDGE_ID_CHARACTERS: Final = 12  # of a network's ID, in the name that the engine gives its device
+_FALSE: Final = ("0", "f", "false")  # as the engine reads an option
 
 Found = TypeVar("Found")
 
@@ -66,6 +68,22 @@ class Listing(msgspec.Struct, frozen=True):
             ),
             networks=networks - self.networks,
         )
+
+
+class Bridge(msgspec.Struct, frozen=True, kw_only=True):
+    """A bridge network of the engine; `masqueraded` are the IPv4 subnets that it masquerades."""
+
+    device: str
+    masqueraded: tuple[str, ...] = ()
+    is_internal: bool = False
+    connects_members: bool = True
+
+
+async def bridge_networks(engine_socket: Path) -> list[Bridge]:
+    """Return the engine's bridge networks; errors as of `engine_listing`."""
+    networks = await _get(engine_socket, "/networks", list[_Network])
+    bridges = (_bridge(network) for network in networks if network.Driver == "bridge")
+    return sorted(bridges, key=lambda bridge: bridge.device)
 
 
 async def firewall_backend(engine_socket: Path) -> str:
@@ -133,6 +151,25 @@ async def read_engine_state(engine_socket: Path) -> StoredState:
             path = f"/containers/{container.Id}/json"
             endpoints.update(_endpoints(await _get(engine_socket, path, _Container), networks))
     return StoredState(engine_networks=networks, endpoints=endpoints)
+
+
+def _bridge(network: _Network) -> Bridge:
+    options = {
+        name.removeprefix("com.docker.network.bridge."): value
+        for name, value in (network.Options or {}).items()
+    }
+    masquerades = (
+        not network.Internal
+        and options.get("enable_ip_masquerade", "").lower() not in _FALSE
+        and options.get("gateway_mode_ipv4") != "routed"
+    )
+    subnets = (one.Subnet for one in network.IPAM.Config or ())
+    return Bridge(
+        device=options.get("name") or f"br-{network.Id[:_BRIDGE_ID_CHARACTERS]}",
+        masqueraded=tuple(one for one in subnets if masquerades and one and ":" not in one),
+        is_internal=network.Internal,
+        connects_members=options.get("enable_icc", "").lower() not in _FALSE,
+    )
 
 
 async def _members(engine_socket: Path, networks: list[_Network]) -> list[_Container]:
@@ -229,8 +266,18 @@ class _Container(msgspec.Struct):
     State: str | dict[str, Any] = ""  # a word in listings
 
 
+class _Range(msgspec.Struct):
+    Subnet: str = ""
+
+
+class _Ipam(msgspec.Struct, frozen=True):
+    Config: list[_Range] | None = None
+
+
 class _Network(msgspec.Struct):
     Id: str
     Name: str = ""
     Driver: str = ""
     Options: dict[str, str] | None = None
+    Internal: bool = False
+    IPAM: _Ipam = _Ipam()

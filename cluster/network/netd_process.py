@@ -17,6 +17,7 @@ import functools
 import os
 import random
 import socket
+import time
 from concurrent.futures import ThreadPoolExecutor
 from http import HTTPStatus
 from pathlib import Path
@@ -25,8 +26,9 @@ from typing import Any, Final, TypeVar
 import msgspec
 from msgspec.structs import replace
 
+from cluster.engine.errors import EngineUnreachable
 from cluster.errors import ClusterError, FatalStorageError, InvalidArgument, Unavailable
-from cluster.model.diagnosis import DiagnosisOrder, NetworkDiagnosis
+from cluster.model.diagnosis import PROBE_S, DiagnosisOrder, NetworkDiagnosis, ProbeDelays
 from cluster.model.encryption import NodeKey
 from cluster.model.network_counters import NameCounts
 from cluster.model.network_view import SHORT_ID, NodeView
@@ -35,11 +37,13 @@ from cluster.network.balancing.half_open_connections import POLL_INTERVAL_S
 from cluster.network.encryption.wireguard import CONTROL_SOCKET
 from cluster.network.engine_listing import (
     Listing,
+    bridge_networks,
     engine_listing,
     firewall_backend,
     has_ended,
     read_engine_state,
 )
+from cluster.network.firewall.fallback_rules import FallbackRules
 from cluster.network.firewall.firewall_bypass import bypassed_firewalls
 from cluster.network.http_socket import Request, Response, serving
 from cluster.network.kernel.netlink_socket import NETLINK_NETFILTER
@@ -51,7 +55,7 @@ from cluster.network.plugin import Plugin
 from cluster.network.probe import try_peers
 from cluster.runtime.log import log
 from cluster.runtime.loop_watch import LoopWatch
-from cluster.runtime.task_group import TaskGroup, wait_at_most
+from cluster.runtime.task_group import TaskGroup, results_of, wait_at_most
 
 T = TypeVar("T")
 
@@ -59,6 +63,8 @@ VERIFY_INTERVAL_S: Final = 15.0
 RETRY_INTERVAL_S: Final = 2.0
 SWEEP_INTERVAL_S: Final = 60.0
 RESTART_PAUSE_S: Final = 0.1
+RULES_PAUSE_S: Final = 1.0
+"""The least time between two checks of the engine's rules, which often change in bursts."""
 
 
 class NetworkProcess:
@@ -80,6 +86,9 @@ class NetworkProcess:
         self._must_adopt = asyncio.Event()
         self._has_applied = asyncio.Event()  # set after changes that may have started wireguard-go
         self._may_expect_keys = asyncio.Event()
+        self._fallback = FallbackRules()
+        self._have_rules_changed = asyncio.Event()  # those of the host, by any program
+        self._must_verify = asyncio.Event()
 
     async def run(self, stop: asyncio.Event) -> None:
         """Run until `stop` is set.
@@ -122,6 +131,7 @@ class NetworkProcess:
                 self._loop_watch.run(),
                 self._verify(network, dns),
                 self._restore_guards(network),
+                self._replace_lost_rules(),
                 self._sweep(network),
                 self._adopt(network),
                 self._restart_wireguard(network),
@@ -180,33 +190,46 @@ class NetworkProcess:
                 return _json({"message": message}, HTTPStatus.NOT_FOUND)
 
     async def _diagnose(self, order: DiagnosisOrder, network: NodeNetwork) -> NetworkDiagnosis:
-        orphans = await self._call(network.orphans)
-        backend = ""
-        with contextlib.suppress(Unavailable):
-            backend = await firewall_backend(self._engine_socket)
-        firewall = await self._call(network.check_firewall, backend)
-        probes = await self._call(network.open_probe, order)
+        asked_s = time.monotonic()
+        probes = await self._call(network.open_probe, order)  # first, as other nodes probe now
         try:
             async with TaskGroup() as group:
                 bypassed = group.create_task(asyncio.to_thread(bypassed_firewalls, order))
-                tried = [group.create_task(try_peers(probe, order)) for probe in probes]
+                firewall = group.create_task(self._check_firewall(network))
+                orphans = group.create_task(self._call(network.orphans))
+                began_s = time.monotonic()
+                tried = await results_of(try_peers(probe, order) for probe in probes)
+                ended_s = time.monotonic()
             status = await self._call(network.status)
         finally:
             await self._call(network.close_probe)
         problems = {**self._name_problems, **status["problems"]}
         plain, *encrypted = (
-            NetworkDiagnosis(mtu=probe.mtu, peers=peers.result())
+            NetworkDiagnosis(mtu=probe.mtu, peers=peers)
             for probe, peers in zip(probes, tried, strict=True)
         )
         return replace(
             plain,
             encrypted=next(iter(encrypted), None),
-            leftovers=orphans,
+            leftovers=orphans.result(),
             problems=problems,
             ports=tuple(status["ports"]),
-            firewall=firewall,
+            firewall=firewall.result(),
             bypassed=bypassed.result(),
+            delays=ProbeDelays(
+                before_s=began_s - asked_s,
+                during_s=max(0.0, ended_s - began_s - PROBE_S),
+                after_s=time.monotonic() - ended_s,
+            ),
         )
+
+    async def _check_firewall(self, network: NodeNetwork) -> tuple[str, ...]:
+        backend = ""
+        with contextlib.suppress(Unavailable, TimeoutError):  # the doctor reports the engine itself
+            async with asyncio.timeout(PROBE_S):
+                backend = await firewall_backend(self._engine_socket)
+                await self._update_fallback()
+        return tuple(await self._call(network.check_firewall, backend))
 
     async def _drop_guards(self, network: NodeNetwork) -> None:
         """Drop the guards of containers that have ended by themselves."""
@@ -236,12 +259,15 @@ class NetworkProcess:
         """Check and repair the networks until cancelled, thoroughly in every second pass."""
         thoroughly = True
         while True:
+            self._must_verify.clear()
             firewall = network.firewall
             if firewall and firewall.awaits_engine:
                 with contextlib.suppress(Unavailable):
                     # when the engine responds, it has created its rules
                     await firewall_backend(self._engine_socket)
-                    await self._call(firewall.reset_policy)
+                    await self._call(self._fallback.verify)
+                    if not self._fallback.engine_uses_iptables:
+                        await self._call(firewall.reset_policy)
             try:
                 await self._call(functools.partial(network.verify, thoroughly=thoroughly))
                 await self._update_names(network, dns)
@@ -253,7 +279,29 @@ class NetworkProcess:
             thoroughly = not thoroughly
             is_well = network.is_reconciled and not self._name_problems
             is_well = is_well and not (network.firewall and network.firewall.awaits_engine)
-            await asyncio.sleep(VERIFY_INTERVAL_S if is_well else RETRY_INTERVAL_S)
+            pause_s = VERIFY_INTERVAL_S if is_well else RETRY_INTERVAL_S
+            await wait_at_most(pause_s, self._must_verify.wait())
+
+    async def _replace_lost_rules(self) -> None:
+        """Keep the fallback rules for as long as the engine lacks its own."""
+        while True:
+            self._have_rules_changed.clear()
+            await self._update_fallback()
+            await asyncio.sleep(RULES_PAUSE_S)
+            # The kernel reports no changes of legacy iptables.
+            await wait_at_most(VERIFY_INTERVAL_S, self._have_rules_changed.wait())
+
+    async def _update_fallback(self) -> None:
+        try:
+            if await self._call(self._fallback.verify):
+                backend = await firewall_backend(self._engine_socket)
+                bridges = await bridge_networks(self._engine_socket)
+                if await self._call(self._fallback.follow_engine, backend, bridges):
+                    self._must_verify.set()  # the rules of published ports are gone as well
+        except EngineUnreachable:
+            pass  # it adds its rules when it starts
+        except (ClusterError, OSError) as error:
+            log.warning("cannot check the engine's iptables rules", error=str(error))
 
     async def _restore_guards(self, network: NodeNetwork) -> None:
         """Check the guards of ports whenever the host's rules change, as when they are flushed."""
@@ -265,6 +313,7 @@ class NetworkProcess:
                     await asyncio.get_running_loop().sock_recv(changes, 1)
                     while changes.recv(1):
                         pass
+                self._have_rules_changed.set()
                 with contextlib.suppress(RulesError, OSError):  # `_verify` reports it, and retries
                     await self._call(network.guards.verify)
 

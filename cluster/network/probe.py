@@ -10,7 +10,7 @@ import contextlib
 import socket
 from typing import Final, cast
 
-from cluster.model.diagnosis import DiagnosisOrder, PeerReach
+from cluster.model.diagnosis import PROBE_S, DiagnosisOrder, PeerReach
 from cluster.network.device_names import TUNNEL, tunnel_address, tunnel_mac
 from cluster.network.kernel import namespaces
 from cluster.network.kernel.netlink import Netlink
@@ -24,7 +24,6 @@ PROBE_VNI: Final = 0xFFFFFE
 PORT: Final = 7
 """The port of the echo protocol (RFC 862)."""
 
-DURATION_S: Final = 5.0
 SEND_INTERVAL_S: Final = 0.25
 HEADERS_BYTES: Final = 28
 """IPv4 and UDP."""
@@ -96,13 +95,12 @@ async def try_peers(network: ProbeNetwork, order: DiagnosisOrder) -> tuple[PeerR
     largest: dict[str, int] = {}
     peers = {p.index: probe_address(p.index) for p in order.peers if p.index != order.own_index}
     transport, _ = await loop.create_datagram_endpoint(lambda: _Echo(largest), sock=network.socket)
-    with contextlib.closing(transport), contextlib.suppress(TimeoutError):
-        async with asyncio.timeout(DURATION_S):
-            while True:
-                for address in peers.values():
-                    for size in sizes_to_try(network.mtu, largest.get(address, 0)):
-                        transport.sendto(REQUEST.ljust(size - HEADERS_BYTES, b"."), (address, PORT))
-                await asyncio.sleep(SEND_INTERVAL_S)
+    with contextlib.closing(transport):
+        for _ in range(round(PROBE_S / SEND_INTERVAL_S)):  # a process that stalls loses no round
+            for address in peers.values():
+                for size in sizes_to_try(network.mtu, largest.get(address, 0)):
+                    transport.sendto(REQUEST.ljust(size - HEADERS_BYTES, b"."), (address, PORT))
+            await asyncio.sleep(SEND_INTERVAL_S)
     return tuple(
         PeerReach(
             index=index,

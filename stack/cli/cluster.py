@@ -120,7 +120,7 @@ def use(host: str) -> None:
 )
 @yes_option
 @click.pass_context
-def init(
+def init(  # noqa: PLR0913 - one for each option
     ctx: click.Context,
     *,
     node: Json,

@@ -14,6 +14,7 @@ from cluster.daemon.install import services
 from cluster.daemon.install.host_check import Problem, host_problems
 from cluster.daemon.install.host_files import HostFiles
 from cluster.daemon.install.legacy_leader import time_to_restart
+from cluster.daemon.install.network_leftovers import remove_gateway_bridge, remove_iptables_rules
 from cluster.daemon.install.package_files import (
     drop_in_files,
     network_settings,
@@ -146,6 +147,8 @@ class Installation:
             self._path("--network-socket", DEFAULT_NETWORK_SOCKET),
             PLUGIN_SOCKET,
         )
+        if not is_member:  # otherwise the containers of tasks still need their networks
+            self._remove_network_leftovers(purge=purge)
         removed, kept = self._files.remove()
         if has_units and services.has_systemd():
             services.reload()
@@ -166,6 +169,14 @@ class Installation:
         above = Path(sys.prefix).parent  # the directory of an archive has the interpreter in it
         package = above if (above / "release.json").exists() else sys.prefix
         click.echo(f"{PACKAGE_STAYS} in {package}")
+
+    def _remove_network_leftovers(self, *, purge: bool) -> None:
+        if warning := remove_iptables_rules():
+            click.echo(f"warning: {warning}", err=True)
+        if purge:
+            options = self._files.record.options
+            of_engine = {name: values for name, values in options.items() if name == "--engine"}
+            remove_gateway_bridge(config_of(of_engine).engine_socket)
 
     def _path(self, option: str, default: Path) -> Path:
         [path] = self._files.record.options.get(option, (str(default),))

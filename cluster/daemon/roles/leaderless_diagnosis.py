@@ -29,6 +29,7 @@ if TYPE_CHECKING:
 
 _START: Final = "start stackd there; if it is locked: 'stack cluster unlock' on it"
 _SILENT: Final = "it accepts connections and sends no response"
+_MAY_BE_SLOW: Final = "it may only be slow: check its load and 'journalctl -u stackd' there"
 NOT_CHECKED: Final = "; nodes, networks and services were not checked"
 
 ANSWER_TIMEOUT_S: Final = 3.0
@@ -57,7 +58,8 @@ async def diagnose_managers(
             if expiry and error == _SILENT:
                 continue
             text = f"does not respond as a manager: {error}"
-            found.append(manager_error(node.id, node.shown_name, text, _START))
+            remedy = _MAY_BE_SLOW if error == _SILENT else _START
+            found.append(manager_error(node.id, node.shown_name, text, remedy))
     responding = {own_id, *(raft_id for raft_id, error in errors.items() if not error)}
     count = len(responding.intersection(voters))
     needed = majority(len(voters))

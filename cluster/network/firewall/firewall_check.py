@@ -72,9 +72,11 @@ def findings(host: HostRules) -> Iterator[FirewallProblem]:
     chain = host.chain or ForwardChain()
     is_closed = chain.drops or bool(host.firewalld) or bool(_DROPPING.search(host.chains))
     if host.forwards and not host.is_router and not is_closed:
-        yield "open" if chain.has_engine_rules else "missing"
+        yield "open" if chain.has_engine_rules or chain.has_fallback else "missing"
     if host.backend.startswith("nftables") and chain.drops and not chain.has_own_chain:
         yield "closed"
+    elif chain.has_fallback:
+        yield "fallback"
     elif chain.is_flushed:
         yield "flushed"
     if _STRICT in host.firewalld:

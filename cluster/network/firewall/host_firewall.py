@@ -8,7 +8,8 @@ the policy as it is. `stack-netd` needs forwarding and starts before the engine,
 the policy itself.
 
 An engine that does not use iptables (but nftables, or no firewall) adds no ACCEPT rules to FORWARD,
-and would not have set the policy. There the policy is reset to ACCEPT.
+and would not have set the policy. There the policy is reset to ACCEPT. For an engine that has
+lost its rules, see `fallback_rules`.
 
 This module matches text of iptables.
 """
@@ -23,7 +24,7 @@ from typing import Final
 import msgspec
 
 from cluster.errors import Unavailable
-from cluster.network.device_names import UPLINK_HOST
+from cluster.network.device_names import UPLINK_HOST, UPLINK_INSIDE_ADDRESS
 from cluster.runtime.log import log
 
 COMMAND_TIMEOUT_S: Final = 10
@@ -37,11 +38,20 @@ ENGINE_CHAINS: Final = frozenset({"DOCKER-FORWARD", "DOCKER-ISOLATION-STAGE-1"})
 OWN_CHAIN: Final = "STACKYARD"
 """In FORWARD if `stack-netd` has set its policy."""
 
+FALLBACK_CHAIN: Final = "STACKYARD-FALLBACK"
+"""In FORWARD while `fallback_rules` replaces the engine's rules."""
+
 USUAL_BRIDGES: Final = {"docker0": True, "br-*": True}
 _USUAL_NAME: Final = re.compile(r"docker0|docker_gwbridge|br-[0-9a-f]{12}")
 _BRIDGE_RULE: Final = re.compile(r"(?m)-o (\S+) -j DOCKER$|^-A DOCKER-I.* -o (\S+) -j DROP$")
 
 UPLINK_RULES: Final = tuple(f"{way} {UPLINK_HOST} -j ACCEPT" for way in ("-i", "-o"))
+
+_OUTPUT_RULE: Final = f"-d {UPLINK_INSIDE_ADDRESS}/32 -j ACCEPT"
+"""Accepts the host's own connections to published ports; OUTPUT does not see their new device."""
+
+_LINK_LOCAL_RULE: Final = "-A OUTPUT -d 169.254.0.0/16 "
+"""Begins a rule that guards a provider's services, as at Oracle Cloud, and meets the uplink too."""
 
 DROP_POLICY: Final = f"""\
 *filter
@@ -73,6 +83,7 @@ class ForwardChain(msgspec.Struct, frozen=True, kw_only=True):
     drops: bool = False
     has_engine_rules: bool = False
     has_own_chain: bool = False
+    has_fallback: bool = False
     is_flushed: bool = False
 
 
@@ -84,6 +95,7 @@ def parse_forward_chain(listing: str) -> ForwardChain:
         drops="-P FORWARD DROP" in lines,
         has_engine_rules=bool(jumps & ENGINE_CHAINS),
         has_own_chain=OWN_CHAIN in jumps,
+        has_fallback=FALLBACK_CHAIN in jumps,
         is_flushed=lines == ["-P FORWARD DROP"],
     )
 
@@ -119,8 +131,10 @@ class HostFirewall:
             if self._has_set_policy and not chain.has_own_chain:
                 self._set_drop_policy()
             self._has_set_policy = self._has_set_policy or chain.has_own_chain
-            self.awaits_engine = self._has_set_policy and not chain.has_engine_rules
+            has_met_engine = chain.has_engine_rules or chain.has_fallback
+            self.awaits_engine = self._has_set_policy and not has_met_engine
         self._accept_ports()
+        _accept_own_connections()
 
     def accept_ports(self) -> None:
         """Accept published ports in the engine's chain, once that exists.
@@ -138,19 +152,12 @@ class HostFirewall:
         chain = forward_chain()
         if chain is None or chain.has_engine_rules or not chain.has_own_chain:
             return
-        _restore(ACCEPT_POLICY)
+        change_rules(ACCEPT_POLICY)
         self._has_set_policy = self.awaits_engine = False
         log.info("reset the policy of FORWARD to ACCEPT: the engine does not use iptables")
 
-    def remove_rules(self) -> None:
-        """Remove the rules for published ports from the engine's chain."""
-        present = _user_rules() or frozenset()
-        for rule in UPLINK_RULES:
-            if rule in present:
-                _iptables("-D", USER_CHAIN, *rule.split())
-
     def _set_drop_policy(self) -> None:
-        _restore(DROP_POLICY)
+        change_rules(DROP_POLICY)
         self._has_set_policy = self.awaits_engine = True
 
     def _accept_ports(self) -> None:
@@ -162,6 +169,36 @@ class HostFirewall:
                 command = f"iptables -I {USER_CHAIN} {rule}"
                 self.problem = f"{command} failed: published ports may not work on this node"
         self._are_ports_accepted = not self.problem
+
+
+def remove_port_rules() -> None:
+    """Remove the rules for published ports from the chains of the engine and the host."""
+    for rule in UPLINK_RULES:
+        _delete_rule("filter", USER_CHAIN, rule)
+    _delete_rule("filter", "OUTPUT", _OUTPUT_RULE)
+
+
+def remove_chain(table: str, chain: str, caller: str) -> None:
+    """Remove a chain, if it exists, and the jumps to it from the chain `caller`."""
+    if chain_rules(table, chain) is not None:
+        _delete_rule(table, caller, f"-j {chain}")
+        change_rules(f"*{table}\n-F {chain}\n-X {chain}\nCOMMIT\n")
+
+
+def change_rules(rules: str) -> None:
+    """Change several rules and policies at once, and keep all others.
+
+    Raises:
+        Unavailable: iptables has refused.
+    """
+    done = _run("iptables-restore", "-w", "5", "--noflush", rules=rules)
+    if done.returncode:
+        raise Unavailable(f"cannot change the rules of iptables: {done.stderr.strip()}")
+
+
+def chain_rules(table: str, chain: str) -> str | None:
+    """Return the listing of a chain, None without that chain or without iptables."""
+    return _iptables("-t", table, "-S", chain)
 
 
 def forward_chain() -> ForwardChain | None:
@@ -190,8 +227,23 @@ def saved_rules(family: str) -> str:
     program = "ip6tables-save" if family == "IPv6" else "iptables-save"
     try:
         return _run(program).stdout
-    except (OSError, ValueError, subprocess.TimeoutExpired):  # ValueError: a comment is no UTF-8
+    except (OSError, Unavailable):
         return ""
+
+
+def _accept_own_connections() -> None:
+    """Exempt the uplink from a rule against link-local addresses, if the host has such a rule."""
+    earlier, guard, _ = (chain_rules("filter", "OUTPUT") or "").partition(_LINK_LOCAL_RULE)
+    if guard and f"-A OUTPUT {_OUTPUT_RULE}" not in earlier:
+        position = earlier.count("\n-A ") + 1  # the owner's earlier rules still apply
+        change_rules(f"*filter\n-I OUTPUT {position} {_OUTPUT_RULE}\nCOMMIT\n")
+
+
+def _delete_rule(table: str, chain: str, rule: str) -> None:
+    """Delete all copies of a rule; a firewall that saves and loads rules can multiply them."""
+    for line in (chain_rules(table, chain) or "").splitlines():
+        if line == f"-A {chain} {rule}":
+            _iptables("-t", table, "-D", chain, *rule.split())
 
 
 def _user_rules() -> frozenset[str] | None:
@@ -210,14 +262,14 @@ def _iptables(*arguments: str) -> str | None:
     return None if done.returncode else done.stdout
 
 
-def _restore(rules: str) -> None:
-    """Change several rules and policies at once, and keep all others."""
-    done = _run("iptables-restore", "-w", "5", "--noflush", rules=rules)
-    if done.returncode:
-        raise Unavailable(f"cannot change the iptables chain FORWARD: {done.stderr.strip()}")
-
-
 def _run(*command: str, rules: str = "") -> subprocess.CompletedProcess[str]:
-    return subprocess.run(
-        command, input=rules, capture_output=True, text=True, check=False, timeout=COMMAND_TIMEOUT_S
-    )
+    with Unavailable.wraps(command[0], subprocess.TimeoutExpired):
+        return subprocess.run(
+            command,
+            input=rules,
+            capture_output=True,
+            text=True,
+            errors="replace",  # a comment need not be UTF-8
+            check=False,
+            timeout=COMMAND_TIMEOUT_S,
+        )

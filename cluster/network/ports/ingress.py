@@ -26,7 +26,12 @@ from cluster.network.device_names import (
     UPLINK_INSIDE_ADDRESS,
     UPLINK_PREFIX,
 )
-from cluster.network.firewall.host_firewall import USUAL_BRIDGES, HostFirewall, engine_bridges
+from cluster.network.firewall.host_firewall import (
+    USUAL_BRIDGES,
+    HostFirewall,
+    engine_bridges,
+    remove_port_rules,
+)
 from cluster.network.kernel import namespaces
 from cluster.network.kernel.conntrack import Connection, Conntrack, keep_half_closed
 from cluster.network.kernel.netlink import Netlink
@@ -209,7 +214,7 @@ class Ingress:
         """Remove the uplink, the host's rules and connections; `Overlay` removes the namespace."""
         self._host.delete_link(UPLINK_HOST)
         self._host_rules.run(without_table("ip"))
-        self.firewall.remove_rules()
+        remove_port_rules()
         self._host_conntrack.delete_if(is_to_uplink)
         self.close()
 

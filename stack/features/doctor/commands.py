@@ -35,7 +35,7 @@ def doctor(client: EngineClient, *, strict: bool, if_lost: str, listing: Listing
 
     Takes about five seconds. Checks nodes, managers, engines, disks, services, cron jobs, volumes,
     backups, registry logins, certificates, tokens, releases, due reboots, clocks, ports (2377,
-    4788, 4789), MTUs, firewalls and networks, and says which networks are encrypted.
+    2378, 4788, 4789), MTUs, firewalls and networks, and says which networks are encrypted.
 
     Without a leader, and on a locked manager, only the managers are checked.
 

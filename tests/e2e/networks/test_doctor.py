@@ -69,8 +69,12 @@ def test_closed_ports_are_found_between_the_affected_nodes(cluster: Cluster) -> 
         assert "and h3 do not reach each other's networks" in shown.stdout
         assert "open UDP 4789" in shown.stdout
         assert "2 errors found" in shown.stderr
-    with closed(cluster, 3, "output", "tcp dport 2377 ct state new"):
-        assert findings(cluster, code=1) == {("error", "manager port", "h3")}
+    with closed(cluster, 3, "output", "tcp dport 2377-2378 ct state new"):
+        assert findings(cluster, code=1) == {
+            ("error", "manager port", "h3"),
+            ("warning", "volume port", "h1"),
+            ("warning", "volume port", "h2"),
+        }
     assert not findings(cluster, code=0)
 
 

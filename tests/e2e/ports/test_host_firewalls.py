@@ -12,7 +12,7 @@ from tools.lab.client_host import ClientHost
 from tools.lab.cluster import Cluster, wait_for
 from tools.workloads.probe_service import PORT, unchecked_server
 
-CLUSTER_PORTS = ("2377/tcp", "4789/udp", "4788/udp")
+CLUSTER_PORTS = ("2377/tcp", "2378/tcp", "4789/udp", "4788/udp")
 BYPASSING, OPENED, GUARDED, LOOPBACK, OF_ENGINE, GUARDED_OF_ENGINE, BESIDE_INGRESS = range(
     8081, 8088
 )

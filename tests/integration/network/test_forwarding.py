@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import contextlib
+import signal
 from collections.abc import Callable, Iterator
 
 import pytest
@@ -11,6 +12,25 @@ from tests.integration.network.plain_containers import PUBLISHED, plain_containe
 from tools.workloads.data_plane import PORT, DataPlane, eventually
 
 BRIDGE = "172.17.0.0/16"  # of the engine's plain containers
+
+LOAD_PROVIDER_RULES = """iptables-restore <<END
+*filter
+:FORWARD ACCEPT [0:0]
+:InstanceServices - [0:0]
+-A INPUT -m conntrack --ctstate RELATED,ESTABLISHED -j ACCEPT
+-A INPUT -i lo -j ACCEPT
+-A INPUT -p udp --dport 4789 -j ACCEPT
+-A INPUT -j REJECT
+-A FORWARD -j REJECT
+-A OUTPUT -d 169.254.0.0/16 -j InstanceServices
+-A InstanceServices -p tcp -j REJECT --reject-with tcp-reset
+COMMIT
+END
+"""
+"""Rules of the same shape as those in Oracle Cloud's images, with the port of the tunnels open."""
+
+LOAD_OLDER_COPY = "iptables-save | grep -v docker_gwbridge | iptables-restore"
+FURTHER_RELOAD = pytest.mark.variant(of="test_containers_keep_their_way_out_after_a_reload")
 
 
 @contextlib.contextmanager
@@ -89,6 +109,76 @@ def test_a_flushed_chain_is_restored(plane: DataPlane) -> None:
     for change in (("-P", "FORWARD", "ACCEPT"), ("-F", "FORWARD")):
         assert not plane.inside("h3", "iptables", *change).returncode
     eventually(lambda: policy(plane, 3) == "-P FORWARD DROP", "the chain is closed", limit_s=90)
+
+
+def rules(plane: DataPlane, host: int) -> str:
+    return plane.inside(f"h{host}", "iptables-save").stdout
+
+
+def firewall_problems(plane: DataPlane, host: int) -> list[str]:
+    order = {"id": "o1", "own_index": host, "own_address": plane.lab.host(host).address}
+    return plane.lab.netd(host, "POST", "/diagnosis", order).get("firewall", [])
+
+
+@pytest.mark.parametrize(
+    ("first", "reload"),
+    [
+        ("netd", "nft flush ruleset"),
+        pytest.param("engine", "nft flush ruleset", marks=FURTHER_RELOAD),
+        pytest.param("engine", LOAD_PROVIDER_RULES, marks=FURTHER_RELOAD, id="provider"),
+        pytest.param("netd", LOAD_OLDER_COPY, marks=FURTHER_RELOAD, id="older copy"),
+    ],
+)
+def test_containers_keep_their_way_out_after_a_reload(
+    plane: DataPlane, first: str, reload: str
+) -> None:
+    def reaches_outside(name: str) -> bool:
+        [answer] = plane.ask(name, "tcp", plane.lab.host(1).address, 8080)
+        return answer.endswith(f" {plane.lab.host(3).address}")
+
+    if first == "engine":
+        restart(plane, 3, plane.lab.start_engine)
+    else:
+        restart(plane, 3)
+    plane.lab.start_netd(3)
+    eventually(lambda: published_ports_answer(plane, 3), "published ports answer")
+    plane.lab.start_engine(3)
+    plane.run(3, "mailer.1", {"frontnet00": "10.50.1.51"})
+    try:
+        with plain_container(plane, 3) as inner, way_through(plane, 3, BRIDGE):
+            assert firewall_problems(plane, 3) == []
+            assert not plane.inside("h3", "sh", "-c", reload).returncode
+            eventually(lambda: reaches_outside("mailer.1"), "the task has a way out", limit_s=60)
+            eventually(lambda: published_ports_answer(plane, 3), "published ports answer")
+            plane.lab.kill_netd(3)
+            plane.lab.start_netd(3)
+            assert firewall_problems(plane, 3) == ["fallback"]
+            assert policy(plane, 3) == "-P FORWARD DROP"
+            assert reaches_outside("plain")
+            for outsider in ("client", "mailer.1"):
+                assert plane.ask(outsider, "tcp", inner, PORT + 1)[0].startswith("error")
+    finally:
+        plane.stop("mailer.1")
+        plane.send()
+        plane.lab.kill_engine(3, signal.SIGTERM)
+        plane.lab.start_engine(3)
+    eventually(lambda: "FALLBACK" not in rules(plane, 3), "the engine's rules suffice", limit_s=60)
+    eventually(lambda: published_ports_answer(plane, 3), "published ports answer")
+    assert policy(plane, 3) == "-P FORWARD DROP"
+
+
+def test_a_host_with_a_providers_rules_reaches_its_own_ports(plane: DataPlane) -> None:
+    restart(plane, 3)
+    try:
+        assert not plane.inside("h3", "sh", "-c", LOAD_PROVIDER_RULES).returncode
+        plane.lab.start_netd(3)
+        eventually(
+            lambda: plane.ask("h3", "tcp", "127.0.0.1", 8080)[0].startswith("web."),
+            "the host reaches its own port",
+        )
+        assert published_ports_answer(plane, 3)
+    finally:
+        restart(plane, 3, plane.lab.start_netd, plane.lab.start_engine)
 
 
 def test_ipv6_forwarding_is_not_changed(plane: DataPlane) -> None:

@@ -2,23 +2,27 @@
 
 It adds the problems that show in the cluster's state. `leader.queries` sends the orders. All nodes
 run their checks at the same time, because they answer each other's packets.
-
-To test the networks, each node sends probe packets to its *neighbours*, a few other nodes that are
-chosen by their place in the *ring*, the sorted list of the nodes' network indexes.
+`connections` judges these probes, and defines neighbours and the ring.
 """
 
 import re
 from collections import Counter
-from collections.abc import Iterable, Iterator, Mapping, Sequence
+from collections.abc import Iterator, Mapping, Sequence
 from shlex import quote
-from typing import Final, NamedTuple
+from typing import Final
 
 from msgspec.structs import replace
 
 from cluster.dispatcher import node_status
-from cluster.dispatcher.network_views import mtu_of, peer_of, tunnel_ports
+from cluster.dispatcher.network_views import mtu_of, tunnel_ports
 from cluster.dispatcher.node_queries import Response
 from cluster.features.doctor.findings import exposure
+from cluster.features.doctor.findings.connections import (
+    SLOW_REMEDY,
+    path_findings,
+    ring_of,
+    volume_port_findings,
+)
 from cluster.features.doctor.findings.disks import aside_findings, disk_findings
 from cluster.features.doctor.findings.fronts import front_findings
 from cluster.features.doctor.findings.rollbacks import rollback_findings
@@ -30,19 +34,16 @@ from cluster.features.doctor.findings.services import (
 from cluster.features.doctor.findings.storage import storage_findings
 from cluster.features.doctor.findings.tokens import token_findings
 from cluster.locality.restored import way_to_reports
-from cluster.model.address_family import ONE_FAMILY, family_of
+from cluster.model.address_family import family_of
 from cluster.model.certificate_expiry import RENEW
 from cluster.model.diagnosis import (
     LEFTOVER,
     DiagnosisOrder,
     Finding,
-    NetworkDiagnosis,
     NodeDiagnosis,
-    PeerReach,
     Severity,
     finding,
 )
-from cluster.model.encryption import ENCRYPTION_OVERHEAD_BYTES
 from cluster.model.engine_version import (
     CRASH,
     CRASH_REMEDY,
@@ -52,15 +53,13 @@ from cluster.model.engine_version import (
 )
 from cluster.model.ids import NodeId
 from cluster.model.manager_lag import ManagerLag
-from cluster.model.network import MTU_OPTION
 from cluster.model.network_view import PeerNode, neighbours
 from cluster.model.node import Node
 from cluster.model.units import SECOND_NS, Timestamp
-from cluster.network.device_names import VXLAN_OVERHEAD_V4_BYTES, VXLAN_OVERHEAD_V6_BYTES
 from cluster.raft.quorum import majority
 from cluster.store.state import ClusterState
 
-TIMEOUT_S: Final = 20.0
+TIMEOUT_S: Final = 30.0
 """Nodes take about five seconds; busy ones more."""
 
 _CAUSES: Final = ("nodes", "managers", "engine", "disk")
@@ -68,7 +67,6 @@ _CAUSES: Final = ("nodes", "managers", "engine", "disk")
 
 SKEW_WARNING_S: Final = 1.0
 SKEW_ERROR_S: Final = 30.0
-_SMALLEST_MTU: Final = 576  # every IP path carries this, so a smaller measurement says nothing
 _SAFE_MANAGERS: Final = 3  # the fewest that survive the loss of one
 RENEWAL_OVERDUE: Final = 1 / 6
 """A certificate is overdue when less than this part of its lifetime is left: 15 of 90 days.
@@ -83,7 +81,10 @@ FIREWALLS: Final = {
     ),
     "missing": (
         "forwards packets from its local network, as its engine has no iptables rules",
-        "drop them with your own firewall, then set net.ipv4.ip_forward=1 in /etc/sysctl.d",
+        (
+            "if a firewall has removed them: iptables -P FORWARD DROP, and restart the Docker Engine;"
+            " otherwise drop the packets yourself, and set net.ipv4.ip_forward=1 in /etc/sysctl.d"
+        ),
     ),
     "closed": (
         "drops packets in iptables that its engine accepts in nftables: ports may not respond",
@@ -91,6 +92,13 @@ FIREWALLS: Final = {
     ),
     "flushed": (
         "has lost its engine's iptables rules, as when firewalld starts: ports do not respond",
+        "restart the Docker Engine there",
+    ),
+    "fallback": (
+        (
+            "has lost its engine's iptables rules, as when a firewall is reloaded: running containers"
+            " keep their way out, but ports in mode host and new containers may fail"
+        ),
         "restart the Docker Engine there",
     ),
     "strict": (
@@ -103,16 +111,9 @@ FIREWALLS: Final = {
 Responses = Mapping[NodeId, Response[NodeDiagnosis]]
 
 
-class _Tested(NamedTuple):
-    """A node with the results of its probes."""
-
-    node: Node
-    network: NetworkDiagnosis
-
-
 def orders_for(state: ClusterState, order_id: str) -> dict[NodeId, DiagnosisOrder]:
     """Return what each node is to check; it probes those of its neighbours that are ready."""
-    ring = _ring(state)
+    ring = ring_of(state)
     ready = {
         node.network_index: PeerNode(
             index=node.network_index, address=node.status.addr, node_id=node.id
@@ -124,6 +125,12 @@ def orders_for(state: ClusterState, order_id: str) -> dict[NodeId, DiagnosisOrde
     def peers_of(node: Node) -> tuple[PeerNode, ...]:
         indexes = sorted(neighbours(ring, node.network_index))
         return tuple(ready[index] for index in indexes if index in ready)
+
+    addresses = {node.id: node.address for node in state.nodes}
+
+    def volume_peers_of(node: Node) -> tuple[str, ...]:
+        others = {addresses[peer.node_id] for peer in peers_of(node)} - {node.address}
+        return tuple(sorted(one for one in others if family_of(one) == family_of(node.address)))
 
     plain_networks = (network for network in state.networks if not network.is_encrypted)
     common = DiagnosisOrder(
@@ -138,6 +145,7 @@ def orders_for(state: ClusterState, order_id: str) -> dict[NodeId, DiagnosisOrde
         node.id: replace(
             common,
             peers=peers_of(node),
+            volume_peers=volume_peers_of(node),
             has_encryption=has_encryption and node.encrypts,
             own_index=node.network_index,
             own_address=node.status.addr,
@@ -190,7 +198,8 @@ def findings(
     }
     found += exposure.firewall_findings(state, bypassed)
     # Plain and encrypted networks may give the same finding, which is shown once.
-    found += dict.fromkeys(_path_findings(state, responses))
+    found += dict.fromkeys(path_findings(state, responses))
+    found += volume_port_findings(state, responses)
     return tuple(sorted(found, key=_rank))
 
 
@@ -246,7 +255,13 @@ def _of_node(
         yield from _of_ready_node(node, response, state)
         yield from aside_findings(node, _typed_name(node, state), response.content.asides, now)
     elif responses is not None:
-        yield finding("error", "nodes", node, "did not respond in time", "check the node's log")
+        text = "did not respond in time: it is slow or hangs, and was not tested"
+        yield finding("error", "nodes", node, text, _if_slow("stackd"))
+
+
+def _if_slow(unit: str) -> str:
+    """Return the remedy for a program that runs and has not responded."""
+    return f"{SLOW_REMEDY}; if that does not help, see 'journalctl -u {unit}' there"
 
 
 def _of_ready_node(
@@ -277,6 +292,10 @@ def _networks(node: Node, diagnosis: NodeDiagnosis) -> Iterator[Finding]:
     """Yield what a node's stack-netd has found, or that it has not answered."""
     if diagnosis.network is None and diagnosis.engine_error:
         return  # stack-netd waits for the engine
+    if diagnosis.network is None and diagnosis.is_netd_running:
+        text = f"its networks were not tested: {diagnosis.error}"
+        yield finding("error", "stack-netd", node, text, _if_slow("stack-netd"))
+        return
     if diagnosis.network is None:
         text = f"gets no tasks with networks: {diagnosis.error}"
         remedy = "start stack-netd, then the Docker Engine, then stackd"
@@ -316,7 +335,10 @@ def _absence(
     elif any(other.status.state == "ready" for other in namesakes):
         remedy = f"if this host has joined again, remove the old entry: stack node rm {node.id}"
     elif node.status.has_outage:
-        remedy = "start the Docker Engine there; 'journalctl -u docker' says why it stopped"
+        remedy = (
+            "start the Docker Engine there; 'journalctl -u docker' says why it stopped; if it runs,"
+            " check the node's load"
+        )
     elif responds:
         host = "; its host responds"
         remedy = (
@@ -342,7 +364,10 @@ def _absence(
 
 
 def _engine(node: Node, diagnosis: NodeDiagnosis) -> Iterator[Finding]:
-    if diagnosis.engine_error:
+    if diagnosis.is_engine_slow:
+        text = f"{diagnosis.engine_error}: it is slow or hangs, and was not tested"
+        yield finding("error", "engine", node, text, _if_slow("docker"))
+    elif diagnosis.engine_error:
         remedy = "see 'journalctl -u docker' there, and restart the Docker Engine"
         yield finding("error", "engine", node, diagnosis.engine_error, remedy)
     elif diagnosis.volumes_error:
@@ -433,88 +458,3 @@ def _certificate(node: Node, state: ClusterState, now: Timestamp) -> Iterator[Fi
         hours = left_ns / SECOND_NS / 3600
         text = f"its certificate expires in {hours:.1f} hours and should have been renewed"
         yield finding("warning", "certificates", node, text, remedy, "end")
-
-
-def _path_findings(state: ClusterState, responses: Responses) -> Iterator[Finding]:
-    """Yield the problems of the paths between nodes, for plain and for encrypted networks."""
-    plain = []
-    encrypted = []
-    for node in sorted(state.nodes, key=lambda node: (node.hostname, node.id)):
-        network = responses[node.id].content.network if node.id in responses else None
-        if network is None or not node.network_index:
-            continue
-        plain.append(_Tested(node, network))
-        if network.encrypted is not None:
-            encrypted.append(_Tested(node, network.encrypted))
-    plain_port, encrypted_port = tunnel_ports(state)
-    are_all_encrypted = {network.is_encrypted for network in state.networks} == {True}
-    if not are_all_encrypted:  # otherwise the port of plain networks may well be closed
-        yield from _of_pairs(_pairs(state, plain), plain_port, 0)
-    yield from _of_pairs(_pairs(state, encrypted), encrypted_port, ENCRYPTION_OVERHEAD_BYTES)
-
-
-def _of_pairs(
-    pairs: Iterable[tuple[_Tested, _Tested]], port: int, encryption_bytes: int
-) -> Iterator[Finding]:
-    """Yield the problems between pairs of nodes that have probed each other.
-
-    `encryption_bytes` is 0 for plain networks, and else what encryption adds to each packet.
-    """
-    networks = "encrypted networks" if encryption_bytes else "networks"
-    for (node, own), (other, others) in pairs:
-        reach = _reach(own, other.network_index)
-        back = _reach(others, node.network_index)
-        name = other.shown_name
-        family = family_of(node.status.addr)
-        other_family = family_of(other.status.addr)
-        if family != other_family:
-            text = f"uses {family} and {name} {other_family}: their tasks cannot communicate"
-            remedy = f"{ONE_FAMILY}: start stackd on one of them with another --advertise-addr"
-            yield finding("error", "data port", node, text, remedy)
-        elif not (reach.has_small or back.has_small):
-            text = f"and {name} do not reach each other's {networks}"
-            remedy = f"open UDP {port} between the nodes, in both directions"
-            yield finding("error", "data port", node, text, remedy)
-        elif any(way.has_small and not way.has_large for way in (reach, back)):
-            ways = ((own.mtu, reach), (others.mtu, back))
-            size, passing = max((mtu, way.largest) for mtu, way in ways if not way.has_large)
-            text = f"and {name} lose packets of {size} bytes, which tasks may send"
-            remedy = _smaller_mtu(passing, family, encryption_bytes)
-            yield finding("error", "mtu", node, text, remedy)
-        elif own.mtu != others.mtu:
-            text = f"has {networks} with an MTU of {own.mtu}, {name} of {others.mtu}"
-            remedy = "set the same MTU on all nodes, or a fixed one on networks"
-            yield finding("warning", "mtu", node, text, remedy)
-
-
-def _ring(state: ClusterState) -> list[int]:
-    return sorted(peer.index for peer in map(peer_of, state.nodes) if peer)
-
-
-def _pairs(state: ClusterState, tested: Sequence[_Tested]) -> Iterator[tuple[_Tested, _Tested]]:
-    """Yield the nodes that have probed each other, each pair once."""
-    ring = _ring(state)
-    positions = {first.node.network_index: position for position, first in enumerate(tested)}
-    for position, first in enumerate(tested):
-        for index in neighbours(ring, first.node.network_index):
-            if index in positions and positions[index] > position:
-                yield first, tested[positions[index]]
-
-
-def _smaller_mtu(passing: int, family: str, encryption_bytes: int) -> str:
-    """Return what to do about a path on which tunnels carry `passing` bytes, if that is known."""
-    if passing < _SMALLEST_MTU:
-        return (
-            "set the same MTU on all nodes and the devices between them, or a smaller one on"
-            f" networks: -o {MTU_OPTION}=BYTES"
-        )
-    header_bytes = VXLAN_OVERHEAD_V6_BYTES if family == "IPv6" else VXLAN_OVERHEAD_V4_BYTES
-    link = passing + encryption_bytes + header_bytes
-    return (
-        f"the path carries {link} bytes: raise its MTU, or run 'ip link set DEVICE mtu {link}' on"
-        f" all nodes and restart the tasks; no network's {MTU_OPTION} may be above {passing}"
-    )
-
-
-def _reach(diagnosis: NetworkDiagnosis, index: int) -> PeerReach:
-    return next((p for p in diagnosis.peers if p.index == index), PeerReach(index=index))

@@ -13,7 +13,7 @@ from typing import Any, Final, TypeVar
 
 from msgspec.structs import replace
 
-from cluster.dispatcher.host_check import connection_error
+from cluster.dispatcher.host_check import connection_error, host_responds
 from cluster.engine.engine import Engine
 from cluster.engine.network_process import NetworkProcessClient
 from cluster.errors import ClusterError
@@ -23,6 +23,8 @@ from cluster.features.doctor.node.reboots import reboot_reason
 from cluster.features.interface import NodeContext
 from cluster.model.diagnosis import DiagnosisOrder, NetworkDiagnosis, NodeDiagnosis, TaskLimits
 from cluster.model.network_counters import CountersOrder, CountersReport
+from cluster.model.units import SECOND_NS, Timestamp
+from cluster.model.volume import LINK_PORT
 from cluster.runtime.clock import Clock
 from cluster.runtime.task_group import TaskGroup
 from stack.engine_api.well_known import SERVICE_ID_LABEL
@@ -31,9 +33,10 @@ T = TypeVar("T")
 COUNTERS_TIMEOUT_S: Final = 8.0
 """Less than the leader waits, so that it gets the reason for missing counters."""
 
-ENGINE_TIMEOUT_S: Final = 5.0
-NETWORKS_TIMEOUT_S: Final = 15.0
-"""Less than the leader waits, so that it gets a report if a hung engine makes stack-netd hang."""
+ENGINE_TIMEOUT_S: Final = 15.0
+NETWORKS_TIMEOUT_S: Final = 25.0
+"""Both suffice for a slow node. The leader waits longer, so that it learns which program hangs."""
+
 LIMITS_TIMEOUT_S: Final = 4.0
 """The other checks take as long; a node with very many tasks reports on some of them."""
 
@@ -50,19 +53,25 @@ class NodeChecks:
     async def run(self, order: DiagnosisOrder) -> NodeDiagnosis:
         """Check the engine, the disks, the kernel, the limits of tasks and the networks."""
         node = self._node
+        is_engine_slow = False
         async with self._running, TaskGroup() as group:
             network = group.create_task(
                 diagnose(order, node.network_process, node.clock, node.way_to)
             )
             limits = group.create_task(task_limits(node.engine))
-            engine_error = await self._check_engine()
+            try:
+                async with asyncio.timeout(ENGINE_TIMEOUT_S):
+                    engine_error = await self._check_engine()
+            except TimeoutError:
+                engine_error = f"the Docker Engine did not respond within {ENGINE_TIMEOUT_S:.0f} s"
+                is_engine_slow = True
             directories = [*self._engine_directories, str(node.directories.tasks)]
             disks = await asyncio.to_thread(measure, directories)
             filling = await self._survey.filling_disks(disks, self._engine_directories)
             reason = await asyncio.to_thread(reboot_reason, Path("/"), os.uname().release)
         return replace(
-            network.result(),
-            answered_at=node.clock.now(),
+            _answered(network.result(), node.clock.now()),
+            is_engine_slow=is_engine_slow,
             engine_error=engine_error,
             volumes_error=node.volume_reports.error,
             limits=limits.result(),
@@ -75,11 +84,20 @@ class NodeChecks:
     async def _check_engine(self) -> str:
         """Note the engine's directories; return why it does not respond, or else ""."""
         try:
-            info = await self._node.engine.info(ENGINE_TIMEOUT_S)
+            info = await self._node.engine.info()
         except ClusterError as error:
             return str(error)
         self._engine_directories = engine_directories(info)
         return ""
+
+
+def _answered(diagnosis: NodeDiagnosis, now: Timestamp) -> NodeDiagnosis:
+    """Return a diagnosis of the networks that has waited until `now` for the other checks."""
+    network = diagnosis.network
+    if network is not None:
+        after_s = network.delays.after_s + (now - diagnosis.answered_at) / SECOND_NS
+        network = replace(network, delays=replace(network.delays, after_s=after_s))
+    return replace(diagnosis, network=network, answered_at=now)
 
 
 async def diagnose(
@@ -94,6 +112,11 @@ async def diagnose(
         errors = {
             addr: group.create_task(connection_error(addr_of(addr))) for addr in order.managers
         }
+        # A node listens on that port only during a transfer, so a refusal counts as open.
+        volume_ports = {
+            address: group.create_task(host_responds(address, LINK_PORT))
+            for address in order.volume_peers
+        }
         networks = group.create_task(_diagnose_networks(order, network_process))
     network, error = networks.result()
     return NodeDiagnosis(
@@ -102,6 +125,8 @@ async def diagnose(
         managers={addr: attempt.result() for addr, attempt in errors.items()},
         network=network,
         error=error,
+        closed_volume_peers=tuple(one for one, tried in volume_ports.items() if not tried.result()),
+        is_netd_running=network is not None or network_process.accepts(),
     )
 
 

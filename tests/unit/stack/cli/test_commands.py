@@ -413,6 +413,14 @@ def test_a_separate_data_path_is_said_to_need_open_ports(
     assert not cli.err
 
 
+def test_a_new_cluster_gets_the_chosen_address_pools(cli: Cli) -> None:
+    pools = ("--default-addr-pool", "10.8.0.0/16,10.9.0.0/16", "--default-addr-pool", "10.7.0.0/16")
+    cli("cluster", "init", *pools, "--default-addr-pool-mask-length", "22")
+    assert cli.engine.bodies[0]["DefaultAddrPool"] == ["10.8.0.0/16", "10.9.0.0/16", "10.7.0.0/16"]
+    assert cli.engine.bodies[0]["SubnetSize"] == 22
+    cli("cluster", "init", *pools, "--force-new-cluster", code=2)
+
+
 def test_a_cluster_is_initialized_joined_and_left(cli: Cli) -> None:
     assert (
         "    stack cluster join --token SWMTKN-1-w 10.0.0.1:2377"

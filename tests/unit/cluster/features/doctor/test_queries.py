@@ -87,7 +87,8 @@ async def test_one_diagnosis_runs_at_a_time_and_ends_after_its_timeout(store, di
         [finding] = await diagnosing
         assert asyncio.get_running_loop().time() - began_s == pytest.approx(TIMEOUT_S, abs=0.1)
         session.cancel()
-    assert (finding.node, finding.text) == ("host-w1", "did not respond in time")
+    assert finding.node == "host-w1"
+    assert finding.text == "did not respond in time: it is slow or hangs, and was not tested"
 
 
 @leading(node("w1"))
