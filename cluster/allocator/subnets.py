@@ -2,7 +2,8 @@
 
 A network without a subnet in its spec gets the first free subnet from the cluster's address pools.
 A subnet is free if it overlaps no other network and contains no node's address: tasks must reach
-nodes, and nodes each other.
+nodes, and nodes each other. It also avoids the routes of the nodes' hosts while there is room,
+because a network hides all other users of its addresses from its containers.
 """
 
 import functools
@@ -31,14 +32,23 @@ LAST_VNI: Final = 0xFFFFFF
 INGRESS_SUBNET: Final = "10.255.0.0/16"
 """The subnet of the ingress network with the default address pool."""
 
+_PREFERRED_RANGES: Final = ("10.199.0.0/16", "10.192.0.0/10")
+"""These parts of the default pool are used first. Providers count their private networks from
+10.0.0.0, and a host may reach those through its default route, so that no route names them."""
+
+_SPARE_POOL: Final = "172.16.0.0/16"
+"""Follows the default pool, which a route may cover. The engine's bridges begin at 172.17.0.0."""
+
 _MIN_DATA_PORT: Final = 1024
 _MAX_DATA_PORT: Final = 49151
 
 _CACHED_SUBNETS: Final = 4096  # each new network is compared with all others
 
 
-def allocated(state: ClusterState, network: Network) -> Network:
+def allocated(state: ClusterState, network: Network, routes: Iterable[str] = ()) -> Network:
     """Return the network with VNI, subnet and gateway; the VNI says whether it is encrypted.
+
+    `routes` are avoided in addition to those that nodes have reported.
 
     Raises:
         FailedPrecondition: the subnet of its spec overlaps another network, or no subnet is free.
@@ -54,6 +64,7 @@ def allocated(state: ClusterState, network: Network) -> Network:
         subnet = _free_subnet(
             state,
             (other.allocation.subnet for other, _ in taken if other.allocation is not None),
+            routes_to_avoid(state, routes),
             is_ingress=network.spec.ingress,
         )
         subnet = ipaddress.IPv4Network(
@@ -95,13 +106,36 @@ def restored(state: ClusterState, network: Network) -> Network:
                 f"that of network {owner.spec.name}: remove that network, or deploy with another "
                 "subnet",
             )
-    elif owner is not None or any(address in subnet for address in _node_addresses(state)):
+    elif (
+        owner is not None
+        or any(address in subnet for address in _node_addresses(state))
+        or any(map(subnet.overlaps, routes_to_avoid(state).values()))
+    ):
         return allocated(state, replace(network, allocation=None))
     vni = vxlan_id(former.vni)
     if any(other.allocation and vxlan_id(other.allocation.vni) == vni for other, _ in taken):
         vni = _free_vni(network, (other for other, _ in taken))
     network, flag = _with_encryption(state, network)
     return replace(network, allocation=replace(former, vni=vni | flag | former.vni & ENCRYPTED_VNI))
+
+
+def routes_to_avoid(
+    state: ClusterState, further: Iterable[str] = ()
+) -> dict[str, ipaddress.IPv4Network]:
+    """Return the routes of all nodes and the `further` ones, by their texts.
+
+    A route around a pool that the user has chosen is left out: that choice declares the pool free.
+    """
+    chosen = [_subnet(pool) for pool in _pools(state)[0] if pool != DEFAULT_ADDRESS_POOL]
+    found = {}
+    for text in sorted({*further, *(route for node in state.nodes for route in node.routes)}):
+        try:
+            route = _subnet(text)
+        except ValueError:  # a node can report any text
+            continue
+        if not any(pool != route and pool.subnet_of(route) for pool in chosen):
+            found[text] = route
+    return found
 
 
 class AddressPools(ObjectStruct, frozen=True, kw_only=True, gc=False):
@@ -224,11 +258,29 @@ def _shortest_prefix(network: Network) -> int:
 
 
 def _free_subnet(
-    state: ClusterState, taken: Iterable[str], *, is_ingress: bool
+    state: ClusterState, taken: Iterable[str], routes: Iterable[str], *, is_ingress: bool
 ) -> ipaddress.IPv4Network:
     nodes = (int(address) for address in _node_addresses(state) if address.version == 4)
-    busy = sorted([*map(_first_and_last, taken), *((address, address) for address in nodes)])
-    for pool, size in _places(state, is_ingress=is_ingress):
+    used = [*map(_first_and_last, taken), *((address, address) for address in nodes)]
+    places = list(_places(state, is_ingress=is_ingress))
+    # Routes never make a deployment fail; the doctor names the overlap.
+    for busy in ([*used, *map(_first_and_last, routes)], used):
+        subnet = _first_gap(places, sorted(busy))
+        if subnet is not None:
+            return subnet
+    pools, size = _pools(state)
+    raise FailedPrecondition(
+        "could not find an available, non-overlapping IPv4 address pool: every /"
+        f"{size} of {', '.join(pools)} is taken; remove networks that are not used, or give the "
+        "network a subnet"
+    ).naming_no_others()
+
+
+def _first_gap(
+    places: Iterable[tuple[ipaddress.IPv4Network, int]], busy: list[tuple[int, int]]
+) -> ipaddress.IPv4Network | None:
+    """Return the first subnet of `_places` outside the sorted ranges of addresses in `busy`."""
+    for pool, size in places:
         length = 1 << (pool.max_prefixlen - size)
         first, end_of_pool = _first_and_last(str(pool))
         for begin, end in busy:
@@ -238,12 +290,7 @@ def _free_subnet(
                 first = (end // length + 1) * length
         if first < end_of_pool:
             return ipaddress.IPv4Network((first, size))
-    pools, size = _pools(state)
-    raise FailedPrecondition(
-        "could not find an available, non-overlapping IPv4 address pool: every /"
-        f"{size} of {', '.join(pools)} is taken; remove networks that are not used, or give the "
-        "network a subnet"
-    ).naming_no_others()
+    return None
 
 
 @functools.lru_cache(maxsize=_CACHED_SUBNETS)
@@ -267,6 +314,9 @@ def _places(
     if is_ingress and pools == (DEFAULT_ADDRESS_POOL,):
         ingress = ipaddress.IPv4Network(INGRESS_SUBNET)
         yield ingress, ingress.prefixlen
+    if pools == (DEFAULT_ADDRESS_POOL,):
+        preferred = (text for text in _PREFERRED_RANGES if _subnet(text).prefixlen <= size)
+        pools = (*preferred, DEFAULT_ADDRESS_POOL, _SPARE_POOL)
     for text in pools:
         pool = ipaddress.IPv4Network(text, strict=False)
         yield pool, max(size, pool.prefixlen)

@@ -64,6 +64,7 @@ from cluster.model.encryption import encrypts_all
 from cluster.model.ids import ID_LENGTH, NodeId, id_from_int
 from cluster.model.network_view import NodeView
 from cluster.model.units import SECOND_NS, Timestamp
+from cluster.network.host_routes import read_host_routes
 from cluster.runtime.clock import SystemClock, pause_ns
 from cluster.runtime.lazy_property import lazy_property
 from cluster.runtime.log import log
@@ -348,7 +349,7 @@ class NodeProcess:
             await _check_engine(self._config.engine_socket)
             if encrypts_all(request.spec.labels):
                 await require_wireguard(NetworkProcessClient(self._config.network_socket))
-            first = init_cluster(request, addresses, self._clock, new_id)
+            first = init_cluster(request, addresses, self._clock, new_id, read_host_routes())
             return await self._become_member(*first)
 
     async def join(self, request: local_node.JoinRequest) -> None:

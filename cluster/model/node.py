@@ -38,6 +38,9 @@ class EnginePlugin(SpecStruct, frozen=True, kw_only=True, gc=False):
 NETWORK_PLUGIN: Final = EnginePlugin(type="Network", name=DRIVER_NAME)
 """Listed in the engine's plugins if tasks on the node can join cluster networks."""
 
+MOST_ROUTES: Final = 64
+"""How many routes of a node count; a host in a VPN may have one for each peer."""
+
 ANNOUNCES_RESTART: Final = "restart"
 """The feature of a stackd that informs the leader when it is told to end."""
 
@@ -70,6 +73,7 @@ class NodeDescription(SpecStruct, frozen=True, kw_only=True, gc=False):
     features: tuple[str, ...] = ()  # what its stackd can do beyond the first release
     full_disks: tuple[str, ...] = ()  # a directory on each disk that is nearly full
     network_mounts: tuple[str, ...] = ()  # the directories that are on network file systems
+    routes: tuple[str, ...] = ()  # the private IPv4 networks to which its host has routes
     wireguard: WireGuardInfo | None = msgspec.field(default=None, name="WireGuard")
 
 
@@ -169,6 +173,13 @@ class Node(ObjectStruct, frozen=True, kw_only=True, gc=False, tag="node", tag_fi
     def full_disks(self) -> tuple[str, ...]:
         """A directory on each of its disks that is nearly full."""
         return self.description.full_disks if self.description else ()
+
+    @property
+    def routes(self) -> tuple[str, ...]:
+        """The private networks that its host reaches; none once it has left the cluster."""
+        if self.description is None or self.status.has_left:
+            return ()
+        return self.description.routes[:MOST_ROUTES]
 
     @property
     def is_reporting(self) -> bool:

@@ -4,6 +4,7 @@ So a restarted process finds the namespaces and links of an earlier one, and nod
 tunnel addresses without exchanging them.
 """
 
+import re
 from typing import Final
 
 from cluster.errors import InvalidArgument
@@ -24,6 +25,9 @@ UPLINK_SUBNET: Final = "169.254.90.0/30"
 
 GATEWAY_BRIDGE: Final = "docker_gwbridge"
 """The engine's network and device through which tasks without published ports reach the outside."""
+
+ENGINE_BRIDGE: Final = re.compile(r"docker0|docker_gwbridge|br-[0-9a-f]{12}")
+"""The names that the engine gives to its bridges."""
 
 TABLE: Final = "stackyard"
 """Name of all nftables tables of `stack-netd`."""

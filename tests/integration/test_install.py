@@ -103,7 +103,11 @@ def test_installing_makes_a_node_and_uninstalling_restores_the_host(host: System
     host.run("stack", "cluster", "leave", "--force")
     host.run("rm", "/etc/systemd/system/stackd.service")
     host.run("systemctl", "daemon-reload")
+    host.run("docker", "network", "create", "docker_gwbridge", check=False)  # if no task needed it
+    host.run("iptables", "-N", "STACKYARD", check=False)  # as after a reboot
     host.run("stackd", "uninstall", "--purge", "--yes")
+    assert "docker_gwbridge" not in host.run("docker", "network", "ls").stdout
+    assert "STACKYARD" not in host.run("iptables-save").stdout
     assert host.run("sh", "-c", FILES).stdout == before
     assert of_engine(host, "TimeoutStopUSec") == usual_limit
     assert of_engine(host, "MainPID") == engine_process

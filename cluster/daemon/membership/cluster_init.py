@@ -41,9 +41,13 @@ FirstManager = tuple[Membership, NodeCredentials, ClusterState]
 
 
 def init_cluster(
-    request: InitRequest, addresses: NodeAddresses, clock: Clock, new_id: NewId
+    request: InitRequest,
+    addresses: NodeAddresses,
+    clock: Clock,
+    new_id: NewId,
+    routes: Sequence[str] = (),
 ) -> FirstManager:
-    """Create a cluster with this node as its only manager.
+    """Create a cluster with this node as its only manager; `routes` are those of its host.
 
     Raises:
         InvalidArgument: an address pool or a number is invalid.
@@ -76,7 +80,7 @@ def init_cluster(
     )
     ingress = NetworkSpec(name=INGRESS_NAME, driver="overlay", ingress=True)
     network = Network(id=NetworkId(new_id()), meta=Meta(), spec=ingress)
-    tx.create(allocated(tx.state, network))
+    tx.create(allocated(tx.state, network, routes))
     author = replace(request.author, node_id=node_id)
     record(tx, ClusterState(), author, "cluster init")
     return membership, credentials, ClusterState().apply(tx.changes)

@@ -46,6 +46,7 @@ from cluster.features.interface import LoadFeatures, NodeContext, NodeSetup
 from cluster.model import node_paths
 from cluster.model.ids import NewId
 from cluster.model.node import NETWORK_PLUGIN, Node, NodeDescription
+from cluster.network.host_routes import read_host_routes
 from cluster.network.kernel.namespaces import inside
 from cluster.rpc.channel import NodeChannel
 from cluster.rpc.messages import SessionMessage
@@ -313,6 +314,7 @@ class WorkerRole:
             ),
             full_disks=self._full_disks,
             network_mounts=self._network_mounts,
+            routes=await asyncio.to_thread(read_host_routes),
             wireguard=await self._key.describe(),
         )
 

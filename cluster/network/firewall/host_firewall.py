@@ -24,7 +24,7 @@ from typing import Final
 import msgspec
 
 from cluster.errors import Unavailable
-from cluster.network.device_names import UPLINK_HOST, UPLINK_INSIDE_ADDRESS
+from cluster.network.device_names import ENGINE_BRIDGE, UPLINK_HOST, UPLINK_INSIDE_ADDRESS
 from cluster.runtime.log import log
 
 COMMAND_TIMEOUT_S: Final = 10
@@ -42,7 +42,6 @@ FALLBACK_CHAIN: Final = "STACKYARD-FALLBACK"
 """In FORWARD while `fallback_rules` replaces the engine's rules."""
 
 USUAL_BRIDGES: Final = {"docker0": True, "br-*": True}
-_USUAL_NAME: Final = re.compile(r"docker0|docker_gwbridge|br-[0-9a-f]{12}")
 _BRIDGE_RULE: Final = re.compile(r"(?m)-o (\S+) -j DOCKER$|^-A DOCKER-I.* -o (\S+) -j DROP$")
 
 UPLINK_RULES: Final = tuple(f"{way} {UPLINK_HOST} -j ACCEPT" for way in ("-i", "-o"))
@@ -219,7 +218,7 @@ def engine_bridges() -> dict[str, bool]:
     chosen = set(map("".join, _BRIDGE_RULE.findall(saved_rules("IPv4"))))
     chosen -= {device for device, destination, *_ in routes if destination == "00000000"}
     names = {name for _, name in socket.if_nameindex() if name in chosen or name.startswith("br-")}
-    return {n: n in chosen for n in sorted(names) if not _USUAL_NAME.fullmatch(n)} | USUAL_BRIDGES
+    return {n: n in chosen for n in sorted(names) if not ENGINE_BRIDGE.fullmatch(n)} | USUAL_BRIDGES
 
 
 def saved_rules(family: str) -> str:

@@ -255,6 +255,15 @@ class Netlink:
             _local(attrs): names.get(at, "") for (f, _, at), attrs in listed if f in _ANY_ADDRESS
         }
 
+    def devices_by_route(self) -> dict[str, str]:
+        """Return the device of each IPv4 destination in any routing table; "" for several."""
+        names = {link.index: name for name, link in self.links().items()}
+        return {
+            f"{_address(attrs, RTA_DST)}/{prefix}": names.get(_number(attrs, RTA_OIF), "")
+            for (_, prefix, _, _, kind, _), attrs in self._dump(RTM_ROUTE, RTMSG, AF_INET)
+            if kind == RTN_UNICAST and prefix
+        }
+
     def add_container_route(self, address: str, device: str, mac: str) -> None:
         """Add the route to a local container."""
         index = self._index_of(device)

@@ -4,10 +4,16 @@ from __future__ import annotations
 
 import contextlib
 import json
+import os
+import signal
+import threading
 from collections.abc import Iterator
 from typing import Any
 
+import pytest
+
 from tools.lab.cluster import HOSTS, Cluster, wait_for
+from tools.lab.host import running
 from tools.workloads.probe_service import PORT, PROBE, probe, server
 
 CLOSED = "table inet closed { chain c { type filter hook %s priority 0; %s drop; }; }"
@@ -76,6 +82,19 @@ def test_closed_ports_are_found_between_the_affected_nodes(cluster: Cluster) -> 
             ("warning", "volume port", "h2"),
         }
     assert not findings(cluster, code=0)
+
+
+@pytest.mark.variant(of="test_lost_probes_count_only_if_both_nodes_probed_together")
+def test_a_node_that_probes_after_the_others_is_not_tested(cluster: Cluster) -> None:
+    process = running(cluster.lab.host(3), "netd")
+    assert process
+    os.kill(process, signal.SIGSTOP)
+    waking = threading.Timer(14, os.kill, (process, signal.SIGCONT))
+    waking.start()
+    try:
+        assert findings(cluster, code=0) == {("warning", "not tested", "h3")}
+    finally:
+        waking.join()
 
 
 def test_a_small_mtu_is_found(cluster: Cluster) -> None:

@@ -35,6 +35,7 @@ from cluster.network.device_names import (
 )
 from cluster.network.engine_listing import Bridge
 from cluster.network.firewall.fallback_rules import FallbackRules
+from cluster.network.host_routes import read_host_routes
 from cluster.network.kernel import namespaces
 from cluster.network.kernel.netlink import KernelChanges, Netlink
 from cluster.network.node_network import NodeNetwork
@@ -366,5 +367,24 @@ def test_uninstalling_removes_only_the_iptables_rules_of_the_networks(tmp_path: 
         assert "restart it" in remove_iptables_rules()
         assert shell(listing) == before.replace("FORWARD ACCEPT", "FORWARD DROP")
         assert remove_iptables_rules() == ""
+
+    in_own_world(tmp_path, act)
+
+
+def test_the_private_routes_of_all_tables_are_read(tmp_path: Path) -> None:
+    def act(_: NodeNetwork) -> None:
+        for command in (
+            "link add eth1 type veth peer docker0",
+            "link set eth1 up",
+            "link set docker0 up",
+            "address add 10.0.0.2/24 dev eth1",
+            "address add 172.17.0.1/16 dev docker0",
+            "route add default via 10.0.0.1",
+            "route add 0.0.0.0/1 via 10.0.0.1",
+            "route add 10.8.0.0/16 via 10.0.0.1 table 52",
+            "route add blackhole 10.0.0.0/8",
+        ):
+            subprocess.run(["ip", *command.split()], check=True, timeout=60)
+        assert read_host_routes() == ("10.8.0.0/16", "10.0.0.0/24")
 
     in_own_world(tmp_path, act)

@@ -32,6 +32,7 @@ from cluster.features.doctor.findings.services import (
     service_findings,
 )
 from cluster.features.doctor.findings.storage import storage_findings
+from cluster.features.doctor.findings.subnets import subnet_findings
 from cluster.features.doctor.findings.tokens import token_findings
 from cluster.locality.restored import way_to_reports
 from cluster.model.address_family import family_of
@@ -82,8 +83,9 @@ FIREWALLS: Final = {
     "missing": (
         "forwards packets from its local network, as its engine has no iptables rules",
         (
-            "if a firewall has removed them: iptables -P FORWARD DROP, and restart the Docker Engine;"
-            " otherwise drop the packets yourself, and set net.ipv4.ip_forward=1 in /etc/sysctl.d"
+            "if a firewall has removed them: iptables -P FORWARD DROP, and restart the Docker"
+            " Engine; otherwise drop the packets yourself, and set net.ipv4.ip_forward=1 in"
+            " /etc/sysctl.d"
         ),
     ),
     "closed": (
@@ -96,8 +98,8 @@ FIREWALLS: Final = {
     ),
     "fallback": (
         (
-            "has lost its engine's iptables rules, as when a firewall is reloaded: running containers"
-            " keep their way out, but ports in mode host and new containers may fail"
+            "has lost its engine's iptables rules, as when a firewall is reloaded: running"
+            " containers keep their way out, but ports in mode host and new containers may fail"
         ),
         "restart the Docker Engine there",
     ),
@@ -188,6 +190,7 @@ def findings(
     found += database_findings(state)
     found += rollback_findings(state)
     found += storage_findings(state)
+    found += subnet_findings(state)
     found += token_findings(state, now)
     found += limit_findings(state, responses)
     found += exposure.encryption_findings(state)

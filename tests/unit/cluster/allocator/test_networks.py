@@ -271,8 +271,10 @@ def _subnet(state: ClusterState, network: Network) -> str:
 
 
 def test_subnets_do_not_overlap_addresses_of_nodes() -> None:
-    state = make_state(_cluster(), make_node("a", addr="10.0.0.7"), make_node("b", addr="10.0.1.7"))
-    assert _subnet(state, make_network("front")) == "10.0.2.0/24"
+    state = make_state(
+        _cluster(), make_node("a", addr="10.199.0.7"), make_node("b", addr="10.199.1.7")
+    )
+    assert _subnet(state, make_network("front")) == "10.199.2.0/24"
 
 
 def test_the_default_ingress_subnet_has_room_for_many_nodes() -> None:
@@ -287,7 +289,7 @@ def test_the_default_pool_is_used_whether_it_is_shown_or_not(size: int, shown: o
     pools = address_pools((), size, 0)
     assert pools.pools == shown
     state = make_state(_cluster(address_pools=pools.pools, subnet_size=pools.subnet_size))
-    assert _subnet(state, make_network("front")) == "10.0.0.0/24"
+    assert _subnet(state, make_network("front")) == "10.199.0.0/24"
 
 
 def test_pools_are_used_in_order_until_they_are_full() -> None:
