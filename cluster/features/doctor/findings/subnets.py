@@ -30,7 +30,7 @@ def subnet_findings(state: ClusterState) -> Iterator[Finding]:
     unreported = [
         _Allocated(IPv4Network(network.allocation.subnet), network)
         for network in state.networks
-        if network.allocation is not None
+        if network.allocation is not None and _is_used(network, state)
     ]
     unreported.sort(key=lambda one: one.subnet)  # they do not overlap each other
     for text, route in sorted(routes.items(), key=lambda item: -item[1].prefixlen):
@@ -39,6 +39,13 @@ def subnet_findings(state: ClusterState) -> Iterator[Finding]:
         for subnet, network in unreported[first:end]:
             yield _overlap(network, subnet, route, hosts[text])
         del unreported[first:end]
+
+
+def _is_used(network: Network, state: ClusterState) -> bool:
+    """Whether containers may be in a network; a renamed one stays empty until it is pruned."""
+    users = state.services.count("network", network.id)
+    users += state.attachments.count("network", network.id)
+    return network.spec.ingress or users > 0
 
 
 def _overlap(network: Network, subnet: IPv4Network, route: IPv4Network, host: str) -> Finding:

@@ -102,7 +102,7 @@ def test_an_ipv6_address_ends_with_the_ipv4_address(config: IpamConfig, address:
 def test_a_small_ipv6_subnet_gets_an_ipv4_subnet_of_its_size() -> None:
     given = network(IpamConfig(subnet="fd00::/124")).allocation
     assert given is not None
-    assert given.subnet == "10.0.0.0/28"
+    assert given.subnet == "10.199.0.0/28"
 
 
 def test_a_network_shows_the_ip_versions_that_it_has() -> None:
@@ -110,7 +110,7 @@ def test_a_network_shows_the_ip_versions_that_it_has() -> None:
         said = network_json(of, LATEST)
         return said["EnableIPv4"], said["EnableIPv6"], [c["Subnet"] for c in said["IPAM"]["Config"]]
 
-    assert shown(FRONT) == (True, True, ["10.0.0.0/24", "fd00::/120"])
+    assert shown(FRONT) == (True, True, ["10.199.0.0/24", "fd00::/120"])
     alone = network(IpamConfig(subnet="fd00::/64"), enable_ipv4=False)
     assert shown(alone) == (False, True, ["fd00::/64"])
     assert shown(OF_THE_FIRST_RELEASE)[:2] == (True, False)
@@ -121,7 +121,7 @@ def test_nothing_gets_an_address_that_is_named_for_another() -> None:
     tasks = (new("w", web, node="a"), new("t", db, node="a"))
     world = World(FRONT, node("a"), web, db, *tasks)
     vips = {world.service(name).endpoint.virtual_ips[0].address for name in ("web", "db")}
-    assert vips == {"10.0.0.3", "10.0.0.5"}
+    assert vips == {"10.199.0.3", "10.199.0.5"}
     for task in ("w", "t"):
         world.move(task, TaskState.RUNNING)
     assert in_view(world.state)[0] == "fd00::4"

@@ -7,7 +7,9 @@ from cluster.allocator.subnets import allocated, restored
 from cluster.features.doctor.findings.subnets import subnet_findings
 from cluster.model.network import Ipam, IpamConfig
 from cluster.model.node import Node
-from tools.support.builders import make_cluster, make_network, make_node, make_state
+from tools.support.builders import make_cluster, make_network, make_node, make_service, make_state
+
+WEB = make_service("web", networks=("front", "a", "b", "c"))
 
 
 def host(*routes: str) -> Node:
@@ -32,7 +34,8 @@ def test_a_new_network_avoids_routes_or_is_named(pools, routes, subnet, warnings
     state = make_state(replace(make_cluster(), address_pools=pools), host(*routes))
     network = allocated(state, make_network("front"))
     assert network.allocation.subnet == subnet
-    assert len(list(subnet_findings(make_state(*state.everything(), network)))) == warnings
+    assert len(list(subnet_findings(make_state(*state.everything(), network, WEB)))) == warnings
+    assert not list(subnet_findings(make_state(*state.everything(), network))), "it is unused"
 
 
 def test_the_ingress_network_avoids_the_routes_of_the_first_host() -> None:
@@ -51,6 +54,6 @@ def test_a_network_keeps_its_subnet_but_a_rollback_does_not_bring_an_overlap_bac
 def test_each_overlapping_network_is_named_once_with_its_smallest_route() -> None:
     a, b, c = (make_network(name, subnet=f"10.0.{at}.0/24") for at, name in enumerate("abc"))
     b = replace(b, spec=replace(b.spec, ipam=Ipam(config=(IpamConfig(subnet="10.0.1.0/24"),))))
-    first, second = subnet_findings(make_state(host("10.0.0.0/23", "10.0.0.1/32"), a, b, c))
+    first, second = subnet_findings(make_state(host("10.0.0.0/23", "10.0.0.1/32"), a, b, c, WEB))
     assert "10.0.0.0/24 overlaps the route to 10.0.0.1/32" in first.text
     assert (first.severity, second.severity) == ("warning", "note")

@@ -119,15 +119,15 @@ def test_there_is_only_one_ingress_network() -> None:
 
 def test_networks_get_unused_subnets_of_the_pool() -> None:
     store = MemoryStore()
-    own = Ipam(config=(IpamConfig(subnet="10.0.1.0/25"),))
+    own = Ipam(config=(IpamConfig(subnet="10.199.1.0/25"),))
     _create(store, NetworkSpec(name="own", ipam=own), NetworkId("own"))
     for name in ("a", "b"):
         _create(store, NetworkSpec(name=name), NetworkId(name))
     given = {n.spec.name: n.allocation for n in store.view().networks if n.allocation}
     assert {name: (a.subnet, a.gateway) for name, a in given.items()} == {
-        "own": ("10.0.1.0/25", "10.0.1.1"),
-        "a": ("10.0.0.0/24", "10.0.0.1"),
-        "b": ("10.0.2.0/24", "10.0.2.1"),
+        "own": ("10.199.1.0/25", "10.199.1.1"),
+        "a": ("10.199.0.0/24", "10.199.0.1"),
+        "b": ("10.199.2.0/24", "10.199.2.1"),
     }
     numbers = {a.vni for a in given.values()}
     assert len(numbers) == 3
@@ -161,8 +161,8 @@ def test_a_new_network_gets_an_unused_vni() -> None:
 def test_a_subnet_that_overlaps_another_one_is_rejected() -> None:
     store = MemoryStore()
     _create(store, NetworkSpec(name="a"), NetworkId("a"))
-    own = Ipam(config=(IpamConfig(subnet="10.0.0.128/25"),))
-    with pytest.raises(FailedPrecondition, match=r"10\.0\.0\.128/25 overlaps 10\.0\.0\.0/24"):
+    own = Ipam(config=(IpamConfig(subnet="10.199.0.128/25"),))
+    with pytest.raises(FailedPrecondition, match=r"10\.199\.0\.128/25 overlaps 10\.199\.0\.0/24"):
         _create(store, NetworkSpec(name="b", ipam=own), NetworkId("b"))
     assert len(store.view().networks) == 1
 

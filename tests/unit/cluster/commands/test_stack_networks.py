@@ -59,8 +59,8 @@ def test_a_network_gets_another_subnet_if_its_own_is_in_use() -> None:
     cluster.roll_back(1)
     again, other = allocation(cluster, "shop_net"), allocation(cluster, "other")
     assert (again.subnet, again.gateway, again.ip_range) == (
-        "10.0.1.0/24",
-        "10.0.1.1",
+        "10.199.1.0/24",
+        "10.199.1.1",
         again.subnet,
     )
     assert again.vni != other.vni
@@ -107,7 +107,7 @@ def test_services_join_the_current_network_of_the_same_name() -> None:
 def test_a_fixed_address_of_a_former_subnet_is_rejected() -> None:
     cluster = Cluster()
     web = service("shop_web")
-    label = '{"networks":{"shop_net":{"ipv4_address":"10.0.0.9"}}}'
+    label = '{"networks":{"shop_net":{"ipv4_address":"10.199.0.9"}}}'
     web = replace(web, labels={**LABELS, EXTENSION_LABEL: label})
     joined = (NetworkAttachmentConfig(target="shop_net"),)
     template = replace(web.task_template, networks=joined)
@@ -118,7 +118,7 @@ def test_a_fixed_address_of_a_former_subnet_is_rejected() -> None:
     cluster(remove_network, "shop_net")
     other = replace(spec, ipam=named("10.8.0.0/24"))
     cluster(create_network, other, NetworkId("anew"))
-    with pytest.raises(InvalidArgument, match=r"10\.0\.0\.9 is not in 10\.8\.0\.0"):
+    with pytest.raises(InvalidArgument, match=r"10\.199\.0\.9 is not in 10\.8\.0\.0"):
         cluster.roll_back(1)
 
 
@@ -157,9 +157,9 @@ def test_a_network_gets_another_vni_if_its_own_is_in_use() -> None:
 
 def test_a_network_gets_another_subnet_if_a_node_has_an_address_in_it() -> None:
     cluster = without_network()
-    cluster(lambda tx: tx.create(make_node("n1", addr="10.0.0.9")))
+    cluster(lambda tx: tx.create(make_node("n1", addr="10.199.0.9")))
     cluster.roll_back(1)
-    assert allocation(cluster, "shop_net").subnet == "10.0.1.0/24"
+    assert allocation(cluster, "shop_net").subnet == "10.199.1.0/24"
 
 
 def test_a_network_that_never_had_a_subnet_is_left_to_the_allocator() -> None:

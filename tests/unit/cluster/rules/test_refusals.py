@@ -388,7 +388,7 @@ async def test_a_token_may_rename_a_service_whose_path_has_no_record_yet(
 
 
 async def test_a_subnet_of_the_files_is_not_given_to_another_network(shop: Shop) -> None:
-    top = "networks: {a: , b: {ipam: {config: [{subnet: 10.0.0.0/24}]}}}"
+    top = "networks: {a: , b: {ipam: {config: [{subnet: 10.199.0.0/24}]}}}"
     await shop(*DEPLOY, file=web("", "", f"networks: [a, b]\n--\n{top}").file)
 
 
