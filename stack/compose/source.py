@@ -115,6 +115,17 @@ class FormerSource(msgspec.Struct, frozen=True):
     cause: str  # continues "earlier releases …"
 
 
+class EnvFile(msgspec.Struct, frozen=True):
+    """A file whose variables are used for interpolation; a pipe could not be read again."""
+
+    name: str
+    text: str
+    values: Mapping[str, str]
+
+    def __repr__(self) -> str:
+        return f"EnvFile({self.name!r})"  # never the values
+
+
 class Source(msgspec.Struct, frozen=True):
     """The input of the loader.
 
@@ -129,6 +140,8 @@ class Source(msgspec.Struct, frozen=True):
     read_file: Callable[[str], bytes | None] = read_from_disk
     notices: tuple[Notice, ...] = ()  # about the choice of files, and those with variables
     former: FormerSource | None = None  # if it differs
+    env_files: tuple[EnvFile, ...] = ()
+    has_chosen_env_files: bool = False  # the user has named them, in place of .env
 
 
 def read_source(
@@ -159,7 +172,7 @@ def read_source(
     start = os.path.abspath(directory) if directory else here
     notices: list[Notice] = []
     first_files = env_files or (() if names else _default_env_file(start, shell))
-    first = _environment(first_files, shell, notices.append)
+    first, read = _environment(first_files, shell, notices.append)
     environment = first
     names = names or _named_files(first) or _default_names(start, notices.append)
     files = tuple(_read(name) for name in names)
@@ -168,7 +181,8 @@ def read_source(
     notices += _unread_override(project, names)
     is_other_directory = project != start and not os.path.samefile(project, start)
     if not env_files and (is_other_directory or not first_files):
-        environment = _environment(_default_env_file(project, shell), first, notices.append)
+        environment, more = _environment(_default_env_file(project, shell), first, notices.append)
+        read += more
     former = None
     if is_other_directory and names[0] == STDIN:
         cause = "took the current directory as the project's when the first file was standard input"
@@ -177,7 +191,16 @@ def read_source(
         cause = f"did not use the variables of {os.path.join(start, '.env')}"
         former = _former(project, shell, _default_env_file(project, shell), cause)
     home = shell.get("HOME", "")
-    return Source(files, project, environment, home, notices=tuple(notices), former=former)
+    return Source(
+        files,
+        project,
+        environment,
+        home,
+        notices=tuple(notices),
+        former=former,
+        env_files=tuple(read),
+        has_chosen_env_files=bool(env_files),
+    )
 
 
 def _unread_override(directory: str, names: tuple[str, ...]) -> list[Notice]:
@@ -193,9 +216,10 @@ def _former(
     directory: str, given: Mapping[str, str], env_files: tuple[str, ...], cause: str
 ) -> FormerSource | None:
     try:
-        return FormerSource(directory, _environment(env_files, given, lambda _: None), cause)
+        environment, _ = _environment(env_files, given, lambda _: None)
     except ComposeError:  # then an earlier release cannot have deployed the project
         return None
+    return FormerSource(directory, environment, cause)
 
 
 def _current_directory() -> str:
@@ -279,8 +303,9 @@ def _default_env_file(directory: str, shell: Mapping[str, str]) -> tuple[str, ..
 
 def _environment(
     env_files: tuple[str, ...], given: Mapping[str, str], warn: Callable[[Notice], None]
-) -> dict[str, str]:
-    """Add the variables of files to the given ones, which win."""
+) -> tuple[dict[str, str], list[EnvFile]]:
+    """Add the variables of files to the given ones, which win; return the files too."""
+    read = []
     values: dict[str, str] = {}
     for name in env_files:
         content = read_from_disk(name)
@@ -293,5 +318,7 @@ def _environment(
             )
         text = decode_text(content, name)
         known = {**values, **given}
-        values.update(read_env_text(text, name, known, warn=warn))
-    return {**values, **given}
+        found = read_env_text(text, name, known, warn=warn)
+        values.update(found)
+        read.append(EnvFile(name, text, found))
+    return {**values, **given}, read

@@ -16,6 +16,7 @@ from stack.compose.resolve import Options, Resolved, project_name, resolve
 from stack.compose.source import Source
 from stack.compose.tree import Mapping
 from stack.console.preview_options import PreviewChoice
+from stack.console.preview_values import contradictions, value_files, value_origins
 from stack.console.terminal import one_line, say
 from stack.deploy.dockerfile import read_dockerfile
 from stack.errors import ComposeError, UsageError
@@ -47,6 +48,10 @@ def load_preview(
     if not choice.is_quiet:
         for line in changes.lines():
             say(f"note: the preview has {one_line(line)}", err=True)
+    if origins := value_origins(source, loaded, value_files(resolved, loaded)):
+        # `stack run` says this too, as it may lack the options that the deployment had.
+        listed = one_line(", ".join(origins))
+        say(f"note: the preview has values that may be production's from {listed}", err=True)
     return replace(loaded, compose=replace(loaded.compose, preview_lifetime_s=choice.lifetime_s))
 
 
@@ -78,6 +83,7 @@ def _rewritten(
     whole = separated(resolved.whole, stack, Changes())
     loaded = load(source, stack, builds=builds, resolved=replace(resolved, root=root, whole=whole))
     found = obstacles(loaded.compose, loaded.root)
+    found += dict.fromkeys(contradictions(source, value_files(resolved, loaded)))
     if choice.checks_domains:
         found += covered_domains(root, wildcards_of(of_others))
     return loaded, found

@@ -83,8 +83,12 @@ def with_own_domains(
     """Return a project whose routes and redirects have the new `domains`, and no wildcards."""
 
     def service(name: str, node: Mapping) -> Mapping:
-        for variable in _variables_with_domains(node, domains):
-            changes.add("a domain of the files, unchanged, in", f"{variable} of {name}")
+        for container in (node, *node.items_at("pre_start")):
+            for variable in _variables_with_domains(container.below("environment"), domains):
+                changes.add("a domain of the files, unchanged, in", f"{variable} of {name}")
+        for argument in _variables_with_domains(node.below("build").below("args"), domains):
+            change = "a domain of the files, unchanged, in the build argument"
+            changes.add(change, f"{argument} of {name}")
         routes = _routes(node)
         if not routes:
             return node
@@ -158,10 +162,10 @@ def _route(route: Node, domains: AbstractMapping[str, str], changes: Changes) ->
     return route.with_values(values)
 
 
-def _variables_with_domains(service: Mapping, domains: AbstractMapping[str, str]) -> Iterator[str]:
+def _variables_with_domains(values: Mapping, domains: AbstractMapping[str, str]) -> Iterator[str]:
     """Yield the variables that name a replaced domain, which may lead a preview to production."""
     replaced = {domain for domain, own in domains.items() if own != domain}
-    for variable, entry in service.entries_at("environment").items():
+    for variable, entry in values.entries.items():
         words = re.findall(r"[a-z0-9@.-]+", entry.value.text.lower())  # with "@", mail is left out
         if not replaced.isdisjoint(words):
             yield variable

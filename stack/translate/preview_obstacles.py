@@ -88,7 +88,7 @@ def note_access(compose: Compose, changes: Changes) -> None:
     for service in compose.services:
         for container in (service, *(step.container for step in service.pre_start)):
             for mount in container.mounts:
-                if mount.type == "bind" and not _is_sent(mount):
+                if mount.type == "bind" and not is_sent(mount):
                     changes.add("read access on the nodes to", mount.source)
             if container.container.device_requests:
                 changes.add("the same GPUs as other stacks for", service.name)
@@ -121,12 +121,12 @@ def _of_container(container: Service, node: Node, path: str) -> Iterator[Obstacl
 
 def _is_shared(mount: Mount) -> bool:
     """Whether containers can change something on the node through a mount."""
-    if mount.type != "bind" or _is_sent(mount):
+    if mount.type != "bind" or is_sent(mount):
         return False
     return not mount.read_only or has_sockets(mount.source)
 
 
-def _is_sent(mount: Mount) -> bool:
+def is_sent(mount: Mount) -> bool:
     """Whether a bind mount is a path of the project, of which the stack gets a copy."""
     path = mount.project
     if path is None or path.is_on_hosts or mount.is_same_on_all_nodes or is_template(path.source):
