@@ -8,7 +8,9 @@ from cluster.model.ids import NetworkId
 from cluster.model.ipv6 import has_ipv6
 from cluster.model.network import Network
 from cluster.model.service import ServiceSpec, TaskSpec
+from cluster.model.stack import stack_of
 from cluster.rules.services import fixed_address_problem
+from cluster.store.previews import is_preview
 from cluster.store.state import ClusterState
 from stack.engine_api.well_known import PREDEFINED_NETWORKS
 
@@ -22,13 +24,16 @@ def joins_ingress(state: ClusterState, template: TaskSpec, endpoint: EndpointSpe
     """Whether the tasks of a service join the ingress network.
 
     They do if the service has ingress ports, or if the reverse proxy serves it, since the proxy
-    reaches services in that network.
+    reaches services in that network. Tasks of previews reach the outside through it, because nodes
+    can tell their packets from others there, and keep them from guarded ports.
 
     Tasks with IPv6 whose ports are all in mode host join it too, if ``stack-netd`` can publish
     these ports: the engine's proxy would hide the addresses of IPv6 clients. Such tasks stay out if
     all their networks are internal, as the ingress network leads to the outside.
     """
     if template.extensions is not None and template.extensions.has_http:
+        return True
+    if _is_preview_with_way_out(state, template) and ingress_network(state) is not None:
         return True
     if endpoint is None or not endpoint.ports or has_ingress_ports(endpoint):
         return has_ingress_ports(endpoint)
@@ -86,6 +91,14 @@ def networks_to_join(
             )
         networks.append(ingress)
     return networks
+
+
+def _is_preview_with_way_out(state: ClusterState, template: TaskSpec) -> bool:
+    """Whether tasks are in a preview's network that is not internal; no other stack joins those."""
+    return any(
+        not network.spec.internal and is_preview(state, stack_of(network.spec.labels))
+        for network in _named_networks(state, template)
+    )
 
 
 def _named_networks(state: ClusterState, template: TaskSpec) -> Iterator[Network]:

@@ -51,6 +51,7 @@ from cluster.model.task import Stay, Task
 from cluster.model.task_state import TaskState
 from cluster.store.change import Change
 from cluster.store.deployed_services import changed_owners, is_deployed_by_stack
+from cluster.store.previews import is_preview
 from cluster.store.proxy import proxy_service
 from cluster.store.state import ClusterState, carried_key
 from stack.engine_api.extensions import (
@@ -107,6 +108,7 @@ class NetworkViews:
         # The following are caches.
         self._peers_cache: dict[NodeId | None, _Peers] = {}  # by node, and for all hubs under None
         self._ports: tuple[PublishedPort, ...] | None = None
+        self._guarded: tuple[tuple[str, int], ...] | None = None
         self._behind_proxy: tuple[tuple[ServiceId, int], ...] | None = None
         for task in state.tasks:
             self._update_task(task.id, None)
@@ -140,6 +142,7 @@ class NetworkViews:
                     old = before.service(service.id)
                     new = state.service(service.id)
                     networks |= self._update_service(old, new)
+                    is_all = is_all or _guarded_ports_of(old) != _guarded_ports_of(new)
                 case Network() as network:
                     networks.add(network.id)
                     self._peers_cache.clear()
@@ -307,6 +310,8 @@ class NetworkViews:
         for service in filter(None, (old, new)):
             if service.endpoint.ports:
                 self._ports = None
+            if service.spec.ports:
+                self._guarded = None
             if routes_of(service.spec.labels):
                 self._behind_proxy = None
             for network_id in _networks_of(service):
@@ -387,7 +392,14 @@ class NetworkViews:
             ports=self._published(),
             proxy_id=proxy_id,
             behind_proxy=self._routed_ports(state) if proxy_id else (),
+            guarded_ports=self._guarded_ports(),
         )
+
+    def _guarded_ports(self) -> tuple[tuple[str, int], ...]:
+        if self._guarded is None:
+            ports = {port for one in self.state.services for port in _guarded_ports_of(one)}
+            self._guarded = tuple(sorted(ports))
+        return self._guarded
 
     def _routed_ports(self, state: ClusterState) -> tuple[tuple[ServiceId, int], ...]:
         """Return each service and port to which the reverse proxy routes, sorted."""
@@ -519,6 +531,7 @@ def _endpoint(
         hostnames=_hostnames(task) if shown != "starting" or task.status.awaits_health else (),
         state=shown,
         has_resolvers=_has_resolvers(task),
+        is_of_preview=is_preview(state, stack_of(task.service_labels)),
     )
 
 
@@ -683,6 +696,17 @@ def _published_of(service: Service) -> Iterator[PublishedPort]:
             allow=extensions.allow,
             addresses=extensions.addresses or (EVERY_ADDRESS if extensions.allow else ()),
         )
+
+
+def _guarded_ports_of(service: Service | None) -> set[tuple[str, int]]:
+    """Return protocol and number of a service's ports that have allowed sources, in either mode."""
+    if service is None or not service.spec.ports:
+        return set()
+    in_host_mode = extensions_of(service.spec.task_template).ports
+    return {
+        *((port.protocol, port.published) for port in in_host_mode if port.allow),
+        *((port.protocol, port.published_port) for port in _published_of(service) if port.allow),
+    }
 
 
 def mtu_of(network: Network) -> int:

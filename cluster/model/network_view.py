@@ -114,6 +114,7 @@ class TaskEndpoint(ObjectStruct, frozen=True, kw_only=True, gc=False):
     is_named_early: bool = False
     is_fallback: bool = False
     finds_itself: SelfLookup = "never"
+    is_of_preview: bool = False
 
 
 class ServiceEndpoint(ObjectStruct, frozen=True, kw_only=True, gc=False):
@@ -225,7 +226,8 @@ class IngressView(ObjectStruct, frozen=True, kw_only=True, gc=False):
 
     `node_addresses` are by node index and include the receiving node; ports are sorted by protocol
     and published port. On a node that runs the service `proxy_id`, its tasks may connect to the
-    virtual addresses of the services `behind_proxy`, each with a port.
+    virtual addresses of the services `behind_proxy`, each with a port. `guarded_ports` are the
+    cluster's ports with allowed sources, in either mode, which tasks of previews must not reach.
     """
 
     network: NetworkView
@@ -234,6 +236,7 @@ class IngressView(ObjectStruct, frozen=True, kw_only=True, gc=False):
     ports: tuple[PublishedPort, ...] = ()
     proxy_id: ServiceId = msgspec.field(default=ServiceId(""), name="entry_id")
     behind_proxy: tuple[tuple[ServiceId, int], ...] = msgspec.field(default=(), name="behind_entry")
+    guarded_ports: tuple[tuple[str, int], ...] = ()  # protocol and number
 
 
 class NodeView(ObjectStruct, frozen=True, kw_only=True, gc=False):

@@ -411,9 +411,7 @@ class NodeNetwork:
         ingress = view.ingress
         if ingress is not None:
             end = ends[is_encrypted(ingress.network.vni)]
-            self._attempt(
-                ingress.network.id, partial(self._apply_ingress, ingress, end.view, end.mtu)
-            )
+            self._attempt(ingress.network.id, partial(self._apply_ingress, ingress, view, end))
         elif self._ingress is not None:
             self._ingress.remove()
             self._ingress = None
@@ -433,7 +431,7 @@ class NodeNetwork:
             self._balancers[network.id, family].apply(of_family, view.own_index)
         self._last_applied[network.id] = network
 
-    def _apply_ingress(self, ingress: IngressView, view: NodeView, mtu: int) -> None:
+    def _apply_ingress(self, ingress: IngressView, view: NodeView, end: _TunnelEnd) -> None:
         host_mode = host_mode_ports(self.state.endpoints)
         is_current = self._ingress is not None and not self._ingress.is_outdated
         if is_current and self._last_applied.get(ingress.network.id) == (ingress, host_mode):
@@ -447,8 +445,10 @@ class NodeNetwork:
             self._ingress = Ingress(self._host, self._host_rules, overlay, ingress.network.id)
             self._ingress.ensure_uplink()
             self._ingress.verify()
-        tunnel = plan_tunnel(ingress.network, view, mtu)
-        overlay.apply(plan_ingress(ingress, view), tunnel, strict=False, ipv6=ingress.network.ipv6)
+        tunnel = plan_tunnel(ingress.network, end.view, end.mtu)
+        plan = plan_ingress(ingress, end.view)
+        overlay.apply(plan, tunnel, strict=False, ipv6=ingress.network.ipv6)
+        # Clients of published ports use the nodes' own addresses, not those inside WireGuard.
         self._ingress.apply(ingress, view, host_mode, self.guards)
         self._last_applied[ingress.network.id] = ingress, host_mode
 

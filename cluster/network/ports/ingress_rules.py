@@ -39,6 +39,8 @@ from cluster.network.device_names import (
     UPLINK_SUBNET,
     tunnel_mac,
 )
+from cluster.network.ports import preview_rules
+from cluster.network.ports.preview_rules import PreviewRules, change_previews, plan_previews
 from stack.engine_api.extensions import EVERY_ADDRESS
 
 REFUSED = "refused"
@@ -102,6 +104,7 @@ class IngressRules(msgspec.Struct, frozen=True, kw_only=True):
     ports: Mapping[str, PortRule] = {}
     entry: tuple[str, ...] = ()
     behind_proxy: Chains = {}
+    previews: PreviewRules = PreviewRules()
 
 
 def plan_ports(
@@ -171,6 +174,7 @@ def plan_rules(ingress: IngressView, view: NodeView, ports: Mapping[str, PortRul
         peers=tuple(sorted(n.index for n in view.nodes if n.index != view.own_index)),
         ports=dict(ports),
         entry=tuple(task.address for task in tasks if task.service_id == ingress.proxy_id),
+        previews=plan_previews(ingress, view),
         behind_proxy={
             f"e_{service}_{port}": Chain(
                 entries=(("behind", f"{vips[service]} . {port}"),),
@@ -216,8 +220,10 @@ def render_ingress(wanted: IngressRules, turn: str) -> str:
         "    type nat hook output priority -100;",
         f"    ip daddr {UPLINK_INSIDE_ADDRESS} meta l4proto . th dport vmap @ports",
         "  }",
+        f"  chain {preview_rules.CHAIN} {{ }}",
         "  chain forward {",
         "    type filter hook forward priority filter;",
+        f'    oifname "{UPLINK_INSIDE}" jump {preview_rules.CHAIN}',
         f"    {from_task} ip saddr @https_entry ct status dnat accept",
         # Tasks of different stacks share this network, but must not reach each other.
         f"    {from_task} {to_task} ct state new drop",
@@ -232,6 +238,7 @@ def render_ingress(wanted: IngressRules, turn: str) -> str:
         "  }",
     )
     lines = _change_peers((), wanted.peers)
+    lines += change_previews(PreviewRules(), wanted.previews)
     lines += change_chains({}, _chains(wanted), turn)
     return table + "".join(f"{line}\n" for line in lines)
 
@@ -292,6 +299,7 @@ def render_ingress_change(have: IngressRules, wanted: IngressRules, turn: str) -
     if have.own_address != wanted.own_address:
         return render_ingress(wanted, turn)
     lines = change_chains(_chains(have), _chains(wanted), turn)
+    lines += change_previews(have.previews, wanted.previews)
     if have.peers != wanted.peers:
         lines += _change_peers(have.peers, wanted.peers)
     for verb, addresses, others in (

@@ -16,6 +16,7 @@ from typing import Final, NamedTuple
 
 from cluster.model.port_guard import PortGuard
 from cluster.network.device_names import TABLE, UPLINK_HOST
+from cluster.network.ports.preview_rules import PREVIEW_DSCP
 from stack.engine_api.extensions import CLUSTER_SOURCE
 
 GUARD_TABLE: Final = f"{TABLE}_ports"
@@ -83,12 +84,16 @@ def render_guards(
 
 
 def _source_rules(
-    direction: _Direction, allow: Iterable[str], addresses: Iterable[str]
+    direction: _Direction, allow: Iterable[str], addresses: Collection[str]
 ) -> Iterator[str]:
     """Yield the rules that refuse a packet, unless it is allowed or not for a guarded address."""
     yield f"ct direction {'reply' if direction is _IN else 'original'} return"
     yield f'{direction.device} "lo" return'
     yield f"fib {direction.own} type unicast return"  # it only passes through this host
+    if direction is _IN:
+        of_ipv4 = [address for address in addresses if _family(address) == "ip"]
+        if of_ipv4 or not addresses:
+            yield from (f"ip dscp {PREVIEW_DSCP} {rule}" for rule in _refusals(direction, of_ipv4))
     for source in allow:
         if source == CLUSTER_SOURCE:
             yield from (f'{direction.device} "{name}" return' for name in (*_BRIDGES, UPLINK_HOST))
@@ -97,6 +102,11 @@ def _source_rules(
             )
         else:
             yield f"{_family(source)} {direction.client} {ipaddress.ip_network(source)} return"
+    yield from _refusals(direction, addresses)
+
+
+def _refusals(direction: _Direction, addresses: Collection[str]) -> Iterator[str]:
+    """Yield the rules that refuse a packet at these addresses of the host; without any, at all."""
     refuse = f"goto refuse_{direction.hook}"
     for address in map(ipaddress.ip_address, addresses):
         if address.is_unspecified:

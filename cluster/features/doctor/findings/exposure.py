@@ -74,7 +74,10 @@ def firewall_findings(
         text += " closes it"
         if also:
             text += f"; also on {also}"
-        remedy = f"close it with 'x-allow: cluster' at the port; if it should be public: {opening}"
+        remedy = (
+            "close it to outsiders and previews with 'x-allow: cluster' at the port; if it should"
+            f" be public: {opening}"
+        )
         yield finding("warning", "firewall", first, text, remedy)
 
 

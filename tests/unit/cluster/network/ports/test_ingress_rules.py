@@ -42,8 +42,10 @@ table ip stackyard {
     type nat hook output priority -100;
     ip daddr 169.254.90.2 meta l4proto . th dport vmap @ports
   }
+  chain previews { }
   chain forward {
     type filter hook forward priority filter;
+    oifname "up0" jump previews
     iifname != { "vx0", "up0" } ip saddr @https_entry ct status dnat accept
     iifname != { "vx0", "up0" } oifname != "up0" ct state new drop
   }
