@@ -21,13 +21,16 @@ from cluster.model.network_view import NodeView
 from cluster.model.network_view_change import ViewChange, difference
 from cluster.model.registry_login import RegistryLogin
 from cluster.model.secrets_configs import Secret
+from cluster.model.stack import stack_of
 from cluster.model.task import OneOff, Task, TaskStatus
 from cluster.model.task_state import TaskState
 from cluster.model.units import Timestamp
 from cluster.rpc.messages import AssignmentsMessage
 from cluster.store.deployed_services import is_deployed_by_stack
+from cluster.store.previews import is_preview
 from cluster.store.state import ClusterState
 from stack.engine_api.anonymous_volumes import KEEPS_LABEL
+from stack.engine_api.previews import PREVIEW_LABEL
 from stack.engine_api.project_files import ARCHIVE_LABEL
 
 K = TypeVar("K", bound=str)
@@ -219,7 +222,8 @@ def _for_node(state: ClusterState, task: Task) -> Task:
 
     A one-off task loses its login. A service that ``stack`` has deployed gets `KEEPS_LABEL`, with
     which the node keeps the data of its anonymous volumes and the host names of its replicas. A
-    stop timeout is sent only together with the order to stop.
+    stop timeout is sent only together with the order to stop. `PREVIEW_LABEL` makes the node limit
+    the containers of a preview.
     """
     if task.one_off:  # nodes store tasks, which must not hold a login
         one_off = OneOff(is_sole_writer=task.one_off.is_sole_writer, name=task.one_off.name)
@@ -229,6 +233,8 @@ def _for_node(state: ClusterState, task: Task) -> Task:
     if is_deployed_by_stack(state, task.service_name, task.service_labels):
         task = replace(task, service_labels={**task.service_labels, KEEPS_LABEL: "true"})
         task = replace(task, naming=naming_of(state, task))
+    if is_preview(state, stack_of(task.service_labels)):
+        task = replace(task, service_labels={**task.service_labels, PREVIEW_LABEL: "true"})
     return task
 
 

@@ -5,6 +5,12 @@ from typing import Final
 FEATURE: Final = "previews"
 """What a node reports if it guards and removes previews once it leads."""
 
+YIELDS_DOMAINS: Final = "previews-yield-domains"
+"""What a node reports if, once it leads, an ordinary stack gets a domain that a preview has too."""
+
+PREVIEW_LABEL: Final = "com.stackyard.preview"
+"""The leader adds this to the service's labels in each task of a preview that it sends."""
+
 LONGEST_LIFETIME_S: Final = 90 * 24 * 3600
 """A preview that nobody deploys goes away after this time at the latest."""
 

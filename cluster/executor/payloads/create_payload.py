@@ -22,6 +22,7 @@ from cluster.executor.payloads.extension_payload import (
     host_settings,
     newer_settings,
 )
+from cluster.executor.payloads.preview_payload import with_preview_limits
 from cluster.executor.payloads.template_context import TemplateContext
 from cluster.model.container import ContainerSpec, Driver, HealthCheck, Mount, Privileges
 from cluster.model.hooks import extensions_of
@@ -35,6 +36,7 @@ from cluster.model.timetable import schedule_of
 from cluster.model.units import SECOND_NS
 from stack.engine_api import well_known
 from stack.engine_api.backup_policy import without_policy
+from stack.engine_api.previews import PREVIEW_LABEL
 
 CLUSTER_LABEL: Final = "com.stackyard.cluster"
 HAS_START_INTERVAL: Final = ApiVersion(1, 44)
@@ -85,6 +87,8 @@ def create_payload(
         config["NetworkingConfig"] = {"EndpointsConfig": {main: endpoint}}
     if spec.stop_grace_period is not None:
         config["StopTimeout"] = -(-spec.stop_grace_period // SECOND_NS)  # whole seconds, rounded up
+    if PREVIEW_LABEL in (task.service_labels or ()):
+        config["HostConfig"] = with_preview_limits(config["HostConfig"])
     return config
 
 
