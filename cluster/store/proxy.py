@@ -9,6 +9,7 @@ from cluster.model.secrets_configs import Secret
 from cluster.model.service import Service, ServiceSpec, TaskSpec
 from cluster.model.stack import stack_of
 from cluster.model.task import Task
+from cluster.store.previews import is_preview
 from cluster.store.state import ClusterState, awaited_ports, port_key
 from stack.engine_api.extensions import HttpRoute, routes_of
 from stack.engine_api.proxy import FILES_LABEL, SERVICE, STACK, WILDCARD
@@ -82,17 +83,27 @@ def claimed_routes(state: ClusterState) -> Iterator[tuple[Service, HttpRoute, Se
     """Yield each route with the service that asks for it, and the service that holds it.
 
     The two differ while a service is renamed, or while two services of a stack exchange a route.
-    The older service holds the route then.
+    The older service holds the route then. A preview's routes are left out while an ordinary stack
+    has their domain, so that neither their paths nor their passwords apply to it.
     """
     names: dict[str, Service] = {}
     addresses: dict[str, Service] = {}
     named = (service for service in state.services if routes_of(service.spec.labels))
     for service in sorted(named, key=lambda one: (one.meta.created_at, one.id)):
+        is_of_preview = is_preview(state, stack_of(service.spec.labels))
         for route in routes_of(service.spec.labels):
+            if is_of_preview and is_ordinary_domain(state, route.name):
+                continue
             holder = names.setdefault(route.name, service)
             if owner_of(holder.spec) == owner_of(service.spec):
                 holder = addresses.setdefault(route.address, service)
             yield service, route, holder
+
+
+def is_ordinary_domain(state: ClusterState, domain: str) -> bool:
+    """Whether a service that is no preview's has a domain."""
+    services = state.services.each("domain", domain)
+    return any(not is_preview(state, stack_of(service.spec.labels)) for service in services)
 
 
 def stored_directories(state: ClusterState) -> dict[str, Secret]:

@@ -119,7 +119,11 @@ def _ordinary_stacks(state: ClusterState) -> frozenset[str]:
 
 
 def _stacks_with_anything(state: ClusterState) -> Iterator[str]:
-    """Yield the stacks of which the cluster has anything, also the data of removed ones."""
+    """Yield the stacks of which the cluster has anything, also the data of removed ones.
+
+    An ordinary token counts too, so a stack keeps its name until its first deployment.
+    """
+    yield from (name for token in state.tokens if token.previews is None for name in token.stacks)
     yield from (plain_name(stack.name) for stack in state.stacks)
     for item in (*state.services, *state.networks, *state.secrets, *state.configs):
         yield stack_of(item.spec.labels)

@@ -119,7 +119,8 @@ def check_image_name(token: DeployToken, state: ClusterState, image: str) -> Non
     """Check that a token may look up a pushed image of this name, or raise PermissionDenied.
 
     The name has to begin with one of its stacks, as shop-web or shop/web does. If several stacks
-    match, the longest decides: shop-admin-web belongs to shop-admin, if that is known.
+    match, the longest decides: shop-admin-web belongs to shop-admin, if that is known and is no
+    preview.
     """
     name = repository(image)
     own = _own_stack_prefix(token, name)
@@ -128,7 +129,7 @@ def check_image_name(token: DeployToken, state: ClusterState, image: str) -> Non
             "its name has to begin with that of the stack (leave `image:` out beside `build:`)"
         )
         raise denied(token, f"{USE_PUSHED_IMAGE} {name}", way_out)
-    if len(own) < len(owner_of_image(state, name)):
+    if len(own) < len(_ordinary_owner(state, name)):
         raise _other_stack_error(token, name)
 
 
@@ -137,8 +138,8 @@ def check_push(
 ) -> None:
     """Check that a token may push an image under this name, or raise PermissionDenied.
 
-    The name must pass `check_image_name`. Also, no service of another stack may run an image of
-    that name, unless that image was pushed for the token's stacks.
+    The name must pass `check_image_name`. Also, no service of another ordinary stack may run an
+    image of that name, unless that image was pushed for the token's stacks.
     """
     check_image_name(token, state, image)
     name = repository(image)
@@ -154,7 +155,8 @@ def check_push(
         and any(_is_usable_by(state, one, stack) for stack in token.stacks)
     }
     for service in state.services:
-        if token.covers(stack_of(service.spec.labels)):
+        user = stack_of(service.spec.labels)
+        if token.covers(user) or is_preview(state, user):
             continue
         for running in images_of(service.spec.task_template):
             if repository(running.lower()) == name and running.partition("@")[2] not in own:
@@ -176,9 +178,8 @@ def owner_of_image(state: ClusterState, image: str) -> str:
 
     That is the longest match among the stacks that exist, and those that a deploy token names.
     """
-    name = repository(image)
-    owners = (stack for stack in _known_stacks(state) if _begins_with_stack(name, stack.lower()))
-    return max(owners, key=len, default="")
+    previews = (stack.name for stack, _ in previews_in(state))
+    return _longest_match(image, (*_ordinary_stacks(state), *previews))
 
 
 def stacks_of_image(state: ClusterState, image: PushedImage) -> tuple[str, ...]:
@@ -189,7 +190,7 @@ def stacks_of_image(state: ClusterState, image: PushedImage) -> tuple[str, ...]:
     """
     if not image.token:
         return ("*",)
-    return image.stacks or tuple(filter(None, (owner_of_image(state, image.name),)))
+    return image.stacks or tuple(filter(None, (_ordinary_owner(state, image.name),)))
 
 
 def _is_of_own_stacks(token: DeployToken, state: ClusterState, image: PushedImage) -> bool:
@@ -209,7 +210,9 @@ def _is_of_own_stacks(token: DeployToken, state: ClusterState, image: PushedImag
     if image.is_packs:
         return token.covers(name.removeprefix(REPOSITORIES))
     own = _own_stack_prefix(token, name)
-    return bool(own) and not image.is_stored and len(own) >= len(owner_of_image(state, name))
+    is_of_preview = any(is_preview(state, stack) for stack in stacks)
+    owner = owner_of_image(state, name) if is_of_preview else _ordinary_owner(state, name)
+    return bool(own) and not image.is_stored and len(own) >= len(owner)
 
 
 def _is_usable_by(state: ClusterState, image: PushedImage, stack: str) -> bool:
@@ -220,11 +223,23 @@ def _is_usable_by(state: ClusterState, image: PushedImage, stack: str) -> bool:
     return stack not in {"", ENTRY} and any(fnmatchcase(stack, pattern) for pattern in patterns)
 
 
+def _ordinary_owner(state: ClusterState, image: str) -> str:
+    """Return `owner_of_image` as if there were no previews, which keep no name from any stack."""
+    return _longest_match(image, _ordinary_stacks(state))
+
+
+def _longest_match(image: str, stacks: Iterable[str]) -> str:
+    name = repository(image)
+    owners = (stack for stack in stacks if _begins_with_stack(name, stack.lower()))
+    return max(owners, key=len, default="")
+
+
 @lru_cache(maxsize=1)
-def _known_stacks(state: ClusterState) -> frozenset[str]:
+def _ordinary_stacks(state: ClusterState) -> frozenset[str]:
     known = {stack_of(service.spec.labels) for service in state.services}
     known |= {plain_name(stack.name) for stack in state.stacks}
-    known |= {stack for token in state.tokens for stack in token.stacks}
+    known -= {stack.name for stack, _ in previews_in(state)}
+    known |= {stack for token in state.tokens if token.previews is None for stack in token.stacks}
     return frozenset(known - {""})
 
 

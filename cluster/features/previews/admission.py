@@ -2,7 +2,7 @@
 
 A preview owns the names that begin with its own name and an underscore, and all of that is deleted
 with it. So its services may use nothing else, and no other service may use any of it. Domains need
-no check here, as the reverse proxy gives each domain to one stack anyway.
+no check here, as the reverse proxy gives each domain to one stack, and prefers an ordinary one.
 """
 
 from collections.abc import Iterator

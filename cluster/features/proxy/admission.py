@@ -1,6 +1,7 @@
 """Refuses a service that claims a domain of another stack, or a path of another service.
 
 A wildcard counts as all the domains that it covers, except those that previews have got before it.
+An ordinary stack may take the domain of a preview, which is then no longer served there.
 A new route that the proxy could not serve is refused too.
 """
 
@@ -99,6 +100,7 @@ def domain_warnings(state: ClusterState, spec: ServiceSpec) -> Iterator[str]:
         if proxy is not None and not can_serve(proxy.spec.task_template, route):
             yield _too_old(route)
     yield from _wildcard_warnings(state, routes)
+    yield from _taken_from_previews(state, spec)
     yield from _port_warnings(state, spec)
     yield from _private_below_public(spec, routes)
     ports = port_settings_of(spec.labels)
@@ -119,7 +121,7 @@ def _check_number(state: ClusterState, spec: ServiceSpec, routes: Sequence[HttpR
     if not new:
         return
     of_previews = len(previews.domains_of_previews(state))
-    if is_preview(state, stack_of(spec.labels)):
+    if _is_of_preview(state, spec):
         room = previews.MOST_DOMAINS - of_previews
         text = (
             f"the limit is {previews.MOST_DOMAINS} domains for all previews: remove some previews"
@@ -165,6 +167,15 @@ def _wildcard_warnings(state: ClusterState, routes: Sequence[HttpRoute]) -> Iter
             yield f"{wildcard} does not serve {counted(number, 'name')} of previews until they end"
 
 
+def _taken_from_previews(state: ClusterState, spec: ServiceSpec) -> Iterator[str]:
+    """Yield the domains that previews lose; these are not named, as a token may read this."""
+    if _is_of_preview(state, spec) or not state.stacks.count("preview", ""):
+        return
+    for name in dict.fromkeys(route.name for route in routes_of(spec.labels)):
+        if any(_is_of_preview(state, one.spec) for one in state.services.each("domain", name)):
+            yield f"service {spec.name} takes {name} from a preview, which is not served there now"
+
+
 def _port_warnings(state: ClusterState, spec: ServiceSpec) -> Iterator[str]:
     """Yield the ports that a service takes back from the proxy, and domains that lack port 443."""
     proxy = proxy_service(state)
@@ -208,8 +219,11 @@ def _conflicts(
 ) -> Iterator[tuple[str, ServiceSpec]]:
     """Yield each service that is in a route's way, with the words that lead up to its name."""
     for name in _claimed_names(state, spec, route, covered):
-        # All services with a domain have the same owner, so the first one speaks for them.
-        first = next(_others(state, "domain", name, spec), None)
+        rivals = _others(state, "domain", name, spec)
+        if _is_of_preview(state, spec):  # an ordinary stack may have taken the domain
+            rivals = (one for one in rivals if owner_of(one) != owner_of(spec))
+        # These services all have the same owner, so the first one speaks for them.
+        first = next(rivals, None)
         if first is not None and owner_of(first) != owner_of(spec):
             relation = "belongs to" if name == route.name else "overlaps a domain of"
             yield f"{route.name} {relation}", first
@@ -236,11 +250,21 @@ def _claimed_names(
 
 
 def _others(state: ClusterState, index: str, key: str, spec: ServiceSpec) -> Iterator[ServiceSpec]:
-    """Yield the specs of the other services that an index has under a key."""
+    """Yield the specs of the other services that an index has under a key.
+
+    Those of previews are not in the way of an ordinary stack.
+    """
     for service_id in state.services.index(index).get(key, ()):
         service = state.services.get(service_id)
-        if service is not None and service.spec.name != spec.name:
+        if service is None or service.spec.name == spec.name:
+            continue
+        gives_way = _is_of_preview(state, service.spec) and not _is_of_preview(state, spec)
+        if not (gives_way and previews.can_yield_domains(state)):
             yield service.spec
+
+
+def _is_of_preview(state: ClusterState, spec: ServiceSpec) -> bool:
+    return is_preview(state, stack_of(spec.labels))
 
 
 def _has_only_internal_networks(state: ClusterState, spec: ServiceSpec) -> bool:

@@ -12,10 +12,12 @@ import msgspec
 from cluster.features.proxy import storage
 from cluster.features.proxy.attempts import WEEK_S
 from cluster.model.ids import NewId
-from cluster.model.stack import Preview, stack_of
-from cluster.store.previews import is_preview, preview_of
+from cluster.model.stack import Preview
+from cluster.store.previews import preview_of
+from cluster.store.proxy import is_ordinary_domain
 from cluster.store.state import ClusterState
 from cluster.store.transaction import Transaction
+from stack.engine_api.previews import YIELDS_DOMAINS
 
 MOST_DOMAINS: Final = 200
 """All previews together; these do not count towards the limit of the other stacks."""
@@ -28,9 +30,14 @@ _ISSUED: Final = "issued"  # the file with the times of certificates, by registe
 
 
 def is_of_preview(state: ClusterState, domain: str) -> bool:
-    """Whether a preview has a domain."""
-    services = state.services.each("domain", domain)
-    return any(is_preview(state, stack_of(service.spec.labels)) for service in services)
+    """Whether a preview has a domain, and no ordinary stack has taken it."""
+    return bool(state.services.count("domain", domain)) and not is_ordinary_domain(state, domain)
+
+
+def can_yield_domains(state: ClusterState) -> bool:
+    """Whether no manager is so old that, as the leader, it would give a preview its domain back."""
+    managers = state.nodes.find("role", "manager")
+    return all(node.supports(YIELDS_DOMAINS) for node in managers if node.description)
 
 
 def has_had(state: ClusterState, stack: str, domain: str) -> bool:

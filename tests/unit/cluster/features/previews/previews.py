@@ -21,13 +21,13 @@ from cluster.model.volume import FEATURE as VOLUMES
 from cluster.model.volume import NodeVolume
 from cluster.store.formats import FORMAT_FEATURES
 from cluster.store.transaction import Transaction
-from stack.engine_api.previews import FEATURE
+from stack.engine_api.previews import FEATURE, YIELDS_DOMAINS
 from stack.engine_api.well_known import NAMESPACE_LABEL
 from tools.support.builders import counting_ids, make_cluster, make_node, make_state
 
 LIFETIME_S = 100
 WANTED = WantedPreview(lifetime=LIFETIME_S * SECOND_NS)
-FEATURES = (VOLUMES, HOOKS, FEATURE, *FORMAT_FEATURES)
+FEATURES = (VOLUMES, HOOKS, FEATURE, YIELDS_DOMAINS, *FORMAT_FEATURES)
 
 
 def labels(stack: str) -> dict[str, str]:

@@ -19,10 +19,12 @@ from cluster.model.audit import AuditedChange, Author
 from cluster.model.diagnosis import finding
 from cluster.model.service import ServiceSpec
 from cluster.store import audit_log
+from cluster.store.proxy import claimed_routes
 from cluster.store.state import Admission
 from stack.engine_api.extensions import Extensions, HttpRoute, label_text
 from stack.engine_api.well_known import EXTENSION_LABEL
 from tests.unit.cluster.features.previews.previews import WANTED, Model, labels, service, volume
+from tools.support.builders import make_node
 
 
 def with_domains(stack: str, *names: str, name: str = "web") -> ServiceSpec:
@@ -118,6 +120,30 @@ def test_a_preview_keeps_its_name_below_a_later_wildcard_and_gets_no_other(model
     assert not list(admission.domain_warnings(model.state, wildcard))
     with pytest.raises(AlreadyExists, match=r"pr\.example\.com overlaps"):
         model.deploy("pr", with_domains("pr", "pr.example.com"), preview=WANTED)
+
+
+def test_an_ordinary_stack_takes_the_domain_of_a_preview(model: Model) -> None:
+    def claimants() -> list[str]:
+        routes = claimed_routes(model.state)
+        return [one.spec.name for one, route, _ in routes if route.name == "pr.example.com"]
+
+    admin = with_domains("shop", "pr.example.com", name="admin")
+    model.deploy("shop", admin)
+    assert claimants() == ["shop_admin"]
+    [warning] = admission.domain_warnings(model.state, admin)
+    assert "takes pr.example.com from a preview" in warning
+    with pytest.raises(AlreadyExists, match="belongs to service shop_admin"):
+        model.deploy("pr", with_domains("pr", "pr.example.com", name="more"), preview=WANTED)
+    with pytest.raises(AlreadyExists, match="belongs to service shop_admin"):
+        model.deploy("blog", with_domains("blog", "pr.example.com"))
+    model.write(lambda tx: remove_service(tx, "shop_admin"))
+    assert claimants() == ["pr_web"]
+
+
+def test_a_preview_keeps_its_domain_while_an_older_manager_could_lead(model: Model) -> None:
+    model.write(lambda tx: tx.create(make_node("h3", role="manager")))
+    with pytest.raises(AlreadyExists, match="belongs to service pr_web"):
+        model.deploy("shop", with_domains("shop", "pr.example.com", name="admin"))
 
 
 def test_a_wildcard_still_takes_no_name_of_an_ordinary_stack(model: Model) -> None:
