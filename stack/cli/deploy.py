@@ -32,8 +32,9 @@ from stack.deploy.image_digests import Distribution, Unbuilt
 from stack.deploy.options import StackOptions, WaitOptions
 from stack.deploy.plan import Step
 from stack.deploy.plan_file import PlanFile, check_plan_kind, read_plan
-from stack.deploy.previews import KeptPreview
+from stack.deploy.previews import KeptPreview, find_preview
 from stack.deploy.pull_policy import Pull
+from stack.deploy.trial import try_stack
 from stack.engine.client import EngineClient
 from stack.engine_api.extensions import routes_of
 from stack.engine_api.rollout_rules import LONGEST_ROLLOUT_S
@@ -198,7 +199,8 @@ def deploy(  # noqa: PLR0913, PLR0915 (one for each group of options)
             protects_data=protects_data,
         )
         connect = functools.cache(lambda: api_client(ctx))
-        before_build = functools.partial(_before_build, preflight, kept)
+        data_from = preview.data_from if preview else ""
+        before_build = functools.partial(_before_build, preflight, kept, data_from)
         judge = None  # set if the managers' rules are applied only once something changes
         if builds:
             from stack.cli.build import built_stack  # other deployments do not need it
@@ -227,7 +229,7 @@ def deploy(  # noqa: PLR0913, PLR0915 (one for each group of options)
         renewal = Renewal(client, wanted, names, output.show, waiting.timeout_s) if renew else None
         if dry_run:
             preflight.before_build(client, wanted)
-            _try_data_from(client, wanted, preview.data_from if preview else "")
+            _try_data_from(client, wanted, data_from)
             return _show_dry_run(client, wanted, images, output, renewal, prune=prune)
 
         def foresee(steps: Sequence[Step]) -> None:
@@ -256,13 +258,13 @@ def deploy(  # noqa: PLR0913, PLR0915 (one for each group of options)
             judge=judge,
             foresee=foresee,
             renew=renewal.discard if renewal else None,
-            data_from=preview.data_from if preview else "",
+            data_from=data_from,
         )
         if stores:
             from stack.features.registry.store import store_images  # slow to import
 
             choices = replace(choices, store=functools.partial(store_images, client))
-        wanted = _begin_preview(kept, client, wanted)
+        wanted = _begin_preview(kept, client, wanted, data_from)
         Deployment(client, wanted, preflight.show, choices, output.poller()).run()
         _show_addresses(client, wanted, output)
         _show_expiry(kept, client, wanted, output)
@@ -272,17 +274,28 @@ def deploy(  # noqa: PLR0913, PLR0915 (one for each group of options)
 
 
 def _before_build(
-    preflight: Preflight, kept: KeptPreview, client: EngineClient, wanted: StackSpec
+    preflight: Preflight, kept: KeptPreview, data_from: str, client: EngineClient, wanted: StackSpec
 ) -> None:
     preflight.before_build(client, wanted)
     if not preflight.is_dry:
-        _begin_preview(kept, client, wanted)
+        _begin_preview(kept, client, wanted, data_from)
 
 
-def _begin_preview(kept: KeptPreview, client: EngineClient, wanted: StackSpec) -> StackSpec:
-    """Make the stack a preview if it is to be one, so that what is pushed and filled expires."""
+def _begin_preview(
+    kept: KeptPreview, client: EngineClient, wanted: StackSpec, data_from: str
+) -> StackSpec:
+    """Make the stack a preview if it is to be one, so that what is pushed and filled expires.
+
+    The managers judge a new preview first, so that one that they refuse leaves nothing behind.
+    """
     if not wanted.preview_lifetime_s:
         return wanted
+    if find_preview(client, wanted.name) is None:
+        try_stack(client, wanted)
+        if data_from:
+            from stack.deploy.preview_data import try_copy  # few deployments need it
+
+            try_copy(client, wanted, data_from)
     kept.keep(client, wanted.name, wanted.preview_lifetime_s)
     return replace(wanted, has_preview_begun=True)
 

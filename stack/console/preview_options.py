@@ -9,7 +9,7 @@ import msgspec
 from stack.console.duration_type import duration
 from stack.console.option_groups import option_group
 from stack.console.project_choice import root_option
-from stack.engine_api.previews import LONGEST_LIFETIME_S
+from stack.engine_api.previews import LONGEST_LIFETIME_S, lifetime_text
 from stack.engine_api.proxy import DOMAIN
 from stack.errors import UsageError
 
@@ -64,8 +64,10 @@ def _choice(
         raise UsageError(f"--data-from: {data_from!r} is not the name of a stack: see `stack ls`")
     lifetime_s = DEFAULT_LIFETIME_S if expires_s is None else expires_s
     if not 1 <= lifetime_s <= LONGEST_LIFETIME_S:
-        days = LONGEST_LIFETIME_S // _DAY_S
-        raise UsageError(f"--expires: {lifetime_s:g} s is not from 1s to {days}d")
+        is_whole = lifetime_s > 0 and float(lifetime_s).is_integer()
+        given = lifetime_text(int(lifetime_s)) if is_whole else f"{lifetime_s:.12g} s"
+        longest = lifetime_text(LONGEST_LIFETIME_S)
+        raise UsageError(f"--expires: {given} is not from 1s to {longest}")
     domain = (preview_domain or "").lower().removesuffix(".")
     if preview_domain is not None and not re.fullmatch(DOMAIN, domain):
         raise UsageError(

@@ -5,6 +5,7 @@
 
 from collections.abc import Callable
 from contextlib import suppress
+from functools import partial
 from threading import Event, Thread
 from typing import Final, Self
 
@@ -27,12 +28,14 @@ class KeptPreview:
     """A context in which a command's preview does not expire, from the first call of `keep`.
 
     A build may take longer than the preview's lifetime, and holds no lease. So a thread moves the
-    expiry until the context ends.
+    expiry until the context ends. If the command has begun the preview, and fails before it has
+    deployed or copied anything, the preview is removed: it would count towards a token's quota.
     """
 
     def __init__(self) -> None:
         self._created_at = ""
         self._is_over = Event()
+        self._undo: Callable[[], None] = lambda: None
 
     def keep(self, client: EngineClient, stack: str, lifetime_s: float) -> PreviewEvent:
         """Begin the preview or move its expiry. Only what is pushed or filled later expires too.
@@ -41,9 +44,12 @@ class KeptPreview:
             StackError: the name is not free, or the preview has ended since the first call.
         """
         has_begun = bool(self._created_at)
+        former = {} if has_begun else find_preview(client, stack) or {}
         kept = client.keep_preview(stack, preview_request(lifetime_s, must_exist=has_begun))
         if not has_begun:
             self._created_at = kept["CreatedAt"]
+            if former.get("CreatedAt") != self._created_at:
+                self._undo = partial(self._remove_if_empty, client, stack)
             arguments = (client.another(), stack, lifetime_s)
             Thread(target=self._renew, args=arguments, daemon=True).start()
         if kept["CreatedAt"] != self._created_at:
@@ -59,11 +65,21 @@ class KeptPreview:
                 with suppress(StackError):  # the next `keep` fails if the preview has ended
                     client.keep_preview(stack, preview_request(lifetime_s, must_exist=True))
 
+    def _remove_if_empty(self, client: EngineClient, stack: str) -> None:
+        found = client.stack(stack)
+        preview = found.get("Preview", {})
+        is_used = found["Services"] or "Rollout" in found or "HasCopiedData" in preview
+        if preview.get("CreatedAt") == self._created_at and not is_used:
+            client.remove_preview(stack)  # refused while another client holds the lease
+
     def __enter__(self) -> Self:
         return self
 
-    def __exit__(self, *_: object) -> None:
+    def __exit__(self, _kind: object, error: BaseException | None, _trace: object) -> None:
         self._is_over.set()
+        if isinstance(error, StackError):
+            with suppress(StackError):  # the first error matters, and the preview still expires
+                self._undo()
 
 
 def find_preview(client: EngineClient, stack: str) -> Json | None:

@@ -64,6 +64,8 @@ def preview_json(state: ClusterState, name: str) -> dict[str, Any] | None:
         "Lifetime": preview.lifetime_ns,
         "ExpiresAt": rfc3339(preview.expires_at),
     }
+    if preview.data_from or preview.is_filling:
+        shown["HasCopiedData"] = True
     if preview.has_ended:
         nodes = nodes_to_clean(state, preview)
         absent = sorted(node.shown_name for node in nodes if node.status.state != "ready")

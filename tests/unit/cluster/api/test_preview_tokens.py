@@ -232,3 +232,28 @@ async def test_copying_data_needs_a_permission_for_the_source(shop: Shop, ci, mo
     assert answers[0][1]["message"].replace("shop*", "").replace("shop", "nope") == answers[1][1][
         "message"
     ].replace("shop*", "")
+
+
+@pytest.mark.parametrize(
+    ("options", "file"),
+    [((), "services: {web: {image: web, cap_add: [NET_ADMIN]}}"), (("--data-from", "shop"), FILE)],
+)
+async def test_a_refused_preview_leaves_nothing(
+    shop: Shop, ci: Pipeline, options: tuple[str, ...], file: str
+) -> None:
+    assert "may not" in await ci(*PREVIEW, *options, "shop-pr-1", code=1, file=file)
+    assert shop.state.stack_by_name("shop-pr-1") is None
+
+
+@pytest.mark.parametrize(("preview", "image"), [("shop-web", "web"), ("shop-pr-1", "shop-web")])
+async def test_a_preview_keeps_no_image_from_production(
+    shop: Shop, ci: Pipeline, preview: str, image: str
+) -> None:
+    await shop("token", "create", "production", "--stack", "shop")
+    await ci(*PREVIEW, preview, file=f"services: {{web: {{image: {image}}}}}")
+    check_push(find_token(shop.state, "production"), shop.state, (), "shop-web")
+
+
+async def test_it_takes_no_name_that_an_ordinary_token_is_for(shop: Shop, ci: Pipeline) -> None:
+    await shop("token", "create", "staging", "--stack", "shop-staging")
+    assert "that no other stack has" in await ci(*PREVIEW, "shop-staging", code=1)

@@ -22,6 +22,7 @@ from stack.cli.main import run
 from stack.deploy.deployment import Deployment
 from stack.engine.client import EngineClient
 from stack.engine_api.previews import FEATURE
+from stack.errors import StackError
 from tests.compat.memory_node import MANAGER_ID, MemoryNode
 from tests.support.manual_clock import ManualClock
 from tests.unit.cluster.api.api_client import HeaderClient, cluster_client
@@ -161,6 +162,21 @@ async def test_a_preview_outlives_a_build_that_is_longer_than_its_lifetime(
     during_the_build(monkeypatch, build_slowly)
     await cluster.stack(*command, "--expires", "1s", "pr")
     assert "EndedAt" not in (await cluster.get("/stacks/pr"))["Preview"]
+
+
+@pytest.mark.parametrize("command", BUILDING)
+@pytest.mark.parametrize("is_new", [True, False])
+async def test_a_failed_build_ends_only_a_preview_that_it_has_begun(
+    cluster: Cluster, monkeypatch: pytest.MonkeyPatch, command: tuple[str, ...], *, is_new: bool
+) -> None:
+    def fail(_: EngineClient) -> None:
+        raise StackError("the build has failed")
+
+    if not is_new:
+        await cluster.api("POST", "/stacks/pr/preview", {"Lifetime": HOUR_NS})
+    during_the_build(monkeypatch, fail)
+    assert "the build has failed" in await cluster.stack(*command, "pr", code=1)
+    assert ("EndedAt" in (await cluster.get("/stacks/pr"))["Preview"]) == is_new
 
 
 def remove_wholly(cluster: Cluster, client: EngineClient) -> None:
@@ -337,7 +353,7 @@ def test_a_server_without_previews_gets_nothing(cli: Cli) -> None:
         ("--expires 3d", "add --preview"),
         ("--preview-domain example.net", "add --preview"),
         ("--preview --expires 0", "not from 1s to 90d"),
-        ("--preview --expires 91d", "not from 1s to 90d"),
+        ("--preview --expires 91d", "--expires: 91d is not from 1s to 90d"),
         ("--preview --expires inf", "not from 1s to 90d"),
         ("--preview --preview-domain *.example.net", "is not a domain"),
         ("--preview --preview-domain=", "is not a domain"),
