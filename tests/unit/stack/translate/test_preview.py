@@ -208,6 +208,14 @@ def test_a_branch_cannot_name_a_domain_of_production(domain: str) -> None:
     assert len({one.name for one in service.http} - {"example.com", "api.example.com"}) == 2
 
 
+def test_a_build_argument_that_leads_to_production_is_named(
+    capsys: pytest.CaptureFixture[str],
+) -> None:
+    build = "build: {context: ., args: {API: 'https://example.com/api', MODE: fast}}"
+    preview(web(f"x-stack: {{http: example.com}}\n    {build}"))
+    assert "in the build argument API of web\n" in capsys.readouterr().err
+
+
 def test_a_variable_that_leads_to_production_is_named(capsys: pytest.CaptureFixture[str]) -> None:
     variables = "{API: 'https://example.com/canary', FROM: a@example.com, B: not-example.com}"
     preview(web(f"x-stack: {{http: example.com}}\n    environment: {variables}"))
@@ -286,7 +294,7 @@ def test_the_second_file_of_the_manual_removes_the_obstacles() -> None:
     with pytest.raises(ComposeError) as refusal:
         preview(first)
     assert len(str(refusal.value).splitlines()) == 4
-    [second] = blocks("docs/previews.md", "yaml")
+    _, second = blocks("docs/previews.md", "yaml")
     wanted = stack_spec(preview(first, second).compose)
     assert [one["Name"] for one in (*wanted.networks, *wanted.secrets)] == [
         "pr-1_shared",
