@@ -72,6 +72,7 @@ from cluster.executor.payloads.extension_payload import port_guards
 from cluster.executor.payloads.front_payload import name_network, needs_ports, with_ports
 from cluster.executor.payloads.network_payload import JoinedNetwork, further_endpoints, join_first
 from cluster.executor.payloads.node_policy import check_policy
+from cluster.executor.payloads.preview_payload import with_preview_address
 from cluster.executor.payloads.template_context import TemplateContext
 from cluster.executor.slots.slot_volumes import SlotVolumes
 from cluster.executor.sqlite.mounted_databases import MountedDatabases
@@ -595,6 +596,7 @@ class ContainerController:
         payload = await self._node.slots.mounted(self.task, payload)
         payload = await self._node.databases.mounted(self.task, self._node.source, payload)
         payload = await with_host_name(self._engine, self.task, node, payload)
+        payload = with_preview_address(payload, self.task)
         container_id = await self._create_named(payload, api_version)
         await self._node.slots.note_made(self.task, payload)
         self._monitor.record_created(self.task.id, container_id, payload.get("Hostname", ""))

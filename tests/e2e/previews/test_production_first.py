@@ -92,6 +92,9 @@ def test_a_preview_has_limits_and_reaches_no_guarded_port(cluster: Cluster) -> N
         check_closed(FLOATING, GUARDED)
         check_closed(FLOATING, GUARDED_ON_HOST)
 
+    own = cluster.inspect(preview)["NetworkSettings"]["Networks"]["branch_default"]["IPAddress"]
+    assert cluster.enter(preview, "busybox", "hostname", "-i").stdout.split()[0] == own
+
     limits = cluster.inspect(preview)["HostConfig"]
     assert (limits["PidsLimit"], limits["CpuShares"], limits["OomScoreAdj"]) == (64, 16, 1000)
     assert not cluster.inspect(production)["HostConfig"]["CpuShares"]
