@@ -346,8 +346,11 @@ def _show_dry_run(
 def _show_addresses(client: EngineClient, wanted: StackSpec, output: Output) -> None:
     """Show the URLs of the stack's domains, or warn that the reverse proxy does not serve them."""
     routes = [(one["Name"], route) for one in wanted.services for route in routes_of(one["Labels"])]
+    if not routes:
+        return
     try:
-        if routes and not client.proxy()["Nodes"]:
+        proxy = client.proxy()
+        if not proxy["Nodes"]:
             raise StackError(
                 "the reverse proxy is not running; an administrator starts it with 'stack proxy up'"
             )
@@ -356,6 +359,13 @@ def _show_addresses(client: EngineClient, wanted: StackSpec, output: Output) -> 
         output.show(WarningEvent(message=f"{first_route.name} is not served: {error}"))
         return
     for service, route in routes:
+        claims = ((one["Service"], one["Name"]) for one in proxy.get("Routes", ()))
+        if wanted.preview_lifetime_s and (service, route.name) not in claims:
+            # A pipeline would run the branch's tests against the other stack.
+            raise StackError(
+                f"{route.name} does not lead to {service}, as another stack has taken it: deploy"
+                " the preview with another name or --preview-domain"
+            )
         target = f"redirect to {route.redirect}" if route.redirect else f"port {route.port}"
         output.show(AddressEvent(service=service, url=f"https://{route.address}", target=target))
 

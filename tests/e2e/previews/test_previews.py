@@ -246,6 +246,29 @@ def test_a_preview_keeps_its_data_through_a_build_that_outlasts_its_lifetime(
     site.remove_previews()
 
 
+@pytest.mark.variant(of="test_one_file_runs_as_production_and_as_three_previews")
+def test_production_takes_a_domain_and_the_previews_next_deployment_says_so(site: Site) -> None:
+    def deploy(name: str, domain: str, *options: str, code: int = 0) -> str:
+        web = {
+            "image": SMALL,
+            "command": "busybox httpd -f -p 80 -h /etc",
+            "stop_signal": "SIGKILL",
+            "hostname": name,
+            "x-stack": {"http": {"name": domain, "port": 80}},
+        }
+        return site.cluster.deploy(name, {"web": web}, *options, code=code).stderr
+
+    url = "https://admin.example.com/hostname"
+    deploy("admin", "example.com", "--preview")
+    wait_for("the preview", lambda: site.get(url) == "admin\n")
+    assert "from a preview" in deploy("office", "admin.example.com")
+    wait_for("production", lambda: site.get(url) == "office\n")
+    assert "another stack has taken it" in deploy("admin", "example.com", "--preview", code=1)
+    deploy("admin", "example.com", "--preview", "--preview-domain", "example.net")
+    site.remove_previews()
+    site.cluster.stack("rm", "office")
+
+
 # Each directory below /www is another kind of volume.
 WITH_DATA = f"""
 services:
