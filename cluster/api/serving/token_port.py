@@ -6,6 +6,7 @@ certificate, so nobody is an administrator there (`authentication`).
 """
 
 import asyncio
+import ssl
 from collections.abc import Callable
 from contextlib import closing, nullcontext
 from typing import Final
@@ -47,7 +48,9 @@ def _current_key(api: RequestContext) -> RemoteKey | None:
 
 
 async def _listen(key: RemoteKey, protocol_of: _ProtocolOf) -> None:
-    endpoint = _ALL_ADDRESSES._replace(context=server_context(key))
+    context = server_context(key)
+    context.minimum_version = ssl.TLSVersion.TLSv1_3  # no cipher of TLS 1.2 suits the certificate
+    endpoint = _ALL_ADDRESSES._replace(context=context)
     loop = asyncio.get_running_loop()
     protocol = protocol_of(endpoint)
     try:

@@ -58,6 +58,14 @@ async def test_the_text_alone_deploys_its_stack_and_no_other(shell: Shell) -> No
     assert "may only deploy shop" in shell.err
 
 
+async def test_a_client_with_tls_1_2_is_told_that_its_version_is_too_old(shell: Shell) -> None:
+    await shell.remote()
+    context = ssl.SSLContext(ssl.PROTOCOL_TLS_CLIENT)
+    context.maximum_version = ssl.TLSVersion.TLSv1_2
+    with pytest.raises(ssl.SSLError, match="PROTOCOL_VERSION"):
+        await asyncio.open_connection(HOST, TOKEN_PORT, ssl=context)
+
+
 async def test_the_port_and_its_key_last_as_long_as_any_remote_token(shell: Shell) -> None:
     await shell.stack("token", "create", "local", "--stack=shop")
     await port_is(is_open=False)
