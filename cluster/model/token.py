@@ -94,6 +94,7 @@ class DeployToken(
     previews: PreviewLimits | None = None  # only a token for previews has them
     is_personal: bool = False
     renewed_at: Timestamp = Timestamp(0)  # when a rotation last set `until`
+    issued_by: str = ""  # who has created or last rotated it, and so has seen its secret
 
     @property
     def is_of_administrator(self) -> bool:

@@ -77,6 +77,7 @@ PASSED_OVER: Final = frozenset(
         "Cluster.anonymous_volumes",
         "Cluster.token_debts",  # without it, a new leader lets each token begin without debt
         "Cluster.volume_exchanges",  # none is begun while a manager would drop it
+        "DeployToken.issued_by",  # without it, `stack team rm` lists the token as of unknown origin
         "DeployToken.renewed_at",  # without it, the doctor counts a lifetime from the creation
         "Node.backups",
         "Node.is_unreported",

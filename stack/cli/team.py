@@ -164,20 +164,53 @@ def ls(client: EngineClient, *, listing: Listing) -> None:
 
 @team.command("rm")
 @click.argument("names", nargs=-1, required=True, metavar="NAME...")
+@click.option(
+    "--tokens",
+    "with_tokens",
+    is_flag=True,
+    help="Also remove the tokens that they have created or last rotated. Pipelines that use these "
+    "stop working.",
+)
 @pass_client
-def rm(client: EngineClient, names: tuple[str, ...]) -> None:
-    """Take access away, on all managers at once. Open connections end within seconds."""
+def rm(client: EngineClient, names: tuple[str, ...], *, with_tokens: bool) -> None:
+    """Take access away, on all managers at once. Open connections end within seconds.
+
+    The command names the tokens that a person has created or last rotated, and so may still have.
+    """
     people = {person["Name"]: person for person in _people(client)}
     for name in dict.fromkeys(names):
-        if name not in people:
-            continue
-        client.remove_token(people[name]["ID"])
-        say(name)
-        if not people[name]["ReadOnly"]:
-            kept = "still knows the secrets and join tokens that they have read"
-            print_warnings([f"{name} {kept}, and tokens that they made stay: see 'stack audit'"])
+        if name in people:
+            _remove_person(client, people[name], with_tokens=with_tokens)
     if unknown := [name for name in names if name not in people]:
         raise StackError(f"not in the team: {', '.join(unknown)}: see 'stack team ls'")
+
+
+def _remove_person(client: EngineClient, person: Json, *, with_tokens: bool) -> None:
+    """Remove a person, and name or remove the tokens whose secrets they have seen."""
+    name = person["Name"]
+    others = [token for token in client.tokens() if not token.get("Personal")]
+    issued = [token for token in others if token.get("IssuedBy") == f"{PERSON}{name}"]
+    if with_tokens:  # first, so that the command can be repeated, and people can remove themselves
+        for token in issued:
+            client.remove_token(token["ID"])
+            say(f"Removed token {token['Name']}", err=True)
+    client.remove_token(person["ID"])
+    say(name)
+    warnings = []
+    if issued and not with_tokens:
+        listed = [token["Name"] for token in issued]
+        warnings.append(
+            f"{name} may still have the tokens {', '.join(listed)}: replace each with"
+            f" `stack token rotate NAME`, or run `stack token rm {' '.join(listed)}`"
+        )
+    if not person["ReadOnly"]:
+        warnings.append(f"{name} still knows the secrets and join tokens that they have read")
+        if unrecorded := [token["Name"] for token in others if not token.get("IssuedBy")]:
+            warnings.append(
+                f"an earlier release has not recorded who made the tokens {', '.join(unrecorded)}:"
+                f" if {name} may have one, replace it with `stack token rotate NAME`"
+            )
+    print_warnings(warnings)
 
 
 def _create(client: EngineClient, request: Json) -> Json:

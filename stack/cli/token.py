@@ -18,7 +18,9 @@ from stack.engine.payloads import Json
 from stack.engine_api.previews import LONGEST_LIFETIME_S, PREVIEWS_ONLY, lifetime_text
 from stack.errors import EngineError, StackError, UsageError
 
-_COLUMNS = table_columns("Name", "Stacks", "Allow", "Networks", "Created", "Expires", "Remote")
+_COLUMNS = table_columns(
+    "Name", "Stacks", "Allow", "Networks", "Created", "Expires", "Remote", "IssuedBy=ISSUED BY"
+)
 _ROOT = "gives root access to every node to anyone who has the token"
 _RISKS = {
     "privileged": _ROOT,
@@ -223,6 +225,7 @@ def ls(client: EngineClient, *, listing: Listing) -> None:
             "Created": age(one["CreatedAt"], now_s),
             "Expires": validity(one),
             "Remote": "yes" if one.get("Fingerprint") else "",
+            "IssuedBy": one.get("IssuedBy", ""),
         }
         for one in found
     ]

@@ -114,6 +114,7 @@ async def make_token(api: RequestContext, request: ApiRequest) -> web.StreamResp
             networks=wanted.networks,
             read_only=wanted.read_only,
             is_personal=PERSONAL in wanted.allow,
+            issued_by=api.caller.name,
         )
         _check_not_of_team(api, tx, made.token_id)
         if is_for_previews:
@@ -152,7 +153,7 @@ async def renew_token(api: RequestContext, request: ApiRequest) -> web.StreamRes
 
     def rotate(tx: Transaction) -> Credential:
         _check_not_of_team(api, tx, text)
-        return rotate_token(tx, text, api.new_id, until=until)
+        return rotate_token(tx, text, api.new_id, until=until, issued_by=api.caller.name)
 
     return _shown_once(api, await store.update(rotate), HTTPStatus.OK)
 
@@ -230,6 +231,7 @@ def _token_json(token: DeployToken) -> dict[str, Any]:
         "Personal": token.is_personal,
         "CreatedAt": rfc3339(token.meta.created_at),
         "RotatedAt": rfc3339(token.meta.updated_at),
+        "IssuedBy": token.issued_by,
         "ExpiresAt": rfc3339(token.until) if token.until else "",
         "Disabled": token.is_disabled,
         "Fingerprint": digest_of(token.remote_key.certificate_pem) if token.remote_key else "",

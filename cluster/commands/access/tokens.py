@@ -66,6 +66,7 @@ def create_token(  # noqa: PLR0913 (one for each member)
     networks: tuple[str, ...],
     read_only: bool = False,
     is_personal: bool = False,
+    issued_by: str = "",
 ) -> Credential:
     """Create a token that expires at a time, or never with `until` 0.
 
@@ -118,6 +119,7 @@ def create_token(  # noqa: PLR0913 (one for each member)
         allowed=tuple(dict.fromkeys(allowed)),
         networks=tuple(dict.fromkeys(networks)),
         is_personal=is_personal,
+        issued_by=issued_by,
     )
     tx.create(token.with_secret(_digest(secret)))
     return Credential(token_id, f"stk_{token_id}_{secret}")
@@ -206,7 +208,7 @@ def remote_key(state: ClusterState) -> RemoteKey | None:
 
 
 def rotate_token(
-    tx: Transaction, text: str, new_id: NewId, *, until: Timestamp | None
+    tx: Transaction, text: str, new_id: NewId, *, until: Timestamp | None, issued_by: str = ""
 ) -> Credential:
     """Give a token a new secret; the old one becomes invalid.
 
@@ -223,7 +225,7 @@ def rotate_token(
     elif token.until and token.until <= tx.now:
         raise InvalidArgument(f"deploy token {token.name} has expired: set a new expiry time")
     secret = new_id()
-    tx.update(token.with_secret(_digest(secret)))
+    tx.update(replace(token, issued_by=issued_by).with_secret(_digest(secret)))
     return Credential(token.id, f"stk_{token.id}_{secret}")
 
 

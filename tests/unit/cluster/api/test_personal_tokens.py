@@ -9,6 +9,7 @@ from pathlib import Path
 
 import aiohttp
 import pytest
+from msgspec.structs import replace
 
 from cluster.api.serving import request_handler
 from cluster.commands.access.tokens import find_token
@@ -81,6 +82,33 @@ async def test_a_person_deploys_under_their_name_until_removed(
     assert await shell.stack("team", "rm", "alice", "alcie", code=1) == "alice"
     assert "not in the team: alcie" in shell.err
     assert "rotated or removed" in await laptop("ls", code=1)
+
+
+async def test_removing_a_person_names_the_tokens_that_they_have_seen(
+    shell: Shell, local_node: MemoryNode
+) -> None:
+    alice = await add(shell, "alice")
+    for name, token in (("made", alice), ("replaced", alice), ("rotated", ""), ("old", "")):
+        await shell.stack("token", "create", name, "--stack=shop", token=token)
+    await shell.stack("token", "rotate", "rotated", token=alice)
+    await shell.stack("token", "rotate", "replaced")
+    local_node.memory.put(replace(find_token(local_node.memory.view(), "old"), issued_by=""))
+    assert "made person alice" in await shell.stack(
+        "token", "ls", "--format={{.Name}} {{.IssuedBy}}"
+    )
+    await shell.stack("team", "rm", "alice")
+    assert "`stack token rm made rotated`" in shell.err
+    assert "has not recorded who made the tokens old:" in shell.err
+    await shell.stack("token", "rm", "made", "rotated")
+
+
+async def test_a_person_is_removed_with_their_tokens_also_by_themselves(shell: Shell) -> None:
+    alice = await add(shell, "alice")
+    await shell.remote(name="other")
+    await shell.stack("token", "create", "made", "--stack=shop", token=alice)
+    assert await shell.stack("team", "rm", "--tokens", "alice", token=alice) == "alice"
+    assert "Removed token made" in shell.err
+    assert await shell.stack("token", "ls", "-q") == "other"
 
 
 async def test_a_person_cannot_get_the_token_of_another_name(shell: Shell) -> None:
