@@ -11,7 +11,8 @@ from stack.project_files.cluster import NoCluster
 from stack.project_files.decision import decide
 from stack.project_files.disk import ProjectDisk
 from stack.project_files.facts import Facts
-from stack.project_files.layout import Layout, Note
+from stack.project_files.first_fill_limit import FIRST_FILL, by_hand, too_large
+from stack.project_files.layout import Layout, Level, Note
 from stack.project_files.mounting import mounted
 
 
@@ -29,6 +30,16 @@ def as_laid_out(loaded: Loaded, layout: Layout) -> tuple[Loaded, list[Note]]:
     A mount with an error loses its other notes.
     """
     compose = mounted(layout)
+    _say_too_large(layout)
     refused = {one.key for one in layout.notes if one.level == "error"}
     notes = (one for one in layout.notes if one.level == "error" or one.key not in refused)
     return replace(loaded, compose=compose), list(dict.fromkeys(notes))
+
+
+def _say_too_large(layout: Layout) -> None:
+    """Name the paths that no deployment sends; without a cluster, their volumes may exist."""
+    level: Level = "warning" if isinstance(layout.cluster, NoCluster) else "error"
+    for fill in layout.first_fills:
+        is_new = fill.volume not in layout.facts.volumes
+        if is_new and layout.disk.exceeds(fill.source, layout.below(fill.source), FIRST_FILL):
+            layout.say(level, layout.uses_of(fill.source)[0], too_large(fill), by_hand(fill))

@@ -115,7 +115,7 @@ def create_paths(wanted: StackSpec) -> None:
 def _report(layout: Layout, *, strict: bool) -> None:
     """Print the layout's new notes and warnings in the order of the mounts, or raise its errors."""
     notes = [one for one in dict.fromkeys(layout.notes) if one.is_news]
-    order = {one.path.key: number for number, one in enumerate(layout.uses)}
+    order = {one.path.key: number for number, one in enumerate(uses_in(layout.compose))}
     notes.sort(key=lambda one: order[one.key])
     if errors := [str(one) for one in notes if one.level == "error"]:
         raise ComposeError("\n".join(errors))

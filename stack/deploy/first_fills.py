@@ -9,8 +9,6 @@ Such a copy is called a first fill.
 import contextlib
 from collections.abc import Callable, Iterator, Sequence
 from itertools import islice
-from pathlib import Path
-from shlex import quote
 from typing import Final, NamedTuple
 
 from stack.deploy.apply import deployment_request, named_services
@@ -27,13 +25,9 @@ from stack.deploy.volume_upload import (
 from stack.engine.client import EngineClient
 from stack.engine.payloads import Json
 from stack.engine_api.project_files import shown_path
-from stack.engine_api.wording import format_size
 from stack.errors import ComposeError, EngineError, StackError
+from stack.project_files.first_fill_limit import FIRST_FILL, by_hand, too_large
 from stack.translate.stack_spec import FirstFill, StackSpec
-
-MOST_BYTES: Final = 20 * 10**9
-MOST_FILES: Final = 500_000
-"""The most that a deployment sends into one volume. The user loads more than that by hand."""
 
 _OVERHEAD_PER_FILE_BYTES: Final = 768
 """What tar adds to a file on average: a header of 512 bytes, and half a block of padding."""
@@ -74,13 +68,10 @@ def check_fills(
     ready = []
     for fill in fills:
         with _explained(fill):
-            files = list(islice(_files_of(fill), MOST_FILES + 1))
+            files = list(islice(_files_of(fill), FIRST_FILL.entries + 1))
             size = sum(one.size_bytes for one in files)
-            if len(files) > MOST_FILES or size > MOST_BYTES:
-                raise ComposeError(
-                    f"{fill.place}: {shown_path(fill.path)} has more than a deployment sends"
-                    f" ({format_size(MOST_BYTES)} or {MOST_FILES} files): {_by_hand(fill)}"
-                )
+            if len(files) > FIRST_FILL.entries or size > FIRST_FILL.size_bytes:
+                raise ComposeError(f"{fill.place}: {too_large(fill)}: {by_hand(fill)}")
             query = {"stack": wanted.name, "size": size}
             if client.request("POST", _route(fill), {**query, "try": 1}, body):
                 ready.append(ReadyFill(fill, files, query, body))
@@ -148,7 +139,7 @@ def _explained(fill: FirstFill) -> Iterator[None]:
             " `docker compose stop`, and deploy again"
         ) from None
     except OSError as error:
-        way_out = _by_hand(fill, "sudo ") if isinstance(error, PermissionError) else "deploy again"
+        way_out = by_hand(fill, "sudo ") if isinstance(error, PermissionError) else "deploy again"
         cause = f"{error.filename or fill.source}: {error.strerror}"
         raise ComposeError(f"{start} ({cause}): {way_out}") from None
     except EngineError as error:
@@ -158,16 +149,6 @@ def _explained(fill: FirstFill) -> Iterator[None]:
             f"{start}: {error}; if an administrator deploys the stack once, the token's deployments"
             " then use that volume"
         ) from None
-
-
-def _by_hand(fill: FirstFill, sudo: str = "") -> str:
-    """Return the advice on how to load a path into its volume without a deployment."""
-    source = Path(fill.source)
-    directory, name = (source, ".") if source.is_dir() else (source.parent, f"./{source.name}")
-    return (
-        f"stop what writes there, run `{sudo}tar -C {quote(str(directory))} -c {quote(name)} |"
-        f" stack volume load {fill.volume} --plain --node NODE`, and deploy again"
-    )
 
 
 def _route(fill: FirstFill) -> str:

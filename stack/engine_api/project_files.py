@@ -23,6 +23,10 @@ ARCHIVE_LABEL: Final = "com.stackyard.project-files"
 PATH_DIGESTS_LABEL: Final = "com.stackyard.path-digests"
 """On an archive: the start of a `content_digest` for each of its paths, separated by spaces."""
 
+FILES_LABEL: Final = "com.stackyard.files-digest"
+SOURCE_LABEL: Final = "com.stackyard.source-digest"
+"""On the archive for a volume: the digest of all its files, and the digest of its source files."""
+
 FEATURE: Final = "project files"
 """Nodes that list it in their description unpack archives; no others get such tasks."""
 

@@ -16,6 +16,26 @@ Kind = Literal["missing", "file", "directory", "special"]
 PLACEHOLDERS: Final = frozenset({".gitkeep", ".gitignore", ".keep"})
 """The names of files that only keep a directory in git."""
 
+_OF_DESKTOPS: Final = frozenset({".DS_Store", "Thumbs.db", "desktop.ini"})
+
+
+def is_of_desktop(name: str) -> bool:
+    """Whether macOS or Windows leaves files of this name in directories; they are never sent."""
+    return name in _OF_DESKTOPS or name.startswith("._") or name.endswith(":Zone.Identifier")
+
+
+class Written(msgspec.Struct, frozen=True):
+    """The absolute `paths` to which containers may have written on this machine.
+
+    Of those in `only_committed`, a preview gets only the files that are as git has them.
+    """
+
+    paths: frozenset[str] = frozenset()
+    only_committed: frozenset[str] = frozenset()
+
+
+NOTHING_WRITTEN: Final = Written()
+
 
 class Limits(msgspec.Struct, frozen=True):
     """How much of a path is read, and for what.
@@ -54,6 +74,7 @@ class Content(msgspec.Struct, frozen=True, kw_only=True):
     is_database: bool = False
     problem: str = ""
     left_out: tuple[str, ...] = ()
+    lacks_data: bool = False  # files in `Written.only_committed` were not read
 
     @property
     def is_empty(self) -> bool:
@@ -112,8 +133,18 @@ class Disk(Protocol):
         """Return what kind of file a path is, following symbolic links."""
         ...
 
-    def read(self, path: str, without: Collection[str], limits: Limits) -> Content:
+    def read(
+        self, path: str, without: Collection[str], limits: Limits, written: Written
+    ) -> Content:
         """Read a path, except the paths `without` below it."""
+        ...
+
+    def untrusted_link(self, path: str, written: Written) -> str:
+        """Return a link on the way to a path that leaves a written directory; "" for none."""
+        ...
+
+    def exceeds(self, path: str, without: Collection[str], limits: Limits) -> bool:
+        """Whether the readable files of a path are beyond some limits; none is opened."""
         ...
 
     def packed(

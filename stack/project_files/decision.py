@@ -25,15 +25,16 @@ from msgspec.structs import replace
 
 from stack.compose.tree import fail
 from stack.engine_api.host_paths import is_within
-from stack.engine_api.project_files import Entry
+from stack.engine_api.project_files import MOST_BYTES, Entry
 from stack.errors import UsageError
 from stack.project_files import own_node
 from stack.project_files.content import LARGE_READ_ONLY, READ_ONLY, WRITABLE
 from stack.project_files.deliveries import plan_deliveries
 from stack.project_files.facts import Node
 from stack.project_files.ignored_files import check_read_only
-from stack.project_files.layout import IF_ON_HOSTS, Layout, OnHost, in_format_1, some
+from stack.project_files.layout import IF_ON_HOSTS, InVolume, Layout, OnHost, in_format_1, some
 from stack.project_files.line_ends import say_broken_scripts
+from stack.project_files.mounting import archive_bytes
 from stack.project_files.recorded import keep_recorded
 from stack.project_files.records import read_records
 from stack.project_files.uses import Use
@@ -56,6 +57,7 @@ def decide(layout: Layout) -> None:
     for use in (one for one in layout.uses if one.is_on_hosts):
         layout.data[use.local] = OnHost(use.local, is_declared=True)
     keep_recorded(layout)
+    _refuse_untrusted_links(layout)
     for use in sorted(layout.uses, key=lambda one: (not one.is_data, len(one.local))):
         if layout.holder_of(use.local) or not _is_needed(layout, use):
             continue
@@ -64,6 +66,7 @@ def decide(layout: Layout) -> None:
         elif use.local not in layout.sent and not layout.keeps_bind(use):
             _place_read_only(layout, use)
     _drop_unneeded(layout)
+    _make_room(layout)
     _check_choices(layout)
     for local, held in layout.volumes():
         layout.data[local] = with_keys(layout, local, held)
@@ -108,6 +111,31 @@ def _refuse_too_many(layout: Layout) -> None:
             problem = f"the service mounts more than {_MOST_MOUNTS} paths of the project"
             way_out = "mount a directory in place of many single files"
             raise fail(use.path.mark, use.path.key, f"{problem}: {way_out}")
+
+
+def _refuse_untrusted_links(layout: Layout) -> None:
+    """Add an error for each mount whose path leads through a container's link, and forget it.
+
+    Storage that services use already stays, as nothing is read or taken over through the link.
+    """
+    trusted = []
+    for use in layout.uses:
+        held = layout.data.get(layout.holder_of(use.local))
+        is_in_use = held is not None and held.name in layout.facts.mounted
+        if isinstance(held, InVolume) and (held.taken or held.has_node_data):
+            is_in_use = False
+        elif isinstance(held, OnHost):  # the engine follows the links of each new bind mount
+            is_in_use = any(one.place == use.place for one in layout.facts.binds)
+        link = layout.disk.untrusted_link(use.local, layout.written)
+        if not link or is_in_use or layout.keeps_bind(use):
+            trusted.append(use)
+        elif use.is_enabled:
+            text = (
+                f"{layout.shown(link)} is a link that a container may have made, and it leads out"
+                " of the directory to which the container writes"
+            )
+            layout.say("error", use, text, "if the link is yours, mount its target instead")
+    layout.keep_uses(trusted)
 
 
 def _is_needed(layout: Layout, use: Use) -> bool:
@@ -171,7 +199,11 @@ def _with_another_owner(layout: Layout, local: str) -> list[Use]:
     without = [*inner, *layout.below(local)]
     if not inner or own_node.node_with_data(layout, local, without):
         return []
-    return [] if layout.disk.read(local, without, WRITABLE).is_empty else list(inner.values())
+    return (
+        []
+        if layout.disk.read(local, without, WRITABLE, layout.written).is_empty
+        else list(inner.values())
+    )
 
 
 def _belongs_to_cluster(layout: Layout, local: str) -> bool:
@@ -249,6 +281,31 @@ def _place_large(layout: Layout, local: str) -> None:
     else:
         held = layout.volume_for(path, is_file=is_file)
         layout.data[local] = own_node.place_new_volume(layout, local, held)
+
+
+def _make_room(layout: Layout) -> None:
+    """Treat the largest read-only paths as large, until the others fit into one request.
+
+    Deliveries get the room that is left. They do not count here, because they are sent only when
+    they have changed, and a read-only path must stay what it is from one deployment to the next.
+    """
+    if not layout.sent or layout.facts.archive_format < 2:
+        return
+    sizes = {
+        local: sum(len(one.content) + len(one.path) for one in entries)
+        for local, entries in layout.sent.items()
+    }
+    layout.room_bytes = MOST_BYTES - archive_bytes(layout)
+    for local in sorted(sizes, key=lambda one: (-sizes[one], one)):
+        if layout.room_bytes >= 0:
+            return
+        if local not in layout.sent:  # it lies within a larger one
+            continue
+        for inner in [one for one in layout.sent if is_within(one, local)]:
+            del layout.sent[inner]
+        _place_large(layout, local)
+        if sum(map(sizes.__getitem__, layout.sent)) <= MOST_BYTES:  # only now can they fit
+            layout.room_bytes = MOST_BYTES - archive_bytes(layout)
 
 
 def _check_choices(layout: Layout) -> None:

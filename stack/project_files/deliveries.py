@@ -24,7 +24,14 @@ from msgspec.structs import replace
 from stack.engine_api.content_digest import content_digest
 from stack.engine_api.file_comparison import Comparison
 from stack.engine_api.host_paths import overlap
-from stack.engine_api.project_files import Archive, Entry, Overwrite, pack_archive
+from stack.engine_api.project_files import (
+    FILES_LABEL,
+    SOURCE_LABEL,
+    Archive,
+    Entry,
+    Overwrite,
+    pack_archive,
+)
 from stack.project_files.cluster import CannotCompare, NodeAway
 from stack.project_files.content import LARGE, LARGE_READ_ONLY, WRITABLE, Content, Limits
 from stack.project_files.facts import Fill
@@ -43,10 +50,6 @@ from stack.project_files.own_node import has_others_data, holds_data
 from stack.project_files.two_places import FOR_EVER, passed_over_until
 from stack.project_files.uses import Use
 from stack.translate.stack_spec import FirstFill
-
-FILES_LABEL: Final = "com.stackyard.files-digest"
-SOURCE_LABEL: Final = "com.stackyard.source-digest"
-"""Labels of an archive: the digest of all its files, and the digest of its source files."""
 
 _OVERWRITE_NS: Final = 3600 * 10**9
 """A task that starts later than this no longer obeys ``--overwrite``."""
@@ -106,7 +109,7 @@ class _Plan:
             self._plan_first_fill()
         elif self._is_data_file():
             return ()  # the node would take an equal file for the project's, and replace it later
-        if has_others_data(layout, self._local):
+        if not self._held.is_copy and has_others_data(layout, self._local):
             content = self._as_committed()
         else:
             content = self._only_source() if self._is_beside_data else self._deliverable()
@@ -215,13 +218,7 @@ class _Plan:
 
     def _as_committed(self) -> Content:
         """Read the files that are as git has them, for a preview beside another stack's data."""
-        layout = self._layout
-        text = (
-            f"{layout.shown(self._local)} may have another stack's data on this node, so the"
-            " preview gets only its committed files"
-        )
-        instead = "if it has only files of the project, add :ro, or x-stack: {host_path: false}"
-        layout.say("note", self._use, text, instead)
+        self._layout.say_only_committed(self._use, self._local)
         if self._held.is_file:
             return Content(entries=(Entry(self._path, "", "file"),))
         small = replace(WRITABLE, only_tracked=True, doubts_changes=True)
@@ -379,14 +376,23 @@ class _Plan:
         return found
 
     def _packed(self, key: str, archive: Archive, labels: dict[str, str]) -> Delivery:
-        """Return the delivery of an archive; the blobs of a large one are added to the layout."""
-        if not any(one.stored for one in archive.entries):
-            return Delivery(key, pack_archive(archive), labels)
+        """Return the delivery of an archive; the blobs of a large one are added to the layout.
+
+        An archive also counts as large if the deployment's request has no room left for it.
+        """
         layout = self._layout
+        if not any(one.stored for one in archive.entries):
+            content = pack_archive(archive)
+            can_store = layout.facts.archive_format >= 2 and bool(archive.entries)
+            if len(content) <= layout.room_bytes or not can_store:
+                layout.room_bytes -= len(content)
+                return Delivery(key, content, labels)
+            archive = replace(archive, entries=tuple(map(without_content, archive.entries)))
         packed = layout.disk.packed(
             layout.compose.name, self._local, archive.entries, archive.parts, archive.overwrite
         )
         layout.packs.append(packed)
+        layout.room_bytes -= len(packed.archive)
         return Delivery(key, packed.archive, {**labels, **packed.labels})
 
     def _has_same_bytes(self, fill: Fill, archive: Archive) -> bool:

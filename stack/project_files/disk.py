@@ -1,11 +1,13 @@
 """Reads the files of a mounted path, so that every checkout of a project gives the same entries.
 
 A link that stays within the path is kept. A link to another part of the project is replaced by its
-target. Reading stops at the limits, so a huge directory takes no longer than one that just fits.
+target, if `stack.project_files.links` trusts it. Reading stops at the limits, so a huge directory
+takes no longer than one that just fits.
 
 A `place` is an absolute path in which links are resolved. A `FileSystem` reads the files.
 """
 
+import contextlib
 import functools
 import os
 import stat
@@ -20,8 +22,17 @@ from stack.compose.variables import is_utf8
 from stack.engine_api.host_paths import is_within
 from stack.engine_api.project_files import Entry
 from stack.project_files.access import Checkout
-from stack.project_files.content import PLACEHOLDERS, Content, Kind, Limits
+from stack.project_files.content import (
+    NOTHING_WRITTEN,
+    PLACEHOLDERS,
+    Content,
+    Kind,
+    Limits,
+    Written,
+    is_of_desktop,
+)
 from stack.project_files.file_system import FileSystem, OwnFileSystem
+from stack.project_files.links import Links
 from stack.project_files.names import relative_path
 from stack.project_files.packing import packed
 from stack.project_files.tracked import Tracked, ignore_rules, tracked_in
@@ -43,6 +54,7 @@ class ProjectDisk:
         self._files = files or OwnFileSystem()
         self._real = functools.cache(self._files.realpath)  # many files have the same directory
         self._tracked: dict[str, Tracked] = {}  # by repository
+        self._links = functools.cache(self._new_links)
         beside = compose_file if self.kind(compose_file) == "file" else directory
         self._checkout = _checkout(self._files, beside)
         self.deployer = (self._checkout.user, self._checkout.group)
@@ -59,7 +71,13 @@ class ProjectDisk:
             return "file"
         return "directory" if stat.S_ISDIR(mode) else "special"
 
-    def read(self, path: str, without: Collection[str], limits: Limits) -> Content:
+    def read(
+        self,
+        path: str,
+        without: Collection[str],
+        limits: Limits,
+        written: Written = NOTHING_WRITTEN,
+    ) -> Content:
         """Read a path, except the paths `without` below it."""
         top = relative_path(path, self._directory)
         above = takewhile(lambda name: name == "..", top.split("/"))  # then the project is larger
@@ -73,11 +91,42 @@ class ProjectDisk:
             return Content(problem="is a socket, device or pipe" if kind == "special" else "")
         if _is_link(self._files, real):
             return Content(problem="is a link that leads to itself")
+        links = self._links(written.paths)
+        if links.untrusted(path, project):
+            return Content(problem=f"is a link to {real}, which a container may have made")
         left = {os.path.relpath(one, path) for one in without}
+        only_committed = tuple(map(self._real, written.only_committed))
         needs_git = limits.for_volume or limits.only_tracked or self._checkout.is_strict
-        tracked = self._tracked_at(real) if needs_git else Tracked()
-        walk = _Walk(self._files, top, real, project, left, limits, self._checkout, tracked)
+        tracked = self._tracked_at(real) if needs_git or only_committed else Tracked()
+        walk = _Walk(
+            self._files,
+            top,
+            real,
+            project,
+            left,
+            limits,
+            self._checkout,
+            tracked,
+            links,
+            only_committed,
+        )
         return walk.content()
+
+    def untrusted_link(self, path: str, written: Written) -> str:
+        """Return a link on the way to a path that leaves a written directory; "" for none."""
+        return self._links(written.paths).untrusted(path)
+
+    def exceeds(self, path: str, without: Collection[str], limits: Limits) -> bool:
+        """Whether the readable files of a path are beyond some limits; none is opened."""
+        real = self._real_path(path)
+        left = {os.path.join(real, os.path.relpath(one, path)) for one in without}
+        size_bytes = 0
+        with contextlib.suppress(OSError):
+            for count, (_, found) in enumerate(_files_at(self._files, real, left), 1):
+                size_bytes += found.st_size
+                if count > limits.entries or size_bytes > limits.size_bytes:
+                    return True
+        return False
 
     def has_untracked(self, path: str, without: Collection[str], since_ns: int = 0) -> bool:
         """Whether a path has a file newer than `since_ns` that is untracked or differs from git."""
@@ -120,6 +169,11 @@ class ProjectDisk:
         rules = ignore_rules(self._repository_of(real), asked)
         return {name: rules[place] for place, name in places.items() if place in rules}
 
+    def _new_links(self, written: frozenset[str]) -> Links:
+        directory = self._real(self._directory)
+        repository = self._repository_of(directory)
+        return Links(self._files, written, directory, repository, self._tracked_at)
+
     def _real_path(self, path: str) -> str:
         parent, name = os.path.split(path)
         if _is_link(self._files, path):
@@ -161,7 +215,7 @@ def _files_at(
         directory = directories.pop()
         for name in files.names_in(directory):
             place = os.path.join(directory, name)
-            if name in {".git", _CACHE, *PLACEHOLDERS} or place in without:
+            if name in {".git", _CACHE, *PLACEHOLDERS} or is_of_desktop(name) or place in without:
                 continue
             found = files.lstat(place)
             if stat.S_ISDIR(found.st_mode):
@@ -211,6 +265,9 @@ class _Walk(msgspec.Struct):
     limits: Limits
     checkout: Checkout
     tracked: Tracked
+    links: Links
+    only_committed: Collection[str]
+    _lacks_data: bool = False
     _size_bytes: int = 0
     _entries: list[Entry] = []
     _places: dict[str, str] = {}  # of the files, which are read once all are known to fit
@@ -238,10 +295,20 @@ class _Walk(msgspec.Struct):
             is_database=self._is_database,
             problem=problem,
             left_out=tuple(self._left_out),
+            lacks_data=self._lacks_data,
         )
 
     def _is_wanted(self, place: str) -> bool:
         return not self.limits.only_tracked or self.tracked.origin(place) == "tracked"
+
+    def _is_others_data(self, place: str) -> bool:
+        """Whether a place is in `only_committed` and not as git has it; this is remembered."""
+        if not any(is_within(place, one) for one in self.only_committed):
+            return False
+        is_tracked = self.tracked.origin(place) == "tracked"
+        is_data = not is_tracked or _is_changed(self.files, self.tracked, place)
+        self._lacks_data |= is_data
+        return is_data
 
     def _add(self, path: str, place: str, parents: tuple[str, ...]) -> None:
         """Add what is at `place` as `path`; `parents` are the directories that led to it."""
@@ -267,13 +334,17 @@ class _Walk(msgspec.Struct):
         never = {".git", _CACHE} if self.limits.for_volume else {".git"}
         listed = self.files.names_in(place)
         wanted = (name for name in listed if self._is_wanted(os.path.join(place, name)))
-        sent = (name for name in wanted if name not in never)
-        names = (name for name in sent if os.path.join(path, name) not in self.without)
+        sent = (name for name in wanted if name not in never and not is_of_desktop(name))
+        own = (name for name in sent if os.path.join(path, name) not in self.without)
+        names = (name for name in own if not self._is_others_data(os.path.join(place, name)))
         first = sorted(islice(names, self.limits.entries + 1))
         self._is_database |= not _OF_DATABASES.isdisjoint(first)
         return first
 
     def _add_file(self, path: str, place: str, found: os.stat_result) -> None:
+        if self._is_others_data(place):  # a mount or a link names it, so it has to exist
+            self._entries.append(Entry(self.top, path, "file"))
+            return
         self._size_bytes += found.st_size
         if self._size_bytes > self.limits.size_bytes:
             raise _TooMuch
@@ -297,7 +368,7 @@ class _Walk(msgspec.Struct):
         )
 
     def _with_content(self, entry: Entry) -> Entry:
-        if entry.kind != "file":
+        if entry.path not in self._places:
             return entry
         place = self._places[entry.path]
         if self.limits.doubts_changes and _is_changed(self.files, self.tracked, place):
@@ -325,6 +396,8 @@ class _Walk(msgspec.Struct):
             self._leave_out(path, f"is a link to {written}, which contains it")
         elif ".git" in os.path.relpath(real, self.project).split("/"):
             self._leave_out(path, "is a link into .git")
+        elif self.links.untrusted(place, self.project):
+            self._leave_out(path, f"is a link to {written}, which a container may have made")
         else:
             self._add(path, real, parents)
 

@@ -102,6 +102,8 @@ class Facts(msgspec.Struct, frozen=True, kw_only=True):
     node_names: Mapping[str, str] = {}  # by ID, of the nodes that have data
     secrets: Mapping[str, Named] = {}  # by name; only if a service fills a volume
     without_packs: frozenset[str] = frozenset()  # secrets whose blobs the managers have lost
+    written: frozenset[str] = frozenset()  # the paths on any node to which any stack has written
+    others_data: tuple[PathRecord, ...] = ()  # the paths of other projects that have data on a node
 
 
 def facts_of(
@@ -133,7 +135,17 @@ def facts_of(
     sent |= {one.path: True for one in fills if one.volume.startswith(f"{stack}_{COPY}")}
     with_data = [one for one in listing["Volumes"] if one["Use"] == "data" or "IsHome" in one]
     with_data += (one for one in listing.get("Paths", ()) if one["Stack"] == stack)
+    directories = {
+        name: [one for one in recorded_paths(name, listing) or () if one.directory]
+        for name in listing.get("ProjectPaths") or ()
+    }
+    written = {one.directory for records in directories.values() for one in records}
+    written |= {one["Directory"] for one in listing["Volumes"] if one.get("Directory")}
+    written |= {one["Name"] for one in listing.get("Paths", ())}
+    directories.pop(stack, None)
     return Facts(
+        written=frozenset(written),
+        others_data=tuple(one for records in directories.values() for one in records),
         records=recorded_paths(stack, listing),
         has_table="ProjectPaths" in listing,
         archive_format=listing.get("ArchiveFormat", 1),

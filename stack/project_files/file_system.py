@@ -76,12 +76,12 @@ class OwnFileSystem:
 
     def content(self, place: str, /) -> bytes:
         """Read a file, but not what is appended meanwhile."""
-        with open(place, "rb") as file:  # noqa: PTH123
+        with open(place, "rb", opener=_open_without_links) as file:
             return file.read(os.fstat(file.fileno()).st_size)
 
     def stored(self, place: str, /) -> Stored:
         """Hash a file."""
-        with open(place, "rb") as file:  # noqa: PTH123
+        with open(place, "rb", opener=_open_without_links) as file:
             digest = hashlib.file_digest(file, "sha256").digest()
             return Stored(digest, file.tell())
 
@@ -92,7 +92,26 @@ class OwnFileSystem:
     def has_blob(self, place: str, blob: str, /) -> bool:
         """Hash a file as git does without its filters."""
         algorithm = "sha1" if len(blob) == _SHA1_DIGITS else "sha256"
-        with open(place, "rb") as file:  # noqa: PTH123
+        with open(place, "rb", opener=_open_without_links) as file:
             header = b"blob %d\0" % os.fstat(file.fileno()).st_size
             digest = hashlib.file_digest(file, lambda: hashlib.new(algorithm, header))
         return digest.hexdigest() == blob
+
+
+def _open_without_links(place: str, flags: int) -> int:
+    """Open a file, unless a container has put a link in its way since it was listed."""
+    flags |= os.O_NOFOLLOW | os.O_NONBLOCK
+    if not hasattr(os, "O_PATH"):  # only Linux can open a directory that it may not read
+        return os.open(place, flags)
+    *names, last = place.split("/")
+    directory = os.open("/", os.O_PATH)
+    try:
+        for name in filter(None, names):
+            inner = os.open(name, os.O_PATH | os.O_DIRECTORY | os.O_NOFOLLOW, dir_fd=directory)
+            os.close(directory)
+            directory = inner
+        return os.open(last, flags, dir_fd=directory)
+    except OSError as error:
+        raise OSError(error.errno, error.strerror, place) from None
+    finally:
+        os.close(directory)

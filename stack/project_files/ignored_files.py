@@ -11,11 +11,12 @@ from typing import Final
 
 from stack.engine_api.host_paths import is_within
 from stack.engine_api.project_files import Entry
+from stack.project_files.content import is_of_desktop
 from stack.project_files.layout import Layout, some
 from stack.project_files.uses import Use
 
-_LITTER: Final = (".DS_Store", "Thumbs.db", ".pyc", ".swp", "~")
-"""The endings of files that a desktop, an editor or Python leaves behind."""
+_LITTER: Final = (".pyc", ".swp", "~")
+"""The endings of files that an editor or Python leaves behind."""
 
 
 def check_removed(
@@ -26,7 +27,8 @@ def check_removed(
     A file may go if ``--overwrite`` covers it, or if the checkout has others that the same rule
     ignores, as after a build that names its output anew. Returns the ignored files that may go.
     """
-    wanted = [name for name in removed if not name.endswith(_LITTER)]
+    sent = (name for name in removed if not is_of_desktop(posixpath.basename(name)))
+    wanted = [name for name in sent if not name.endswith(_LITTER)]
     if not wanted:
         return []
     present = [entry.path for entry in entries if entry.path and entry.kind != "directory"]

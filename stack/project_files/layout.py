@@ -7,6 +7,7 @@ bind mount). A delivery is an archive of the project's files for such a volume. 
 of a path. `local` is an absolute path on this machine, and `path` is relative to the project.
 """
 
+import functools
 import hashlib
 import posixpath
 from collections.abc import Iterable, Sequence
@@ -18,13 +19,13 @@ import msgspec
 from stack.compose.path_choices import PathChoices
 from stack.compose.tree import Mark, Notice
 from stack.compose.types import Compose, Volume
-from stack.engine_api.host_paths import PATH_LABEL, is_within, normal_path
+from stack.engine_api.host_paths import PATH_LABEL, is_within, normal_path, overlap
 from stack.engine_api.path_records import PathRecord
-from stack.engine_api.project_files import Entry, Stored, shown_path
+from stack.engine_api.project_files import MOST_BYTES, Entry, Stored, shown_path
 from stack.engine_api.well_known import SCRATCH
 from stack.engine_api.wording import name_some
 from stack.project_files.cluster import Cluster
-from stack.project_files.content import Content, Disk, Limits, Packed
+from stack.project_files.content import Content, Disk, Limits, Packed, Written
 from stack.project_files.facts import Facts, KnownVolume
 from stack.project_files.names import COPY, relative_path, volume_key
 from stack.project_files.use_index import UseIndex, upwards
@@ -127,6 +128,7 @@ class Layout:
         sent: the files of the paths that travel read-only.
         deliveries: what each service brings to a volume, by service name and volume name.
         packs: the files of large deliveries, which go to the managers' storage.
+        room_bytes: what the deployment's request still takes of deliveries that are not packs.
         first_fills: the volumes that are filled once, before the services are created.
         passed_over: by path, the directories on nodes that have files for it and are not used from
             now on. They are added to `PathRecord.passed_over`.
@@ -157,6 +159,7 @@ class Layout:
         self.sent: dict[str, tuple[Entry, ...]] = {}
         self.deliveries: dict[tuple[str, str], Delivery] = {}
         self.packs: list[Packed] = []
+        self.room_bytes = MOST_BYTES
         self.first_fills: list[FirstFill] = []
         self.passed_over: dict[str, dict[str, int]] = {}
         self.undecided: list[str] = []
@@ -238,15 +241,33 @@ class Layout:
 
     # -- what there is -------------------------------------------------------------------------
 
+    @functools.cached_property
+    def written(self) -> Written:
+        """The paths to which containers of this project or of the cluster may have written."""
+        paths = self.facts.written | {one.local for one in uses_in(self.compose) if one.is_written}
+        if not (self.compose.is_preview and self.facts.others_data):
+            return Written(paths)
+        node = self.cluster.own_node(self.directory)
+        if not node:
+            return Written(paths)
+        others = self.facts.others_data
+        if not isinstance(node, str):
+            others = tuple(one for one in others if one.node_id in {"", node.id})
+        return Written(paths, frozenset(one.directory for one in others))
+
     def read(self, local: str, limits: Limits) -> Content:
         """Read a path without those below it that have data of their own."""
         key = local, tuple(self.below(local)), limits
         if key not in self._contents:
-            content = self.disk.read(*key)
+            content = self.disk.read(*key, self.written)
             top = self.relative(local)
             entries = tuple(msgspec.structs.replace(one, top=top) for one in content.entries)
             self._contents[key] = msgspec.structs.replace(content, entries=entries)
         return self._contents[key]
+
+    def has_recorded_data(self, local: str) -> bool:
+        """Whether a preview's path overlaps one with data that another stack has on this node."""
+        return any(overlap(local, one) for one in self.written.only_committed)
 
     def with_mount_points(self, local: str, entries: Iterable[Entry]) -> tuple[Entry, ...]:
         """Return the entries of a path, plus a mount point for each inner path with data."""
@@ -312,8 +333,21 @@ class Layout:
         """Add an error that a path cannot be sent; `problem` follows "as it" in the message."""
         self.say("error", use, f"{self.shown(local)} cannot be sent, as it {problem}", IF_ON_HOSTS)
 
+    def say_only_committed(self, use: Use, local: str) -> None:
+        """Say that a preview does not get the data of another stack in a path."""
+        text = (
+            f"{self.shown(local)} may have another stack's data on this node, so the"
+            " preview gets only its committed files"
+        )
+        instead = "if it has only files of the project, add :ro, or x-stack: {host_path: false}"
+        if self.has_recorded_data(local):
+            instead = "to send other files, deploy the preview from a checkout of its own"
+        self.say("note", use, text, instead)
+
     def say_left_out(self, use: Use, content: Content) -> None:
-        """Warn of the links and special files in a path that do not travel."""
+        """Warn of the links, special files and other stacks' data that do not travel."""
+        if content.lacks_data:
+            self.say_only_committed(use, use.local)
         if not content.left_out:
             return
         text = f"{shown_path(content.left_out[0])}, and is not sent"

@@ -44,6 +44,14 @@ def mounted(layout: Layout) -> Compose:
     )
 
 
+def archive_bytes(layout: Layout) -> int:
+    """Return the size of the archives that a deployment of the layout has so far."""
+    archives = _Archives(layout)
+    for service in layout.compose.services:
+        _Mounts(layout, archives, service).service()
+    return sum(len(one.content or b"") for one in archives.secrets.values())
+
+
 def data_in(layout: Layout, use: Use, container: Service) -> Iterator[tuple[str, str]]:
     """Yield the paths with data that a mount shows, each with its target in the container.
 

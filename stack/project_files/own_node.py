@@ -43,10 +43,12 @@ def node_with_data(layout: Layout, local: str, without: Collection[str]) -> Node
 
 
 def has_others_data(layout: Layout, local: str) -> bool:
-    """Whether a preview's writable path may hold the data of another stack's containers here.
+    """Whether a preview's path may hold the data of another stack's containers here.
 
     That is so on a node, also if the node does not confirm the path, as for a deploy token.
     """
+    if layout.has_recorded_data(local) and layout.disk.has_untracked(local, layout.below(local)):
+        return True
     uses = layout.uses_of(local)
     if not layout.compose.is_preview or not any(one.is_written for one in uses):
         return False

@@ -162,7 +162,7 @@ def _travels_instead(layout: Layout, local: str, uses: list[Use]) -> bool:
     if all(layout.relative(one.local) in layout.facts.sent for one in uses):
         return True
     paths = {max(local, one.local, key=len) for one in uses}
-    contents = (layout.disk.read(one, (), READ_ONLY) for one in paths)
+    contents = (layout.disk.read(one, (), READ_ONLY, layout.written) for one in paths)
     return all(not (one.is_empty or one.problem or one.is_large) for one in contents)
 
 

@@ -5,6 +5,7 @@ is run. So it is safe for root to do this in another user's checkout. Git refuse
 unless it is told where the repository is, hence ``--git-dir``.
 """
 
+import hashlib
 import os
 import posixpath
 import subprocess
@@ -40,6 +41,13 @@ class Tracked(msgspec.Struct, frozen=True):
         if place in self.paths or any(is_within(place, one) for one in self.submodules):
             return "tracked"
         return "untracked"
+
+    def has_link(self, place: str, target: str) -> bool:
+        """Whether the index has a link with this target at a real path."""
+        content = os.fsencode(target)
+        blob = b"blob %d\0%s" % (len(content), content)
+        ids = (hashlib.new(algorithm, blob).hexdigest() for algorithm in ("sha1", "sha256"))
+        return self.blobs.get(place) in ids
 
 
 def tracked_in(repository: str, project: str, index: Iterable[str]) -> Tracked:

@@ -114,7 +114,7 @@ def test_a_service_stays_with_the_data_within_a_directory_that_it_reads(tmp_path
     ("script", "mounts", "reason"),
     [
         ("mkdir ../disk; ln -s ../disk a", ["./a:/a"], "which is outside the project"),
-        ("truncate -s 5M a b", ["./a:/a:ro", "./b:/b:ro"], "8 MiB together"),
+        ("mkdir a b; ln -s ../b a/b", ["./a:/a", "./a/b:/b:ro"], "a container may have made"),
     ],
 )
 def test_what_the_deployment_refuses_is_refused_in_the_same_words(

@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import json
+import os
 from collections.abc import Mapping
 from itertools import product
 from pathlib import Path
@@ -165,7 +166,6 @@ MIB = "x" * (1 << 20)
 @pytest.mark.parametrize(
     ("text", "files", "words"),
     [
-        (web("'./a:/a:ro'", "'./b:/b:ro'"), {"a": MIB * 5, "b": MIB * 4}, "8 MiB together"),
         (web("'./mnt:/m:rshared'"), {}, "propagation rshared"),
         (web("./d:/d", more="volumes: {dir-d: }"), {}, "which the file declares"),
         (web(keyed("./d", "backups: 1"), keyed("./d", "scratch: true", "/e")), {}, "other keys"),
@@ -175,7 +175,7 @@ MIB = "x" * (1 << 20)
             "says",
         ),
     ],
-    ids=["sum", "propagation", "name", "keys", "hosts"],
+    ids=["propagation", "name", "keys", "hosts"],
 )
 def test_check_refuses_at_the_line(
     tmp_path: Path, text: str, files: dict[str, str], words: str
@@ -237,3 +237,29 @@ def test_a_rejected_bind_mount_counts_only_if_a_task_has_had_it(
     ]
     services, tasks = json.loads(json.dumps([[service], tasks]))
     assert bool(facts_of("shop", services, {"Volumes": []}, tasks).binds) == counts
+
+
+@pytest.mark.parametrize(
+    ("mode", "volumes"), [("ro", ["copy-dir-b"]), ("rw", ["dir-a", "dir-b", "dir-c"])]
+)
+def test_paths_beyond_one_request_are_stored(tmp_path: Path, mode: str, volumes: list[str]) -> None:
+    files = {"a/f": MIB * 3, "b/f": MIB * 3 + "largest", "c/f": MIB * 3}
+    given = source(tmp_path, web(*(f"./{name}:/{name}:{mode}" for name in "abc")), files=files)
+    assert not [line for line in said(given) if line.startswith("error")]
+    assert [one["Source"].removeprefix("shop_") for one in mounts(given)] == volumes
+
+
+def test_check_names_a_path_that_no_deployment_sends(tmp_path: Path) -> None:
+    given = source(tmp_path, web("./data:/d"), files={"data/sparse": ""})
+    os.truncate(tmp_path / "data/sparse", 19 * 10**9)
+    assert "more than a deployment sends" not in str(said(given))
+    os.truncate(tmp_path / "data/sparse", 21 << 30)
+    assert "warning 4: ./data has more than a deployment sends" in str(said(given))
+
+
+@pytest.mark.parametrize("name", [".DS_Store", "._a", "Thumbs.db", "a:Zone.Identifier"])
+def test_the_files_of_a_desktop_change_no_deployment(tmp_path: Path, name: str) -> None:
+    file = web("./site:/s:ro", "./data:/d")
+    before = deployed(source(tmp_path, file, files={"site/a": "a", "data/.keep": ""}))
+    after = deployed(source(tmp_path, file, files={f"site/{name}": "x", f"data/{name}": "x"}))
+    assert (after.services, after.secrets) == (before.services, before.secrets)
