@@ -8,7 +8,7 @@ that request past events.
 import asyncio
 import math
 from collections import deque
-from collections.abc import AsyncIterator, Callable, Iterator
+from collections.abc import AsyncIterable, AsyncIterator, Callable, Iterable, Iterator
 from contextlib import contextmanager
 from http import HTTPStatus
 from typing import Any, Final
@@ -18,6 +18,7 @@ import msgspec
 from aiohttp import web
 
 from cluster.api.convert.events import FILTERS, ClusterEvent, event_of, leader_events
+from cluster.api.convert.hidden_digests import shown_event
 from cluster.api.filters import Filters
 from cluster.api.local_node import LocalNode
 from cluster.api.query import read_timestamp
@@ -142,7 +143,8 @@ async def serve_events(
 ) -> web.StreamResponse:
     """Answer ``/events`` with the engine's events and the matching ones of the cluster.
 
-    `redact` changes each line of the engine for a caller who may not see all of it.
+    `redact` changes each line of the engine for a caller who may not see all of it. The cluster's
+    events then have no digests.
 
     Raises:
         InvalidArgument: invalid filters, or an invalid time.
@@ -163,17 +165,21 @@ async def serve_events(
             response = web.StreamResponse(headers={"Content-Type": kind})
             await request.start(response)
             lines = lines_of(answer.content.iter_any())  # whole, so that streams can be merged
+            old: Iterable[ClusterEvent] = past
+            new: AsyncIterable[ClusterEvent] = queue
             if redact is not None:
                 lines = (redact(line) async for line in lines)
+                old = map(shown_event, past)
+                new = (shown_event(event) async for event in queue)
             earlier = []
             if since is not None or until is not None:  # otherwise only new events are wanted
                 start = since or 0
-                earlier = [one for one in past if start <= one.at <= end and one.fits(filters)]
+                earlier = [one for one in old if start <= one.at <= end and one.fits(filters)]
             try:
                 if end <= clock.now():
                     await _write_past(response, earlier, lines)
                 else:
-                    later = (e async for e in queue if e.at <= end and e.fits(filters))
+                    later = (e async for e in new if e.at <= end and e.fits(filters))
                     await _write_both(response, earlier, later, lines, answer.close)
             except* aiohttp.ClientError:  # the engine ended early
                 request.abort()

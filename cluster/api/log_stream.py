@@ -17,7 +17,7 @@ from cluster.api.query import lenient_flag, read_timestamp
 from cluster.api.request import ApiRequest
 from cluster.api.tokens.token_memory import OF_ONE_LOG
 from cluster.engine.api_version import ApiVersion
-from cluster.errors import InvalidArgument
+from cluster.errors import InvalidArgument, PermissionDenied
 from cluster.model.logs import ALL_LINES, LogLine, LogOptions, LogSelection
 from cluster.model.service import TaskSpec
 from cluster.model.task import Task
@@ -81,6 +81,15 @@ async def stream_logs(
                 await response.write(text[start : start + PART_BYTES])
         await response.write_eof()
     return response
+
+
+def check_output_is_shown(api: RequestContext, task: Task) -> None:
+    """Raise `PermissionDenied` if a task is an attached run, and the caller may see no values."""
+    if task.one_off and not task.one_off.is_detached and not api.caller.sees_values:
+        raise PermissionDenied(
+            f"{task.name} is somebody's `stack run`, whose output is not shown with read-only"
+            " access or in the dashboard"
+        )
 
 
 def _options(query: Mapping[str, str]) -> LogOptions:

@@ -71,7 +71,10 @@ def check(  # noqa: PLR0913 (one for each option)
 
             with suppress(StackError):
                 client = api_client(ctx)
-                if client.has_project_files(loaded.compose.name):
+                if client.hides_values(loaded.compose.name):
+                    text = "with read-only access, mounted paths are checked as for a new stack"
+                    say(f"note: {text}", err=True)
+                elif client.has_project_files(loaded.compose.name):
                     return as_laid_out(loaded, laid_out(loaded, client))
         return first_deployed(loaded)
 

@@ -109,6 +109,7 @@ def show_differences(
         EngineError: with `is_tried`, the deploy token may not run one of the images.
         UsageError: `out` cannot be written.
     """
+    client.check_sees_values(wanted.name, f"compare the project with {wanted.name}")
     observed = read_stack(client, wanted, is_dry=not out, beside_compose=True)
     images = msgspec.structs.replace(images, is_dry=not out)
     pinned = StackPinning(images, client).pinned(wanted, observed)

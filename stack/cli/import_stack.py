@@ -70,6 +70,7 @@ def import_stack(
     if not services:
         refuse_service(client, stack, "import", "-o", str(directory), takes_stack=True)
         raise StackError(f"nothing found in stack: {stack}")
+    client.check_sees_values(stack, f"import {stack}")
     imported = to_compose(
         stack,
         [service["Spec"] for service in services],

@@ -20,7 +20,7 @@ from stack.engine.connection import Connection
 from stack.engine.containers import Containers
 from stack.engine.payloads import FileKind, Json, Named, Network, Node, Service, Task
 from stack.engine_api import well_known
-from stack.errors import EngineError, NotFound, OutOfSequence
+from stack.errors import EngineError, NotFound, OutOfSequence, StackError
 
 if TYPE_CHECKING:
     from stack.engine.log_lines import LogLine
@@ -294,12 +294,26 @@ class EngineClient(Connection):
         """Whether all managers know previews; others would deploy an ordinary stack."""
         return self._has_ability(stack, "CanPreview")
 
+    def hides_values(self, stack: str) -> bool:
+        """Whether this client's access is read-only, so that it gets placeholders for values."""
+        return self._abilities(stack).get("CanTry") is False
+
+    def check_sees_values(self, stack: str, purpose: str) -> None:
+        """Raise `StackError` if the server `hides_values`; `purpose` follows "cannot"."""
+        if self.hides_values(stack):
+            raise StackError(
+                f"cannot {purpose} with read-only access, which shows no values of variables, no"
+                " commands and no contents of files: ask somebody who may deploy it"
+            )
+
     def _has_ability(self, stack: str, member: str) -> bool:
+        return bool(self._abilities(stack).get(member))
+
+    def _abilities(self, stack: str) -> Json:
         try:
-            found = self.request("GET", f"/stacks/{quote(stack, safe='')}", {"try": "true"})
+            return self.request("GET", f"/stacks/{quote(stack, safe='')}", {"try": "true"})
         except NotFound:
-            return False
-        return bool(found.get(member))
+            return {}
 
     def keep_preview(self, stack: str, request: Json) -> Json:
         """Begin a preview, or move its expiry; returns the stack's member ``Preview``."""

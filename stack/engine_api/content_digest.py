@@ -7,13 +7,15 @@ file differs.
 
 The digest is scrypt (RFC 7914), salted with the name and the templating driver. So a user who may
 read labels can check only some hundred guesses a second. Changing the algorithm would replace every
-secret, and restart the tasks that use it.
+secret, and restart the tasks that use it. Read-only callers get neither the label nor the suffix.
 """
 
 import hashlib
+import re
 from typing import Final
 
 _SUFFIX_LENGTH: Final = 10
+_SUFFIX: Final = re.compile(rf"-[0-9a-f]{{{_SUFFIX_LENGTH}}}\b")
 _MAX_NAME_LENGTH: Final = 64
 
 _SCRYPT_COST: Final = 4096
@@ -41,3 +43,9 @@ def versioned_name(name: str, digest: str, stack: str = "") -> str:
     """
     length = max(_MAX_NAME_LENGTH - _SUFFIX_LENGTH - 1, len(f"{stack}_"))
     return f"{name[:length]}-{digest[:_SUFFIX_LENGTH]}"
+
+
+def without_digest(name: str, file_id: str = "") -> str:
+    """Return the name of a version with the start of its ID, if any, in place of its digest."""
+    suffix = f"-{file_id[:_SUFFIX_LENGTH]}" if file_id else ""
+    return _SUFFIX.sub(lambda _: suffix, name)

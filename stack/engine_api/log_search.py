@@ -49,6 +49,7 @@ class Source(_Object, frozen=True, kw_only=True):
     stack: str = ""
     step: int = 0
     is_removed: bool = False
+    is_detached: bool = False  # it is that of ``stack run --detach``
 
 
 class End(_Object, frozen=True, kw_only=True):

@@ -2,18 +2,23 @@
 
 A secret is recognized by what precedes it: an option, variable or label with a revealing name, the
 user name in a URL or of a CIFS mount, or the password option of a program such as mysql or curl.
-The client redacts the differences that it shows before a deployment. The server redacts what the
-dashboard and read-only tokens get.
+The client redacts the differences that it shows before a deployment.
+
+The dashboard and read-only tokens get less, from `without_values`. Variables, commands, contents
+and their digests are hidden whatever they look like, and only the rest is left to the patterns.
 """
 
 import functools
 import json
 import re
-from collections.abc import Sequence
+from collections.abc import Callable, Sequence
 from itertools import accumulate
 from typing import Any, Final
 
-from stack.engine_api.well_known import EXTENSION_LABEL
+from stack.engine_api.content_digest import without_digest
+from stack.engine_api.packs import PACKS_LABEL
+from stack.engine_api.project_files import FILES_LABEL, PATH_DIGESTS_LABEL, SOURCE_LABEL
+from stack.engine_api.well_known import CONTENT_LABEL, EXTENSION_LABEL
 
 HIDDEN: Final = "(not shown)"
 
@@ -21,6 +26,17 @@ _OURS: Final = "com.stackyard."  # labels, some of which hold settings as JSON
 _OPTIONS: Final = "Options"  # of drivers for volumes, networks and logs
 _OPTION_NAME: Final = re.compile(r"pass|pwd|secret|token|credential|auth|key", re.IGNORECASE)
 _ENVIRONMENT: Final = "environment"  # of a hook; variables are never shown
+
+_COMMANDS: Final = frozenset({"command", "args", "test", "dump", "restore"})
+"""In lower case, the members with the commands of containers, hooks, health checks and backups."""
+
+_KINDS_OF_CHECK: Final = ("NONE", "CMD", "CMD-SHELL")
+_CONTENTS: Final = frozenset(
+    {"Data", CONTENT_LABEL, PATH_DIGESTS_LABEL, FILES_LABEL, SOURCE_LABEL, PACKS_LABEL}
+)
+"""The members with the content of a file, or with a digest that would confirm a guess at it."""
+
+_FILE_IDS: Final = {"SecretName": "SecretID", "ConfigName": "ConfigID"}
 
 _SECRET_ENDINGS: Final = (
     "pass", "password", "passwd", "passphrase", "pwd", "secret", "token", "credential",
@@ -63,8 +79,8 @@ _CACHED_NAMES: Final = 1024  # the same names recur in every service and task
 def redacted(value: Any, name: str = "") -> Any:
     """Return a setting without recognizable secrets; `name` is the name of the setting."""
     match value:
-        case str() if name == EXTENSION_LABEL or (name.startswith(_OURS) and "{" in value):
-            return _redacted_document(value)
+        case str() if _is_document(value, name):
+            return _redacted_document(value, redacted)
         case str():
             return HIDDEN if value and is_secret_name(name) else _redacted_text(value)
         case list() | tuple():
@@ -94,21 +110,27 @@ def redacted_option(value: Any, name: str) -> Any:
 
 
 def without_values(value: Any, name: str = "") -> Any:
-    """Return a response of the API without values of variables, contents of files, and secrets.
+    """Return a response of the API without values of variables, commands, contents and secrets.
 
-    Of each variable the name remains.
+    Of each variable the name remains, and of a health check its kind.
     """
     match value:
         case dict() if name == _OPTIONS:
             return redacted(value, name)
         case dict():
-            return {key: without_values(one, key) for key, one in value.items()}
+            return _members_without_values(value, name)
         case list() | tuple() if name == "Env":
             return [_name_of(str(one)) for one in value]
         case list() | tuple() if value and not isinstance(value[0], str):
             return [without_values(one) for one in value]
-        case str() if name == "Data":
+        case [first, *rest] if name == "Test" and first in _KINDS_OF_CHECK:
+            return [first, HIDDEN] if rest else [first]
+        case [_, *_] if name.lower() in _COMMANDS:
+            return [HIDDEN]
+        case str() if name in _CONTENTS:
             return HIDDEN
+        case str() if _is_document(value, name):
+            return _redacted_document(value, without_values)
         case _:
             return redacted(value, name)
 
@@ -132,14 +154,28 @@ def _redacted_member(key: str, value: Any) -> Any:
     return redacted(value, key)
 
 
+def _members_without_values(members: dict[str, Any], name: str) -> dict[str, Any]:
+    if name == _ENVIRONMENT:
+        return dict.fromkeys(members, HIDDEN)
+    shown = {key: without_values(one, key) for key, one in members.items()}
+    for key, id_key in _FILE_IDS.items():
+        if isinstance(shown.get(key), str):
+            shown[key] = without_digest(shown[key], str(members.get(id_key, "")))
+    return shown
+
+
 def _name_of(variable: str) -> str:
     name, equals, _ = variable.partition("=")
     return f"{name}={HIDDEN}" if equals else name
 
 
-def _redacted_document(text: str) -> str:
+def _is_document(text: str, name: str) -> bool:
+    return name == EXTENSION_LABEL or (name.startswith(_OURS) and "{" in text)
+
+
+def _redacted_document(text: str, redact: Callable[[Any], Any]) -> str:
     try:
-        return json.dumps(redacted(json.loads(text)), separators=(",", ":"))
+        return json.dumps(redact(json.loads(text)), separators=(",", ":"))
     except (ValueError, RecursionError):
         return HIDDEN
 

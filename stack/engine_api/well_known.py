@@ -38,6 +38,11 @@ STOPPED_CONSTRAINT: Final = "node.id==stopped"
 INTERIM_STOP_LABEL: Final = "com.stackyard.interim-stop"
 """On a service that a command has stopped only to start it again; no rollback returns to that."""
 
+RUN_LABEL: Final = "com.stackyard.run"
+"""On the container of ``stack run``: whether its output goes to a client, or only to its log."""
+ATTACHED: Final = "attached"
+DETACHED: Final = "detached"
+
 CONTENT_LABEL: Final = "com.stackyard.content"
 """On a secret or config of a stack: the digest of its content, which identifies the version."""
 

@@ -6,6 +6,7 @@ from typing import Any
 from aiohttp import web
 
 from cluster.api.context import RequestContext
+from cluster.api.convert.hidden_digests import shown_entry
 from cluster.api.convert.objects import rfc3339
 from cluster.api.error_response import json_response
 from cluster.api.query import read_number, read_timestamp
@@ -24,6 +25,8 @@ async def show_audit(api: RequestContext, request: ApiRequest) -> web.StreamResp
     stack = request.query.get("stack", "")
     recent = (entry for entry in reversed(list(api.state.audit)) if entry.meta.created_at >= since)
     found = (entry for entry in recent if stack in ("", entry.stack))
+    if not api.caller.sees_values:
+        found = (shown_entry(entry) for entry in found)
     return json_response([_entry_json(entry) for entry in islice(found, limit or None)])
 
 

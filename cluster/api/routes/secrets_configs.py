@@ -10,6 +10,7 @@ import msgspec
 from aiohttp import web
 
 from cluster.api.context import RequestContext
+from cluster.api.convert.hidden_digests import shown_file, shown_name
 from cluster.api.convert.objects import common_members
 from cluster.api.error_response import empty_response, json_response
 from cluster.api.filters import Filters
@@ -21,10 +22,12 @@ from cluster.api.routing import Routes, computed
 from cluster.commands.files import File, FileKind, FileSpec, files_of_kind, with_digest
 from cluster.commands.lookup import find_file
 from cluster.commands.secrets_configs import create_file, remove_file, update_file
+from cluster.errors import NotFound
 from cluster.model.secrets_configs import ConfigSpec, Secret, SecretSpec
 from cluster.model.stack import stack_of
 from cluster.model.token import DeployToken
 from cluster.store.state import ClusterState
+from stack.engine_api.content_digest import without_digest
 from stack.engine_api.project_files import archived_paths, unpack
 
 ROUTES = Routes()
@@ -47,7 +50,8 @@ def list_files(api: RequestContext, request: ApiRequest) -> web.StreamResponse:
     wants_checksums = lenient_flag(request.query, "checksums") and api.caller.sees_values
     wants_files = lenient_flag(request.query, "files") and api.caller.sees_values
     shown = []
-    for file in files_of_kind(state, _kind(request)):
+    for stored in files_of_kind(state, _kind(request)):
+        file = stored if api.caller.sees_values else shown_file(stored)
         if not _fits(file, filters):
             continue
         entry = file_json(file)
@@ -82,7 +86,15 @@ def _is_own_archive_in_use(state: ClusterState, file: File, token: DeployToken |
 @computed
 def inspect_file(api: RequestContext, request: ApiRequest) -> web.StreamResponse:
     """Show one secret or config."""
-    return json_response(file_json(find_file(api.state, _kind(request), request.parameter("id"))))
+    kind = _kind(request)
+    text = request.parameter("id")
+    if api.caller.sees_values:
+        return json_response(file_json(find_file(api.state, kind, text)))
+    named = [file for file in files_of_kind(api.state, kind) if shown_name(file) == text]
+    if not named and without_digest(text.lower()) != text.lower():  # it may be a guess
+        raise NotFound(f"{kind} {text} not found")
+    file = named[0] if named else find_file(api.state, kind, text)
+    return json_response(file_json(shown_file(file)))
 
 
 @ROUTES.add("POST", "/secrets/create", audit="secret create", tokens="stack")

@@ -3,12 +3,14 @@
 import asyncio
 from collections.abc import Mapping
 from http import HTTPStatus
+from typing import Any
 
 from aiohttp import web
 from msgspec.structs import replace
 
 from cluster.api.context import RequestContext
 from cluster.api.convert import stacks
+from cluster.api.convert.hidden_digests import shown_files_json
 from cluster.api.convert.objects import rfc3339
 from cluster.api.error_response import empty_response, json_response
 from cluster.api.log_stream import stream_logs
@@ -43,7 +45,7 @@ from cluster.model.logs import LogSelection
 from cluster.model.network import NetworkSpec
 from cluster.model.node_paths import PathsOrder
 from cluster.model.service import TaskSpec
-from cluster.model.stack import stack_of
+from cluster.model.stack import StackRevision, stack_of
 from cluster.store.previews import previews_in
 from cluster.store.state import ClusterState
 from cluster.store.transaction import Transaction
@@ -110,7 +112,9 @@ def stack_history(api: RequestContext, request: ApiRequest) -> web.StreamRespons
     whole = api.node.replica().view()  # a deploy token's part of the state has no pins of backups
     return json_response(
         [
-            stacks.revision_json(state, one) | stacks.backups_json(whole, one)
+            stacks.revision_json(state, one)
+            | stacks.backups_json(whole, one)
+            | _for_caller(api, one)
             for one in reversed(revisions)
         ]
     )
@@ -128,7 +132,12 @@ def inspect_revision(api: RequestContext, request: ApiRequest) -> web.StreamResp
     revision = find_revision(state, request.parameter("name"), number)
     is_compared = strict_flag(request.query, "present")
     shown = stacks.compared_with_present if is_compared else stacks.full_revision_json
-    return json_response(shown(state, revision))
+    return json_response(shown(state, revision) | _for_caller(api, revision))
+
+
+def _for_caller(api: RequestContext, revision: StackRevision) -> dict[str, Any]:
+    """Return the members of a revision that differ for a caller who may see no values."""
+    return {} if api.caller.sees_values else shown_files_json(api.state, revision)
 
 
 @ROUTES.add("POST", "/stacks/{name}/deploy", audit="stack deploy", tokens="stack")

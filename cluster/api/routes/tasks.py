@@ -16,7 +16,7 @@ from cluster.api.convert.tasks import (
 from cluster.api.error_response import empty_response, raw_json_response
 from cluster.api.filters import Filters
 from cluster.api.json_cache import json_list
-from cluster.api.log_stream import stream_logs
+from cluster.api.log_stream import check_output_is_shown, stream_logs
 from cluster.api.payloads.decoding import decode_body
 from cluster.api.payloads.swap import SWAP_SINCE
 from cluster.api.request import ApiRequest
@@ -85,6 +85,7 @@ async def task_logs(api: RequestContext, request: ApiRequest) -> web.StreamRespo
             f"task {task.id} is the network attachment of a plain container: read its log with "
             f"`docker logs` on node {task.node_id}"
         )
+    check_output_is_shown(api, task)
     return await stream_logs(api, request, LogSelection(task_id=task.id), task.spec)
 
 

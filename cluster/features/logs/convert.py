@@ -22,6 +22,7 @@ def source_of(record: LogRecord) -> Source:
         stack=record.stack,
         step=record.step,
         is_removed=bool(record.kept_at),
+        is_detached=record.is_detached,
     )
 
 

@@ -25,6 +25,7 @@ class LogRecord(msgspec.Struct, frozen=True, kw_only=True, gc=False):
     stack: str = ""
     slot: int = 0
     step: int = 0  # from 1; 0 for the task's own container
+    is_detached: bool = False  # it is that of ``stack run --detach``
     created_at: Timestamp = Timestamp(0)  # of the task; 0 if the node no longer knew the task
     started_at: Timestamp = Timestamp(0)  # 0 if it has not started
     ended_at: Timestamp = Timestamp(0)  # 0 while it runs

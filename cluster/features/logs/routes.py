@@ -10,6 +10,7 @@ from aiohttp import web
 
 from cluster.api.context import RequestContext
 from cluster.api.error_response import json_response
+from cluster.api.log_stream import check_output_is_shown
 from cluster.api.payloads.decoding import decode_body
 from cluster.api.query import read_number, read_timestamp, strict_flag
 from cluster.api.request import ApiRequest
@@ -54,11 +55,16 @@ async def search_logs(api: RequestContext, request: ApiRequest) -> web.StreamRes
     if request.memory is not None:
         await request.memory.take(OF_ONE_LOG * min(len(api.state.nodes), NODES_AT_ONCE))
     state = api.state
+    for run in state.tasks.find("one-off", ""):
+        if wanted.name in {run.id, run.name}:
+            check_output_is_shown(api, run)
     scope = await compute(lambda: rules.scope_of(state, wanted, is_administrator=token is None))
     response = web.StreamResponse(headers={"Content-Type": "application/x-ndjson"})
     writing = asyncio.Lock()
 
     async def write(part: SearchPart) -> None:
+        if not api.caller.sees_values and part.source and rules.is_private(part.source):
+            return
         async with writing:
             await response.write(msgspec.json.encode(part) + b"\n")
 

@@ -23,6 +23,8 @@ from cluster.model.task_state import TaskState
 from cluster.model.units import Timestamp
 from cluster.store.state import ClusterState
 from cluster.store.transaction import Transaction
+from stack.engine_api.log_search import Source
+from stack.engine_api.well_known import DETACHED, RUN_LABEL
 
 SHORT_ID_CHARACTERS: Final = 12
 """Lists show so much of an ID. A shorter name could begin an ID by chance."""
@@ -78,6 +80,15 @@ def is_selected(record: LogRecord, wanted: Wanted, scope: Scope) -> bool:
     return _has_name(record, wanted)
 
 
+def is_private(source: Source) -> bool:
+    """Whether a log may be the output of an attached run, such as the dump of a database.
+
+    A run has its own ID in place of a service's. Nodes of 0.5.0 have kept the output of all runs,
+    and do not say which were detached.
+    """
+    return bool(source.task_id) and source.task_id == source.service_id and not source.is_detached
+
+
 def tasks_on_nodes(state: ClusterState, wanted: Wanted) -> dict[str, list[Task]]:
     """Return by the ID of a node those of the wanted tasks that have had a container."""
     found = defaultdict(list)
@@ -100,6 +111,7 @@ def record_of_task(task: Task, stack: str) -> LogRecord:
         service_id=task.service_id,
         stack=stack,
         slot=task.slot if task.one_off is None else 0,
+        is_detached=(task.spec.container.labels or {}).get(RUN_LABEL) == DETACHED,
         created_at=task.meta.created_at,
     )
 

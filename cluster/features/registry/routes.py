@@ -84,7 +84,8 @@ class _BuildBody(SpecStruct, frozen=True, kw_only=True, gc=False):
 @ROUTES.add("GET", "/stackyard/images", dashboard="look", is_plain=True)
 async def list_images(api: RequestContext, request: ApiRequest) -> web.StreamResponse:
     """List the images that were pushed to the cluster; with ``all``, large paths too."""
-    with_packs = strict_flag(request.query, "all")
+    # The digest of a large path would confirm a guess at its files.
+    with_packs = strict_flag(request.query, "all") and api.caller.sees_values
     kept = (
         image
         for image in api.node.part(ImageReplication).images

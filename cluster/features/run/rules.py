@@ -39,7 +39,7 @@ from cluster.rules.extensions import decode_extensions
 from cluster.store.state import ClusterState
 from cluster.store.transaction import Transaction
 from stack.engine_api.extensions import Extensions, label_text
-from stack.engine_api.well_known import EXTENSION_LABEL
+from stack.engine_api.well_known import ATTACHED, DETACHED, EXTENSION_LABEL, RUN_LABEL
 
 LEASE_S: Final = 30.0  # a task ends when its client has been silent for so long
 _PROXY_LABELS: Final = ("traefik.", "caddy")  # with these, a proxy would send requests to the task
@@ -120,7 +120,7 @@ def create_run(tx: Transaction, wanted: Deployment, new_id: NewId, options: RunO
         elif origin.anonymous_targets and not storage:  # another node may have an old copy
             task = _beside(tx.state, task, origin)
         task = _with_idle_volumes(tx.state, task, origin)
-    task = replace(task, one_off=one_off)
+    task = replace(task, one_off=one_off, spec=_labelled(task.spec, one_off))
     serving = (
         other for other in tasks_at_work(tx.state) if other.is_wanted and other.one_off is None
     )
@@ -315,3 +315,10 @@ def _made_by_runs(state: ClusterState, stack: str) -> set[str]:
         if task.one_off and stack_of(task.service_labels) == stack:
             made.update(task.one_off.made)
     return made
+
+
+def _labelled(spec: TaskSpec, one_off: OneOff) -> TaskSpec:
+    """Add `RUN_LABEL`, which the container still has when its node no longer knows the task."""
+    kind = DETACHED if one_off.is_detached else ATTACHED
+    labels = {**(spec.container.labels or {}), RUN_LABEL: kind}
+    return replace(spec, container_spec=replace(spec.container, labels=labels))

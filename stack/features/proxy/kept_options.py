@@ -12,7 +12,7 @@ from typing import Any, Final
 
 from stack.engine.client import EngineClient
 from stack.engine.payloads import Json, Service
-from stack.engine_api.proxy import CA_ACCOUNT, CA_ROOT, OWN_CERTIFICATE, SERVICE
+from stack.engine_api.proxy import CA_ACCOUNT, CA_ROOT, OWN_CERTIFICATE, SERVICE, STACK
 from stack.engine_api.well_known import IMAGE_LABEL
 from stack.errors import StackError
 from stack.features.proxy.rules import IMAGE, LOCAL_CA, ProxyOptions, StoredFile
@@ -81,6 +81,7 @@ def dropped_values(earlier: ProxyOptions, given: Mapping[str, Any]) -> Iterator[
 
 
 def _options_of(client: EngineClient, spec: Json) -> ProxyOptions:
+    client.check_sees_values(STACK, "read the options of the proxy")
     template = spec["TaskTemplate"]
     container = template["ContainerSpec"]
     config = client.request("GET", f"/configs/{container['Configs'][0]['ConfigID']}")

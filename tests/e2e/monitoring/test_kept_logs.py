@@ -94,7 +94,9 @@ def test_runs_steps_and_long_lines_are_kept_and_other_drivers_are_left_alone(
     assert "migrated" not in plain.stdout
     assert "keeps no logs" not in plain.stderr
     project = ("-f", cluster.compose_file({"services": services}), "-p", "kinds")
-    cluster.stack(*project, "run", "--rm", "web", "sh", "-c", "echo once; exit 4", code=4)
+    cluster.stack(*project, "run", "-d", "web", "sh", "-c", "echo once; exit 4")
+    cluster.stack(*project, "run", "--rm", "web", "echo", "attached")
+    wait_for("the detached run", lambda: found(cluster, "once", "kinds"))
     [task] = cluster.running_tasks("kinds_web")
     remove(cluster, "kinds")
     assert found(cluster, '<a "needle">', "--raw", "kinds") == [whole]
@@ -102,6 +104,7 @@ def test_runs_steps_and_long_lines_are_kept_and_other_drivers_are_left_alone(
     done = cluster.stack(*project, "logs", "--grep", "once", "web")
     assert done.stdout.startswith("kinds_web-run-")
     assert " exited with code 4 at " in done.stderr
+    wait_for("the attached run to go", lambda: not found(cluster, "attached", "kinds"))
     assert cluster.stack("logs", "--raw", "--tail", "2", "kinds").stdout == f"{whole}\n"
     assert not cluster.stack("logs", "--until", "1h", "kinds").stdout
     cluster.stack("logs", "kinds_nothing", code=1)

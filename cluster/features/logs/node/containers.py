@@ -20,7 +20,13 @@ from cluster.model.task_state import TaskState
 from cluster.model.units import SECOND_NS, Timestamp
 from cluster.orchestrator.restart_policy import STABLE_NS
 from stack.engine_api.docker_phrases import UNHEALTHY
-from stack.engine_api.well_known import SERVICE_ID_LABEL, SERVICE_NAME_LABEL, TASK_ID_LABEL
+from stack.engine_api.well_known import (
+    DETACHED,
+    RUN_LABEL,
+    SERVICE_ID_LABEL,
+    SERVICE_NAME_LABEL,
+    TASK_ID_LABEL,
+)
 
 _TASK_NAME_LABEL: Final = "com.docker.swarm.task.name"
 _FRACTION: Final = re.compile(r"\.([0-9]{1,9})")
@@ -53,6 +59,7 @@ def named_record(container_id: str, labels: Labels, task: Task | None) -> LogRec
         stack=stack_of(labels) if service.startswith(f"{stack_of(labels)}_") else "",
         slot=int(slot) if slot.isdecimal() else 0,
         step=step,
+        is_detached=labels.get(RUN_LABEL) == DETACHED,
     )
 
 

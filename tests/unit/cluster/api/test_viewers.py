@@ -292,7 +292,7 @@ async def test_a_revision_names_the_place_of_a_changed_password(api: HeaderClien
         path = f"/services/shop_web/update?version={service['Version']['Index']}"
         assert (await api("POST", path, service["Spec"]))[0] == 200
         await api("POST", "/stacks/shop/deploy", {"Services": []})
-    assert (await api("GET", "/stacks/shop/revisions/2", **PAGE))[1]["ChangedHidden"] == {}
+    assert (await api("GET", "/stacks/shop/revisions/1", **PAGE))[1]["ChangedHidden"] == {}
     _, revision = await api("GET", "/stacks/shop/revisions/3", **PAGE)
     assert revision["ChangedHidden"] == {"shop_web": [["TaskTemplate", "ContainerSpec", "Args"]]}
     assert "hush" not in json.dumps(revision)

@@ -96,7 +96,7 @@ def test_responses_contain_names_without_values() -> None:
     assert "hush" not in json.dumps(shown)
     assert "aHVzaA" not in json.dumps(shown)
     container = shown[0]["TaskTemplate"]["ContainerSpec"]
-    assert container == {"Env": ["A=(not shown)", "B"], "Args": ["--auth", "(not shown)"]}
+    assert container == {"Env": ["A=(not shown)", "B"], "Args": ["(not shown)"]}
     assert shown[0]["Labels"]["size"] == "1"
     assert without_values({EXTENSION_LABEL: "hush {"}) == {EXTENSION_LABEL: "(not shown)"}
 

@@ -4,11 +4,13 @@ from msgspec.structs import replace
 
 from cluster.commands.services import remove_service
 from cluster.features.logs import rules
+from cluster.features.logs.convert import source_of
 from cluster.features.logs.node.containers import full_record, named_record
 from cluster.features.logs.record import LogRecord
-from cluster.features.logs.rules import StoredLog
+from cluster.features.logs.rules import StoredLog, is_private
 from cluster.features.logs.steps import Scope, Wanted
 from cluster.model.log_retention import LogRetention
+from stack.engine_api.well_known import RUN_LABEL, SERVICE_ID_LABEL, TASK_ID_LABEL
 from tests.unit.cluster.commands.stack_steps import Cluster, new
 from tools.support.builders import seconds
 
@@ -135,3 +137,14 @@ def test_the_rollback_of_a_removed_stack_gives_a_token_none_of_its_earlier_logs(
     assert not is_readable(of_web)
     assert is_readable(of_web, is_administrator=True)
     assert is_readable(replace(of_web, created_at=seconds(cluster.now)))
+
+
+def test_the_log_of_a_run_is_private_unless_it_is_known_to_be_detached() -> None:
+    def is_hidden(service_id: str, labels: dict[str, str]) -> bool:
+        ids = {TASK_ID_LABEL: "task", SERVICE_ID_LABEL: service_id}
+        return is_private(source_of(named_record("c", ids | labels, None)))
+
+    assert is_hidden("task", {RUN_LABEL: "attached"})
+    assert is_hidden("task", {})
+    assert not is_hidden("task", {RUN_LABEL: "detached"})
+    assert not is_hidden("service", {})
