@@ -47,7 +47,7 @@ class Tracked(msgspec.Struct, frozen=True):
         content = os.fsencode(target)
         blob = b"blob %d\0%s" % (len(content), content)
         ids = (hashlib.new(algorithm, blob).hexdigest() for algorithm in ("sha1", "sha256"))
-        return self.blobs.get(place) in ids
+        return self.blobs.get(place, "") in ids
 
 
 def tracked_in(repository: str, project: str, index: Iterable[str]) -> Tracked:

@@ -13,6 +13,8 @@ UNIT = "unit/cluster/"
 TRIAL = "e2e/access/test_trust.py::test_a_party_can_do_what_its_row_says"
 """Tries each row of the first table; `PARTIES` there has the rows."""
 
+PLANTED = f"{UNIT}api/test_planted_secrets.py::test_no_route_gives_away_a_planted_secret"
+
 CANNOT = {
     "a manager's disk; for 7 days also that of a former manager": {
         "read a locked manager's state without the unlock key": (
@@ -87,8 +89,25 @@ CANNOT = {
             f"{UNIT}daemon/test_memory_limit.py::test_requests_of_a_deploy_token_do_not_fill_the_memory_of_a_manager",
         ),
     },
+    "a token for previews": {
+        "read or change an ordinary stack, even one whose name matches": (
+            f"{UNIT}api/test_preview_tokens.py::test_it_neither_reads_nor_changes_an_ordinary_stack",
+            PLANTED,
+        ),
+        "access the hosts": (
+            f"{UNIT}api/test_preview_tokens.py::test_it_is_not_told_to_ask_for_a_permission_that_it_cannot_get",
+        ),
+    },
+    "a personal token made with `--read-only`": {
+        "see more": (PLANTED,),
+        "change anything": (
+            f"{UNIT}api/test_personal_tokens.py::test_a_reader_is_refused_all_that_the_dashboard_does_not_read",
+        ),
+    },
     "a read-only token": {
-        "see values of variables, contents of secrets and configs": (
+        "see values of variables, commands, contents of files or the output of attached runs": (
+            PLANTED,
+            "e2e/access/test_secrets_of_production.py::test_no_log_event_or_report_gives_away_a_secret",
             f"{UNIT}api/test_viewers.py::test_viewers_see_no_secret_values",
         ),
         "change anything": (f"{UNIT}api/test_viewers.py::test_a_read_only_token_changes_nothing",),

@@ -36,8 +36,8 @@ def plant(directory: Path, version: int, **more: Any) -> None:
     (directory / "web.env").write_text(f"SHAPE={secret('env_file')}\n")
     web = {
         "image": "stackyard/test:1",
-        "entrypoint": ["sh", "-c", "trap exit TERM; sleep 9999 & wait", secret("entrypoint")],
-        "command": [secret("command")],
+        "entrypoint": ["env", f"SIZE={secret('entrypoint')}"],
+        "command": ["sh", "-c", "trap exit TERM; sleep 9999 & wait", secret("command")],
         "environment": {"COLOUR": secret("variable")},
         "env_file": "web.env",
         "healthcheck": {"test": f"true -P {secret('check')}", "interval": "2s"},

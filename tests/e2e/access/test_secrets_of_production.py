@@ -25,7 +25,9 @@ def test_no_log_event_or_report_gives_away_a_secret(cluster: Cluster, tmp_path: 
     for version in (1, 2):
         plant(tmp_path, version)
         (tmp_path / "conf/large").write_text(MARKER * (version << 20))
-        cluster.stack("deploy", "-c", file, "--stable", "0", "--resolve-image", "never", STACK)
+        cluster.stack(
+            "deploy", "-c", file, "--stable=0", "--timeout=120", "--resolve-image=never", STACK
+        )
     shell = ("--entrypoint", "sh", f"{STACK}_web", "-c")
     assert MARKER in cluster.stack("run", "-T", *shell, "env").stdout
     wait_for("the run to go", lambda: "-run-" not in str(cluster.api("GET", "/tasks")))

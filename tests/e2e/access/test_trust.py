@@ -362,7 +362,7 @@ def _(stage: Stage, trial: Trial) -> None:
     volumes = {"data": {"x-stack": {"backups": 1, **commands}}}
     file = stage.file({"db": {**idle(replicas=0), "volumes": ["data:/data"]}}, volumes=volumes)
     stage.cluster.stack("deploy", "-c", file, *QUICK, "dumped")
-    trial.does("see commands", "mysqldump" in stage.ask("GET", "/services", token=token)[1])
+    trial.fails("see commands", "mysqldump" not in stage.ask("GET", "/services", token=token)[1])
     for route in ROUTES.routes:
         if route.dashboard != "look":
             status, text = stage.ask(route.method, filled(route), {}, token=token)
@@ -374,6 +374,47 @@ def _(stage: Stage, trial: Trial) -> None:
             )
             if "{" not in route.pattern:
                 trial.does(f"GET {route.pattern}", status == 200)
+
+
+@party("a personal token made with `--read-only`")
+def _(stage: Stage, trial: Trial) -> None:
+    wanted = {"Name": "bob", "Allow": ["personal"], "ReadOnly": True}
+    token = stage.cluster.api("POST", "/stackyard/tokens/create", wanted)["Token"]
+    _, text = stage.ask("GET", "/services", token=token)
+    trial.does("see services", "shop_web" in text)
+    trial.fails("see values", VARIABLE not in text)
+    trial.fails(
+        "remove a service", stage.ask("DELETE", "/services/shop_web", token=token)[0] == 403
+    )
+    stage.cluster.stack("team", "rm", "bob")
+
+
+@party("a personal token")
+def _(stage: Stage, trial: Trial) -> None:
+    wanted = {"Name": "alice", "Allow": ["personal"]}
+    token = stage.cluster.api("POST", "/stackyard/tokens/create", wanted)["Token"]
+    _, text = stage.ask("GET", "/swarm", token=token)
+    trial.does("read the manager join token", stage.cluster.token("manager") in text)
+    other = {"Name": "of-alice", "Stacks": ["*"]}
+    trial.does(
+        "create a token",
+        stage.ask("POST", "/stackyard/tokens/create", other, token=token)[0] == 201,
+    )
+    stage.cluster.stack("team", "rm", "--tokens", "alice")
+    trial.fails("keep it", "of-alice" not in str(stage.cluster.api("GET", "/stackyard/tokens")))
+
+
+@party("a token for previews")
+def _(stage: Stage, trial: Trial) -> None:
+    token = stage.token("branches", "--previews", "--stack", "shop*")
+    stack = partial(stage.cluster.stack, env={"STACK_TOKEN": token}, code=None)
+    file = stage.cluster.compose_file({"services": {"web": idle(replicas=0)}})
+    trial.does("deploy", not stack("deploy", "--preview", "-c", file, *QUICK, "shop-pr").returncode)
+    trial.does("remove", not stack("rm", "--preview", "shop-pr").returncode)
+    for method in ("GET", "DELETE"):
+        status, _ = stage.ask(method, "/services/shop_web", token=token)
+        trial.fails(f"{method} a service of an ordinary stack", status in {403, 404})
+    stage.cluster.stack("token", "rm", "branches")
 
 
 @party("a web page of another origin, in the browser of an administrator")

@@ -307,4 +307,4 @@ def test_no_place_of_a_command_shows_a_password_in_a_diff_or_to_viewers(
     assert stored.count("canary") == 8
     for shown in (difference, json.dumps(without_values(json.loads(stored)))):
         assert "canary" not in shown
-        assert shown.count(line.split(maxsplit=1)[0]) >= 8
+    assert difference.count(line.split(maxsplit=1)[0]) >= 8

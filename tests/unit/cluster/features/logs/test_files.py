@@ -171,9 +171,8 @@ def test_format_1_opens_a_newer_one_stays_and_a_damaged_record_goes(logs: Logs) 
         (logs.directory.path / name).mkdir(parents=True)
         (logs.directory.path / name / RECORD).write_text(text)
     [record] = logs.directory.records()
-    assert {name: getattr(record, name) for name in record.__struct_fields__} == json.loads(
-        records["c1"]
-    )
+    expected = json.loads(records["c1"]) | {"is_detached": False}
+    assert {name: getattr(record, name) for name in record.__struct_fields__} == expected
     assert logs.directory.damaged_records() == {"c3"}
     logs.directory.remove_unreadable({"c1"}, FAR_FUTURE)
     assert sorted(one.name for one in logs.directory.path.iterdir()) == ["c1", "c2"]
