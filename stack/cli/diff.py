@@ -20,7 +20,7 @@ from stack.console.stack_or_services import check_new_stack
 from stack.console.terminal import one_line, say, say_json
 from stack.deploy.differences import changes_of, text_lines, withheld_changes
 from stack.deploy.path_table import check_take_overs
-from stack.deploy.plan import make_plan
+from stack.deploy.plan import ObservedStack, make_plan
 from stack.deploy.plan_file import plan_file
 from stack.deploy.running_compose import running_projects, unexplained
 from stack.deploy.stack_reader import read_stack
@@ -109,8 +109,8 @@ def show_differences(
         EngineError: with `is_tried`, the deploy token may not run one of the images.
         UsageError: `out` cannot be written.
     """
-    client.check_sees_values(wanted.name, f"compare the project with {wanted.name}")
     observed = read_stack(client, wanted, is_dry=not out, beside_compose=True)
+    _check_comparable(client, wanted.name, observed)
     images = msgspec.structs.replace(images, is_dry=not out)
     pinned = StackPinning(images, client).pinned(wanted, observed)
     check_take_overs(client, wanted)
@@ -148,3 +148,9 @@ def show_differences(
         plan = plan_file(pinned, observed, changes, prune=prune, salt=os.urandom(_SALT_BYTES).hex())
         write_private(out, msgspec.json.format(msgspec.json.encode(plan)) + b"\n")
     return CHANGES_EXIT_CODE if has_changes else 0
+
+
+def _check_comparable(client: EngineClient, stack: str, observed: ObservedStack) -> None:
+    """Refuse read-only access, unless the stack is new and so has no hidden values."""
+    if observed.services or observed.secrets or observed.configs:
+        client.check_sees_values(stack, f"compare the project with {stack}")
