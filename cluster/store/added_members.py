@@ -82,6 +82,7 @@ PASSED_OVER: Final = frozenset(
         "Node.backups",
         "Node.is_unreported",
         "NodeDescription.network_mounts",
+        "NodeDescription.routes",
         "NodeDescription.wireguard",
         "NodeVolume.content",
         "NodeVolume.directory",
