@@ -1,6 +1,6 @@
 """Calls the functions of ``steps.sh`` on a host, and checks what they print.
 
-This module matches text of apt.
+This module matches text of apt and dpkg.
 """
 
 import ipaddress
@@ -22,6 +22,9 @@ _STEP_TIMEOUT_S: Final = 600
 _APT_TIMEOUT_S: Final = 3600.0
 """apt may have to download the Docker Engine over a slow connection."""
 
+_LOCKED: Final = ("not get lock", "locked by")
+"""The words of apt, and those of dpkg and debconf. What follows them differs between releases."""
+
 _SHOWN_LENGTH: Final = 60
 """An error quotes so much of what a host has printed in place of an address."""
 
@@ -40,7 +43,7 @@ def apt_step(host: Host, name: str, *values: str, patience_s: float) -> str:
         try:
             outputs.append(step(host, name, *values, timeout_s=_APT_TIMEOUT_S))
         except HostError as error:
-            if not any(words in str(error) for words in ("not get lock", "by another process")):
+            if not any(words in str(error) for words in _LOCKED):
                 raise
             if not lock_errors:
                 host.say("waiting for another program that uses apt")

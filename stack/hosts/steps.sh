@@ -9,6 +9,7 @@ ENGINE_DATA=/var/lib/docker
 FORWARDING=/proc/sys/net/ipv4/ip_forward
 REDIRECTS=/proc/sys/net/ipv4/conf/all/accept_redirects # the kernel sets it with the former
 CLOSE_WAIT=/proc/sys/net/netfilter/nf_conntrack_tcp_timeout_close_wait # stack-netd raises it
+APT_IS_LOCKED='not get lock'
 export DEBIAN_FRONTEND=noninteractive NEEDRESTART_SUSPEND=1
 
 # Prints what the node says of its cluster, as JSON; nothing without stackd.
@@ -181,7 +182,13 @@ quietly() {
 # shellcheck disable=SC2086 # $install is a command with its arguments
 install_packages() {
     quietly dpkg --configure -a
-    quietly apt-get update || [ -n "$(apt-cache madison docker.io)" ] # one source may be broken
+    # One source may be broken. Its errors come last, so that a shortened message still names a lock.
+    if ! of_sources=$(quietly apt-get update 2>&1); then
+        if echo "$of_sources" | grep -q "$APT_IS_LOCKED" || [ -z "$(apt-cache madison docker.io)" ]; then
+            echo "$of_sources" >&2
+            exit 1
+        fi
+    fi
     wanted=$(needed)
     for name; do [ -z "$(apt-cache madison "$name")" ] || wanted="$wanted $name"; done
     if ! has dockerd && [ ! -e $RECORD/engine ] && [ -z "$(ls -A /var/lib/docker 2>/dev/null)" ]; then
@@ -196,7 +203,7 @@ install_packages() {
         dpkg-query -W -f '${Status}' "$name" 2>/dev/null | grep -q config-files || note packages "$name"
     done
     note unfinished "$wanted"
-    quietly $install
+    quietly $install || { echo "$of_sources" >&2; exit 1; }
     rm $RECORD/unfinished
 }
 
@@ -208,7 +215,7 @@ containerd containerd.io moby-containerd'
 check_apt() { has apt-get || fail "it has no apt: update it by hand, and leave out --update"; }
 
 # Fails while another program installs packages.
-check_apt_is_idle() { ! has apt-get || ! apt-get check 2>&1 | grep 'not get lock' >&2; }
+check_apt_is_idle() { ! has apt-get || ! apt-get check 2>&1 | grep "$APT_IS_LOCKED" >&2; }
 
 # Prints the installed packages of the engine with their major versions, as "docker-ce 5:28".
 # shellcheck disable=SC2086 # a list of names
