@@ -42,11 +42,13 @@ _LAST_LOG_LINE: Final = """
 journalctl -q -t stackd -t stack-netd -n 10 -o cat --no-pager | grep '[[:alpha:]]' | tail -n 1 |
     cut -c -300
 """
+# The readlink of uutils stops at the first link that it cannot read, such as a kernel thread's.
 _REMOVE_OTHERS: Final = """
+running=$(for link in /proc/[0-9]*/exe; do readlink "$link" || true; done)
 for directory in /opt/stackyard-*; do
     case " $* " in *" $directory "*) continue ;; esac
     [ -e "$directory/release.json" ] && [ -e "$directory/CONTENTS" ] || continue
-    readlink /proc/[0-9]*/exe | grep -qF "$directory/" || rm -rf "$directory"
+    echo "$running" | grep -qF "$directory/" || rm -rf "$directory"
 done
 """
 
