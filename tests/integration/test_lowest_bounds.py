@@ -19,6 +19,7 @@ from tools.lab.programs import missing_tool
 TESTS = {
     "grpcio": "cluster/rpc/test_server.py::test_a_closed_channel_ends_its_streams",
     "cryptography": "cluster/ca/test_authority.py",
+    "certifi": "stack/engine/test_tls_context.py",
     "aiohttp": "cluster/api/test_versions.py cluster/api/test_forwarding.py",
     "pyyaml": "stack/compose/test_yaml_reader.py",
     "click": "stack/cli/test_commands.py stack/cli/test_suggestions.py",

@@ -77,7 +77,7 @@ def _trusted() -> ssl.SSLContext:
     import certifi
 
     context = client_context()
-    context.load_verify_locations(certifi.where())  # python.org's Python for macOS has none
+    context.load_verify_locations(certifi.where())  # as pip does, also beside other roots
     for variable in _AUTHORITY_VARIABLES:
         file = os.environ.get(variable, "")
         if Path(file).is_file():
