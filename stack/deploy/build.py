@@ -17,6 +17,7 @@ from typing import Final
 import msgspec
 
 from stack.compose.builds import Build
+from stack.deploy.build_connection import ENGINE_BUILDER, client_environment
 from stack.deploy.dockerfile import dockerfile_path
 from stack.deploy.hidden_values import error_descriptor
 from stack.deploy.image_digests import Distribution, has_registry, image_of, with_digest
@@ -24,14 +25,11 @@ from stack.deploy.step_images import step_specs, with_step_images
 from stack.engine.client import EngineClient
 from stack.engine.endpoint import Endpoint
 from stack.engine.local_engine import LocalEngine
-from stack.engine.ssh_forwarding import local_socket
 from stack.errors import EngineError, NotFound, StackError, UsageError, reason_of
 from stack.translate.object_names import full_image
 from stack.translate.stack_spec import StackSpec
 
 _NO_BUILDX = "secrets, ssh and additional_contexts need Docker's plugin buildx: install it"
-_CONNECTION_VARIABLES = {"DOCKER_CONTEXT", "DOCKER_TLS", "DOCKER_TLS_VERIFY", "DOCKER_CERT_PATH"}
-"""Variables that say how to reach the cluster; buildx would use TLS on the engine's socket too."""
 
 UNKNOWN_DIGEST: Final = "sha256:" + "0" * 64
 """No blob has this digest, so asking for it only shows whether the server would take a push."""
@@ -248,7 +246,7 @@ def build_arguments(build: Build, *, has_buildx: bool, dockerfile: str = "") -> 
 def _builder(build: Build) -> str:
     """Return the name of a build's builder; "" for the one that the user has selected in Docker."""
     # Other builders do not see the engine's images, and would look for them in a registry.
-    return "default" if build.base_images else build.builder
+    return ENGINE_BUILDER if build.base_images else build.builder
 
 
 def _pairs(values: Mapping[str, str] | Mapping[str, str | None]) -> Iterable[str]:
@@ -265,14 +263,12 @@ def _docker(
 ) -> subprocess.CompletedProcess[bytes]:
     """Run Docker's client with the project's variables."""
     variables = {**os.environ, **build.environment}
-    environment = {k: v for k, v in variables.items() if k not in _CONNECTION_VARIABLES}
     # Default attestations have a timestamp, which would give an unchanged image another digest.
-    environment.setdefault("BUILDX_NO_DEFAULT_ATTESTATIONS", "1")
+    variables.setdefault("BUILDX_NO_DEFAULT_ATTESTATIONS", "1")
     command = ["docker", *arguments]
     sys.stderr.flush()
     try:
-        with local_socket(engine) as local:
-            environment["DOCKER_HOST"] = local.url
+        with client_environment(engine, _builder(build), variables) as environment:
             return subprocess.run(
                 command, env=environment, stdout=output, stderr=errors, check=False
             )

@@ -98,6 +98,32 @@ def test_an_image_gets_the_current_base_and_the_arguments_of_compose(
     assert laptop.image("layers-app")["Id"] != cached
 
 
+CHAINED = """
+services:
+  app: {build: {dockerfile_inline: "FROM chained/base\\nCOPY compose.yaml /app"}}
+  base: {image: chained/base, build: {dockerfile_inline: "FROM scratch\\nCOPY compose.yaml /base"}}
+"""
+
+
+@pytest.mark.variant(of="test_a_build_keeps_the_context_of_its_engine")
+def test_the_selected_builder_of_a_named_context_is_used_and_stays_selected(
+    laptop: Laptop, tmp_path: Path
+) -> None:
+    def typed(line: str, code: int = 0) -> str:
+        return laptop.run("env", "-u", "DOCKER_HOST", *line.split(), code=code)
+
+    (tmp_path / "compose.yaml").write_text(CHAINED)
+    build = f"stack -H {laptop.manager} build --no-push"
+    engine = laptop.run("sh", "-c", "echo $DOCKER_HOST").strip()
+    typed(f"docker context create desktop --docker host={engine}")
+    typed("docker context use desktop")
+    typed(build)
+    typed("docker buildx create --use --name mine --driver-opt image=127.0.0.1:9/my-builder")
+    assert "my-builder" in typed(f"{build} base", code=1)  # no registry has that image
+    typed(f"{build} --builder default")
+    assert "mine*" in typed("docker buildx ls")
+
+
 FOREIGN = """
 services:
   app:

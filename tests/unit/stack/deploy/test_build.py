@@ -9,8 +9,10 @@ import pytest
 
 from stack.compose.builds import Build
 from stack.deploy.build import build_images
+from stack.deploy.build_connection import client_environment
 from stack.engine.endpoint import Endpoint
 from stack.errors import UsageError
+from tests.support.docker_contexts import use_context, write_context
 
 
 def test_a_build_uses_the_local_engine(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
@@ -43,3 +45,25 @@ def test_a_variable_that_no_program_can_have_is_an_error_without_its_value() -> 
     with pytest.raises(UsageError, match=r"services\.web\.build: cannot start docker") as raised:
         build_images([build], Endpoint("unix", "/nowhere"), print)
     assert "canary" not in str(raised.value)
+
+
+@pytest.mark.parametrize(
+    ("socket", "builder", "variables", "is_kept"),
+    [
+        ("/desktop", "", {}, True),
+        ("/desktop", "mine", {"DOCKER_HOST": "ssh://cluster"}, True),
+        ("/desktop", "", {"DOCKER_HOST": "unix:///desktop"}, False),
+        ("/desktop", "default", {}, False),
+        ("/desktop", "", {"BUILDX_BUILDER": "default"}, False),
+        ("/other", "", {}, False),
+    ],
+)
+def test_a_build_keeps_the_context_of_its_engine(
+    tmp_path: Path, socket: str, builder: str, variables: dict[str, str], is_kept: bool
+) -> None:
+    write_context(tmp_path, "desktop", {"Host": "unix:///desktop"})
+    use_context(tmp_path, "desktop")
+    variables = {**variables, "DOCKER_CONFIG": str(tmp_path)}
+    with client_environment(Endpoint("unix", socket), builder, variables) as given:
+        found = (given.get("DOCKER_CONTEXT"), given.get("DOCKER_HOST"))
+    assert found == (("desktop", None) if is_kept else (None, f"unix://{socket}"))
