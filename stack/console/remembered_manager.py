@@ -14,7 +14,7 @@ from contextlib import suppress
 from http import HTTPStatus
 from typing import Any
 
-from stack.console.manager_hosts import hosts_of
+from stack.console.manager_hosts import recorded_hosts
 from stack.console.terminal import one_line, say
 from stack.engine.client import EngineClient
 from stack.engine.endpoint import Endpoint, find_address, remembered_host
@@ -132,8 +132,10 @@ class FollowingClient(EngineClient):
             with suppress(
                 UsageError
             ):  # an invalid label must not stop the command that corrects it
-                if hosts := hosts_of([node]):
-                    urls[node["ID"]] = self.endpoint._replace(address=hosts[0]).url
+                # The address is kept too, as the first host may be an alias that looks public.
+                keys = (node["ID"], f"{node['ID']} address")
+                for key, host in zip(keys, recorded_hosts(node), strict=False):
+                    urls[key] = self.endpoint._replace(address=host).url
         self._remember(self._known._replace(last_used=self.endpoint.url, by_id=urls))
 
     def _remember(self, managers: KnownManagers) -> None:

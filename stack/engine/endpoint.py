@@ -285,7 +285,9 @@ def _parse(host: str) -> Endpoint:
                 f"invalid host {host!r}: expected ssh://user@address:port[/path/to/socket]"
             )
         path = parts.path if parts.path != "/" else ""
-        return Endpoint("ssh", parts.hostname, port or 0, user=parts.username or "", path=path)
+        # `hostname` is in lower case, but ssh compares its aliases exactly.
+        name = parts.netloc.rpartition("@")[2].removeprefix("[")[: len(parts.hostname)]
+        return Endpoint("ssh", name, port or 0, user=parts.username or "", path=path)
     if parts.scheme not in ("tcp", "http", "https") or not _is_host(parts.hostname):
         raise UsageError(
             f"invalid host {shown!r}: expected unix:///path, tcp://address:port or ssh://user@address"

@@ -66,6 +66,16 @@ def login_command(endpoint: Endpoint, *options: str) -> list[str]:
     return [*command, "--", endpoint.address]
 
 
+def real_host(endpoint: Endpoint) -> str:
+    """Return the name or address that ssh's configuration has for a host, which may be an alias."""
+    with suppress(OSError):  # without ssh, there are no aliases
+        for line in _output(login_command(endpoint, "-G")).splitlines():
+            key, _, value = line.partition(" ")
+            if key == "hostname":
+                return value
+    return endpoint.address
+
+
 def accept_new_host_key(endpoint: Endpoint) -> str:
     """Keep the key of an unknown host, unless ssh's configuration says what to do with such keys.
 
