@@ -168,13 +168,26 @@ def add_server_notes(error: StackError, ctx: click.Context) -> None:
     from stack.engine.endpoint import add_context_note, remembered_host  # as in `new_client`
     from stack.engine.own_cluster import cluster_file
 
-    add_context_note(error, context_of(ctx))
+    followed = context_of(ctx)
+    add_context_note(error, followed)
     is_remembered = remembered_host(given_host(ctx), os.environ, given_context(ctx))
     if is_remembered and (isinstance(error, EngineUnreachable) or NO_MANAGER in str(error)):
         error.add_note(
             f"{cluster_file(os.environ)} names the managers: if another host manages the cluster"
             " now, run `stack cluster use USER@HOST`; if the cluster is gone, remove the file"
         )
+    if followed is not None and followed.is_current:
+        _add_hidden_cluster(error)
+
+
+def _add_hidden_cluster(error: StackError) -> None:
+    """Name the remembered cluster in a note, if the current context has taken its place."""
+    from stack.engine.own_cluster import known_managers, own_cluster  # as in `new_client`
+
+    with suppress(UsageError):  # the first error says enough
+        saved = known_managers(os.environ, in_any_context=True).last_used
+        if saved and not own_cluster(os.environ):
+            error.add_note(f"`docker context use default` returns to the saved cluster, {saved}")
 
 
 def _add_managers(error: StackError, ctx: click.Context) -> None:

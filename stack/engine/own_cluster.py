@@ -2,7 +2,8 @@
 
 This is not a Docker context, so ``docker`` keeps using its own engine. The file records which
 context was current when it was written. If ``docker context use`` has chosen another one since,
-that context takes precedence.
+that context takes precedence, unless it is a local engine's: Docker Desktop and Colima switch
+between such contexts whenever they start or stop.
 
 After ``stack team login`` the file also says where the personal token is. It may have the token
 itself, so only its owner may read it.
@@ -14,7 +15,7 @@ from collections.abc import Mapping
 from pathlib import Path
 from typing import NamedTuple
 
-from stack.engine.docker_contexts import config_directory, current_context
+from stack.engine.docker_contexts import DEFAULT, config_directory, current_context, read_context
 from stack.errors import UsageError
 
 _SUFFIX_BYTES = 4
@@ -66,8 +67,7 @@ def known_managers(
         found = json.loads(Path(path).read_bytes())
         # Adding "" raises a TypeError for a value that is not a string.
         managers = {key: "" + url for key, url in found.get("managers", {}).items()}
-        applies = in_any_context or found["context"] == _context(environment)
-        if not applies:
+        if not in_any_context and _has_chosen_server(found["context"], environment):
             return NO_MANAGERS
         return KnownManagers("" + found["host"], managers, "" + found.get("token", ""))
     except (OSError, ValueError, TypeError, KeyError, AttributeError, RecursionError):
@@ -101,5 +101,18 @@ def remember_cluster(
         ) from None
 
 
+def _has_chosen_server(saved_context: str, environment: Mapping[str, str]) -> bool:
+    """Whether the current context is a later choice than the saved one, and no local engine's."""
+    name = _context(environment)
+    if name in (saved_context, DEFAULT):
+        return False
+    try:
+        host = read_context(name, environment).host
+    except UsageError:  # it may have meant another cluster, so the command has to fail on it
+        return True
+    is_local = not host or host.startswith(("unix://", "npipe://"))  # WSL sees Windows's pipes
+    return not is_local or host.endswith("/stackd.sock")
+
+
 def _context(environment: Mapping[str, str]) -> str:
-    return current_context(environment) or "default"
+    return current_context(environment) or DEFAULT

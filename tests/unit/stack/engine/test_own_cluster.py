@@ -38,8 +38,43 @@ def test_whatever_the_user_chooses_comes_first(environment: dict[str, str], tmp_
     assert find_endpoint(None, environment, "desktop").address == "/desktop"
     assert find_endpoint(None, {**environment, "DOCKER_HOST": "unix:///set"}).address == "/set"
     assert find_endpoint(None, {**environment, "DOCKER_CONTEXT": "other"}).address == "/other"
-    use_context(tmp_path, "other")
-    assert find_endpoint(None, environment).address == "/other"
+
+
+@pytest.mark.parametrize("host", ["ssh://far", "tcp://127.0.0.1:9", "unix:///tunnel/stackd.sock"])
+def test_a_later_context_of_a_server_comes_first(
+    environment: dict[str, str], tmp_path: Path, host: str
+) -> None:
+    write_context(tmp_path, "server", {"Host": host})
+    use_context(tmp_path, "server")
+    assert find_endpoint(None, environment).url == host
+    remember_cluster(OWN, environment)
+    assert find_endpoint(None, environment).url == OWN
+
+
+@pytest.mark.parametrize("name", ["other", "windows", "default", ""])
+def test_the_context_of_a_local_engine_hides_neither_the_cluster_nor_a_login(
+    environment: dict[str, str], tmp_path: Path, name: str
+) -> None:
+    write_context(tmp_path, "windows", {"Host": "npipe:////./pipe/dockerDesktopLinuxEngine"})
+    use_context(tmp_path, name)
+    assert find_endpoint(None, environment).url == OWN
+    remember_cluster("tcp://h1:2372", environment, token=f"stk_a_b.{'0' * 64}@h1")
+    use_context(tmp_path, "desktop")
+    assert find_endpoint(None, environment).is_personal
+
+
+def test_a_later_context_that_cannot_be_read_is_an_error(
+    environment: dict[str, str], tmp_path: Path
+) -> None:
+    use_context(tmp_path, "staging")
+    with pytest.raises(UsageError, match="'staging' not found"):
+        find_endpoint(None, environment)
+
+
+@pytest.mark.parametrize("url", ["ssh://Web1", "ssh://Me@corp@Web1.Prod:22", "ssh://a@[FD00::1]:2"])
+def test_an_alias_keeps_its_case(environment: dict[str, str], url: str) -> None:
+    remember_cluster(url, environment)
+    assert find_endpoint(None, environment).url == url
 
 
 def test_a_node_stays_with_its_own_stackd(
