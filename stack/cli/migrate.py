@@ -21,6 +21,7 @@ from stack.cli.node_hosts import (
     remember_manager,
     with_address,
 )
+from stack.cli.saved_cluster import confirm_other_cluster, other_saved_cluster
 from stack.compose.loader import Loaded
 from stack.console.command_context import api_client, print_warnings
 from stack.console.confirmation import confirm, yes_option
@@ -201,6 +202,8 @@ class _Cluster:
         managers = 1 if as_manager else None
         request = adding.Request(addresses, managers, encrypt=True, timeout_s=self.timeout_s)
         known = None if destination == self._unknown_manager else self._client
+        if known is None:
+            confirm_other_cluster(self.ctx, destination, yes=self.yes)
         with Packages(self.packages) as brought:
             addition = adding.Addition(
                 self.fleet, brought, request, lambda text: print_warnings([text])
@@ -216,7 +219,7 @@ class _Cluster:
         is_remembered = client.endpoint.url == own_cluster(os.environ)
 
         def go_on_with(manager: Destination | None) -> None:
-            if is_remembered or not self.is_known():
+            if is_remembered or not (self.is_known() or other_saved_cluster(destination)):
                 remember_manager(manager)
             if manager is not None:
                 self._client = self.ctx.with_resource(EngineClient(manager.endpoint))

@@ -384,7 +384,7 @@ def _open_ports_warning(client: EngineClient, removed: Node) -> str:
     if not address or address in in_use:
         return ""
     return (
-        f"ufw or firewalld on the other nodes may still let {address} reach the cluster's ports:"
+        f"the firewalls of the other nodes may still let {address} reach the cluster's ports:"
         f" run 'stack node close-ports {quote(address)}'"
     )
 

@@ -14,6 +14,7 @@ from typing import Final
 import click
 
 from stack.cli.node_replacement import Replacement
+from stack.cli.saved_cluster import confirm_other_cluster
 from stack.console.command_context import (
     api_client,
     context_of,
@@ -37,6 +38,7 @@ from stack.features.backups.offsite import passphrase_option
 from stack.features.proxy.replicas import second_replica_advice
 from stack.features.volumes.transfers import move_volume
 from stack.hosts.adding import Addition, Request
+from stack.hosts.address_pools import parse_pools
 from stack.hosts.destination import Destination, parse_destination
 from stack.hosts.fleet import Fleet
 from stack.hosts.former_addresses import close_firewalls
@@ -111,6 +113,11 @@ Examples:
 @click.option(
     "--encrypt/--no-encrypt", default=None, help="Encrypt a new cluster's networks. Default: yes."
 )
+@repeated_option(
+    "--default-addr-pool CIDR",
+    "Address range from which a new cluster's networks get their subnets; repeatable.",
+    "pools",
+)
 @package_option
 @seconds_option(
     "--timeout", "timeout_s", default=_HOST_TIMEOUT_S, text="How long to wait for apt or a node."
@@ -126,13 +133,14 @@ def add(  # noqa: PLR0913
     promote: bool | None,
     availability: str | None,
     encrypt: bool | None,
+    pools: tuple[str, ...],
     packages: tuple[str, ...],
     timeout_s: float,
     yes: bool,
 ) -> None:
     """Set up hosts over SSH and add them to the cluster.
 
-    Installs the Docker Engine where there is none, opens ufw or firewalld to the other nodes, and
+    Installs the Docker Engine where there is none, opens the firewall to the other nodes, and
     tests the ports between the hosts before they join. If there is no cluster yet, it creates one,
     and later commands on this machine connect to it. After a failure, run it again.
 
@@ -145,12 +153,21 @@ def add(  # noqa: PLR0913
         raise UsageError(f"--managers {managers}: more than the number of hosts")
     if replaced is not None and (len(addresses) > 1 or not replaced):
         raise UsageError("--replace takes the name of one node, and one new host")
+    pools = parse_pools(pools)
     client = _connect_to_replace(ctx) if replaced else connect_to_cluster(ctx)
+    if client is None:
+        confirm_other_cluster(ctx, next(iter(addresses)), yes=yes)
     if client and encrypt is not None and encrypt != is_encrypted(client.cluster()):
         option = "--encrypt" if encrypt else "--no-encrypt"
         raise UsageError(f"{option} is for a new cluster: see 'stack cluster encryption'")
     request = Request(
-        addresses, managers, encrypt is not False, timeout_s, availability or "", bool(promote)
+        addresses,
+        managers,
+        encrypt is not False,
+        timeout_s,
+        availability or "",
+        bool(promote),
+        pools,
     )
     may_offer = promote is None and managers is None and not yes and can_ask()
     with Packages(packages) as brought, open_fleet() as fleet:
@@ -245,7 +262,7 @@ def uninstall(
 def close_ports(client: EngineClient, addresses: tuple[str, ...]) -> None:
     """Close the nodes' firewalls to removed hosts, over SSH.
 
-    Deletes the rules of ufw or firewalld that 'stack node add' has made for these IP addresses.
+    Deletes the firewall rules that 'stack node add' has made for these IP addresses.
     Run it after 'stack node rm'; 'stack node uninstall' does it by itself.
     """
     try:

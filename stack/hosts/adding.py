@@ -20,6 +20,7 @@ from stack.engine.payloads import Json, Node, node_name
 from stack.engine_api.phrases import CANNOT_ENCRYPT
 from stack.engine_api.well_known import ENCRYPT_LABEL
 from stack.errors import StackError
+from stack.hosts.address_pools import check_same_pools
 from stack.hosts.destination import SSH_LABEL, Destination, address_of
 from stack.hosts.fleet import Fleet
 from stack.hosts.growth import offer, plan_growth
@@ -48,6 +49,7 @@ class Request(NamedTuple):
     timeout_s: float
     availability: str = ""  # of the newcomers; "" for the default
     promote: bool = False  # whether the cluster must get three managers if it has three nodes
+    pools: Sequence[str] = ()  # the address ranges of a new cluster's networks
 
 
 class Addition:
@@ -147,7 +149,9 @@ class Addition:
         """Check the hosts and record them as peers with their addresses. No host is changed."""
         nodes = client.nodes() if client else []
         if client:
-            self._ports = Ports.of(client.cluster())
+            cluster = client.cluster()
+            check_same_pools(self._request.pools, cluster)
+            self._ports = Ports.of(cluster)
         known = {node["ID"]: _peer_of(node) for node in nodes if address_of(node)}
         # A host without a chosen address takes the one from which it reaches this manager.
         anchor = next((peer.address for peer in known.values() if peer.is_manager), "")
@@ -263,6 +267,8 @@ class Addition:
         options = self._member_options(peer)
         if self._request.encrypt:
             options.append("--encrypt")
+        for pool in self._request.pools:
+            options += ["--default-addr-pool", pool]
         try:
             host.run('stack cluster init "$@"', *options)
         except HostError as error:
