@@ -1,4 +1,4 @@
-"""Calls the functions of ``steps.sh`` on a host, and checks what they print.
+"""Calls the functions of ``steps.sh`` and ``firewall.sh`` on a host, and checks what they print.
 
 This module matches text of apt and dpkg.
 """
@@ -15,7 +15,9 @@ from stack.engine_api.well_known import TOKEN_PORT
 from stack.hosts.destination import THIS_HOST, remembered_destination
 from stack.hosts.host import Host, HostError
 
-_STEPS: Final = Path(__file__).with_suffix(".sh").read_text()
+_STEPS: Final = "".join(
+    Path(__file__).with_name(name).read_text() for name in ("steps.sh", "firewall.sh")
+)
 _STEP_TIMEOUT_S: Final = 600
 """The longest steps start the daemons, or add up the sizes of volumes."""
 

@@ -1,6 +1,7 @@
 # shellcheck shell=sh
 # The steps of 'stack node add', 'reboot' and 'uninstall' on a host; steps.py calls them.
 # Each can be repeated. What a step adds to the host is recorded first, so that it can be undone.
+# The steps for the host's firewall are in firewall.sh.
 
 RECORD=/var/lib/stackyard-setup
 SUDOERS=/etc/sudoers.d/zz-stackyard # of several rules the last one counts
@@ -66,85 +67,6 @@ python() {
     program=/proc/$(systemctl show -p MainPID --value stackd)/exe
     [ -z "$1" ] || for program in "$1"/python/bin/python3*; do break; done
     "$(readlink -f "$program")" -I -B -c "$2" "$3"
-}
-
-# ---- the host's firewall
-
-# Opens ports to some addresses, and prints the firewall's name if that was new.
-# $1: the host's own address, $2: ports as 2377/tcp, then the addresses.
-# "any" stands for all addresses, unless the owner has a rule for the port, which may be narrower.
-open_firewall() {
-    own=$1 ports=$2
-    shift 2
-    if has ufw && ufw status | grep -q '^Status: active'; then
-        kind=ufw zone=- rules=$(ufw show added)
-    elif has firewall-cmd && firewall-cmd -q --state; then
-        device=$(ip -o address show to "$own" | awk '{ print $2; exit }')
-        zone=$(firewall-cmd --get-zone-of-interface "$device" 2>/dev/null) || zone=$(firewall-cmd --get-default-zone)
-        kind=firewalld rules=$(firewall-cmd --zone "$zone" --list-rich-rules)
-        [ -e "/etc/firewalld/zones/$zone.xml" ] || [ -e "$RECORD/zone-$zone" ] ||
-            note "zone-$zone" "$(firewall-cmd --permanent --zone "$zone" --list-all)"
-    else
-        return 0
-    fi
-    for peer; do
-        for port in $ports; do
-            if echo "$rules" | grep -qF "$(rule $kind "$peer" "$port")"; then continue; fi
-            if [ "$peer" = any ] && echo "$rules" | grep -qE "[ \",]${port%/*}([ \",/]|$)"; then continue; fi
-            note firewall "$peer $port $kind $zone"
-            change_rule add "$peer" "$port" $kind "$zone"
-            echo $kind
-        done
-    done
-}
-
-# Prints the addresses for which open_firewall has made rules.
-opened_addresses() { [ ! -e $RECORD/firewall ] || cut -d ' ' -f 1 $RECORD/firewall; }
-
-# Removes the rules that open_firewall has made for some addresses, or for all.
-close_firewall() {
-    [ -d $RECORD ] || return 0
-    touch $RECORD/firewall
-    sort -u $RECORD/firewall | while read -r peer port kind zone; do
-        case " ${*:-$peer} " in *" $peer "*) ;; *) continue ;; esac
-        change_rule remove "$peer" "$port" "$kind" "$zone" </dev/null
-        sed -i "\|^$peer $port |d" $RECORD/firewall
-    done
-    [ ! -s $RECORD/firewall ] || return 0
-    for file in "$RECORD"/zone-*; do # a zone that is as it came needs no file of its own
-        zone=${file##*/zone-}
-        if [ -e "$file" ] && [ "$(firewall-cmd --permanent --zone "$zone" --list-all)" = "$(cat "$file")" ]; then
-            firewall-cmd -q --permanent --load-zone-defaults "$zone" || true
-            rm -f "/etc/firewalld/zones/$zone.xml.old"
-        fi
-    done
-    rm -f $RECORD/firewall "$RECORD"/zone-*
-    rmdir $RECORD 2>/dev/null || true
-}
-
-rule() {
-    case $2 in *:*) family=ipv6 ;; *) family=ipv4 ;; esac
-    case $1-$2 in
-        ufw-*) echo "allow from $2 to any port ${3%/*} proto ${3#*/}" ;;
-        *-any) echo "rule port port=\"${3%/*}\" protocol=\"${3#*/}\" accept" ;;
-        *) echo "rule family=\"$family\" source address=\"$2\" port port=\"${3%/*}\" protocol=\"${3#*/}\" accept" ;;
-    esac
-}
-
-# shellcheck disable=SC2086 # ufw takes a rule as several words
-change_rule() {
-    text=$(rule "$4" "$2" "$3")
-    case $4-$1 in
-        ufw-add) ufw $text comment stackyard ;;
-        ufw-remove) ! has ufw || ufw delete $text ;;
-        *) # not by a reload, which drops the rules of others
-            if has firewall-cmd && firewall-cmd -q --state; then
-                firewall-cmd -q --zone "$5" "--$1-rich-rule" "$text"
-                firewall-cmd -q --permanent --zone "$5" "--$1-rich-rule" "$text"
-            elif has firewall-offline-cmd; then
-                firewall-offline-cmd --zone "$5" "--$1-rich-rule" "$text"
-            fi ;;
-    esac >/dev/null
 }
 
 note() { mkdir -p $RECORD; echo "$2" >>"$RECORD/$1"; }
