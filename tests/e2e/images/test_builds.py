@@ -100,7 +100,9 @@ def test_an_image_gets_the_current_base_and_the_arguments_of_compose(
 
 CHAINED = """
 services:
-  app: {build: {dockerfile_inline: "FROM chained/base\\nCOPY compose.yaml /app"}}
+  app:
+    build: {dockerfile_inline: "FROM chained/base\\nCOPY compose.yaml /app"}
+    depends_on: [base]
   base: {image: chained/base, build: {dockerfile_inline: "FROM scratch\\nCOPY compose.yaml /base"}}
 """
 
