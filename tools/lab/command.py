@@ -19,6 +19,7 @@ from tools.lab.host import (
     missing_requirement,
 )
 from tools.lab.lab import SUBNET, Lab
+from tools.lab.real_server import RealServer
 from tools.lab.shell import (
     argv_in_shell,
     client_variables,
@@ -88,6 +89,8 @@ def command_line() -> argparse.ArgumentParser:
         default=(),
         help="the addresses that the hosts get, in turn (default both)",
     )
+    server = add("server", do_server, "boot a host with Debian 13's own kernel, in an emulator")
+    server.add_argument("host", metavar="HOST")
     add("down", lambda lab, _: lab.down(), "remove hosts, processes, namespaces and data")
     add("status", do_status, "show hosts and what runs in them")
     add("check", do_check, "say whether this machine can have a lab")
@@ -146,6 +149,17 @@ def do_up(lab: Lab, options: argparse.Namespace) -> None:
     print(f"{options.count} hosts are up in {lab.state} after {time.monotonic() - began:.1f} s")
 
 
+def do_server(lab: Lab, options: argparse.Namespace) -> None:
+    """Boot a real server beside the lab's other hosts."""
+    if reason := missing_requirement():
+        raise LabError(reason)
+    began = time.monotonic()
+    server = RealServer(SshHosts(lab), options.host)
+    server.create()
+    server.boot()
+    print(f"{server.host.name} is up after {time.monotonic() - began:.0f} s")
+
+
 def do_status(lab: Lab, options: argparse.Namespace) -> None:
     """Print a table of the hosts."""
     rows = lab.status()
@@ -171,8 +185,14 @@ def do_check(lab: Lab, options: argparse.Namespace) -> int:
 def do_exec(lab: Lab, options: argparse.Namespace) -> None:
     """Become the command inside the host."""
     hosts = SshHosts(lab)
-    inside = hosts.argv_in if hosts.has(options.host) else lab.argv_in
-    command = inside(options.host, *(options.command or ["bash"]))
+    server = RealServer(hosts, options.host)
+    words = options.command or ["bash"]
+    if server.exists:
+        command = server.argv_in(*words)
+    elif hosts.has(options.host):
+        command = hosts.argv_in(options.host, *words)
+    else:
+        command = lab.argv_in(options.host, *words)
     os.execvpe(command[0], command, environment())
 
 
@@ -217,7 +237,13 @@ def do_service(lab: Lab, options: argparse.Namespace) -> None:
 def do_power(lab: Lab, options: argparse.Namespace) -> None:
     """Power hosts off or on."""
     for host in options.hosts:
-        (lab.poweron if options.verb == "poweron" else lab.poweroff)(host)
+        server = RealServer(SshHosts(lab), host)
+        if options.verb == "poweroff":
+            lab.poweroff(host)
+        elif server.exists:
+            server.boot()
+        else:
+            lab.poweron(host)
 
 
 def do_load(lab: Lab, options: argparse.Namespace) -> None:

@@ -232,7 +232,7 @@ class Lab:
                 "ADDRESS": "-" if host.families == "ipv6" else host.address4,
                 "IPV6": "-" if host.families == "ipv4" else host.address6,
                 "DOCKER": self.release(host.index),
-                "POWER": of(host, "init"),
+                "POWER": "up" if running(host, "qemu") else of(host, "init"),
                 "NETD": of(host, "netd"),
                 "ENGINE": of(host, "engine"),
                 "STACKD": of(host, "stackd"),

@@ -67,7 +67,7 @@ class Switch:
         run("ip", "netns", "add", host.label)
         run(
             *("ip", "link", "add", host.name, "netns", self.name, "type", "veth", "peer"),
-            *("name", "eth0", "address", _hardware_address(host), "netns", host.label),
+            *("name", "eth0", "address", hardware_address(host), "netns", host.label),
         )
         run("ip", "-n", self.name, "link", "set", host.name, "master", "bridge", "up")
         # The link has its IPv6 addresses at once, and keeps them while it is down.
@@ -76,6 +76,12 @@ class Switch:
         self.give_addresses(host)
         for device in ("lo", "eth0"):
             run("ip", "-n", host.label, "link", "set", device, "up")
+
+    def plug_in_tap(self, host: Host) -> None:
+        """Make the cable of an emulated host, which is a tap device with the host's name."""
+        self.unplug(host)
+        run("ip", "-n", self.name, "tuntap", "add", host.name, "mode", "tap")
+        run("ip", "-n", self.name, "link", "set", host.name, "master", "bridge", "up")
 
     def give_addresses(self, host: Host) -> None:
         """Let a host's link have the addresses of its families, and not the other."""
@@ -106,7 +112,7 @@ class Switch:
             run("ip", "netns", "delete", self.name)
 
 
-def _hardware_address(host: Host) -> str:
+def hardware_address(host: Host) -> str:
     """The address of a host's network card, which keeps it while the power is off.
 
     With a new one, its peers would for half a minute send to the old.
