@@ -23,7 +23,7 @@ _LOGIN_PAUSE_S: Final = 3
 _QEMU: Final = ROOT / ".lab/tools/qemu"
 _KERNEL_OPTIONS: Final = (
     "root=/dev/vda console=ttyS0 quiet systemd.getty_auto=no systemd.ssh_auto=no"
-    " mitigations=off no_timer_check cryptomgr.notests init_on_alloc=0"  # these save time
+    " mitigations=off tsc=reliable no_timer_check cryptomgr.notests init_on_alloc=0"  # these save time
 )
 
 
@@ -108,7 +108,8 @@ class RealServer:
             f"QEMU_MODULE_DIR={libraries}/qemu",
             f"{_QEMU}/usr/bin/qemu-system-x86_64",
             *("-L", f"{_QEMU}/usr/share/qemu", "-L", f"{_QEMU}/usr/share/seabios"),
-            *("-accel", "tcg", "-cpu", "Nehalem", "-m", "2G", "-nodefaults", "-display", "none"),
+            # The vector instructions of newer processors are slower to emulate than plain code.
+            *("-accel", "tcg", "-cpu", "qemu64", "-m", "2G", "-nodefaults", "-display", "none"),
             *("-kernel", f"{SYSTEM}/vmlinuz", "-initrd", f"{SYSTEM}/initrd.img"),
             *("-append", _KERNEL_OPTIONS, "-device", "virtio-rng-pci"),
             *("-drive", f"file={disk_file(host)},format=raw,if=virtio,cache=unsafe"),

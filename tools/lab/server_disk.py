@@ -43,6 +43,7 @@ echo 'cloud ALL=(ALL) NOPASSWD: ALL' >/etc/sudoers.d/lab
 ssh-keygen -q -t ed25519 -N '' -f /etc/ssh/ssh_host_ed25519_key
 echo {key} >/etc/ssh/lab_keys
 echo 'AuthorizedKeysFile /etc/ssh/lab_keys' >/etc/ssh/sshd_config.d/lab.conf
+echo 'Ciphers chacha20-poly1305@openssh.com' >>/etc/ssh/sshd_config.d/lab.conf
 systemctl -q enable systemd-networkd systemd-resolved
 systemctl -q mask getty.target timers.target e2scrub_reap.service
 apt-get -qq update

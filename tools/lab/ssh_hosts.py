@@ -269,7 +269,8 @@ class SshHosts:
             "IdentityAgent none",
             f"UserKnownHostsFile {directory / 'known_hosts'}",
             "KexAlgorithms curve25519-sha256",  # the default takes ten times as long
-            "Ciphers aes128-gcm@openssh.com",  # processors have instructions for it
+            # Processors have instructions for the first cipher. Emulated servers offer the second.
+            "Ciphers aes128-gcm@openssh.com,chacha20-poly1305@openssh.com",
             *names,
         )
         (directory / "config").write_text("\n".join([*lines, ""]))
