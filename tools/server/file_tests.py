@@ -21,7 +21,7 @@ _SOURCES: Final = ("cluster", "stack", "tests", "tools", "pyproject.toml")
 # Debian 13 keeps /tmp in memory, but volumes are on a disk.
 _PYTEST: Final = (
     "cd /checkout; TMPDIR=/var/tmp python3 -m pytest -p tools.server.real_files -m 'not slow'"
-    f" --timeout {PATIENCE_S} --tb short --durations 5"
+    f" --timeout {PATIENCE_S} -rfEs --tb short --durations 5"
     " tests/unit/cluster/features/volumes tests/unit/cluster/features/backups"
 )
 
@@ -34,7 +34,7 @@ def boot_with_tests(site: Site) -> None:
         run("cp", "-r", *(str(ROOT / name) for name in _SOURCES), str(files / "checkout"))
         _install_libraries(files / f"usr/local/lib/python{_PYTHON}/dist-packages")
         compiling = f"{_PYTEST} --collect-only -qq"
-        site.server.create(Extras(packages=["rsync"], files=files, script=compiling))
+        site.server.create(Extras(packages=["rsync", "xfsprogs"], files=files, script=compiling))
     site.server.boot()
 
 
