@@ -18,7 +18,7 @@ import msgspec
 
 from stack.compose.builds import Build
 from stack.deploy.build_connection import ENGINE_BUILDER, client_environment
-from stack.deploy.dockerfile import dockerfile_path
+from stack.deploy.dockerfile import check_encodings, dockerfile_path
 from stack.deploy.hidden_values import error_descriptor
 from stack.deploy.image_digests import Distribution, has_registry, image_of, with_digest
 from stack.deploy.step_images import step_specs, with_step_images
@@ -47,6 +47,8 @@ def build_images(
     """
     if not builds:
         return []
+    for build in builds:
+        check_encodings(build)
     has_buildx = _has_buildx(builds[0], engine)
     if builds[0].builder and not has_buildx:
         raise UsageError("--builder needs Docker's plugin buildx: install it")

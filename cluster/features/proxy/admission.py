@@ -76,7 +76,7 @@ def check_domains(tx: Writer, spec: ServiceSpec, leaving: Leaving) -> None:
             raise FailedPrecondition(
                 f"the secret for the password of {route.name} must have 1 to {MAX_LOGINS} lines "
                 f"USER:PASSWORD of up to {MAX_LOGIN_BYTES} bytes, with the password itself and not "
-                "its hash"
+                "its hash, in UTF-8"
             ).at(place)
         for lead, other in _conflicts(state, spec, route, covered, leaving):
             rest = f"service {other.name}: choose another domain, or remove it there first"
