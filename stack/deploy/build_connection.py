@@ -10,7 +10,7 @@ from contextlib import contextmanager
 from typing import Final
 
 from stack.engine.docker_contexts import current_context, read_context
-from stack.engine.endpoint import Endpoint
+from stack.engine.endpoint import DOCKER_SOCKET, Endpoint
 from stack.engine.ssh_forwarding import local_socket
 from stack.errors import UsageError
 
@@ -46,7 +46,7 @@ def _context_of(engine: Endpoint, variables: Mapping[str, str]) -> str:
         return ""
     try:
         name = variables.get("DOCKER_CONTEXT") or current_context(variables)
-        host = read_context(name, variables).host
+        host = read_context(name, variables).host or DOCKER_SOCKET
     except UsageError:  # also for the default context, which is not stored
         return ""
     socket = os.path.realpath(host.removeprefix("unix://"))  # Docker Desktop links the usual one

@@ -112,12 +112,11 @@ def test_the_selected_builder_of_a_named_context_is_used_and_stays_selected(
     laptop: Laptop, tmp_path: Path
 ) -> None:
     def typed(line: str, code: int = 0) -> str:
-        return laptop.run("env", "-u", "DOCKER_HOST", *line.split(), code=code)
+        return laptop.run(*line.split(), code=code)
 
     (tmp_path / "compose.yaml").write_text(CHAINED)
     build = f"stack -H {laptop.manager} build --no-push"
-    engine = laptop.run("sh", "-c", "echo $DOCKER_HOST").strip()
-    typed(f"docker context create desktop --docker host={engine}")
+    typed("docker context create desktop --docker host=unix:///run/docker.sock")
     typed("docker context use desktop")
     typed(build)
     typed("docker buildx create --use --name mine --driver-opt image=127.0.0.1:9/my-builder")
