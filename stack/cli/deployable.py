@@ -4,6 +4,7 @@ That happens before anything is built or created. `stack.check.refusals` applies
 """
 
 import contextlib
+import os
 import re
 from collections.abc import Callable
 from typing import Final
@@ -67,6 +68,10 @@ def stack_of(loaded: Loaded, connect: Callable[[], EngineClient], *, strict: boo
     """
     check_kind(loaded.compose, connect)
     _refuse_newer_names(loaded, connect)
+    if any(os.path.realpath(file.path) != file.path for file in loaded.named_files):
+        from stack.cli.project_paths import check_linked_files  # other projects do not need it
+
+        check_linked_files(loaded, connect())
     if not loaded.compose.mounts_own_paths and loaded.choices == PathChoices():
         whole = translated(loaded)
     else:

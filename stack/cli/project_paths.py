@@ -21,19 +21,20 @@ from msgspec.structs import replace
 from stack.check.refusals import translated
 from stack.compose.loader import Loaded
 from stack.compose.path_choices import PathChoices
+from stack.compose.tree import fail
 from stack.compose.types import Compose
 from stack.console.project import report
 from stack.console.terminal import one_line, say
 from stack.engine.client import EngineClient
 from stack.engine.own_node import own_node
 from stack.engine_api.file_comparison import Comparison
-from stack.engine_api.host_paths import may_hold_data
+from stack.engine_api.host_paths import is_within, may_hold_data
 from stack.engine_api.packs import PACKS_LABEL
 from stack.engine_api.project_files import Archive, pack_archive
 from stack.errors import ComposeError, EngineError, NotFound, UsageError
 from stack.project_files.cluster import CannotCompare, NodeAway
-from stack.project_files.content import Packed
-from stack.project_files.decision import decide
+from stack.project_files.content import Packed, Written
+from stack.project_files.decision import UNTRUSTED_LINK, decide
 from stack.project_files.disk import ProjectDisk
 from stack.project_files.facts import Facts, Node, facts_of
 from stack.project_files.layout import Layout, in_few_lines
@@ -97,6 +98,25 @@ def laid_out(loaded: Loaded, client: EngineClient, *, is_remote: bool = False) -
             layout.notes = [one for one in layout.notes if one.level != "note"]
             layout.say("error", layout.uses_of(local)[0], text)
     return layout
+
+
+def check_linked_files(loaded: Loaded, client: EngineClient) -> None:
+    """Refuse a secret, config or file of variables that is read through a container's link.
+
+    A directory around the project does not count, as a container could edit the compose file there.
+
+    Raises:
+        ComposeError: the link leads out of a directory to which containers write.
+    """
+    written = {use.local for use in uses_in(loaded.compose) if use.is_written}
+    if client.has_project_files(loaded.compose.name):
+        written |= _facts(client, loaded.compose.name).written
+    apart = Written(frozenset(one for one in written if not is_within(loaded.directory, one)))
+    disk = ProjectDisk(loaded.directory, loaded.root.mark.file)
+    for file in loaded.named_files:
+        if link := disk.untrusted_link(file.path, apart):
+            way_out = "if the link is yours, name its target instead"
+            raise fail(file.mark, file.key, f"{link} {UNTRUSTED_LINK}: {way_out}")
 
 
 def create_paths(wanted: StackSpec) -> None:

@@ -42,6 +42,7 @@ import msgspec
 from stack.compose.budget import Budget, Size
 from stack.compose.builds import Build, read_builds
 from stack.compose.keys import ROOT
+from stack.compose.named_files import NamedFile, named_files
 from stack.compose.normalise import with_image_names
 from stack.compose.path_choices import PathChoices
 from stack.compose.reader import Reader
@@ -77,6 +78,7 @@ class Loaded(msgspec.Struct, frozen=True):
     services: tuple[str, ...] = ()  # only these are deployed, if any are named
     no_deps: bool = False  # and not even their dependencies
     choices: PathChoices = PathChoices()
+    named_files: tuple[NamedFile, ...] = ()
 
 
 def load(
@@ -134,7 +136,10 @@ def load(
         return file_number, notice.mark.line
 
     in_order = sorted(dict.fromkeys(notices), key=position)
-    return Loaded(compose, tuple(in_order), root, found, source.directory, environment)
+    named = tuple(named_files(resolved))
+    return Loaded(
+        compose, tuple(in_order), root, found, source.directory, environment, named_files=named
+    )
 
 
 def _no_services(profiles: tuple[str, ...]) -> str:

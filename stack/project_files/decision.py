@@ -44,6 +44,11 @@ from stack.translate.object_names import full_name
 _MOST_MOUNTS: Final = 1500
 """The settings of a service have no room for more mounts of the project, however short they are."""
 
+UNTRUSTED_LINK: Final = (
+    "is a link that a container may have made, and it leads out of the directory to which the"
+    " container writes"
+)
+
 
 def decide(layout: Layout) -> None:
     """Fill in a new layout.
@@ -130,10 +135,7 @@ def _refuse_untrusted_links(layout: Layout) -> None:
         if not link or is_in_use or layout.keeps_bind(use):
             trusted.append(use)
         elif use.is_enabled:
-            text = (
-                f"{layout.shown(link)} is a link that a container may have made, and it leads out"
-                " of the directory to which the container writes"
-            )
+            text = f"{layout.shown(link)} {UNTRUSTED_LINK}"
             layout.say("error", use, text, "if the link is yours, mount its target instead")
     layout.keep_uses(trusted)
 
