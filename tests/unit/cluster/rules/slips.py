@@ -184,6 +184,7 @@ REFUSED = [
     Slip("secrets.s.driver", "secrets of plugins", "secrets: [s]\n--\nsecrets:\n  s:\n    driver: vault #!"),
     config("name", "only 255 [a-zA-Z0-9-_.]", "content: a\n    name: conf_ #!"),
     config("template_driver", "use golang", "content: a\n    template_driver: jinja #!"),
+    config("content", "in UTF-16", 'template_driver: golang\n    content: "{\\0{\\0" #!'),
     config("content", "{{.A}} is unknown", "template_driver: golang\n    content: '{{.A}}' #!"),
     web("x-stack.http", "'*' only as in", 'x-stack: {http: "*.com"} #!'),
     web("x-stack.http[1]", "is there twice", "x-stack: {http: [a.test, A.test.]} #!"),

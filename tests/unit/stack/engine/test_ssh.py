@@ -43,7 +43,7 @@ def write(program: Path, script: str) -> None:
         ("ssh://h", "-T -- h stack system dial-stdio"),
         ("ssh://me@h:2222", "-T -l me -p 2222 -- h stack system dial-stdio"),
         ("ssh://h/x y.sock", "-T -- h stack -H 'unix:///x y.sock' system dial-stdio"),
-        ("ssh://-oProxyCommand=x", "-T -- -oproxycommand=x stack system dial-stdio"),
+        ("ssh://-oProxyCommand=x", "-T -- -oProxyCommand=x stack system dial-stdio"),
     ],
 )
 def test_the_ssh_command_has_host_user_and_port(host: str, end: str) -> None:

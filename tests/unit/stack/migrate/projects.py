@@ -106,7 +106,15 @@ class _Disk:
         kind = self._paths[path].kind
         return {"text": "file", "binary": "file", "empty": "directory"}.get(kind, kind)
 
-    def read(self, path: str, _without: Collection[str], limits: Limits) -> Content:
+    def untrusted_link(self, _path: str, _written: object) -> str:
+        return ""
+
+    def exceeds(self, _path: str, _without: Collection[str], _limits: Limits) -> bool:
+        return False
+
+    def read(
+        self, path: str, _without: Collection[str], limits: Limits, _written: object
+    ) -> Content:
         found = self._paths[path]
         if limits.only_tracked and found.in_git != "same":
             return Content()
