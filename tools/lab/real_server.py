@@ -24,6 +24,7 @@ _QEMU: Final = ROOT / ".lab/tools/qemu"
 _KERNEL_OPTIONS: Final = (
     "root=/dev/vda console=ttyS0 quiet systemd.getty_auto=no systemd.ssh_auto=no"
     " mitigations=off tsc=reliable no_timer_check cryptomgr.notests init_on_alloc=0"  # these save time
+    " norandmaps"  # qemu 7 would translate a program again at each start, for its new addresses
 )
 
 
