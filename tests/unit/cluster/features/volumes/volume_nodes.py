@@ -25,6 +25,7 @@ from cluster.model.node_step import NodeStep
 from cluster.rpc.channel import NodeChannel
 from cluster.rpc.multiplexer import open_multiplexer
 from cluster.rpc.server import RpcServer
+from cluster.rpc.settings import SESSION_OPTIONS
 from cluster.runtime.clock import SystemClock
 from tests.support.memory_store import MemoryStore
 from tools.support.identities import credentials
@@ -121,7 +122,10 @@ class FakeNode:
         Exchanges(self.steps, self.engine)  # type: ignore[arg-type]
         identity = credentials(name, "worker")
         self.lines = NodeLines(
-            lambda addr: NodeChannel(addr, identity), Mock(), self.carry_out, self.steps.kinds
+            lambda addr: NodeChannel(addr, identity, options=SESSION_OPTIONS),
+            Mock(),
+            self.carry_out,
+            self.steps.kinds,
         )
         self.store = store
         self.breaks = ""
