@@ -24,6 +24,10 @@ fcntl.lockf(lock, fcntl.LOCK_EX)
 os.system("systemd-notify --ready")
 signal.pause()'
 """
+_SLOW_HEARTBEAT: Final = (
+    "docker -H unix:///run/stackyard/stackd.sock swarm update --dispatcher-heartbeat 20s"
+)
+"""While it starts containers, an emulated server can be silent for longer than the default allows."""
 _STATE: Final = r"""
 { nft list tables; iptables-save; ip6tables-save; } 2>/dev/null | sed '/^#/d; s/ \[.*//; s/^/rule /'
 ip -o link | awk '{ print "link", $2 }'
@@ -66,6 +70,7 @@ def join(site: Site) -> None:
 
     _record_state(site)
     site.type(f"{_node_add()} root@h1")
+    site.hosts.run(PEER, _SLOW_HEARTBEAT)
     site.server.run(_HOLD_APT_LOCK)
     try:
         site.type(f"{_node_add()} cloud@h2", on_line=end_updates)
@@ -78,6 +83,7 @@ def create_cluster(site: Site) -> None:
     """Make a cluster whose only manager is the server."""
     _record_state(site)
     site.type(f"{_node_add()} root@h2 root@h1")
+    site.server.run(_SLOW_HEARTBEAT)
     expect("the server's role", site.query("stack node inspect h2")[0]["Spec"]["Role"], "manager")
 
 
