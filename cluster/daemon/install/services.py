@@ -19,6 +19,8 @@ SERVICES: Final = ("stack-netd", "stackd")
 START_TIMEOUT_S: Final = 90.0
 _COMMAND_TIMEOUT_S: Final = 120.0
 _INTERVAL_S: Final = 0.2
+_ATTEMPTS_PER_RESTART_CHECK: Final = 15
+"""On a slow host, running systemctl at each attempt would take half of the processor from stackd."""
 _MOST_RESTARTS: Final = 3
 _LOG_LINES: Final = 5
 
@@ -85,8 +87,11 @@ async def wait_for_daemon(socket: Path) -> None:
     earlier = _restarts("stackd")  # systemd may go on counting after a failed installation
     try:
         async with asyncio.timeout(START_TIMEOUT_S), EngineClient(socket) as client:
+            attempts = 0
             while not await _answers(client):
-                if _restarts("stackd") >= earlier + _MOST_RESTARTS:
+                attempts += 1
+                is_check_due = attempts % _ATTEMPTS_PER_RESTART_CHECK == 0
+                if is_check_due and _restarts("stackd") >= earlier + _MOST_RESTARTS:
                     raise TimeoutError
                 await asyncio.sleep(_INTERVAL_S)
     except TimeoutError:
