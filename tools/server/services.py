@@ -42,8 +42,9 @@ def containers(site: Site) -> None:
     wait_for_log(site, start_line(site))
 
     def has_usage() -> bool:
-        rows = site.query("stack top --once --format json shop_mailer")
-        return any(0 < (row["MemoryBytes"] or 0) < _MEMORY_LIMIT_BYTES for row in rows)
+        rows = site.query("stack top --once --format json shop")
+        used_bytes = {row["Name"]: row["MemoryBytes"] for row in rows}
+        return 0 < (used_bytes.get("shop_mailer.1") or 0) < _MEMORY_LIMIT_BYTES
 
     eventually("the usage of the mailer", has_usage)
 

@@ -1,7 +1,7 @@
 """Run Stackyard on Debian 13 with its own kernel, in an emulator.
 
-    worker    a server without Docker joins a cluster, is rebooted, and mounts an NFS share
-    manager   a server with Docker and ufw creates a cluster, and loses its power
+    worker    a server without Docker joins a cluster, and is rebooted
+    manager   a server with Docker and ufw creates a cluster, loses its power, and mounts NFS
     files     the unit tests of volumes and backups that handle real files run on the server
 
 Without a name, all parts run. Each has its own lab, named server-PART, so several commands can run
@@ -35,7 +35,6 @@ PARTS: Final[Mapping[str, Sequence[Step]]] = {
         services.backup,
         services.move,
         networks.doctor,
-        nfs_share.nfs,
         outages.reboot,
         networks.restart_nftables,  # the rules are others once the node has booted with Stackyard
         services.apparmor,
@@ -47,6 +46,7 @@ PARTS: Final[Mapping[str, Sequence[Step]]] = {
         services.deploy,
         networks.traffic,
         outages.power_cut,
+        nfs_share.nfs,
         services.apparmor,
         installation.uninstall,
     ),
