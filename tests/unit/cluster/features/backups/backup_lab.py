@@ -46,6 +46,7 @@ from cluster.model.volume import (
 from cluster.model.volume_exchange import EXCHANGES
 from cluster.rpc.channel import NodeChannel
 from cluster.rpc.messages import LineOrder
+from cluster.rpc.settings import SESSION_OPTIONS
 from cluster.runtime.clock import SystemClock
 from stack.engine_api.backup_policy import BackupPolicy
 from tests.support.memory_store import MemoryStore
@@ -105,7 +106,10 @@ class Lab:
         node, identity = FakeNode(name, directory, self.store), credentials(name, "worker")
         node.links = DirectLinks(node.carry_out, lambda: identity, partial(str, address))
         node.lines = NodeLines(
-            lambda to: NodeChannel(to, identity), Mock(), node.links.carry_out, node.steps.kinds
+            lambda to: NodeChannel(to, identity, options=SESSION_OPTIONS),
+            Mock(),
+            node.links.carry_out,
+            node.steps.kinds,
         )
         return node
 
