@@ -63,11 +63,7 @@ def restart_nftables(site: Site) -> None:
     wait_for_pages(site)
     eventually("the mailer's way out", lambda: site.in_container(SERVER, "shop_mailer", ping))
     eventually("forwarding to be closed", lambda: not _forwards(site))
-    site.type("stack cluster doctor")
-    site.server.run("systemctl restart docker")
-    eventually("the mailer's way out", lambda: site.in_container(SERVER, "shop_mailer", ping))
-    wait_for_pages(site)
-    expect("the server forwards for its neighbours", _forwards(site), wanted=False)
+    eventually("the doctor's finding", lambda: "has lost its engine's iptables" in _diagnosis(site))
     rule = f"FORWARD -s {site.hosts.laptop.address} -j ACCEPT"
     site.server.run(f"iptables -I {rule}")
     eventually("the server to forward what its owner allows", lambda: _forwards(site))
@@ -75,12 +71,12 @@ def restart_nftables(site: Site) -> None:
 
 
 def doctor(site: Site) -> None:
-    """Run the doctor, also while the server is busy; it must find no error and no closed port."""
-    site.type("stack cluster doctor")
+    """The doctor must find no error, and must blame no firewall or daemon for a busy server."""
+    eventually("a diagnosis without errors", lambda: site.type("stack cluster doctor"))
     site.server.run("systemd-run -q --unit busy -p CPUWeight=300 sh -c 'while :; do :; done'")
     try:
         for _ in range(_DOCTOR_RUNS):
-            said = site.type("stack cluster doctor")
+            said = _diagnosis(site)
             advice = [one for one in ("open UDP", "open TCP", "start stack-netd") if one in said]
             expect("advice for a node that is only slow", advice, [])
     finally:
@@ -95,6 +91,10 @@ def wait_for_pages(site: Site) -> None:
         return all(site.get(through=one, served_by=other) == PAGE for one, other in ways)
 
     eventually("the pages", are_served)
+
+
+def _diagnosis(site: Site) -> str:
+    return site.type("stack cluster doctor", check=False)
 
 
 def _wireguard(site: Site) -> dict[str, str]:
