@@ -243,6 +243,8 @@ volumes() {
 remove_volumes() {
     for name; do
         data=$(docker volume inspect --format '{{.Mountpoint}}' "$name" 2>/dev/null) || continue
+        # A slow node leaves the cluster before it has removed the containers of its tasks.
+        docker ps -aq --filter "volume=$name" --filter label=com.stackyard.cluster | xargs -r docker rm -f >/dev/null
         # The engine refuses to remove a volume whose data is a link, and one that a container has.
         if [ -L "$data" ] && [ -z "$(docker ps -aq --filter "volume=$name")" ]; then
             readlink "$data"
