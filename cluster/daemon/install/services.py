@@ -20,7 +20,7 @@ START_TIMEOUT_S: Final = 90.0
 _COMMAND_TIMEOUT_S: Final = 120.0
 _INTERVAL_S: Final = 0.2
 _ATTEMPTS_PER_RESTART_CHECK: Final = 15
-"""On a slow host, running systemctl at each attempt would take half of the processor from stackd."""
+"""On a slow host, running systemctl at each attempt would take half of the CPU from stackd."""
 _MOST_RESTARTS: Final = 3
 _LOG_LINES: Final = 5
 
