@@ -1,4 +1,4 @@
-# Deploys a compose project from a GitHub workflow. See docs/ci.md.
+# Deploys a compose project from a GitHub workflow. See docs/reference/ci.md.
 name: Deploy with Stackyard
 description: Build a compose project, deploy it to a Stackyard cluster, and roll back if it fails.
 

@@ -138,7 +138,7 @@ def _unencrypted_ingress(state: ClusterState, spec: ServiceSpec) -> Iterator[str
     if is_expected and not any(one.spec.ingress and one.is_encrypted for one in state.networks):
         yield (
             f"service {spec.name}: requests {' and '.join(ways)} cross nodes unencrypted, as the "
-            "ingress network is not encrypted: see docs/operations/networking.md#encrypted-networks"
+            "ingress network is not encrypted: see docs/reference/networking.md#encrypted-networks"
         )
 
 

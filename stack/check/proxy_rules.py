@@ -141,7 +141,7 @@ def _proxy_network(project: Project) -> Found:
     "The built-in proxy reads no labels. Of Traefik's middlewares it replaces only redirectscheme, "
     "and stripprefix for the router's own path. Its paths match whole segments, so /api does not "
     "match /apis.",
-    "keep Traefik, or add the printed x-stack.http line; see docs/domains.md",
+    "keep Traefik, or add the printed x-stack.http line; see docs/reference/reverse-proxy.md",
 )
 def _traefik_route(project: Project) -> Found:
     for service in project.services:

@@ -42,7 +42,7 @@ NOT_APPLIED = Rule(
     Severity.WARNING,
     "Key or value without effect",
     "The key is valid, but a stack does not apply it. stack deploy warns if you have to act.",
-    "do as the message says, else remove the key; see docs/compose.md",
+    "do as the message says, else remove the key; see docs/reference/compose.md",
 )
 
 FILE_RULES = (NOT_LOADED, REFUSED, AGAINST_SPECIFICATION, NOT_APPLIED)

@@ -18,7 +18,7 @@ _ON_MANAGERS = (
     f"mount the directory {OF_STACKD}:{OF_STACKD}, keep the service on managers "
     "(deploy.placement.constraints: [node.role == manager]), and"
 )
-_OWN_PROXY = "replace it by the built-in reverse proxy (docs/domains.md)"
+_OWN_PROXY = "replace it by the built-in reverse proxy (docs/reference/reverse-proxy.md)"
 _OFFICIAL = re.compile(r"(?:docker\.io/)?(?:library/)?(?P<name>\w+)(?::(?P<major>\d{1,4})?.*)?")
 _LAST_POSTGRES_WITH_DATA = 17  # later images declare /var/lib/postgresql itself
 
@@ -38,7 +38,7 @@ BIND_RELATIVE = Rule(
     "Mount from the project's directory",
     "Read-only paths are copied to the nodes. Writable paths become volumes, which follow the "
     "project until a container writes to them. A path that cannot be copied is an error.",
-    "nothing needs to change; see docs/project-files.md",
+    "nothing needs to change; see docs/reference/project-files.md",
 )
 RULES.append(BIND_RELATIVE)  # `stack.project_files` decides
 
@@ -147,8 +147,8 @@ VOLUME_MOVES = Rule(
     Severity.NOTE,
     "Local volume that keeps a service on its node",
     "The data is on one node. If that fails, the task waits for it instead of starting empty.",
-    "back it up to another node with x-stack: {backups: 1} (docs/backups.md); before maintenance, "
-    "move it with stack volume move",
+    "back it up to another node with x-stack: {backups: 1} (docs/reference/backups.md); "
+    "before maintenance, move it with stack volume move",
 )
 STORAGE_GROUP = Rule(
     "storage-group",
@@ -172,7 +172,7 @@ STORAGE_STAYS = Rule(
     "Services that do not spread over the nodes",
     "A service runs on the node that has its data. After a move from Compose, that is the old "
     "server for all of them.",
-    'see "Why an application stays on one node" in docs/volumes.md',
+    'see "Why an application stays on one node" in docs/reference/volumes.md',
 )
 # `kept_storage` applies these.
 RULES += (VOLUME_REPLICAS, VOLUME_MOVES, STORAGE_GROUP, STORAGE_APART, STORAGE_STAYS)

@@ -24,7 +24,7 @@ from stack.engine_api.backup_policy import FORMER_KEYS, BackupPolicy, policy_in,
 from stack.engine_api.host_paths import is_within, normal_path
 from stack.engine_api.well_known import SCRATCH, SHARED, VOLUME_LABEL
 
-SAFE_RESTORE: Final = "use the recipe for PostgreSQL in docs/databases.md"
+SAFE_RESTORE: Final = "use the recipe for PostgreSQL in docs/reference/databases.md"
 
 _ROLES: Final = (SCRATCH, SHARED)
 _DURATION_SUFFIX: Final = "_s"

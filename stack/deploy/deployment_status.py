@@ -1,6 +1,6 @@
 """Reads the deployment status of a stack: what is deployed, by whom, and whether it succeeded.
 
-The status is available as data and as sentences. docs/ci.md describes the data, which
+The status is available as data and as sentences. docs/reference/ci.md describes the data, which
 ``stack status --format json`` prints with each service.
 
 A rollout is a deployment with ``--atomic``, which the managers watch. Its state is "held" if it has

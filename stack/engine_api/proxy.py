@@ -31,7 +31,7 @@ UP_AGAIN: Final = "run 'stack proxy up' again, with an up-to-date client"
 
 HTTP_PORT: Final = 80
 HTTPS_PORT: Final = 443
-HAND_OVER: Final = 'see "A site that already uses port 80" in docs/domains.md'
+HAND_OVER: Final = 'see "A site that already uses port 80" in docs/reference/reverse-proxy.md'
 
 PATH_PART: Final = r"[A-Za-z0-9_~.-]{1,40}"
 MAX_LABELS: Final = 9

@@ -319,28 +319,28 @@ def decisions_block() -> str:
 
 
 TEXTS = {
-    "check-rules": ("docs/check-rules.md", check_rules_block),
-    "compose-keys": ("docs/compose.md", compose_keys_block),
+    "check-rules": ("docs/reference/check-rules.md", check_rules_block),
+    "compose-keys": ("docs/reference/compose.md", compose_keys_block),
     "extension-schema": ("docs/design/extensions.md", extension_schema_block),
-    "member-versions": ("docs/api.md", member_versions_block),
-    "deploy-events": ("docs/deploy.md", deploy_events_block),
-    "stack-standing": ("docs/ci.md", stack_standing_block),
+    "member-versions": ("docs/reference/api.md", member_versions_block),
+    "deploy-events": ("docs/reference/deployments.md", deploy_events_block),
+    "stack-standing": ("docs/reference/ci.md", stack_standing_block),
     "task-states": ("docs/design/task-model.md", task_states_block),
     "import-layers": ("docs/architecture.md", import_layers_block),
 }
 MARKDOWN = {
     "decisions": ("docs/decisions/README.md", decisions_block),
-    "commands": ("docs/commands.md", command_reference),
-    "compose-commands": ("docs/compose-commands.md", compose_commands_block),
-    "routes": ("docs/api.md", routes_block),
-    "metrics": ("docs/operations/metrics.md", metrics_block),
-    "service-fields": ("docs/api.md", service_fields_block),
+    "commands": ("docs/reference/commands.md", command_reference),
+    "compose-commands": ("docs/reference/compose-commands.md", compose_commands_block),
+    "routes": ("docs/reference/api.md", routes_block),
+    "metrics": ("docs/reference/metrics.md", metrics_block),
+    "service-fields": ("docs/reference/api.md", service_fields_block),
     "reconcilers": ("docs/design/orchestration.md", reconcilers_block),
     "writers": ("docs/design/task-model.md", writers_block),
-    "filters": ("docs/placement.md", filters_block),
-    "error-differences": ("docs/api.md", error_differences_block),
-    "stack-differences": ("docs/compose.md", stack_differences_block),
-    "compose-differences": ("docs/compose-differences.md", compose_differences_block),
+    "filters": ("docs/reference/placement.md", filters_block),
+    "error-differences": ("docs/reference/api.md", error_differences_block),
+    "stack-differences": ("docs/reference/compose.md", stack_differences_block),
+    "compose-differences": ("docs/reference/compose-differences.md", compose_differences_block),
 }
 
 
@@ -429,7 +429,7 @@ def _written_by(part: ast.expr) -> str:
 
 
 def test_messages_in_troubleshooting_are_those_of_the_programs() -> None:
-    page = (ROOT / "docs/operations/troubleshooting.md").read_text()
+    page = (ROOT / "docs/reference/troubleshooting.md").read_text()
     messages = re.findall(r"^\| `([^`]+)`", page, re.MULTILINE)
     assert len(messages) > 20
     texts = "\0".join(_texts())

@@ -13,22 +13,27 @@ ROOT = Path(__file__).parents[2]
 FOR_DEVELOPERS = {"architecture.md", "contributing.md", "style.md", "testing.md"}
 
 HOW_IT_WORKS = {
-    "api.md": {"design/logs.md", "design/stacks.md"},
-    "audit.md": {"design/audit.md"},
-    "backups.md": {"design/volumes.md"},
-    "compose.md": {"design/extensions.md"},
-    "domains.md": {"design/reverse-proxy.md"},
-    "operations/certificates.md": {"design/certificates.md"},
-    "operations/networking.md": {"design/data-plane.md"},
-    "performance.md": {"design/data-plane.md", "design/rpc.md"},
-    "tokens.md": {"design/tokens.md"},
+    "reference/api.md": {"design/logs.md", "design/stacks.md"},
+    "reference/audit.md": {"design/audit.md"},
+    "reference/backups.md": {"design/volumes.md"},
+    "reference/compose.md": {"design/extensions.md"},
+    "reference/reverse-proxy.md": {"design/reverse-proxy.md"},
+    "reference/certificates.md": {"design/certificates.md"},
+    "reference/networking.md": {"design/data-plane.md"},
+    "reference/performance.md": {"design/data-plane.md", "design/rpc.md"},
+    "reference/tokens.md": {"design/tokens.md"},
 }
 """The design pages to which a page may send the curious, after it has given the facts itself."""
 
 
 def test_pages_for_users_link_to_design_pages_only_for_how_it_works() -> None:
     docs = ROOT / "docs"
-    pages = [ROOT / "README.md", *docs.glob("*.md"), *docs.glob("operations/*.md")]
+    pages = [
+        ROOT / "README.md",
+        *docs.glob("*.md"),
+        *docs.glob("guide/*.md"),
+        *docs.glob("reference/*.md"),
+    ]
     links = [
         (page.relative_to(ROOT).as_posix().removeprefix("docs/"), target)
         for page in pages

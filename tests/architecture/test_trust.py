@@ -1,4 +1,4 @@
-"""Every limit of a party in docs/security.md is shown by tests that exist."""
+"""Every limit of a party in docs/reference/security.md is shown by tests that exist."""
 
 from __future__ import annotations
 
@@ -7,7 +7,7 @@ import re
 from pathlib import Path
 
 ROOT = Path(__file__).parents[2]
-PAGE = ROOT / "docs/security.md"
+PAGE = ROOT / "docs/reference/security.md"
 UNIT = "unit/cluster/"
 
 TRIAL = "e2e/access/test_trust.py::test_a_party_can_do_what_its_row_says"

@@ -46,7 +46,9 @@ ALLOWED = (
     Allowed(r"round[\s-](trip|robin)", "", "terms of networking"),
     Allowed(r"reload the page", "", "what a browser shows"),
     Allowed(r'"copies"|stackyard[.-]copies|/copies', "", "names of a label and of paths"),
-    Allowed(r"\| `[A-Z]+ /[^|]*\|[^|]*", "docs/api.md", "routes and audit actions keep theirs"),
+    Allowed(
+        r"\| `[A-Z]+ /[^|]*\|[^|]*", "docs/reference/api.md", "routes and audit actions keep theirs"
+    ),
     Allowed(
         r"\A(cluster elsewhere( \w+)?|volume (prove|recover|restore|rm --copies))\Z",
         "stack/cli/commands.py|cluster/features/",
@@ -61,7 +63,9 @@ ALLOWED = (
         "a generation of the managers",
     ),
     Allowed(r"VolumeHome.generation", "docs/design/", "a stored member"),
-    Allowed(r"rounds?", "docs/(performance|testing).md", "a repetition of a benchmark or test"),
+    Allowed(
+        r"rounds?", "docs/(reference/performance|testing).md", "a repetition of a benchmark or test"
+    ),
     Allowed(r"\|[^|\n]*\|\n", "docs/glossary.md", "the last column has the words to avoid"),
     Allowed(r"(?s:\n#+ Former names\n.*?(?=\n#|\Z))", "", "names them once"),
 )
@@ -136,9 +140,9 @@ def test_the_manual_has_no_retired_word() -> None:
     ],
 )
 def test_a_retired_word_is_found(text: str) -> None:
-    assert len(retired_words("docs/backups.md", text)) == 1
+    assert len(retired_words("docs/reference/backups.md", text)) == 1
 
 
 @pytest.mark.parametrize("text", ["the provider recommends", "two round trips", "a log entry"])
 def test_other_uses_of_the_same_letters_pass(text: str) -> None:
-    assert retired_words("docs/backups.md", text) == []
+    assert retired_words("docs/reference/backups.md", text) == []

@@ -19,7 +19,7 @@ _WAITS = "Limits how long the command waits. `-t` is the time that containers ge
 _OWN_FIELDS = "JSON and templates have the fields of `docker stack {}`."
 
 OWN_MEANING = {
-    "--progress": "`json` prints the [events of a deployment](deploy.md) on standard output.",
+    "--progress": "`json` prints the [events of a deployment](deployments.md) on standard output.",
     "build --push": "Pushes to the cluster, not to the registries in the names.",
     "cp": "Writes to the first replica of a service, not to all.",
     "down --timeout": _WAITS,

@@ -13,12 +13,31 @@ from typing import Final, NamedTuple
 
 ROOT = Path(__file__).parents[2]
 README: Final = "README.md"
-FIRST_STEPS: Final = "docs/first-steps.md"
-INSTALL: Final = "docs/operations/install.md"
+FIRST_STEPS: Final = "docs/guide/deploy.md"
+INSTALL: Final = "docs/reference/installation.md"
+_ABOUT_OPERATIONS: Final = (
+    "alerts",
+    "autolock",
+    "certificates",
+    "dashboard",
+    "disaster-recovery",
+    "exec",
+    "forbid",
+    "installation",
+    "logs",
+    "maintenance",
+    "managers",
+    "metrics",
+    "monitoring",
+    "networking",
+    "offsite-backups",
+    "troubleshooting",
+    "upgrade",
+)
 DOCUMENTS: Final = (
     README,
-    FIRST_STEPS,
-    *sorted(str(path.relative_to(ROOT)) for path in (ROOT / "docs/operations").glob("*.md")),
+    *sorted(str(path.relative_to(ROOT)) for path in (ROOT / "docs/guide").glob("*.md")),
+    *(f"docs/reference/{name}.md" for name in _ABOUT_OPERATIONS),
 )
 
 _BLOCK = re.compile(r"^(?:<!-- (\w+) -->\n)?```(\w+)\n(.*?)^```$", re.MULTILINE | re.DOTALL)

@@ -1,4 +1,4 @@
-"""Types the commands of docs/high-availability.md, and checks what they do to the example's data."""
+"""Types the commands of docs/reference/high-availability.md, and checks what they do to the example's data."""
 
 import json
 import re
@@ -11,7 +11,7 @@ from tools.availability.traffic import Traffic
 from tools.lab.cluster import wait_for
 from tools.lab.host import ROOT, LabError
 
-PAGE = ROOT / "docs/high-availability.md"
+PAGE = ROOT / "docs/reference/high-availability.md"
 DEAD_HOST = 2
 REPLICATED_SERVICES = 3
 

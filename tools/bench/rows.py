@@ -1,4 +1,4 @@
-"""The rows that a benchmark gives to the table in docs/performance.md."""
+"""The rows that a benchmark gives to the table in docs/reference/performance.md."""
 
 from __future__ import annotations
 

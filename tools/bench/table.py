@@ -1,4 +1,4 @@
-"""The table in docs/performance.md: the commands that fill it, and how their rows replace old ones."""
+"""The table in docs/reference/performance.md: the commands that fill it, and how their rows replace old ones."""
 
 from __future__ import annotations
 

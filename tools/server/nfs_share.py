@@ -50,6 +50,6 @@ def nfs(site: Site) -> None:
 
 
 def _example() -> str:
-    page = (ROOT / "docs/high-availability.md").read_text()
+    page = (ROOT / "docs/reference/high-availability.md").read_text()
     section = page.split("## A rented NFS share\n")[1]
     return section.split("```yaml\n")[1].split("```")[0]

@@ -1,6 +1,6 @@
 """Handles requests of ``stack image``: push, list and prune images that the cluster keeps.
 
-They are an extension of the API (docs/images.md). A client sends each blob in chunks to one
+They extend the API (docs/reference/images.md). A client sends each blob in chunks to one
 manager, and then names the image. The manager brings it to the others, so a push is not
 forwarded to the leader. Pruning and the images of nodes need the leader, which reaches all nodes.
 

@@ -124,7 +124,8 @@ class Migration:
         if not records:
             raise StackError(
                 f"the migration of {', '.join(projects)} is finished, and only its old containers"
-                ' have named the compose files: see "Steps to production" in docs/migrate.md'
+                " have named the compose files:"
+                ' see "Steps to production" in docs/reference/migrate.md'
             )
         write_overrides(self._host, self._client(), self._own_node(), records, self._managers())
 

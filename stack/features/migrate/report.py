@@ -136,7 +136,7 @@ def _spreading(facts: Facts, plan: MigrationPlan) -> Iterator[str]:
     if is_held_by_data:
         yield "# Keep such files in object storage, or in a new volume on a file server:"
         yield '    driver_opts: {type: nfs, o: "addr=SERVER", device: ":/PATH"}'
-        yield "# See docs/volumes.md#why-an-application-stays-on-one-node"
+        yield "# See docs/reference/volumes.md#why-an-application-stays-on-one-node"
 
 
 def _applications(facts: Facts, plan: MigrationPlan) -> list[str]:

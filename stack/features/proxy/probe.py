@@ -37,7 +37,7 @@ _CDN_TLS_ERRORS: Final = (525, 526)
 _CDN_ERRORS: Final = range(520, 525)
 """Cloudflare's statuses for a server that it cannot reach, or that does not answer."""
 
-_BEHIND_A_CDN: Final = 'see "Behind Cloudflare or another CDN" in docs/domains.md'
+_BEHIND_A_CDN: Final = 'see "Behind Cloudflare or another CDN" in docs/reference/reverse-proxy.md'
 
 _SAMPLE_LABEL: Final = "stackyard-probe."
 """A wildcard is tested with the name that has this label in place of the star."""

@@ -1,4 +1,4 @@
-"""The parties of docs/security.md: each one has the rights in its row, and no others.
+"""The parties of docs/reference/security.md: each one has the rights in its row, and no others.
 
 The function of a party tries the rights in its row. General statements are covered by more tests,
 which tests/architecture/test_trust.py names. `pytest tests/e2e/access/test_trust.py` prints the counts.

@@ -101,7 +101,9 @@ def test_nobody_reaches_a_task_while_it_reads_a_dump(cluster: Cluster) -> None:
     of="test_real_applications_keep_their_data_as_under_compose_and_through_moves_and_restores"
 )
 def test_the_manuals_etcd_with_three_replicas_forms_and_comes_back(cluster: Cluster) -> None:
-    section = (ROOT / "docs/databases.md").read_text().partition("## Replicated databases")[2]
+    section = (
+        (ROOT / "docs/reference/databases.md").read_text().partition("## Replicated databases")[2]
+    )
     recipe = yaml.safe_load(section.partition("```yaml")[2].partition("```")[0])
     recipe["services"]["etcd"]["image"] = "stackyard/etcd:1"
     cluster.load_images("applications")

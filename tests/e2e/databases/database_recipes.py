@@ -1,4 +1,4 @@
-"""Reads the recipes of docs/databases.md."""
+"""Reads the recipes of docs/reference/databases.md."""
 
 from __future__ import annotations
 
@@ -13,7 +13,7 @@ PASSWORD = "for-the-test"
 
 
 def recipe(title: str) -> Any:
-    page = (ROOT / "docs/databases.md").read_text()
+    page = (ROOT / "docs/reference/databases.md").read_text()
     found = re.search(rf"^## {title}\n.*?```yaml\n(.*?)```", page, re.MULTILINE | re.DOTALL)
     assert found, title
     return yaml.safe_load(found[1])

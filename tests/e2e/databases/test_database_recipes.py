@@ -1,4 +1,4 @@
-"""The recipes of docs/databases.md bring back all rows of real databases, or fail."""
+"""The recipes of docs/reference/databases.md bring back all rows of real databases, or fail."""
 
 from __future__ import annotations
 

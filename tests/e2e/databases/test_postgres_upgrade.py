@@ -1,4 +1,4 @@
-"""The recipe in docs/databases.md takes a real PostgreSQL from 15 to 17, and back."""
+"""The recipe in docs/reference/databases.md takes a real PostgreSQL from 15 to 17, and back."""
 
 from __future__ import annotations
 
@@ -16,7 +16,7 @@ from tools.lab.engine import image_archive
 from tools.lab.host import ROOT
 
 HOME = WORKERS[0]
-PAGE = (ROOT / "docs/databases.md").read_text()
+PAGE = (ROOT / "docs/reference/databases.md").read_text()
 ROWS = "create table items as select generate_series(1, 1000) as id"
 
 

@@ -106,7 +106,7 @@ def test_the_hosts_are_added_rebooted_and_uninstalled(hosts: SshHosts) -> None:
         assert hosts.on_laptop("docker", "context", *words.split()).returncode == 0
     assert "for a new cluster" in stack(hosts, *add, "172.29.0.0/16", "cloud@h2", code=2)
     assert "by its own firewall" in stack(hosts, *add, "172.28.0.0/16", "cloud@h2", code=1)
-    manual = (ROOT / "docs/operations/install.md").read_text()
+    manual = (ROOT / "docs/reference/installation.md").read_text()
     [recipe] = re.findall(r"<!-- iptables -->\n```sh\n(.*?)```", manual, re.DOTALL)
     hosts.run(2, recipe.replace("NETWORK", str(hosts.lab.subnet)))
     said = stack(hosts, *add, "172.28.0.0/16", "cloud@h2")

@@ -1,6 +1,6 @@
 """After each of a random series of commands, a cluster runs the same code as Docker Compose.
 
-The rule in docs/images.md differs from Compose in two cases. No step here is rolled back;
+The rule in docs/reference/images.md differs from Compose in two cases. No step here is rolled back;
 `test_chosen_images` covers that. And Compose's ``run --build`` moves the image's tag, so that the
 next ``up`` deploys what was built for one command: `Compose.run_with_build` undoes that.
 """

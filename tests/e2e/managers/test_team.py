@@ -68,7 +68,7 @@ def on_manager(group: ManagerGroup, command: str, *variables: str) -> str:
 @pytest.fixture
 def laptops(group: ManagerGroup, tmp_path: Path) -> Iterator[tuple[Laptop, Laptop]]:
     """Alice, whose token names only a follower, and Bob; both are added as the manual says."""
-    adding = blocks("docs/team.md", "sh")[0].splitlines()
+    adding = blocks("docs/reference/team.md", "sh")[0].splitlines()
     add_alice, add_bob = (line.partition("#")[0] for line in adding)
     follower = next(host for host in MANAGERS if host != group.leader())
     alice = Laptop(group, tmp_path / "alice")

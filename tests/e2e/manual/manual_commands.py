@@ -4,15 +4,15 @@ from __future__ import annotations
 
 from tests.support.typed_commands import FIRST_STEPS, INSTALL, README, Typed
 
-AUTOLOCK = "docs/operations/autolock.md"
-BACKUP = "docs/operations/backup.md"
-CERTIFICATES = "docs/operations/certificates.md"
-LOGS = "docs/operations/logs.md"
-MANAGERS = "docs/operations/managers.md"
-MONITORING = "docs/operations/monitoring.md"
-NETWORKING = "docs/operations/networking.md"
-OPERATIONS = "docs/operations/maintenance.md"
-TROUBLESHOOTING = "docs/operations/troubleshooting.md"
+AUTOLOCK = "docs/reference/autolock.md"
+BACKUP = "docs/reference/offsite-backups.md"
+CERTIFICATES = "docs/reference/certificates.md"
+LOGS = "docs/reference/logs.md"
+MANAGERS = "docs/reference/managers.md"
+MONITORING = "docs/reference/monitoring.md"
+NETWORKING = "docs/reference/networking.md"
+OPERATIONS = "docs/reference/maintenance.md"
+TROUBLESHOOTING = "docs/reference/troubleshooting.md"
 
 DEPLOY = "stack deploy -c docker-compose.yml shop"
 JOIN = "stack cluster join --token SWMTKN-1-... ADDRESS:2377"

@@ -134,7 +134,7 @@ def tls(cluster: Cluster, tmp_path: Path) -> Iterator[Path]:
 
 
 def test_the_commands_for_deploying_work(desk: Desk) -> None:
-    for block in blocks("docs/deploy.md", "sh"):
+    for block in blocks("docs/reference/deployments.md", "sh"):
         if "rollback" in block:
             for _ in range(2):  # the block names revision 4
                 desk.edit()
@@ -158,7 +158,7 @@ def test_the_commands_for_pipelines_work(desk: Desk, tls: Path, tmp_path: Path) 
             "manager.example.net": address,
             "/run/stackyard/stackd.sock": socket,
         }
-        for block in blocks("docs/ci.md", "sh"):
+        for block in blocks("docs/reference/ci.md", "sh"):
             desk.edit()
             text = replaced(script(block), words)
             if "token create" in block:
@@ -189,7 +189,7 @@ def action(tmp_path_factory: pytest.TempPathFactory) -> Path:
 
 @pytest.fixture
 def remote_token(desk: Desk) -> Iterator[str]:
-    yield desk.run_on_manager(blocks("docs/ci.md", "sh")[0]).strip()
+    yield desk.run_on_manager(blocks("docs/reference/ci.md", "sh")[0]).strip()
     desk.run("stack token rm ci")
 
 
@@ -197,7 +197,7 @@ def remote_token(desk: Desk) -> Iterator[str]:
 def test_the_github_action_builds_deploys_and_says_why_it_fails(
     desk: Desk, action: Path, remote_token: str
 ) -> None:
-    [document] = [b for b in blocks("docs/ci.md", "yaml") if "runs-on" in b]
+    [document] = [b for b in blocks("docs/reference/ci.md", "yaml") if "runs-on" in b]
     given = yaml.safe_load(document)["jobs"]["deploy"]["steps"][-1]["with"]
 
     def job(command: str, **inputs: str) -> Job:
@@ -224,7 +224,7 @@ def test_the_github_action_builds_deploys_and_says_why_it_fails(
 
 @pytest.mark.timeout(900)  # with the installation
 def test_the_gitlab_job_deploys(desk: Desk, action: Path, remote_token: str) -> None:
-    [document] = [b for b in blocks("docs/ci.md", "yaml") if "stages" in b]
+    [document] = [b for b in blocks("docs/reference/ci.md", "yaml") if "stages" in b]
     job = yaml.safe_load(document)["deploy"]
     env = {
         **job["variables"],
@@ -288,7 +288,7 @@ def test_a_stack_moves_from_a_real_docker_swarm(swarm: Cluster, desk: Desk, tmp_
     local = {"DOCKER_HOST": "unix:///var/run/docker.sock"}
     deploy = "docker stack deploy -c docker-compose.yml --resolve-image never shop"
     desk.run_in(SWARM, f"{deploy} 2>&1", local, source)
-    *_, reading, creating = blocks("docs/migrate.md", "sh")
+    *_, reading, creating = blocks("docs/reference/migrate.md", "sh")
     desk.run_in(SWARM, f"docker tag stackyard/test:1 {READER_IMAGE}", local, source)
     manager = f"unix://{swarm.lab.host(MANAGER).stackd_socket}"
     reading = replaced(reading, {"ssh://root@new.example.com": manager})
@@ -448,14 +448,14 @@ DOCKER = "docker -H unix:///var/run/docker.sock"
 
 def moving(word: str) -> str:
     """The block of the page on moving that has a word, for a host of the lab."""
-    block = next(one for one in blocks("docs/migrate.md", "sh") if word in one)
+    block = next(one for one in blocks("docs/reference/migrate.md", "sh") if word in one)
     return script(replaced(block, {"sudo docker": DOCKER, "sudo ": ""}))
 
 
 def test_moving_begins_with_the_commands_that_the_tests_of_migrations_type() -> None:
     """`test_migrate` types them."""
     migrate = "stack migrate root@h1 shop"
-    assert commands("docs/migrate.md")[:5] == [
+    assert commands("docs/reference/migrate.md")[:5] == [
         migrate,
         f"{migrate} --undo",
         f"{migrate} --finish",
@@ -559,7 +559,7 @@ def test_a_refused_archive_leaves_no_volume(desk: Desk, tmp_path: Path) -> None:
 
 @pytest.mark.variant(of="test_staging_gets_files_and_dumps_and_production_notices_nothing")
 def test_staging_runs_beside_production_and_gets_its_data(desk: Desk) -> None:
-    cluster, page = desk.cluster, "docs/staging.md"
+    cluster, page = desk.cluster, "docs/reference/staging.md"
     [compose] = blocks(page, "yaml")
     (desk.directory / "docker-compose.yml").unlink()
     (desk.directory / "compose.yaml").write_text(re.sub("image: .*", f"image: {IMAGE}", compose))

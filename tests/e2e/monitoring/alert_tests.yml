@@ -1,5 +1,5 @@
 # For "promtool test rules": what the alerts in the documents make of these figures.
-rule_files: [../../../docs/operations/grafana/alerts.yml]
+rule_files: [../../../docs/reference/grafana/alerts.yml]
 evaluation_interval: 1m
 
 tests:

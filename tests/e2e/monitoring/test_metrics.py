@@ -20,7 +20,7 @@ from tools.lab.host import ROOT, kill
 from tools.lab.programs import tool
 from tools.support.certificates import TestAuthority
 
-EXAMPLES = ROOT / "docs/operations/grafana"
+EXAMPLES = ROOT / "docs/reference/grafana"
 IMAGE = "stackyard/test:1"
 PORT = 9090
 JOBS = ("stackyard", "hosts", "engines")

@@ -208,7 +208,7 @@ def test_ports_and_virtual_addresses_follow_updates_scaling_and_drains_under_loa
     assert inner.good > 100
     assert not inner.bad, inner.errors
     assert outer.good > 100
-    # About one connection in several thousand may be refused on a busy machine; docs/requirements.md.
+    # About one connection in several thousand may be refused on a busy machine; docs/reference/requirements.md.
     assert outer.bad <= 1 + outer.good // 1000, outer.errors
 
 

@@ -132,8 +132,8 @@ def checkout(directory: Path, code: str) -> Path:
 
 
 def named_block(name: str) -> str:
-    """Return the block of docs/ci.md that has this name in a comment above it."""
-    text = (ROOT / "docs/ci.md").read_text()
+    """Return the block of docs/reference/ci.md that has this name in a comment above it."""
+    text = (ROOT / "docs/reference/ci.md").read_text()
     [block] = re.findall(rf"^<!-- {name} -->\n```\w+\n(.*?)^```$", text, re.MULTILINE | re.DOTALL)
     return str(block).replace("shop", "store")
 

@@ -133,7 +133,7 @@ def test_the_manuals_second_file_gives_a_preview_its_own_credentials(
 ) -> None:
     files = {
         "compose.yaml": WITH_CREDENTIALS,
-        "compose.preview.yaml": blocks("docs/previews.md", "yaml")[0],
+        "compose.preview.yaml": blocks("docs/reference/previews.md", "yaml")[0],
         ".env": "PW=live-password\nMAIL=live-mail\n",
         "preview.env": "PW=test-password\n",
         "payment-key.txt": "live-key",

@@ -23,7 +23,7 @@ from tools.workloads.proxy_lab import Authority, import_caddy, set_names
 
 pytestmark = pytest.mark.timeout(900)  # the proxy moves several times
 
-PAGE = "docs/domains.md"
+PAGE = "docs/reference/reverse-proxy.md"
 
 
 @pytest.fixture(scope="module")

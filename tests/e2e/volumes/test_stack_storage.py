@@ -123,7 +123,7 @@ def test_replicas_share_a_volume_with_backups_and_are_updated_without_a_gap(
         assert "warning" not in deploy(cluster, site("2", shared=True, backups=1))
         new = cluster.wait_running("shop_web", 2, without=[one.id for one in old])
     assert tally.good > 100
-    # About one connection in several thousand may be refused on a busy machine; docs/requirements.md.
+    # About one connection in several thousand may be refused on a busy machine; docs/reference/requirements.md.
     assert tally.bad <= 1 + tally.good // 1000, tally.errors
     assert {one.host for one in (*old, *new)} == {home}
     for container in new:

@@ -1,4 +1,4 @@
-"""The table in docs/performance.md, and the benchmarks that fill it."""
+"""The table in docs/reference/performance.md, and the benchmarks that fill it."""
 
 import pytest
 
@@ -42,7 +42,7 @@ def test_recorded_rows_are_read_in_their_order(tmp_path, monkeypatch):
 
 
 def test_each_row_of_the_manual_comes_from_a_benchmark_of_the_table():
-    shown = lines_by_benchmark((ROOT / "docs/performance.md").read_text())
+    shown = lines_by_benchmark((ROOT / "docs/reference/performance.md").read_text())
     assert shown
     assert set(shown) <= {name_of(command) for command in COMMANDS}
 

@@ -31,9 +31,12 @@ RETRY_DELAYS_S: Final = (5 * 60, 3600, 18 * 3600)
 _RETRY_PAUSES: Final = 10
 """After a backup has failed for another reason, containers run for so many times its pause."""
 
-SHORTER_PAUSES: Final = 'use a dump, or XFS in place of ext4: see "Long pauses" in docs/backups.md'
+SHORTER_PAUSES: Final = (
+    'use a dump, or XFS in place of ext4: see "Long pauses" in docs/reference/backups.md'
+)
 WAYS_OUT: Final = (
-    'allow more with max_pause in x-stack, or use a dump: see "Long pauses" in docs/backups.md'
+    "allow more with max_pause in x-stack, or use a dump:"
+    ' see "Long pauses" in docs/reference/backups.md'
 )
 
 

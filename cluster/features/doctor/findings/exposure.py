@@ -23,7 +23,7 @@ _OPENING: Final = {
 }
 _NAMED_NODES: Final = 3
 _NAMED_NETWORKS: Final = 5
-_ENCRYPT = "create them again with the option 'encrypted': see docs/operations/networking.md"
+_ENCRYPT = "create them again with the option 'encrypted': see docs/reference/networking.md"
 
 
 class _Bypass(NamedTuple):

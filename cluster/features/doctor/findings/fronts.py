@@ -16,7 +16,9 @@ from cluster.model.node import Node
 from cluster.model.service import Service
 from cluster.store.state import ClusterState
 
-_FOR_GOOD: Final = 'to use all nodes, see "A proxy that sees only one node" in docs/domains.md'
+_FOR_GOOD: Final = (
+    'to use all nodes, see "A proxy that sees only one node" in docs/reference/reverse-proxy.md'
+)
 
 
 def front_findings(state: ClusterState) -> Iterator[Finding]:

@@ -46,7 +46,7 @@ class MigratedProject:
         if not all(container in containers for container in live):
             raise StackError(
                 f"old containers of {self.name} have been removed, and only they have named its"
-                ' files: see "Steps to production" in docs/migrate.md'
+                ' files: see "Steps to production" in docs/reference/migrate.md'
             )
         newest = max(live, key=lambda container: container.created_at)
         mounted = [mount.source for container in containers for mount in container.mounts]

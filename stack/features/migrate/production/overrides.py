@@ -159,7 +159,8 @@ def _by_hand(proxies: OldProxies, composes: Iterable[Compose]) -> Iterator[str]:
     if any(rule.hosts for rule in proxies.rules):
         names = " ".join(proxies.services)
         yield f"# {names} stays, as the rules in the warnings would end with it. To replace it,"
-        yield "# give their services x-stack.http, with a password for a login (docs/domains.md),"
+        yield "# give their services x-stack.http, with a password for a login"
+        yield "# (docs/reference/reverse-proxy.md),"
         yield f"# deploy them, and run 'stack proxy up --standby' and 'stack service rm {names}'."
     elif has_web_port:
         yield f"# For a domain with HTTPS, {HAND_OVER}."

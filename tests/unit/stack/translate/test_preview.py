@@ -294,7 +294,7 @@ def test_the_second_file_of_the_manual_removes_the_obstacles() -> None:
     with pytest.raises(ComposeError) as refusal:
         preview(first)
     assert len(str(refusal.value).splitlines()) == 4
-    _, second = blocks("docs/previews.md", "yaml")
+    _, second = blocks("docs/reference/previews.md", "yaml")
     wanted = stack_spec(preview(first, second).compose)
     assert [one["Name"] for one in (*wanted.networks, *wanted.secrets)] == [
         "pr-1_shared",

@@ -106,7 +106,7 @@ async def test_only_usable_files_replace_those_in_use(manager: Manager) -> None:
 async def test_a_revoked_certificate_is_refused_and_no_wrong_list_changes_that(
     manager: Manager,
 ) -> None:
-    page = (ROOT / "docs/operations/install.md").read_text()
+    page = (ROOT / "docs/reference/installation.md").read_text()
     revoke = page.partition("<!-- revocation -->\n```sh\n")[2].partition("```")[0]
     sign = "openssl x509 -req -CA ca.pem -CAkey ca-key.pem -in alice.csr -extfile alice.ext"
     manager.type(f"{sign} -out first.pem; {sign} -out last.pem")
