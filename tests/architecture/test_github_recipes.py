@@ -1,4 +1,4 @@
-"""The workflows in docs/reference/ci.md keep to GitHub's rules, which no test of the Action meets."""
+"""The workflows in the manual keep to GitHub's rules, which no test of the Action meets."""
 
 import re
 from pathlib import Path
@@ -6,7 +6,8 @@ from typing import Any
 
 import yaml
 
-TEXT = (Path(__file__).parents[2] / "docs/reference/ci.md").read_text()
+DOCS = Path(__file__).parents[2] / "docs"
+TEXT = (DOCS / "guide/pipelines.md").read_text() + (DOCS / "reference/ci.md").read_text()
 
 
 def job(name: str) -> Any:

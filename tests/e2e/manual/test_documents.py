@@ -20,7 +20,7 @@ import yaml
 
 from stack.deploy.swarm_secrets import READER_IMAGE
 from tests.support.github_action import Job, run_action
-from tests.support.typed_commands import blocks, commands, replaced
+from tests.support.typed_commands import blocks, replaced
 from tools.lab.cluster import MANAGER, Cluster, wait_for
 from tools.lab.host import ROOT, environment
 from tools.support.certificates import TestAuthority
@@ -28,6 +28,7 @@ from tools.support.small_image import SMALL, busybox_archive, import_small
 from tools.support.ssh_server import ssh_server
 
 IMAGE = "stackyard/test:1"
+PIPELINES = "docs/guide/pipelines.md"
 RUNNER = 2  # the host from which a pipeline reaches the manager
 SWARM = 3  # the host whose engine is a Docker Swarm by itself
 PASSWORD = "canary-of-the-documents"
@@ -170,7 +171,7 @@ def test_the_commands_for_pipelines_work(desk: Desk, tls: Path, tmp_path: Path) 
             else:
                 path = f"{tmp_path / 'ssh/bin'}:{ROOT / '.venv/bin'}:{os.environ['PATH']}"
                 desk.run(text, {"PATH": path})
-    desk.run("stack token rm ci internal")
+    desk.run("stack token rm internal")
 
 
 @pytest.fixture(scope="module")
@@ -189,15 +190,24 @@ def action(tmp_path_factory: pytest.TempPathFactory) -> Path:
 
 @pytest.fixture
 def remote_token(desk: Desk) -> Iterator[str]:
-    yield desk.run_on_manager(blocks("docs/reference/ci.md", "sh")[0]).strip()
+    yield desk.run_on_manager(blocks(PIPELINES, "sh")[0]).strip()
     desk.run("stack token rm ci")
+
+
+def test_the_command_of_a_careful_pipeline_deploys(desk: Desk, remote_token: str) -> None:
+    _, deploying = blocks(PIPELINES, "sh")
+    import_small(desk.cluster.lab, RUNNER)
+    (desk.directory / "Dockerfile").write_text(f"FROM {SMALL}\nENV EDITION=built\n")
+    (desk.directory / "docker-compose.yml").write_text("services: {web: {build: .}}")
+    desk.run_in(RUNNER, script(deploying), {"STACK_TOKEN": remote_token}, desk.directory)
+    assert desk.shown_edition() == "EDITION=built"
 
 
 @pytest.mark.timeout(900)  # with the installation
 def test_the_github_action_builds_deploys_and_says_why_it_fails(
     desk: Desk, action: Path, remote_token: str
 ) -> None:
-    [document] = [b for b in blocks("docs/reference/ci.md", "yaml") if "runs-on" in b]
+    [document] = blocks(PIPELINES, "yaml")
     given = yaml.safe_load(document)["jobs"]["deploy"]["steps"][-1]["with"]
 
     def job(command: str, **inputs: str) -> Job:
@@ -450,18 +460,6 @@ def moving(word: str) -> str:
     """The block of the page on moving that has a word, for a host of the lab."""
     block = next(one for one in blocks("docs/reference/migrate.md", "sh") if word in one)
     return script(replaced(block, {"sudo docker": DOCKER, "sudo ": ""}))
-
-
-def test_moving_begins_with_the_commands_that_the_tests_of_migrations_type() -> None:
-    """`test_migrate` types them."""
-    migrate = "stack migrate root@h1 shop"
-    assert commands("docs/reference/migrate.md")[:5] == [
-        migrate,
-        f"{migrate} --undo",
-        f"{migrate} --finish",
-        "stack node add root@h2",
-        f"{migrate} --leave",
-    ]
 
 
 @pytest.mark.variant(

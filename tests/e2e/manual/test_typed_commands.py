@@ -1,4 +1,4 @@
-"""The commands of README.md, the first steps and the operations pages, typed in order."""
+"""The commands of README.md, the guide to deploying and the operations pages, typed in order."""
 
 from __future__ import annotations
 
@@ -26,12 +26,13 @@ from tests.e2e.manual.manual_commands import (
     RESTORE,
     ROLES,
     SHUT_OUT,
-    STEP_DEATH,
     STEP_DEPLOY,
-    STEP_FAILURE,
+    STEP_EVERYDAY,
+    STEP_ROLLBACK,
     STEP_UPDATE,
     THREE_NODES,
     UNLOCK,
+    VISIT,
     WORKER_LEAVES,
 )
 from tests.support.typed_commands import FIRST_STEPS, README, Typed, blocks, replaced
@@ -39,13 +40,8 @@ from tools.lab.cluster import HOSTS, MANAGER, Cluster, idle, wait_for
 from tools.lab.host import ROOT, Host, environment, in_parallel
 from tools.support.certificates import TestAuthority
 
-IMAGES = {
-    "traefik/whoami:v1.10": "stackyard/hello:1",
-    "nginx:alpine": "stackyard/hello:1",
-    "redis:7": "stackyard/test:1",
-    "8080:80": "8080:8080",
-}
-"""What stands for images of the internet, and the port on which it listens."""
+IMAGES = {"postgres:15": "stackyard/test:1", "pg_isready -h 127.0.0.1": "exit 0"}
+"""What stands for an image of the internet, and for its health check."""
 
 
 class Desk:
@@ -265,38 +261,31 @@ def test_the_commands_for_autolock_work(desk: Desk) -> None:
 
 
 @pytest.mark.variant(of="test_the_commands_for_installing_inspecting_and_backups_work")
-def test_the_first_steps_work(desk: Desk) -> None:
+def test_the_guide_deploys_updates_and_rolls_back(desk: Desk) -> None:
+    def write_release(instruction: str) -> None:
+        lines = ("FROM stackyard/hello:1", "WORKDIR /srv", "COPY manage.py .", "ENV PORT=8000")
+        (desk.directory / "Dockerfile").write_text("\n".join([*lines, instruction]))
+
     cluster = desk.cluster
     desk.write(FIRST_STEPS)
+    (desk.directory / ".env").write_text("DB_PASSWORD=canary-of-the-guide\n")
+    (desk.directory / "manage.py").write_text("print('migrated')\n")
     form(desk)
-    cluster.stack("node", "promote", "h2", "h3")  # as `stack node add` does
-    assert "from container" in desk.type(*STEP_DEPLOY)
-    for container in cluster.wait_running("shop_web", 3):
-        found = "cat /run/secrets/api_key && nslookup store"
-        said = cluster.docker("exec", container.id, "sh", "-c", found, host=container.host).stdout
-        assert said.startswith("open sesame")
+    write_release("ENV GREETING=first")
+    assert "first from container" in desk.type(*STEP_DEPLOY, VISIT)
+    assert "migrated" in cluster.stack("logs", "shop_migrate").stdout
+    database = cluster.container_ids("shop_db")
+    assert "shop_web" in desk.type(*STEP_EVERYDAY)
 
-    compose = desk.directory / "docker-compose.yml"
-    compose.write_text(replaced(compose.read_text(), {"WHOAMI_NAME: first": "GREETING: second"}))
-    assert "second from container" in desk.type(*STEP_UPDATE)
-    said = desk.type(*STEP_FAILURE)
-    assert "exit code 3" in said
-    assert "back to" in said
+    write_release("ENV GREETING=second")
+    assert "second from container" in desk.type(STEP_UPDATE, VISIT)
+
+    write_release("CMD exit 1")
+    failing = STEP_UPDATE._replace(command=f'{STEP_UPDATE.command} || echo "ended with $?"')
+    said = desk.type(failing, VISIT)
+    assert "ended with 3" in said
     assert "second from container" in said
 
-    cluster.lab.poweroff(3)
-    cluster.wait_for_node(3, "down")
-    wait_for(
-        "three tasks on two hosts",
-        lambda: (
-            {task.node for task in cluster.running_tasks("shop_web")} == {"h1", "h2"}
-            and len(cluster.running_tasks("shop_web")) == 3
-        ),
-    )
-    # A container runs before the program in it listens; each request goes to another task.
-    wait_for("all tasks to answer", lambda: all(cluster.http(2, 8080) for _ in range(6)))
-    said = desk.type(*STEP_DEATH)
-    assert "Down" in said or "down" in said
-    assert "second from container" in said
-    cluster.lab.poweron(3)
-    cluster.wait_for_node(3, "ready")
+    assert "first from container" in desk.type(*STEP_ROLLBACK, VISIT)
+    assert cluster.container_ids("shop_db") == database
+    desk.type(Typed(FIRST_STEPS, MANAGER, "stack down --volumes --yes"))
