@@ -9,7 +9,7 @@ from pathlib import Path
 
 import pytest
 
-from tests.support.typed_commands import blocks
+from tests.support.typed_commands import commands
 from tools.lab.cluster import wait_for
 from tools.lab.host import environment
 from tools.lab.manager_group import MANAGERS, WORKERS, ManagerGroup, healed
@@ -68,8 +68,8 @@ def on_manager(group: ManagerGroup, command: str, *variables: str) -> str:
 @pytest.fixture
 def laptops(group: ManagerGroup, tmp_path: Path) -> Iterator[tuple[Laptop, Laptop]]:
     """Alice, whose token names only a follower, and Bob; both are added as the manual says."""
-    adding = blocks("docs/reference/team.md", "sh")[0].splitlines()
-    add_alice, add_bob = (line.partition("#")[0] for line in adding)
+    guide = commands("docs/guide/go-live.md")
+    add_alice, add_bob = (command for command in guide if command.startswith("stack team add"))
     follower = next(host for host in MANAGERS if host != group.leader())
     alice = Laptop(group, tmp_path / "alice")
     bob = Laptop(group, tmp_path / "bob")
