@@ -1,6 +1,6 @@
 """Logs the addresses of clients that failed to authenticate, and limits how often.
 
-`cluster.rpc.server` and the API's TLS port report them. docs/reference/monitoring.md says how to
+`cluster.rpc.server` and the API's TLS port report them. docs/reference/logs.md says how to
 find them.
 """
 
