@@ -2,14 +2,16 @@
 
 import os
 from pathlib import Path
+from unittest.mock import MagicMock
 
 import click
 import pytest
 
-from stack.cli import saved_cluster
+from stack.cli import migrate, saved_cluster
 from stack.cli.main import run
 from stack.engine import endpoint
 from stack.engine.own_cluster import remember_cluster
+from stack.hosts.destination import parse_destination
 from tests.support.docker_contexts import use_context, write_context
 from tests.unit.stack.cli.command_line import Cli
 
@@ -60,3 +62,53 @@ def test_a_person_is_asked(
     monkeypatch.setattr(click, "confirm", lambda *_, **__: agrees)
     run(["--context", "default", *ADD, "root@h4"])
     assert said in capsys.readouterr().err
+
+
+def fake_server(monkeypatch: pytest.MonkeyPatch, *, is_manager: bool) -> None:
+    """Reduce a migration to joining or leaving, on a server to which nothing connects."""
+
+    def migration(server: MagicMock, cluster: MagicMock, _request: object) -> MagicMock:
+        return MagicMock(
+            migrate=lambda: cluster.add(server.destination, as_manager=False),
+            leave=lambda: cluster.uninstall(server.destination),
+        )
+
+    fleet = MagicMock()
+    fleet.__enter__().connect = lambda hosts: [MagicMock(destination=one) for one in hosts]
+    monkeypatch.setattr(migrate, "open_fleet", lambda: fleet)
+    monkeypatch.setattr(migrate, "connect_to_cluster", lambda _: None)
+    monkeypatch.setattr(migrate, "membership", lambda _: {"ControlAvailable": is_manager})
+    monkeypatch.setattr(migrate, "EngineClient", lambda _: MagicMock())
+    monkeypatch.setattr(migrate, "Migration", migration)
+
+
+@pytest.mark.parametrize("is_manager", [False, True])
+@pytest.mark.parametrize(
+    ("words", "said"),
+    [("root@h4", f"would replace {SAVED}"), ("--yes root@h4", GOES_ON), ("root@h1", GOES_ON)],
+)
+def test_a_migration_needs_yes_to_found_or_adopt_a_second_cluster(
+    monkeypatch: pytest.MonkeyPatch,
+    capsys: pytest.CaptureFixture[str],
+    words: str,
+    said: str,
+    is_manager: bool,
+) -> None:
+    fake_server(monkeypatch, is_manager=is_manager)
+    command = ["--context", "default", "migrate", "--package", "/missing"]
+    assert run([*command, *words.split(), "shop"]) == 2
+    assert said in capsys.readouterr().err
+
+
+@pytest.mark.parametrize(("host", "is_replaced"), [("root@h4", False), ("root@h1", True)])
+def test_the_successor_of_a_leaving_manager_is_saved_only_for_the_saved_cluster(
+    monkeypatch: pytest.MonkeyPatch, host: str, is_replaced: bool
+) -> None:
+    fake_server(monkeypatch, is_manager=True)
+    removal = MagicMock()
+    removal().__enter__().run = lambda _data, _move, go_on: go_on(parse_destination("root@h5"))
+    remember = MagicMock()
+    monkeypatch.setattr(migrate, "Removal", removal)
+    monkeypatch.setattr(migrate, "remember_manager", remember)
+    assert run(["--context", "default", "migrate", "--leave", "--yes", host, "shop"]) == 0
+    assert remember.called == is_replaced
