@@ -4,8 +4,8 @@
     pip          installs the wheel on Python 3.11 to 3.14 from wheels only; needs micromamba
     bullseye, bookworm, trixie, forky, sid
                  installs the .deb on that release of Debian, which has no Python, and deploys a stack
-                 on that release's Docker Engine; needs root, systemd and debootstrap
-    emulated     runs the archive of the other architecture, without an engine; needs root and debootstrap
+                 on that release's Docker Engine; needs root and systemd
+    emulated     runs the archive of the other architecture, without an engine; needs root
 
 Without a name, all but bookworm and sid are tried.
 """
@@ -127,7 +127,7 @@ def debian(suite: str, packages: Path, directory: Path) -> str:
     package = built(packages, f"*_{DEBIAN_NAMES[platform.machine()]}.deb")
     root = directory / suite
     script = "sid"  # serves all releases, also those that are newer than debootstrap
-    run("unshare", "--mount", "debootstrap", "--variant=minbase", suite, root, DEBIAN, script)
+    debootstrap(suite, root, DEBIAN, script)
     (root / "soak").mkdir()
     shutil.copy(package, root / "soak/stackyard.deb")
     shutil.copy(shutil.which("busybox") or "busybox", root / "soak/busybox")
@@ -159,8 +159,7 @@ def emulated(packages: Path, directory: Path) -> str:
     # only unpacked: to install it would register the emulator with this machine's kernel
     run("apt-get", "download", "qemu-user-static", cwd=directory)
     run("dpkg-deb", "--extract", built(directory, "*.deb"), directory / "qemu")
-    foreign = ("--foreign", "--variant=minbase", f"--arch={DEBIAN_NAMES[other]}")
-    run("unshare", "--mount", "debootstrap", *foreign, "bullseye", root, DEBIAN)
+    debootstrap("--foreign", f"--arch={DEBIAN_NAMES[other]}", "bullseye", root, DEBIAN)
     run("dpkg-deb", "--extract", built(root, "var/cache/apt/archives/libstdc++6_*"), root)
     shutil.copy(directory / f"qemu/usr/bin/qemu-{other}-static", root / "qemu")
     shutil.copy(EXAMPLE, root)
@@ -169,6 +168,14 @@ def emulated(packages: Path, directory: Path) -> str:
     run(*python, "-c", WHOLE_PACKAGE)
     run(*python, "/package/bin/stack", "config", "-c", f"/{EXAMPLE.name}", "hello")
     return f"{run(*python, '/package/bin/stackd', '--version').strip()} on {other}, Debian 11"
+
+
+def debootstrap(*arguments: str | Path) -> None:
+    """Install a minimal Debian into a directory, with a debootstrap that is only unpacked."""
+    run(ROOT / "scripts/fetch-test-tools", "debootstrap")
+    files = ROOT / ".lab/tools/debootstrap/usr"
+    program = ("env", f"DEBOOTSTRAP_DIR={files}/share/debootstrap", f"{files}/sbin/debootstrap")
+    run("unshare", "--mount", *program, "--variant=minbase", *arguments)
 
 
 def built(directory: Path, pattern: str) -> Path:
