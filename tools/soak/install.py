@@ -6,7 +6,7 @@
 Without a name, all four are tried, each on new hosts, with the code of the last commit. The user
 types four commands: the installation, `stack node add`, `stack proxy up` and `stack deploy`. Then
 the client of a later commit is installed, and `stack cluster upgrade` must bring its code to all
-hosts. Two wheels have the same version.
+hosts. Two wheels have the same version, and at a release so do the two commits.
 
 Nothing leaves the lab, so these stand in for the internet: a mirror of PyPI and conda-forge, the
 ACME server Pebble, names in /etc/hosts, and images that are imported on the hosts.
