@@ -1,8 +1,9 @@
-"""`scripts/soak upgrade`: a site of the last release is upgraded as the changelog says, while in use.
+"""`scripts/soak upgrade`: a site of the last release is upgraded as the manual says, while in use.
 
-The client of that release sets up three hosts with systemd, the reverse proxy, and PostgreSQL with
-backups. This checkout's client then takes the steps. All the while, a laptop requests the domain over
-HTTPS through each node, and writes rows over one connection. Needs root.
+The client of that release sets up three hosts with systemd, the reverse proxy, PostgreSQL with
+backups, and a service that mounts a SQLite file. This checkout's client then takes the steps of
+docs/reference/upgrade.md. All the while, a laptop requests the domain over HTTPS through each node,
+and writes rows over one connection. Needs root.
 """
 
 from __future__ import annotations
@@ -28,10 +29,15 @@ from tools.lab.lab import Lab
 from tools.lab.programs import tool
 from tools.lab.ssh_hosts import SshHosts
 from tools.support.packages import LAST_RELEASE, release_archive
+from tools.workloads import sqlite_notes
+from tools.workloads.checkouts import on
 from tools.workloads.proxy_lab import IMAGE, caddy_archive
 from tools.workloads.real_databases import ACCOUNT, PASSWORD, PGDATA, POSTGRES_IMAGE
 
 HOSTS = (1, 2, 3)
+NOTES_HOST = 1
+NOTE = "first"
+RESTART_NOTES = "restart shop_notes"
 DOMAIN = "shop.test"
 PAUSE_S = 0.1
 """Between two requests, and between two rows."""
@@ -50,6 +56,10 @@ PROJECT = {
             "environment": ACCOUNT,
             "ports": ["5432:5432"],
             "volumes": [f"data:{PGDATA}"],
+        },
+        "notes": {
+            **sqlite_notes.notes_service("./notes.db:/srv/db.sqlite3", placement=on(NOTES_HOST)),
+            "image": "stackyard/python:1",
         },
     },
     "volumes": {"data": {"x-stack": {"backups": 1, "every": "1m"}}},
@@ -70,6 +80,7 @@ class Site:
         self.hosts.up(len(HOSTS))
         (self.directory / "site").mkdir(parents=True)
         (self.directory / "site/index.html").write_text("hello")
+        (self.directory / "notes.db").touch()
         (self.directory / "compose.yaml").write_text(json.dumps(PROJECT))
         caddy = self.hosts.home / "caddy.tar"
         caddy.write_bytes(caddy_archive())
@@ -90,6 +101,7 @@ class Site:
         self.type(f"{old} deploy {NO_REGISTRY}")
         wait_for("the domain", lambda: all(self.get(one) == "hello" for one in self.addresses))
         wait_for("PostgreSQL", lambda: self.sql("create table items (id int primary key)"))
+        wait_for("the note", lambda: self.notes(added=NOTE))
         self.type(f"{old} backup run shop_data")
 
     def type(self, command: str) -> str:
@@ -124,6 +136,13 @@ class Site:
     def sql(self, statement: str) -> str:
         """Return the result of a statement; nothing if it fails."""
         return self.hosts.on_laptop(*self.psql(self.addresses[0]), "-c", statement).stdout.strip()
+
+    def notes(self, added: str = "") -> list[str]:
+        """Return the notes in the SQLite file, after adding one if it is given."""
+        request = f"wget -qO- {sqlite_notes.ADDRESS}/"
+        if added:
+            request = f"wget -qO- --post-data= {sqlite_notes.ADDRESS}/{added}"
+        return self.hosts.run(NOTES_HOST, f"docker exec $({CONTAINERS}notes) {request}").split()
 
     def containers(self) -> list[list[str]]:
         """Return the IDs of the site's containers on each host."""
@@ -180,21 +199,42 @@ def in_use(site: Site) -> Iterator[None]:
         raise LabError("a request has failed, or a row is missing")
 
 
-def upgrade(site: Site) -> None:
-    """Take the changelog's steps, and then restore the database from a backup of the new release."""
-    new = Path(sys.executable).with_name("stack")
-    package = release_archive()
+@contextmanager
+def same_containers(site: Site) -> Iterator[None]:
+    """Fail if a container of the site is replaced while the context lasts."""
     containers = site.containers()
-    with in_use(site):
-        began = time.monotonic()
-        site.type(f"{new} cluster upgrade --package {package}")
-        print(f"the upgrade took {time.monotonic() - began:.0f} s")
-        site.type(f"{new} proxy up {NO_REGISTRY}")
-        site.type(f"{new} diff {NO_REGISTRY}")
-        site.type(f"{new} deploy {NO_REGISTRY}")
-        site.type(f"{new} cluster doctor")
+    yield
     if site.containers() != containers:
         raise LabError(f"containers were replaced: {containers} are now {site.containers()}")
+
+
+def restart_notes(site: Site, client: Path) -> None:
+    """Follow the doctor's advice for the SQLite file, which must keep its note."""
+
+    def is_advised() -> bool:
+        return f"stack {RESTART_NOTES}" in site.type(f"{client} cluster doctor --json")
+
+    wait_for("the doctor to name the SQLite file", is_advised)
+    site.type(f"{client} {RESTART_NOTES}")
+    wait_for("the note from before the upgrade", lambda: site.notes() == [NOTE])
+    wait_for("the doctor to accept the SQLite file", lambda: not is_advised())
+
+
+def upgrade(site: Site) -> None:
+    """Take the manual's steps, and then restore the database from a backup of the new release."""
+    new = Path(sys.executable).with_name("stack")
+    package = release_archive()
+    with in_use(site):
+        with same_containers(site):
+            began = time.monotonic()
+            site.type(f"{new} cluster upgrade --package {package}")
+            print(f"the upgrade took {time.monotonic() - began:.0f} s")
+        restart_notes(site, new)
+        with same_containers(site):
+            site.type(f"{new} image prune --yes")
+            site.type(f"{new} diff {NO_REGISTRY}")
+            site.type(f"{new} deploy {NO_REGISTRY}")
+            site.type(f"{new} cluster doctor")
     nodes = json.loads(site.type(f"{new} node ls --format json"))
     if not all(f"-{node['StackdVersion']}-linux" in package.name for node in nodes):
         raise LabError(f"not all nodes run {package.name}")
@@ -217,7 +257,7 @@ def main() -> int:
         try:
             site.set_up()
             upgrade(site)
-        except LabError as error:
+        except (LabError, AssertionError) as error:
             for host in HOSTS:
                 print(site.hosts.run(host, "journalctl -u stackd -n 60 -o cat", check=False))
             print(f"FAILED: {error}")
