@@ -1,8 +1,8 @@
 """Keeps a session open with the leader, and opens a new one whenever it ends.
 
-In a session `worker` gets its assignments, and the manager gets heartbeats (`heartbeat`), statuses
-(`reporter`) and logs (`log_publisher`). The worker does not depend on it: without a session, tasks
-keep running as they were last assigned.
+This module chooses the manager and the moment of each attempt, and registers the node with the
+description from `engine_watch`. `session_traffic` has the loops of an open session. The `worker`
+does not depend on a session: without one, tasks keep running as they were last assigned.
 
 A cluster is crowded if it has many nodes. Its nodes do not all return to a new leader at once: each
 waits a random time, its turn. A generation is a period in the cluster's history, and a new one
@@ -11,52 +11,36 @@ begins with a restore or a forced new start.
 This module matches text of OpenSSL.
 """
 
-from __future__ import annotations
-
 import asyncio
-import itertools
 import random
 from collections.abc import AsyncIterator, Callable, Sequence
-from functools import partial
-from typing import Final, NamedTuple, NoReturn, Protocol, TypeVar
+from typing import Final, NamedTuple, NoReturn, TypeVar
 
-import msgspec
-
-from cluster.agent.assignments import expect_sequence
-from cluster.agent.heartbeat import HeartbeatTurns, send_heartbeat
-from cluster.agent.log_publisher import LogPublisher
+from cluster.agent.engine_watch import Connect, DescribedNode, EngineOutage, EngineWatch
+from cluster.agent.session_times import USUAL_TIMES, SessionTimes
+from cluster.agent.session_traffic import SessionEnded, SessionTraffic
 from cluster.agent.worker import Worker
-from cluster.errors import ClusterError, NotLeader, OutOfSequence, Unavailable, Unimplemented
+from cluster.errors import ClusterError, NotLeader, Unavailable, Unimplemented
 from cluster.model.generation import generation_of
-from cluster.model.ids import NetworkId
 from cluster.model.node import NodeDescription
-from cluster.model.units import SECOND_NS
 from cluster.rpc import methods
 from cluster.rpc.channel import NodeChannel
-from cluster.rpc.error_status import DeadlineExceeded, LeaderRedirect, NotConnected
+from cluster.rpc.error_status import LeaderRedirect, NotConnected
 from cluster.rpc.messages import (
-    AcknowledgeViewRequest,
-    AssignmentsRequest,
-    Empty,
     GoodbyeRequest,
     HeartbeatRequest,
-    OutageRequest,
     RestartRequest,
     SessionMessage,
     SessionRequest,
-    TaskStatusUpdate,
-    UpdateTaskStatusRequest,
 )
 from cluster.rpc.methods import Method
-from cluster.runtime.clock import Clock, pause_ns
+from cluster.runtime.clock import Clock
 from cluster.runtime.log import log
 from cluster.runtime.task_group import TaskGroup, errors_in, wait_at_most
 
 Request = TypeVar("Request")
 Response = TypeVar("Response")
 
-UNREACHED_SHARE = 0.25  # of the longest pause, if no manager was reached
-HEARTBEAT_PERIODS = 2.0  # until a response is late; a manager counts a node as down after four
 SPREAD_PERIODS = 1.5  # over which the nodes of a large cluster spread their first attempts
 TURNED_AWAY_PERIODS = 4.0  # the longest pause after a manager had no room; it waits for six
 URGENT_METHODS = (methods.RENEW_LEASE, methods.ATTACH)  # containers depend on them
@@ -69,67 +53,8 @@ _SHORTEST_PAUSE_SHARE: Final = 0.5
 _SHORTEST_TURN_SHARE: Final = 0.25
 """A node that a busy manager has failed waits at least this share of `Session.spread_s`."""
 
-_MOST_DOUBLINGS: Final = 16
+_MAX_DOUBLINGS: Final = 16
 """Pauses and timeouts reach their limits long before this; it only keeps the numbers small."""
-
-_LONGEST_REPORT_TIMEOUTS: Final = 4
-"""Each retry of a report gets one more timeout's worth of time, up to this many."""
-
-
-class SessionTimes(msgspec.Struct, frozen=True, kw_only=True):
-    """How long a session waits for what, and how often it logs that it cannot be opened."""
-
-    min_pause_s: float = 0.1
-    max_pause_s: float = 2.0
-    stable_after_s: float = 5.0  # a session that lasted this long resets the pauses
-    first_response_s: float = 4.0
-    max_first_response_s: float = 32.0
-    status_timeout_s: float = 10.0
-    heartbeat_timeout_s: float = 2.0
-    goodbye_timeout_s: float = 2.0
-    describe_every_s: float = 60.0  # for changes without an event, such as a full disk
-    engine_timeout_s: float = 5.0  # the session ends if the engine cannot be reached for longer
-    engine_retry_s: float = 0.5
-    outage_after_s: float = 10.0  # of an engine; the managers have missed heartbeats by then
-    outage_timeout_s: float = 2.0
-    shown_after_s: float = 10.0  # after so long without a session, users see a warning
-    logged_failures: int = 10  # one in this many failures with the same reason is logged
-
-    def pause_limit_s(self, error: ClusterError, timeout_s: float) -> float:
-        """Return the longest pause before the next attempt.
-
-        It is shorter if no manager was reached: the attempt costs the managers nothing, and a node
-        should get its assignments soon after its connection is restored.
-
-        Args:
-            error: why there is no session.
-            timeout_s: the timeout for responses.
-        """
-        limit_s = max(self.max_pause_s, timeout_s)
-        return limit_s * UNREACHED_SHARE if isinstance(error, NotConnected) else limit_s
-
-
-USUAL_TIMES = SessionTimes()
-
-
-Connect = Callable[[str], NodeChannel]
-"""Opens a connection to the manager at an address (host:port)."""
-
-
-class DescribedNode(Protocol):
-    """The node of the session."""
-
-    async def describe(self) -> NodeDescription:
-        """Describe the node.
-
-        Raises:
-            Unavailable: its engine cannot be reached.
-        """
-        ...
-
-    async def wait_unreachable(self) -> None:
-        """Wait until its engine cannot be reached, or its description may have changed."""
-        ...
 
 
 class _OpenSession(NamedTuple):
@@ -184,8 +109,9 @@ class Session:
         self._addr = addr
         self._manager_addr = manager_addr
         self._on_message = on_message
-        self._beat_without_rpc = beat_without_rpc
         self._times = times
+        self._traffic = SessionTraffic(worker, clock, times, beat_without_rpc)
+        self._engine = EngineWatch(node, connect, clock, times)
         self.generation = generation
         self.note = ""  # shown to users with the node; `wait_unreachable` returns if it changes
         self.is_bound: Callable[[], bool] = lambda: False  # a manager must keep its generation
@@ -199,15 +125,12 @@ class Session:
         self._has_new_certificate = False  # since the session's connection was opened
         self._leaving = asyncio.Lock()  # held while this node says goodbye
         self._last_attempt_opened = True  # whether it opened a session; True before the first
-        self._period_s = 0.0  # of heartbeats; the more nodes a manager has, the longer
         self._is_crowded = False  # the leader has reported that the cluster has many nodes
         self.spread_s = 0.0  # the time over which many nodes spread their return to a new leader
         self._last_leader = ""  # its address, until it is known to be lost
         self._turn_s = 0.0  # how long to wait once a manager can be reached again
         self._is_urgent = asyncio.Event()  # ends that wait
         self._failures: dict[tuple[str, str], int] = {}  # by address and reason, since a session
-        self._outage_since_s: float | None = None  # since when the engine does not respond
-        self._reported_outage = ""  # the reason that the managers know
         self._error: ClusterError | None = None  # why there is no session
         self._closed_since_s = self._clock.monotonic_s()  # since when
 
@@ -257,7 +180,7 @@ class Session:
             if not isinstance(error, LeaderRedirect) or self._error is None:
                 self._error = error
             if isinstance(error, EngineOutage):
-                error = await self._report_outage(addr, error)
+                error = await self._engine.report_outage(addr, error)
             redirects = redirects + 1 if isinstance(error, LeaderRedirect) else 0
             self._choose_next_addr(addr, error)
             if not _is_followed_at_once(error, failures, redirects):
@@ -306,19 +229,18 @@ class Session:
     def _pause_s(self, error: ClusterError, failures: int) -> float:
         """Return the pause before the next attempt; the more nodes, the further they spread out."""
         if isinstance(error, TurnedAway):
-            return (
-                TURNED_AWAY_PERIODS * self._period_s * self._rng.uniform(_SHORTEST_PAUSE_SHARE, 1.0)
-            )
+            longest_s = TURNED_AWAY_PERIODS * self._traffic.period_s
+            return longest_s * self._rng.uniform(_SHORTEST_PAUSE_SHARE, 1.0)
         if (
             self._is_crowded
             and self._last_attempt_opened
             and not isinstance(error, DescriptionChanged)
         ):
-            return SPREAD_PERIODS * self._period_s * self._rng.random()
-        limit_s = self._times.pause_limit_s(error, self._response_timeout_s())
+            return SPREAD_PERIODS * self._traffic.period_s * self._rng.random()
+        limit_s = self._times.pause_limit_s(error, self._traffic.response_timeout_s())
         grown_s = _doubled(self._times.min_pause_s, times=failures - 1)
         if self._is_crowded:
-            grown_s *= max(1.0, self._period_s)
+            grown_s *= max(1.0, self._traffic.period_s)
         return min(limit_s, grown_s) * self._rng.uniform(_SHORTEST_PAUSE_SHARE, 1.0)
 
     async def call(
@@ -381,32 +303,6 @@ class Session:
         except ClusterError as error:
             log.warning("cannot inform the managers that stackd stops", error=str(error))
 
-    async def _report_outage(self, addr: str, outage: EngineOutage) -> ClusterError:
-        """Report to a manager that this node's engine does not respond, once for each reason.
-
-        An engine that is only restarting is not reported: its tasks would move at once.
-
-        Returns:
-            What the next attempt depends on: the outage, or the manager's error.
-        """
-        reason = str(outage)
-        lasted_s = self._clock.monotonic_s() - (self._outage_since_s or 0.0)
-        is_restarting = lasted_s < self._times.outage_after_s
-        if is_restarting or not addr or reason == self._reported_outage:
-            return outage
-        try:
-            async with self._connect(addr) as link:
-                request = OutageRequest(reason=reason)
-                await link.call(
-                    methods.REPORT_OUTAGE, request, timeout_s=self._times.outage_timeout_s
-                )
-        except Unimplemented:  # an older manager notices missing heartbeats
-            pass
-        except ClusterError as error:
-            return error
-        self._reported_outage = reason
-        return outage
-
     def _log_failure(self, addr: str, error: ClusterError) -> None:
         """Log why there is no session: a new reason at once, the same one occasionally."""
         if self._last_attempt_opened:
@@ -431,14 +327,6 @@ class Session:
             return ""
         return known[(known.index(addr) + 1) % len(known)] if addr in known else known[0]
 
-    def _response_timeout_s(self) -> float:
-        """Return the timeout for responses.
-
-        It grows with the number of nodes, as the period does. If a manager is busy, many nodes
-        that disconnect and connect again would make it busier.
-        """
-        return HEARTBEAT_PERIODS * self._period_s
-
     def _first_response_timeout_s(self, addr: str) -> float:
         """Return the timeout for a manager's first response.
 
@@ -452,7 +340,9 @@ class Session:
         elif addr == self._reported_leader:
             timeouts = self._timeouts.get(addr, 0)
         grown_s = _doubled(self._times.first_response_s, times=timeouts)
-        return max(min(self._times.max_first_response_s, grown_s), self._response_timeout_s())
+        return max(
+            min(self._times.max_first_response_s, grown_s), self._traffic.response_timeout_s()
+        )
 
     async def _run_session(self, addr: str) -> ClusterError:
         """Run one session until it ends, and return the reason."""
@@ -462,7 +352,7 @@ class Session:
             return Unavailable("no address of a manager is known")
         causes: list[ClusterError] = []
         try:
-            description = await self._describe()
+            description = await self._engine.describe()
             self._has_new_certificate = False
             async with self._connect(addr) as link:
                 if not had_opened or self._is_crowded:  # is the manager busy or unreachable?
@@ -511,7 +401,7 @@ class Session:
         self._handle_message(first)
         self._opened = _OpenSession(link, first.session_id)
         self._last_attempt_opened = True
-        self._reported_outage = ""
+        self._engine.forget_report()
         self._timeouts.clear()
         self._is_urgent.clear()
         log.info("session opened", session=first.session_id)
@@ -520,12 +410,12 @@ class Session:
         async with self._connect(self._addr_now) as bulk_link, TaskGroup() as group:
             stream_link = link if first.is_crowded else bulk_link
             group.create_task(self._follow(messages))
-            group.create_task(self._beat(link, first))
-            group.create_task(self._follow_assignments(stream_link, first.session_id))
-            group.create_task(self._send_logs(stream_link, bulk_link))
-            group.create_task(self._report(link, first.session_id))
+            group.create_task(self._traffic.send_heartbeats(link, first))
+            group.create_task(self._traffic.follow_assignments(stream_link, first.session_id))
+            group.create_task(self._traffic.send_logs(stream_link, bulk_link))
+            group.create_task(self._traffic.report_statuses(link, first.session_id))
             group.create_task(self._watch_description(description, note))
-            group.create_task(self._acknowledge_views(link, first.session_id))
+            group.create_task(self._traffic.acknowledge_views(link, first.session_id))
 
     def use_new_certificate(self) -> None:
         """Register again once `wait_unreachable` returns.
@@ -578,121 +468,15 @@ class Session:
             self._handle_message(message)
         raise SessionEnded
 
-    async def _beat(self, link: NodeChannel, first: SessionMessage) -> NoReturn:
-        request = HeartbeatRequest(session_id=first.session_id)
-        turns = HeartbeatTurns()
-
-        async def beat() -> int:
-            period_ns = self._beat_without_rpc(first.session_id)
-            if period_ns is not None:
-                return period_ns
-            timeout_s = max(self._times.heartbeat_timeout_s, self._response_timeout_s())
-            if first.heartbeat_key and turns.may_skip_call():
-                period_ns = await link.beat(first.heartbeat_key, timeout_s=timeout_s)
-                if period_ns is not None:
-                    turns.skipped_call()
-                    return period_ns
-            try:
-                response = await link.call(methods.HEARTBEAT, request, timeout_s=timeout_s)
-            except DeadlineExceeded:
-                turns.called(is_late=True)
-                raise
-            turns.called()
-            return response.period_ns
-
-        self._period_s = (first.heartbeat_period_ns or SECOND_NS) / SECOND_NS
-        while True:
-            await asyncio.sleep(self._period_s)
-            if period_ns := await send_heartbeat(beat, link.reach):
-                self._period_s = period_ns / SECOND_NS
-
-    async def _follow_assignments(self, link: NodeChannel, session_id: str) -> NoReturn:
-        while True:
-            expected = 0
-            request = AssignmentsRequest(session_id=session_id)
-            try:
-                async for message in link.stream(methods.ASSIGNMENTS, request):
-                    expected = expect_sequence(expected, message)
-                    self._worker.apply(message)
-            except OutOfSequence:
-                log.warning("missed an assignment, requesting the complete set", expected=expected)
-                await asyncio.sleep(self._times.min_pause_s)
-                continue
-            raise SessionEnded
-
-    async def _send_logs(self, link: NodeChannel, bulk_link: NodeChannel) -> NoReturn:
-        publisher = LogPublisher(self._worker.task, self._worker.log, bulk_link)
-        async with TaskGroup() as group:
-            async for order in link.stream(methods.LOGS, Empty()):
-                publisher.handle(order, group)
-            raise SessionEnded
-
-    async def _report(self, link: NodeChannel, session_id: str) -> None:
-        async def send(updates: tuple[TaskStatusUpdate, ...]) -> None:
-            request = partial(UpdateTaskStatusRequest, session_id=session_id, updates=updates)
-            await self._deliver(
-                link, methods.UPDATE_TASK_STATUS, lambda: request(sent_at=self._clock.now())
-            )
-
-        await self._worker.reporter.run(send)
-
-    async def _acknowledge_views(self, link: NodeChannel, session_id: str) -> None:
-        async def send(revision: int, failed: tuple[NetworkId, ...]) -> None:
-            request = AcknowledgeViewRequest(
-                session_id=session_id, revision=revision, failed=failed
-            )
-            await self._deliver(link, methods.ACKNOWLEDGE_VIEW, lambda: request)
-
-        await self._worker.acknowledge_views(send)
-
-    async def _deliver(
-        self, link: NodeChannel, method: Method[Request, Empty], request: Callable[[], Request]
-    ) -> None:
-        """Repeat a report until the manager responds; heartbeats show whether it is gone."""
-        for failures in itertools.count(1):
-            timeout_s = max(self._times.status_timeout_s, self._response_timeout_s())
-            timeout_s *= min(failures, _LONGEST_REPORT_TIMEOUTS)
-            try:
-                await link.call(method, request(), timeout_s=timeout_s)
-            except NotLeader:
-                raise
-            except Unavailable as error:
-                log.warning("cannot report to the leader, retrying", error=str(error))
-                await asyncio.sleep(pause_ns(failures) / SECOND_NS)
-            else:
-                return
-
     async def _watch_description(self, reported: NodeDescription, note: str) -> NoReturn:
         while True:
             await wait_at_most(self._times.describe_every_s, self._node.wait_unreachable())
-            description = await self._describe_with_retries()
+            description = await self._engine.describe_with_retries()
             if description != reported or self.note != note:
                 raise DescriptionChanged("the node's description changed")
             if self._has_new_certificate:
                 raise DescriptionChanged("the node's certificate was renewed")
             await asyncio.sleep(self._times.engine_retry_s)
-
-    async def _describe_with_retries(self) -> NodeDescription:
-        """Describe the node, and retry while its engine may be restarting."""
-        deadline_s = self._clock.monotonic_s() + self._times.engine_timeout_s
-        while True:
-            try:
-                return await self._describe()
-            except EngineOutage:
-                if self._clock.monotonic_s() >= deadline_s:
-                    raise
-                await asyncio.sleep(self._times.engine_retry_s)
-
-    async def _describe(self) -> NodeDescription:
-        """Describe the node, and record when an outage of its engine begins or ends."""
-        try:
-            description = await self._node.describe()
-        except ClusterError as error:
-            if self._outage_since_s is None:
-                self._outage_since_s = self._clock.monotonic_s()
-            raise EngineOutage(str(error)) from error
-        self._outage_since_s = None
-        return description
 
 
 def _is_followed_at_once(error: ClusterError, failures: int, redirects: int) -> bool:
@@ -706,11 +490,7 @@ def _is_followed_at_once(error: ClusterError, failures: int, redirects: int) -> 
 
 
 def _doubled(seconds: float, *, times: int) -> float:
-    return seconds * float(1 << min(times, _MOST_DOUBLINGS))
-
-
-class EngineOutage(Unavailable):
-    """The node's engine does not respond, so the node cannot run tasks."""
+    return seconds * float(1 << min(times, _MAX_DOUBLINGS))
 
 
 class DescriptionChanged(Unavailable):
@@ -719,10 +499,3 @@ class DescriptionChanged(Unavailable):
 
 class TurnedAway(Unavailable):
     """The manager of a large cluster can be reached, but has closed the new connection."""
-
-
-class SessionEnded(Unavailable):
-    """The manager ended the session."""
-
-    def __init__(self) -> None:
-        super().__init__("the manager ended the session")

@@ -11,7 +11,8 @@ from unittest.mock import AsyncMock
 import pytest
 
 from cluster.agent.heartbeat import CALL_EVERY, HeartbeatTurns
-from cluster.agent.session import USUAL_TIMES, Session, SessionTimes
+from cluster.agent.session import Session
+from cluster.agent.session_times import USUAL_TIMES, SessionTimes
 from cluster.agent.task_dependencies import TaskDependencies
 from cluster.agent.worker import Worker
 from cluster.errors import FailedPrecondition, NotFound, Unavailable
