@@ -1,6 +1,6 @@
 """Makes the tasks of deployed compose files reachable as their containers are under Compose.
 
-`network_views` applies this inside a task's own networks, and never in the ingress network, so
+`network_endpoints` applies this inside a task's own networks, and never in the ingress network, so
 published ports and domains wait for health. `cluster.network.names.dns_records` follows the result.
 """
 

@@ -2,7 +2,7 @@
 
 That is the node's view. The endpoints of services and tasks are cached, and a change recomputes
 only those that it concerns. The view of a network is assembled from them once, and shared by all
-its nodes.
+its nodes. `network_endpoints` computes the endpoints, and `published_ports` the ports.
 
 Two nodes are peers if they share a network, if they are neighbours, or if one is a hub. Neighbours
 are close to each other in the ring of node indexes, and the doctor probes the paths between them. A
@@ -14,25 +14,32 @@ attached to a network without being a task.
 """
 
 from bisect import insort
-from collections.abc import Iterable, Iterator, Mapping
+from collections.abc import Iterable, Mapping
 from operator import attrgetter
-from typing import Final, Literal, NamedTuple, TypeVar
+from typing import Final, NamedTuple, TypeVar
 
 from msgspec.structs import replace
 
-from cluster.allocator.service_networks import ingress_network, is_in_ipv6_network
-from cluster.dispatcher.compose_names import as_under_compose, names_of_only_replica
+from cluster.allocator.service_networks import ingress_network
+from cluster.dispatcher.network_endpoints import (
+    ingress_ipv6,
+    mtu_of,
+    plain_endpoints,
+    reachable_index,
+    service_endpoint,
+    stand_in_service,
+    task_endpoints,
+    with_owners_only,
+)
+from cluster.dispatcher.published_ports import guarded_ports_of, published_ports
 from cluster.model.attachment import Attachment
 from cluster.model.encryption import encryption_port
-from cluster.model.endpoint import NetworkAttachment
 from cluster.model.hooks import extensions_of
 from cluster.model.ids import NetworkId, NodeId, ServiceId, TaskId
-from cluster.model.ipv6 import Ipv6Subnet, ipv6_subnet, named_by, unique_local
-from cluster.model.network import MIN_IPV6_MTU, MTU_OPTION, Network
+from cluster.model.ipv6 import ipv6_subnet
+from cluster.model.network import Network
 from cluster.model.network_view import (
     DEFAULT_DATA_PORT,
-    SHORT_ID,
-    EndpointState,
     IngressView,
     NetworkView,
     NodeView,
@@ -43,30 +50,18 @@ from cluster.model.network_view import (
     neighbours,
 )
 from cluster.model.node import Node
-from cluster.model.port_guard import FEATURE as PORTS
-from cluster.model.service import Service, ServiceSpec, numbers_of
+from cluster.model.service import Service
 from cluster.model.spec_struct import ObjectStruct
-from cluster.model.stack import stack_of
-from cluster.model.task import Stay, Task
-from cluster.model.task_state import TaskState
+from cluster.model.task import Task
 from cluster.store.change import Change
-from cluster.store.deployed_services import changed_owners, is_deployed_by_stack
-from cluster.store.previews import is_preview
+from cluster.store.deployed_services import changed_owners
 from cluster.store.proxy import proxy_service
 from cluster.store.state import ClusterState, carried_key
-from stack.engine_api.extensions import (
-    CLUSTER_SOURCE,
-    EVERY_ADDRESS,
-    PortExtensions,
-    port_settings_of,
-    routes_of,
-)
+from stack.engine_api.extensions import CLUSTER_SOURCE, routes_of
 
 K = TypeVar("K")
 L = TypeVar("L")
 V = TypeVar("V")
-
-ALL_ADDRESSES: Final = "0.0.0.0"  # noqa: S104 - what a service may say
 
 _OPEN_TO_NODES: Final = NetworkId("")
 """Stands for a network of the tasks whose ports in mode host admit all nodes."""
@@ -142,12 +137,12 @@ class NetworkViews:
                     old = before.service(service.id)
                     new = state.service(service.id)
                     networks |= self._update_service(old, new)
-                    is_all = is_all or _guarded_ports_of(old) != _guarded_ports_of(new)
+                    is_all = is_all or guarded_ports_of(old) != guarded_ports_of(new)
                 case Network() as network:
                     networks.add(network.id)
                     self._peers_cache.clear()
                 case Node() as node:
-                    if _index_of(before, node.id) != _index_of(state, node.id):
+                    if reachable_index(before, node.id) != reachable_index(state, node.id):
                         tasks.update((task.id, node.id) for task in state.tasks_of_node(node.id))
                         networks |= self._joined_by(node.id)
                     is_all = is_all or _has_new_key(before.node(node.id), node)
@@ -286,7 +281,7 @@ class NetworkViews:
         new = self.state.task(task_id)
         if new is not None and _is_on_node(new):
             self._count_task(new, 1)
-            endpoints.update(_endpoints_of(self.state, new))
+            endpoints.update(task_endpoints(self.state, new))
         altered = set()
         for network_id, endpoint in endpoints.items():
             if _put(self._tasks, network_id, task_id, endpoint):
@@ -315,7 +310,9 @@ class NetworkViews:
             if routes_of(service.spec.labels):
                 self._behind_proxy = None
             for network_id in _networks_of(service):
-                endpoint = _service(new, network_id) if new and network_id in joined else None
+                endpoint = (
+                    service_endpoint(new, network_id) if new and network_id in joined else None
+                )
                 _put(self._services, network_id, service.id, endpoint)
                 networks.add(network_id)
         return networks
@@ -330,7 +327,7 @@ class NetworkViews:
             task.service_id: task for task in tasks if task and (task.stay or task.one_off)
         }
         for task in by_service.values():
-            service = _stand_in_service(task)
+            service = stand_in_service(task)
             stays = any(other.is_active for other in self.state.tasks_of_service(service.id))
             networks |= self._update_service(service, service if stays else None)
         return networks
@@ -340,7 +337,7 @@ class NetworkViews:
         if view is None:
             view = self._build_network(state, network)
             if network.spec.ingress and any(map(attrgetter("address6"), view.tasks)):
-                view = replace(view, ipv6=_ingress_ipv6(network))
+                view = replace(view, ipv6=ingress_ipv6(network))
             self._networks[network.id] = view
         return view
 
@@ -350,11 +347,11 @@ class NetworkViews:
         # This runs after each change of a task, and `map` takes no step of Python for the others.
         addresses = set(map(attrgetter("address"), endpoints.values()))
         if len(addresses) < len(endpoints):
-            endpoints = _with_owners_only(dict(sorted(endpoints.items())), "address")
+            endpoints = with_owners_only(dict(sorted(endpoints.items())), "address")
         if (ipv6 := ipv6_subnet(network)) is not None:
-            endpoints = _with_owners_only(dict(sorted(endpoints.items())), "address6")
+            endpoints = with_owners_only(dict(sorted(endpoints.items())), "address6")
         services = self._services.get(network.id, {}).values()
-        plain = _plain_endpoints(state, network.id)
+        plain = plain_endpoints(state, network.id)
         return NetworkView(
             id=network.id,
             name=network.spec.name,
@@ -397,7 +394,7 @@ class NetworkViews:
 
     def _guarded_ports(self) -> tuple[tuple[str, int], ...]:
         if self._guarded is None:
-            ports = {port for one in self.state.services for port in _guarded_ports_of(one)}
+            ports = {port for one in self.state.services for port in guarded_ports_of(one)}
             self._guarded = tuple(sorted(ports))
         return self._guarded
 
@@ -447,12 +444,6 @@ def _put(table: dict[K, dict[L, V]], row: K, key: L, value: V | None) -> bool:
     return True
 
 
-def _index_of(state: ClusterState, node_id: NodeId) -> int:
-    """Return the index by which others reach a node, 0 if they cannot."""
-    node = state.node(node_id)
-    return 0 if node is None or node.status.state == "down" else node.network_index
-
-
 def _peer_facts_of(state: ClusterState, node_id: NodeId) -> object:
     """Return what other nodes know of a node."""
     node = state.node(node_id)
@@ -473,161 +464,8 @@ def _proxy_on(state: ClusterState, node: Node) -> ServiceId:
     return ServiceId("")
 
 
-def _stand_in_service(task: Task) -> Service:
-    """Return a service for a task that has none in the store, with the virtual IPs it keeps."""
-    name = task.name if task.one_off else task.service_name
-    spec = ServiceSpec(name=name, labels=task.service_labels, task_template=task.spec)
-    service = Service(id=task.service_id, meta=task.meta, spec=spec, spec_version=0)
-    stay = task.stay or Stay()
-    return replace(service, endpoint=replace(service.endpoint, virtual_ips=stay.virtual_ips))
-
-
 def _is_on_node(task: Task) -> bool:
     return bool(task.node_id) and not task.status.state.is_terminal
-
-
-def _endpoints_of(state: ClusterState, task: Task) -> dict[NetworkId, TaskEndpoint | None]:
-    """Return a task's endpoint in each of its networks, None while it cannot be reached there."""
-    index = _index_of(state, task.node_id)
-    has_ports = task.endpoint_spec is not None and bool(task.endpoint_spec.ports)
-    endpoints = {}
-    for attachment in task.networks:
-        endpoint = _endpoint(state, task, attachment, index) if index else None
-        if endpoint is not None and _is_of_compose(state, task, attachment.network_id):
-            endpoint = as_under_compose(endpoint, task)
-        if has_ports:
-            endpoint = _with_ipv6(state, task, attachment.network_id, endpoint)
-            endpoint = _standing_in(state, task, attachment.network_id, endpoint)
-        endpoints[attachment.network_id] = endpoint
-    return endpoints
-
-
-def _is_of_compose(state: ClusterState, task: Task, network_id: NetworkId) -> bool:
-    """Whether a task belongs to a deployed compose file, and a network is one of its own."""
-    if task.one_off or not is_deployed_by_stack(state, task.service_name, task.service_labels):
-        return False
-    network = state.network(network_id)
-    return network is not None and not network.spec.ingress
-
-
-def _endpoint(
-    state: ClusterState, task: Task, place: NetworkAttachment, node_index: int
-) -> TaskEndpoint | None:
-    """Return the task in a network, None if it has no node yet or has ended."""
-    now = task.status.state
-    if not task.node_id or now < TaskState.ASSIGNED or now.is_terminal:
-        return None
-    shown: EndpointState = "starting"
-    if now is TaskState.RUNNING:
-        shown = "serving" if task.is_serving else "draining"
-    network = state.network(place.network_id) if task.spec.extensions else None
-    return TaskEndpoint(
-        task_id=task.id,
-        name=task.container_name,
-        address=place.address.partition("/")[0],
-        address6=named_by(task.spec, network.spec.name) if network is not None else "",
-        node_index=node_index,
-        service_id=task.service_id,
-        hostnames=_hostnames(task) if shown != "starting" or task.status.awaits_health else (),
-        state=shown,
-        has_resolvers=_has_resolvers(task),
-        is_of_preview=is_preview(state, stack_of(task.service_labels)),
-    )
-
-
-def _standing_in(
-    state: ClusterState, task: Task, network_id: NetworkId, endpoint: TaskEndpoint | None
-) -> TaskEndpoint | None:
-    """In the ingress network, show a one-off task as one of the service whose ports it serves."""
-    service_id = task.one_off.stands_in_for if task.one_off else ""
-    network = state.network(network_id)
-    if not (service_id and endpoint and network and network.spec.ingress):
-        return endpoint
-    return replace(endpoint, service_id=ServiceId(service_id))
-
-
-def _with_ipv6(
-    state: ClusterState, task: Task, network_id: NetworkId, endpoint: TaskEndpoint | None
-) -> TaskEndpoint | None:
-    """Give a task an IPv6 address in the ingress network, if its service asks for IPv6."""
-    network = state.network(network_id)
-    node = state.node(task.node_id)
-    if not (endpoint and network and network.spec.ingress and node and node.supports(PORTS)):
-        return endpoint
-    if 0 < mtu_of(network) < MIN_IPV6_MTU:
-        return endpoint
-    ports = port_settings_of(task.service_labels or {})
-    addresses = (address for port in ports for address in port.addresses)
-    is_published_on_ipv6 = any(":" in address and address != "::1" for address in addresses)
-    if not (is_in_ipv6_network(state, task.spec) or is_published_on_ipv6):
-        return endpoint
-    return replace(endpoint, address6=_ingress_ipv6(network).address_of(endpoint.address))
-
-
-def _ingress_ipv6(network: Network) -> Ipv6Subnet:
-    return ipv6_subnet(network) or unique_local(network.id)
-
-
-def _hostnames(task: Task) -> tuple[str, ...]:
-    """Return the names by which programs in a task announce themselves to others."""
-    container = task.status.container
-    if container is None or task.one_off:
-        return ()
-    names = {container.hostname, container.container_id[:SHORT_ID]}
-    return tuple(sorted(names - {""}))
-
-
-def _with_owners_only(
-    endpoints: dict[TaskId, TaskEndpoint], member: Literal["address", "address6"]
-) -> dict[TaskId, TaskEndpoint]:
-    """Leave out tasks whose IPv4 or IPv6 address another task has at the moment.
-
-    A fixed address passes from one task to the next. The new task may be prepared while the old one
-    still serves or drains. It may also serve already when a lost node returns with the old one.
-    """
-    address_of = attrgetter(member)
-    owners: dict[str, TaskId] = {}
-    for endpoint in sorted(endpoints.values(), key=lambda e: _CLAIM_ORDER.index(e.state)):
-        if address := address_of(endpoint):
-            owners[address] = endpoint.task_id
-    return {
-        task_id: endpoint
-        for task_id, endpoint in endpoints.items()
-        if owners.get(address_of(endpoint), task_id) == task_id
-    }
-
-
-_CLAIM_ORDER: Final = ("starting", "draining", "serving")
-"""Of the tasks that have the same address, the one whose state comes last here owns it."""
-
-
-def _has_resolvers(task: Task) -> bool:
-    container = task.spec.container_spec
-    return bool(container and container.dns_config and container.dns_config.nameservers)
-
-
-def _plain_endpoints(state: ClusterState, network_id: NetworkId) -> Iterator[TaskEndpoint]:
-    """Return the plain containers in a network; all attachments of a container have one ID.
-
-    The ID starts with the node's, so that a node cannot name a task or a container of another one.
-    """
-    for attachment in state.attachments.find("network", network_id):
-        index = _index_of(state, attachment.node_id)
-        reported = attachment.endpoint
-        if not index:
-            continue
-        yield TaskEndpoint(
-            task_id=TaskId(f"{attachment.node_id}/{reported.container_id}")
-            if reported
-            else attachment.id,
-            name=reported.name if reported else attachment.id,
-            address=attachment.address.partition("/")[0],
-            node_index=index,
-            address6=reported.address6 if reported else "",
-            aliases=reported.aliases if reported else (),
-            state="serving" if reported and reported.is_running else "starting",
-            has_resolvers=bool(reported and reported.has_resolvers),
-        )
 
 
 def _networks_of(service: Service | None) -> set[NetworkId]:
@@ -635,81 +473,3 @@ def _networks_of(service: Service | None) -> set[NetworkId]:
         return set()
     named = {NetworkId(n.target) for n in service.spec.task_template.networks}
     return named | {ip.network_id for ip in service.endpoint.virtual_ips}
-
-
-def _service(service: Service, network_id: NetworkId) -> ServiceEndpoint:
-    ips = service.endpoint.virtual_ips
-    return ServiceEndpoint(
-        service_id=service.id,
-        name=service.spec.name,
-        aliases=_aliases(service, network_id),
-        vip=next((ip.address for ip in ips if ip.network_id == network_id), ""),
-        stack=stack_of(service.spec.labels),
-        container_names=names_of_only_replica(service.spec, network_id),
-    )
-
-
-def _aliases(service: Service, network_id: NetworkId) -> tuple[str, ...]:
-    """Return a service's aliases in a network, its name in its stack last.
-
-    Nodes recognize the stack by that last alias (`cluster.network.names.dns_records`).
-    """
-    networks = service.spec.task_template.networks
-    aliases = next((joined.aliases for joined in networks if joined.target == network_id), ())
-    stack = stack_of(service.spec.labels)
-    if not stack or len(aliases) < 2:
-        return aliases
-    own = service.spec.name.removeprefix(f"{stack}_")
-    return tuple(sorted(aliases, key=lambda alias: alias == own))
-
-
-def published_ports(state: ClusterState) -> list[PublishedPort]:
-    """Return the ports that every node publishes."""
-    services = (service for service in state.services if service.endpoint.ports)
-    ports = [port for service in services for port in _published_of(service)]
-    return sorted(ports, key=lambda p: (p.protocol, p.published_port))
-
-
-def _published_of(service: Service) -> Iterator[PublishedPort]:
-    """Yield the ports that a service has and still wants.
-
-    After a rollback to a port that another service has by now, the service keeps its newer port,
-    which is not published: the spec does not say on which addresses.
-    """
-    settings = {numbers_of(one): one for one in port_settings_of(service.spec.labels)}
-    spec = service.spec.endpoint_spec
-    named = frozenset(spec.ports if spec is not None else ())
-    for port in service.endpoint.ports:
-        options = (port, replace(port, published_port=0))  # the cluster may have chosen the number
-        wanted = next((one for one in options if one in named), None)
-        if wanted is None or port.publish_mode == "host":
-            continue
-        extensions = settings.get(numbers_of(wanted)) or PortExtensions(target=port.target_port)
-        of_ipv4 = tuple(address for address in extensions.host_ips if ":" not in address)
-        yield PublishedPort(
-            protocol=port.protocol or "tcp",
-            published_port=port.published_port,
-            target_port=port.target_port,
-            service_id=service.id,
-            host_ips=() if ALL_ADDRESSES in of_ipv4 else of_ipv4 or extensions.host_ips,
-            keeps_source=not extensions.hide_client,
-            allow=extensions.allow,
-            addresses=extensions.addresses or (EVERY_ADDRESS if extensions.allow else ()),
-        )
-
-
-def _guarded_ports_of(service: Service | None) -> set[tuple[str, int]]:
-    """Return protocol and number of a service's ports that have allowed sources, in either mode."""
-    if service is None or not service.spec.ports:
-        return set()
-    in_host_mode = extensions_of(service.spec.task_template).ports
-    return {
-        *((port.protocol, port.published) for port in in_host_mode if port.allow),
-        *((port.protocol, port.published_port) for port in _published_of(service) if port.allow),
-    }
-
-
-def mtu_of(network: Network) -> int:
-    """Return the MTU in bytes that the options of a network ask for, 0 for none."""
-    text = (network.spec.options or {}).get(MTU_OPTION, "")
-    return int(text) if text.isdecimal() else 0

@@ -14,7 +14,8 @@ from typing import Final
 from msgspec.structs import replace
 
 from cluster.dispatcher import node_status
-from cluster.dispatcher.network_views import mtu_of, tunnel_ports
+from cluster.dispatcher.network_endpoints import mtu_of
+from cluster.dispatcher.network_views import tunnel_ports
 from cluster.dispatcher.node_queries import Response
 from cluster.features.doctor.findings import exposure
 from cluster.features.doctor.findings.connections import (

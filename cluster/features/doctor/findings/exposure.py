@@ -8,7 +8,7 @@ from collections.abc import Iterator, Mapping
 from ipaddress import ip_address
 from typing import Final, NamedTuple
 
-from cluster.dispatcher.network_views import published_ports
+from cluster.dispatcher.published_ports import published_ports
 from cluster.model.diagnosis import BypassedFirewall, Finding, OpenPort, Severity, finding
 from cluster.model.ids import NodeId, ServiceId
 from cluster.model.service import numbers_of

@@ -1,0 +1,221 @@
+"""Computes how tasks, plain containers and services appear in a network; pure.
+
+An endpoint has the addresses and names of one of them in one network. `network_views` caches the
+endpoints, and assembles the views of the nodes from them. A plain container is one that is attached
+to a network without being a task.
+"""
+
+from collections.abc import Iterator
+from operator import attrgetter
+from typing import Final, Literal
+
+from msgspec.structs import replace
+
+from cluster.allocator.service_networks import is_in_ipv6_network
+from cluster.dispatcher.compose_names import as_under_compose, names_of_only_replica
+from cluster.model.endpoint import NetworkAttachment
+from cluster.model.ids import NetworkId, NodeId, ServiceId, TaskId
+from cluster.model.ipv6 import Ipv6Subnet, ipv6_subnet, named_by, unique_local
+from cluster.model.network import MIN_IPV6_MTU, MTU_OPTION, Network
+from cluster.model.network_view import SHORT_ID, EndpointState, ServiceEndpoint, TaskEndpoint
+from cluster.model.port_guard import FEATURE as PORTS
+from cluster.model.service import Service, ServiceSpec
+from cluster.model.stack import stack_of
+from cluster.model.task import Stay, Task
+from cluster.model.task_state import TaskState
+from cluster.store.deployed_services import is_deployed_by_stack
+from cluster.store.previews import is_preview
+from cluster.store.state import ClusterState
+from stack.engine_api.extensions import port_settings_of
+
+_CLAIM_ORDER: Final = ("starting", "draining", "serving")
+"""Of the tasks that have the same address, the one whose state comes last here owns it."""
+
+
+def task_endpoints(state: ClusterState, task: Task) -> dict[NetworkId, TaskEndpoint | None]:
+    """Return a task's endpoint in each of its networks, None while it cannot be reached there."""
+    index = reachable_index(state, task.node_id)
+    has_ports = task.endpoint_spec is not None and bool(task.endpoint_spec.ports)
+    endpoints = {}
+    for attachment in task.networks:
+        endpoint = _endpoint(state, task, attachment, index) if index else None
+        if endpoint is not None and _is_of_compose(state, task, attachment.network_id):
+            endpoint = as_under_compose(endpoint, task)
+        if has_ports:
+            endpoint = _with_ipv6(state, task, attachment.network_id, endpoint)
+            endpoint = _standing_in(state, task, attachment.network_id, endpoint)
+        endpoints[attachment.network_id] = endpoint
+    return endpoints
+
+
+def plain_endpoints(state: ClusterState, network_id: NetworkId) -> Iterator[TaskEndpoint]:
+    """Return the plain containers in a network; all attachments of a container have one ID.
+
+    The ID starts with the node's, so that a node cannot name a task or a container of another one.
+    """
+    for attachment in state.attachments.find("network", network_id):
+        index = reachable_index(state, attachment.node_id)
+        reported = attachment.endpoint
+        if not index:
+            continue
+        yield TaskEndpoint(
+            task_id=TaskId(f"{attachment.node_id}/{reported.container_id}")
+            if reported
+            else attachment.id,
+            name=reported.name if reported else attachment.id,
+            address=attachment.address.partition("/")[0],
+            node_index=index,
+            address6=reported.address6 if reported else "",
+            aliases=reported.aliases if reported else (),
+            state="serving" if reported and reported.is_running else "starting",
+            has_resolvers=bool(reported and reported.has_resolvers),
+        )
+
+
+def service_endpoint(service: Service, network_id: NetworkId) -> ServiceEndpoint:
+    """Return the names and the virtual IP of a service in a network."""
+    ips = service.endpoint.virtual_ips
+    return ServiceEndpoint(
+        service_id=service.id,
+        name=service.spec.name,
+        aliases=_aliases(service, network_id),
+        vip=next((ip.address for ip in ips if ip.network_id == network_id), ""),
+        stack=stack_of(service.spec.labels),
+        container_names=names_of_only_replica(service.spec, network_id),
+    )
+
+
+def stand_in_service(task: Task) -> Service:
+    """Return a service for a task that has none in the store, with the virtual IPs it keeps."""
+    name = task.name if task.one_off else task.service_name
+    spec = ServiceSpec(name=name, labels=task.service_labels, task_template=task.spec)
+    service = Service(id=task.service_id, meta=task.meta, spec=spec, spec_version=0)
+    stay = task.stay or Stay()
+    return replace(service, endpoint=replace(service.endpoint, virtual_ips=stay.virtual_ips))
+
+
+def with_owners_only(
+    endpoints: dict[TaskId, TaskEndpoint], member: Literal["address", "address6"]
+) -> dict[TaskId, TaskEndpoint]:
+    """Leave out tasks whose IPv4 or IPv6 address another task has at the moment.
+
+    A fixed address passes from one task to the next. The new task may be prepared while the old one
+    still serves or drains. It may also serve already when a lost node returns with the old one.
+    """
+    address_of = attrgetter(member)
+    owners: dict[str, TaskId] = {}
+    for endpoint in sorted(endpoints.values(), key=lambda e: _CLAIM_ORDER.index(e.state)):
+        if address := address_of(endpoint):
+            owners[address] = endpoint.task_id
+    return {
+        task_id: endpoint
+        for task_id, endpoint in endpoints.items()
+        if owners.get(address_of(endpoint), task_id) == task_id
+    }
+
+
+def reachable_index(state: ClusterState, node_id: NodeId) -> int:
+    """Return the index by which others reach a node, 0 if they cannot."""
+    node = state.node(node_id)
+    return 0 if node is None or node.status.state == "down" else node.network_index
+
+
+def ingress_ipv6(network: Network) -> Ipv6Subnet:
+    """Return the IPv6 subnet of the ingress network; without one it is derived from the ID."""
+    return ipv6_subnet(network) or unique_local(network.id)
+
+
+def mtu_of(network: Network) -> int:
+    """Return the MTU in bytes that the options of a network ask for, 0 for none."""
+    text = (network.spec.options or {}).get(MTU_OPTION, "")
+    return int(text) if text.isdecimal() else 0
+
+
+def _is_of_compose(state: ClusterState, task: Task, network_id: NetworkId) -> bool:
+    """Whether a task belongs to a deployed compose file, and a network is one of its own."""
+    if task.one_off or not is_deployed_by_stack(state, task.service_name, task.service_labels):
+        return False
+    network = state.network(network_id)
+    return network is not None and not network.spec.ingress
+
+
+def _endpoint(
+    state: ClusterState, task: Task, place: NetworkAttachment, node_index: int
+) -> TaskEndpoint | None:
+    """Return the task in a network, None if it has no node yet or has ended."""
+    now = task.status.state
+    if not task.node_id or now < TaskState.ASSIGNED or now.is_terminal:
+        return None
+    shown: EndpointState = "starting"
+    if now is TaskState.RUNNING:
+        shown = "serving" if task.is_serving else "draining"
+    network = state.network(place.network_id) if task.spec.extensions else None
+    return TaskEndpoint(
+        task_id=task.id,
+        name=task.container_name,
+        address=place.address.partition("/")[0],
+        address6=named_by(task.spec, network.spec.name) if network is not None else "",
+        node_index=node_index,
+        service_id=task.service_id,
+        hostnames=_hostnames(task) if shown != "starting" or task.status.awaits_health else (),
+        state=shown,
+        has_resolvers=_has_resolvers(task),
+        is_of_preview=is_preview(state, stack_of(task.service_labels)),
+    )
+
+
+def _standing_in(
+    state: ClusterState, task: Task, network_id: NetworkId, endpoint: TaskEndpoint | None
+) -> TaskEndpoint | None:
+    """In the ingress network, show a one-off task as one of the service whose ports it serves."""
+    service_id = task.one_off.stands_in_for if task.one_off else ""
+    network = state.network(network_id)
+    if not (service_id and endpoint and network and network.spec.ingress):
+        return endpoint
+    return replace(endpoint, service_id=ServiceId(service_id))
+
+
+def _with_ipv6(
+    state: ClusterState, task: Task, network_id: NetworkId, endpoint: TaskEndpoint | None
+) -> TaskEndpoint | None:
+    """Give a task an IPv6 address in the ingress network, if its service asks for IPv6."""
+    network = state.network(network_id)
+    node = state.node(task.node_id)
+    if not (endpoint and network and network.spec.ingress and node and node.supports(PORTS)):
+        return endpoint
+    if 0 < mtu_of(network) < MIN_IPV6_MTU:
+        return endpoint
+    ports = port_settings_of(task.service_labels or {})
+    addresses = (address for port in ports for address in port.addresses)
+    is_published_on_ipv6 = any(":" in address and address != "::1" for address in addresses)
+    if not (is_in_ipv6_network(state, task.spec) or is_published_on_ipv6):
+        return endpoint
+    return replace(endpoint, address6=ingress_ipv6(network).address_of(endpoint.address))
+
+
+def _hostnames(task: Task) -> tuple[str, ...]:
+    """Return the names by which programs in a task announce themselves to others."""
+    container = task.status.container
+    if container is None or task.one_off:
+        return ()
+    names = {container.hostname, container.container_id[:SHORT_ID]}
+    return tuple(sorted(names - {""}))
+
+
+def _has_resolvers(task: Task) -> bool:
+    container = task.spec.container_spec
+    return bool(container and container.dns_config and container.dns_config.nameservers)
+
+
+def _aliases(service: Service, network_id: NetworkId) -> tuple[str, ...]:
+    """Return a service's aliases in a network, its name in its stack last.
+
+    Nodes recognize the stack by that last alias (`cluster.network.names.dns_records`).
+    """
+    networks = service.spec.task_template.networks
+    aliases = next((joined.aliases for joined in networks if joined.target == network_id), ())
+    stack = stack_of(service.spec.labels)
+    if not stack or len(aliases) < 2:
+        return aliases
+    own = service.spec.name.removeprefix(f"{stack}_")
+    return tuple(sorted(aliases, key=lambda alias: alias == own))
