@@ -26,7 +26,7 @@ class Mounted(NamedTuple):
     is_anonymous: bool = False
 
 
-class Place(NamedTuple):
+class MountedPath(NamedTuple):
     """Where a container has a path of the project: at `inside` in the storage of a mount."""
 
     mounted: Mounted
@@ -71,7 +71,7 @@ class Container:
         targets = (*(one.mount.target for one in self.mounts), *(one.target for one in sent))
         return any(is_within(f"{PROJECT}/{path}", target) for target in targets)
 
-    def place_of(self, path: str) -> Place | None:
+    def place_of(self, path: str) -> MountedPath | None:
         """Return where a path of the project is; None unless a volume or a bind mount shows it."""
         wanted = f"{PROJECT}/{path}"
         above = [one for one in self.mounts if is_within(wanted, one.mount.target)]
@@ -80,7 +80,7 @@ class Container:
         deepest = max(above, key=lambda one: len(one.mount.target))
         options = deepest.mount.volume_options
         inside = (options.subpath if options else "") + wanted.removeprefix(deepest.mount.target)
-        return Place(deepest, inside.strip("/"))
+        return MountedPath(deepest, inside.strip("/"))
 
 
 def task_name(task: Task) -> str:

@@ -37,7 +37,7 @@ from tests.simulation.data_compose_file import IDLE, PROJECT
 from tests.simulation.data_containers import (
     Container,
     Mounted,
-    Place,
+    MountedPath,
     labels_of,
     name_of,
     task_name,
@@ -82,7 +82,7 @@ class Host:
         """Return the containers that run with some storage."""
         return [one for one in self.running() if any(use.name == name for use in one.uses)]
 
-    def file_at(self, place: Place) -> Path:
+    def file_at(self, place: MountedPath) -> Path:
         return self.storage.top(place.mounted.use.name) / place.inside
 
     # -- what happens to it ------------------------------------------------------------------

@@ -38,14 +38,14 @@ class Stream:
 
 
 @dataclass
-class Place:
+class TaskInNetwork:
     """A task in its stack's network; `argv` makes command lines that run with its links."""
 
     address: str
     argv: Callable[..., Sequence[str]]
 
 
-def place(cluster: Cluster, service: str, host: int) -> Place:
+def place(cluster: Cluster, service: str, host: int) -> TaskInNetwork:
     """The place of a service's task on a host."""
     found = [one for one in cluster.containers(service) if one.host == host]
     if len(found) != 1:
@@ -54,10 +54,10 @@ def place(cluster: Cluster, service: str, host: int) -> Place:
     [own] = [one for one in attached if not one["Network"]["Spec"].get("Ingress")]
     pid = str(cluster.inspect(found[0])["State"]["Pid"])
     argv = partial(cluster.lab.argv_in, host, "nsenter", "-t", pid, "-n", "--")
-    return Place(own["Addresses"][0].partition("/")[0], argv)
+    return TaskInNetwork(own["Addresses"][0].partition("/")[0], argv)
 
 
-def is_answered(source: Place, target: Place) -> bool:
+def is_answered(source: TaskInNetwork, target: TaskInNetwork) -> bool:
     """Whether a task answers another's ping within two seconds."""
     ping = source.argv("busybox", "ping", "-c1", "-W2", target.address)
     return not run(*ping, check=False).returncode

@@ -37,7 +37,7 @@ LIMIT_S = 120
 class Wire:
     """The `Peers` of one member."""
 
-    def __init__(self, group: Group, sender: int) -> None:
+    def __init__(self, group: RaftGroup, sender: int) -> None:
         self.group = group
         self.sender = sender
 
@@ -46,7 +46,7 @@ class Wire:
             asyncio.get_running_loop().call_soon(self.group.deliver, message)
 
 
-class Group:
+class RaftGroup:
     def __init__(self, directory: Path, count: int, options: DriverOptions) -> None:
         self.directory = directory
         self.options = options
@@ -129,8 +129,8 @@ class Group:
 @asynccontextmanager
 async def running_group(
     directory: Path, count: int, options: DriverOptions = FAST
-) -> AsyncIterator[Group]:
-    group = Group(directory, count, options)
+) -> AsyncIterator[RaftGroup]:
+    group = RaftGroup(directory, count, options)
     async with asyncio.TaskGroup() as tasks:
         group.tasks = tasks
         for raft_id in group.ids:

@@ -11,10 +11,10 @@ from cluster.errors import Unavailable
 from cluster.raft.messages import AppendEntries, Message
 from cluster.replication.driver import DriverOptions
 from tests.support.slow_disks import run_on_slow_disks
-from tests.unit.cluster.replication.cluster_in_one_process import Group, create, running_group
+from tests.unit.cluster.replication.cluster_in_one_process import RaftGroup, create, running_group
 
 
-def starve(group: Group, members: set[int]) -> None:
+def starve(group: RaftGroup, members: set[int]) -> None:
     """Let no entries arrive at some members from now on; heartbeats do."""
     deliver = group.deliver
 

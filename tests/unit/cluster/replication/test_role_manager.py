@@ -20,7 +20,7 @@ from tools.support.builders import make_cluster, make_node
 NOW = SystemClock().now()
 
 
-class Group:
+class CountingGroup:
     """A consensus group of one that counts how often it is looked at."""
 
     def __init__(self) -> None:
@@ -80,7 +80,7 @@ async def test_changes_of_workers_are_ignored(
     store: MemoryStore, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     monkeypatch.setattr(role_manager, "IDLE_INTERVAL_S", 600.0)
-    group = Group()
+    group = CountingGroup()
     async with asyncio.TaskGroup() as tasks:
         running = tasks.create_task(RoleManager(store, group).run())
         await until(lambda: group.looks == 1)
@@ -113,7 +113,7 @@ async def test_certificates_of_a_demoted_manager_are_revoked_until_they_expire()
     wanted = replace(other, spec=replace(other.spec, role="worker"))
     store = MemoryStore(replace(make_cluster(), last_raft_id=2), LEADER, wanted)
     async with asyncio.TaskGroup() as tasks:
-        running = tasks.create_task(RoleManager(store, Group()).run())
+        running = tasks.create_task(RoleManager(store, CountingGroup()).run())
         await until(lambda: store.view().node("other").role == "worker")
         running.cancel()
     cluster = store.view().cluster
@@ -127,7 +127,7 @@ async def test_an_update_is_retried_while_the_store_is_busy() -> None:
     worker = replace(make_node("w1"), manager_addr="10.0.0.9:2377")
     wanted = replace(worker, spec=replace(worker.spec, role="manager"))
     store = BusyStore(replace(make_cluster(), last_raft_id=1), LEADER, wanted)
-    group = Group()
+    group = CountingGroup()
     async with asyncio.TaskGroup() as tasks:
         running = tasks.create_task(RoleManager(store, group).run())
         await until(lambda: 2 in group.conf.voters)

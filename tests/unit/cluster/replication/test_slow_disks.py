@@ -13,7 +13,7 @@ from cluster.errors import NotLeader
 from cluster.replication.driver import DriverOptions
 from cluster.store.transaction import Transaction
 from tests.support.slow_disks import hang_next_write, run_on_slow_disks, slow_down
-from tests.unit.cluster.replication.cluster_in_one_process import Group, create, running_group
+from tests.unit.cluster.replication.cluster_in_one_process import RaftGroup, create, running_group
 
 OPTIONS = DriverOptions(tick_s=0.1)
 
@@ -25,7 +25,7 @@ def create_another(tx: Transaction) -> None:
     create(f"n{next(NUMBERS)}")(tx)
 
 
-async def write_for(group: Group, seconds: float) -> int:
+async def write_for(group: RaftGroup, seconds: float) -> int:
     """Write one thing after the other; how many were committed."""
     loop = asyncio.get_running_loop()
     end_s, count = loop.time() + seconds, 0

@@ -21,7 +21,7 @@ from tests.support.manual_clock import ManualClock
 from tests.unit.cluster.api.api_client import HeaderClient, cluster_client
 from tests.unit.stack.engine_server import EngineServer, serving
 
-Place = tuple[str, int]  # a file below the project's directory, and a line
+FileAndLine = tuple[str, int]  # a file below the project's directory, and a line
 
 PLACE = re.compile(r"(?:error: |warning: )?(\S+?):(\d+):")
 HARMLESS = re.compile(r"^warning: .*with --build$")
@@ -35,7 +35,7 @@ class Project:
     files: dict[str, list[str]] = field(default_factory=dict)  # lines by "FILE ENCODING"
 
     @property
-    def slip(self) -> Place:
+    def slip(self) -> FileAndLine:
         (place,) = (
             (head.split()[0], number)
             for head, lines in self.files.items()
@@ -92,7 +92,7 @@ async def test_the_slip_is_named_at_its_line_and_the_fixed_project_passes(
     monkeypatch.chdir(directory)
     monkeypatch.setenv("STACK_BUILD_HOST", host)  # no build may reach the engine of this machine
 
-    def place(file: str, line: str | int) -> Place:
+    def place(file: str, line: str | int) -> FileAndLine:
         return str((directory / file).relative_to(directory)), int(line)
 
     async def stack(*arguments: str, code: int) -> tuple[str, str]:
@@ -101,13 +101,13 @@ async def test_the_slip_is_named_at_its_line_and_the_fixed_project_passes(
         assert found == code, f"{arguments}: {err}{out}"
         return out, err
 
-    async def checked(code: int) -> set[Place]:
+    async def checked(code: int) -> set[FileAndLine]:
         """The places of errors and warnings; notes say how a cluster differs, of any project."""
         out, _ = await stack("check", "--format", "json", "--strict", code=code)
         findings = json.loads(out)["findings"]
         return {place(one["file"], one["line"]) for one in findings if one["severity"] != "note"}
 
-    async def named(*arguments: str, code: int) -> set[Place]:
+    async def named(*arguments: str, code: int) -> set[FileAndLine]:
         """The places that messages begin with, except the warnings about valid lines."""
         _, err = await stack(*arguments, code=code)
         lines = [line for line in err.splitlines() if not HARMLESS.search(line)]

@@ -25,7 +25,7 @@ from tools.support.identities import credentials
 LEADER, LEAVER = 1, 2
 
 
-class Group:
+class GroupSeenByLeader:
     """The consensus group as the leader sees it; who leaves has not heard of it."""
 
     def __init__(self, conf: ConfState) -> None:
@@ -57,7 +57,7 @@ class Managers:
         status = ManagerStatus(raft_id=LEADER, addr="10.0.0.1:2377")
         cluster = replace(make_cluster(), last_raft_id=LEAVER)
         self.store = MemoryStore(cluster, replace(leader, manager_status=status), leaver)
-        self.group = Group(conf)
+        self.group = GroupSeenByLeader(conf)
         self._releases = LeaveHandler(self.store, self._check_demotion)
 
     async def _check_demotion(self, node: Node) -> None:
