@@ -300,22 +300,38 @@ def _compose_maps(key: Key, path: str) -> Iterator[str]:
 
 
 def decisions_block() -> str:
-    """Print the records that hold, then those that another one has superseded."""
-    holding, superseded = [], []
-    for path in sorted((ROOT / "docs/decisions").glob("[0-9]*.md")):
-        title, status = re.findall(r"^(?:# |Status: )(.+)$", path.read_text(), re.MULTILINE)[:2]
+    """Print the records that hold, those that hold in part, and the superseded ones."""
+    holding = ["## Decisions that hold\n", "| record | decision |", "|---|---|"]
+    amended = [
+        "## Decisions that hold in part\n",
+        "| record | decision | what is different today | amended by |",
+        "|---|---|---|---|",
+    ]
+    superseded = [
+        "## Decisions that no longer hold\n",
+        "| record | decision | superseded by |",
+        "|---|---|---|",
+    ]
+    links = {path.name[:4]: f"[{path.name[:4]}]({path.name})" for path in _decisions()}
+    for path in _decisions():
+        text = path.read_text()
+        title, status = re.findall(r"^(?:# |Status: )(.+)$", text, re.MULTILINE)[:2]
         _, name = title.split(". ", 1)
-        row = f"| [{path.name[:4]}]({path.name}) | {name} |"
-        if status.startswith("superseded by "):
-            superseded.append(f"{row} {status.removeprefix('superseded by ')} |")
+        row = f"| {links[path.name[:4]]} | {name} |"
+        later = ", ".join(links[number] for number in re.findall(r"\d{4}", status))
+        if status.startswith("superseded"):
+            superseded.append(f"{row} {later} |")
+        elif "amended" in status:
+            amended.append(f"{row} {_amendment(text)} | {later or 'no record'} |")
         else:
-            holding.append(f"{row} {status} |")
-    return "\n".join(
-        [
-            *("| record | decision | status |", "|---|---|---|", *holding, ""),
-            *("| superseded | decision | by |", "|---|---|---|", *superseded),
-        ]
-    )
+            holding.append(row)
+    return "\n".join([*holding, "", *amended, "", *superseded])
+
+
+def _amendment(record: str) -> str:
+    """Return what a record says is different today, in one line; "" if it says nothing."""
+    paragraph = record.partition("\nSince then: ")[2].partition("\n\n")[0]
+    return " ".join(paragraph.split())
 
 
 TEXTS = {
@@ -527,8 +543,10 @@ def test_a_decision_has_number_date_status_and_three_sections(page: Path) -> Non
     number = int(page.name[:4])
     assert text.startswith(f"# {number}. "), "the title begins with the number"
     assert re.search(r"^Date: \d{4}-\d\d-\d\d$", text, re.MULTILINE)
-    status = r"accepted(, amended by \d{4}( and \d{4})*)?|planned|superseded by \d{4}"
+    status = r"accepted(, amended( by \d{4}( and \d{4})*)?)?|superseded by \d{4}"
     assert re.search(rf"^Status: ({status})$", text, re.MULTILINE)
+    is_amended = "\nStatus: accepted, amended" in text
+    assert is_amended == bool(_amendment(text)), "'Since then:' belongs to each amended record"
     parts = re.findall(r"^## (.+)$", text, re.MULTILINE)
     assert parts[:3] == ["Context", "Decision", "Consequences"]
 

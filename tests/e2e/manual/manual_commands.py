@@ -135,24 +135,19 @@ NO_NETWORKS = (
 )
 
 VISIT = Typed(FIRST_STEPS, 1, "curl http://ADDRESS_OF_H2:8080")
-STEP_DEPLOY = (
-    Typed(FIRST_STEPS, 1, "printf 'open sesame' >api_key.txt"),
-    Typed(FIRST_STEPS, 1, DEPLOY),
-    Typed(FIRST_STEPS, 1, "stack ps shop"),
-    VISIT,
+STEP_UPDATE = Typed(FIRST_STEPS, 1, "stack deploy --build --atomic")
+STEP_DEPLOY = (Typed(FIRST_STEPS, 1, "stack check"), STEP_UPDATE)
+STEP_EVERYDAY = (
+    Typed(FIRST_STEPS, 1, "stack status"),
+    Typed(FIRST_STEPS, 1, "stack ps"),
+    Typed(FIRST_STEPS, 1, "stack logs --tail 20 web"),
+    Typed(FIRST_STEPS, 1, "stack exec db ls"),
+    Typed(FIRST_STEPS, 1, "stack restart web"),
 )
-STEP_UPDATE = (Typed(FIRST_STEPS, 1, DEPLOY), VISIT)
-STEP_FAILURE = (
-    Typed(FIRST_STEPS, 1, r"printf 'services: {web: {command: [--nonsense]}}\n' >broken.yml"),
-    Typed(
-        FIRST_STEPS,
-        1,
-        'stack deploy -c docker-compose.yml -c broken.yml --atomic shop || echo "exit code $?"',
-    ),
-    VISIT,
+STEP_ROLLBACK = (
     Typed(FIRST_STEPS, 1, "stack history shop"),
+    Typed(FIRST_STEPS, 1, "stack rollback shop 1"),
 )
-STEP_DEATH = (Typed(FIRST_STEPS, 1, "stack node ls"), Typed(FIRST_STEPS, 1, "stack ps shop"), VISIT)
 
 TYPED = (
     *(*ONE_NODE, *THREE_NODES, *LOOKS, *AUTHORITY, *COPY, *RESTORE, *OVER_TCP, *ROLES),
@@ -166,6 +161,6 @@ TYPED = (
         *UNLOCK,
         *NO_NETWORKS,
     ),
-    *(*STEP_DEPLOY, *STEP_UPDATE, *STEP_FAILURE, *STEP_DEATH),
+    *(*STEP_DEPLOY, VISIT, *STEP_EVERYDAY, *STEP_ROLLBACK),
 )
 """All that these tests type; tests/architecture compares it with the documents."""

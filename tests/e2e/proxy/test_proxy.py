@@ -23,6 +23,7 @@ from tools.workloads.proxy_lab import Authority, import_caddy, set_names
 
 pytestmark = pytest.mark.timeout(900)  # the proxy moves several times
 
+GUIDE = "docs/guide/domains.md"
 PAGE = "docs/reference/reverse-proxy.md"
 
 
@@ -37,7 +38,7 @@ def authority(hosts: Cluster, tmp_path_factory: pytest.TempPathFactory) -> Itera
 
 def typed(cluster: Cluster, directory: Path, command: str, *more: str) -> tuple[int, str]:
     """Type a command of the manual on the first host."""
-    assert command in commands(PAGE)
+    assert command in commands(GUIDE) + commands(PAGE)
     command = command.replace("ADDRESS", cluster.address(3)).replace("app.example.com", "app.test")
     socket = cluster.lab.host(1).stackd_socket
     script = f"cd {directory}; PATH={ROOT}/.venv/bin:$PATH DOCKER_HOST=unix://{socket} {command} "
