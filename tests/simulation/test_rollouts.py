@@ -129,6 +129,16 @@ def test_a_removed_service_returns_with_its_port_in_a_rollback(image: str) -> No
     assert stack.all_run()
 
 
+def test_a_rollback_after_an_automatic_one_does_not_return_to_the_failed_release() -> None:
+    rng = random.Random(0)
+    stack = Stack()
+    for image in (GOOD[0], GOOD[1], BAD[0]):
+        stack.deploy(dict.fromkeys(NAMES, image))
+        stack.wait(rng)
+    assert stack.numbers_and_notes()[-1] == (4, "back to 2, as 3 failed")
+    assert find_revision(stack.model.state, "shop", 0).number == 2
+
+
 NET = NetworkSpec(name="shop_net", labels=LABELS, driver="overlay")
 
 

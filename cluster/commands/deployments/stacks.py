@@ -6,6 +6,7 @@ the result, and `rollouts` watches an atomic deployment until its end.
 
 from collections.abc import Callable, Collection, Iterable, Iterator, Mapping
 from contextlib import AbstractContextManager, contextmanager
+from itertools import combinations
 
 from msgspec.structs import replace
 
@@ -68,7 +69,13 @@ from cluster.store.encryption import encryption_warnings
 from cluster.store.state import ClusterState, port_key
 from cluster.store.transaction import Transaction
 from stack.engine_api.backup_policy import data_rollback_command
-from stack.engine_api.rollout_rules import AFTER_FAILURE, AS_ROLLED_BACK, PRUNED, ROLLBACK_TO
+from stack.engine_api.rollout_rules import (
+    AFTER_FAILURE,
+    AS_ROLLED_BACK,
+    BACK_AFTER_FAILURE,
+    PRUNED,
+    ROLLBACK_TO,
+)
 
 
 class WantedService(ObjectStruct, frozen=True, kw_only=True, gc=False):
@@ -540,6 +547,9 @@ def find_revision(state: ClusterState, name: str, number: int) -> StackRevision:
     if number == 0 and was_removed(state, name):
         return revisions[-1]
     if number == 0:
+        for former, failed in combinations(revisions, 2):
+            if revisions[-1].message == BACK_AFTER_FAILURE.format(former.number, failed.number):
+                return former  # the previous revision is the one that has failed
         if revisions[-1].message == AS_ROLLED_BACK and len(revisions) > 2:
             revisions = revisions[:-1]  # an automatic rollback counts with the failed revision
         if len(revisions) < 2:
