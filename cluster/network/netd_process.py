@@ -81,6 +81,7 @@ class NetworkProcess:
         self._loop_watch = LoopWatch()
         self._name_problems: dict[str, str] = {}
         self._names_lock = asyncio.Lock()  # two updates at once would both listen in a new network
+        self._probes_lock = asyncio.Lock()  # a diagnosis goes on after its caller has given up
         self._unlisted_last_sweep = Listing(frozenset(), frozenset())
         # set when a call of the engine names a network that is unknown here
         self._must_adopt = asyncio.Event()
@@ -191,18 +192,20 @@ class NetworkProcess:
 
     async def _diagnose(self, order: DiagnosisOrder, network: NodeNetwork) -> NetworkDiagnosis:
         asked_s = time.monotonic()
-        probes = await self._call(network.open_probe, order)  # first, as other nodes probe now
-        try:
-            async with TaskGroup() as group:
-                bypassed = group.create_task(asyncio.to_thread(bypassed_firewalls, order))
-                firewall = group.create_task(self._check_firewall(network))
-                orphans = group.create_task(self._call(network.orphans))
-                began_s = time.monotonic()
-                tried = await results_of(try_peers(probe, order) for probe in probes)
-                ended_s = time.monotonic()
-            status = await self._call(network.status)
-        finally:
-            await self._call(network.close_probe)
+        async with self._probes_lock:
+            # The probes come first, as other nodes send theirs now.
+            probes = await self._call(network.open_probe, order)
+            try:
+                async with TaskGroup() as group:
+                    bypassed = group.create_task(asyncio.to_thread(bypassed_firewalls, order))
+                    firewall = group.create_task(self._check_firewall(network))
+                    orphans = group.create_task(self._call(network.orphans))
+                    began_s = time.monotonic()
+                    tried = await results_of(try_peers(probe, order) for probe in probes)
+                    ended_s = time.monotonic()
+                status = await self._call(network.status)
+            finally:
+                await self._call(network.close_probe)
         problems = {**self._name_problems, **status["problems"]}
         plain, *encrypted = (
             NetworkDiagnosis(mtu=probe.mtu, peers=peers)

@@ -39,7 +39,7 @@ from typing import Any, Final, NamedTuple
 import msgspec
 from msgspec.structs import replace
 
-from cluster.errors import FailedPrecondition, InvalidArgument, NotFound
+from cluster.errors import InvalidArgument, NotFound
 from cluster.model.diagnosis import DiagnosisOrder
 from cluster.model.encryption import ENCRYPTION_OVERHEAD_BYTES, NodeKey, is_encrypted, vxlan_id
 from cluster.model.ipv6 import Ipv6Subnet
@@ -354,13 +354,9 @@ class NodeNetwork:
     def open_probe(self, order: DiagnosisOrder) -> list[ProbeNetwork]:
         """Create the probe networks, which `close_probe` removes: a plain one, then an encrypted.
 
-        Raises:
-            FailedPrecondition: they exist, as another diagnosis is running.
+        Only one diagnosis may have them at a time.
         """
-        if self._probes:
-            raise FailedPrecondition(
-                "a diagnosis of this node is already running: try again in a few seconds"
-            )
+        assert not self._probes
         source, mtu = tunnel_end(self._host, order.own_address)
         order = replace(order, own_address=source)
         try:

@@ -5,6 +5,7 @@ from __future__ import annotations
 import contextlib
 import signal
 from collections.abc import Callable, Iterator
+from concurrent.futures import ThreadPoolExecutor
 
 import pytest
 
@@ -118,6 +119,12 @@ def rules(plane: DataPlane, host: int) -> str:
 def firewall_problems(plane: DataPlane, host: int) -> list[str]:
     order = {"id": "o1", "own_index": host, "own_address": plane.lab.host(host).address}
     return plane.lab.netd(host, "POST", "/diagnosis", order).get("firewall", [])
+
+
+def test_a_diagnosis_waits_for_an_earlier_one_that_still_runs(plane: DataPlane) -> None:
+    with ThreadPoolExecutor() as pool:
+        diagnoses = [pool.submit(firewall_problems, plane, 1) for _ in range(2)]
+    assert [diagnosis.result() for diagnosis in diagnoses] == [[], []]
 
 
 @pytest.mark.parametrize(
