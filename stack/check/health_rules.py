@@ -74,7 +74,7 @@ def _healthcheck(project: Project) -> Found:
 def _replaces(project: Project) -> Found:
     found = [one for one in project.services if _lacks_start_period(project, one)]
     if found:  # one note says it for all
-        names = ", ".join(service.name for service in found)
+        names = " or ".join(service.name for service in found)
         text = f"a container of {names} is stopped and replaced when it is unhealthy"
         first = found[0]
         key = next(filter(first.has, ("healthcheck", "build")), "image")

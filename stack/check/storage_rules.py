@@ -147,8 +147,8 @@ VOLUME_MOVES = Rule(
     Severity.NOTE,
     "Local volume that keeps a service on its node",
     "The data is on one node. If that fails, the task waits for it instead of starting empty.",
-    "back it up to another node with x-stack: {backups: 1} (docs/reference/backups.md); "
-    "before maintenance, move it with stack volume move",
+    "back it up to another node with x-stack: {volumes: {backups: 1}} at the top of the file "
+    "(docs/guide/protect-data.md); before maintenance, move it with stack volume move",
 )
 STORAGE_GROUP = Rule(
     "storage-group",
