@@ -130,11 +130,6 @@ NOT_TYPED: Final = {
             "stack backup offsite ls",
             "stack backup cluster restore --from s3:https://s3.example.com/BUCKET/shop --all-lost --advertise-addr ADDRESS",
             "stack backup cluster restore --from s3:https://s3.example.com/BUCKET/shop --rehearse",
-        ),
-        "tests/e2e/backups/test_offsite_backups.py does, with a bucket in the lab",
-    ),
-    **dict.fromkeys(
-        (
             "stack backup offsite set s3:https://s3.example.com/BUCKET/shop",
             "stack backup offsite run",
         ),
@@ -152,11 +147,8 @@ NOT_TYPED: Final = {
     ),
     **dict.fromkeys(
         (
-            "stack deploy -c docker-compose.yml shop",
             "stack history shop",
             "stack logs --since 1h shop",
-            "stack node ls",
-            "stack node rebalance",
             "stack ps shop",
         ),
         "tests/e2e/manual/test_typed_commands.py does, for another page",
