@@ -196,7 +196,7 @@ class DamagedState(FatalStorageError):
             " not put back a copy: run 'stack node demote NODE' and 'stack node rm --force NODE' on"
             " one of them, move the state directory away here, start stackd and join again. If this"
             " is the only manager: put back a copy of the whole state directory, or move it away"
-            " and run 'stack cluster restore'"
+            " and run 'stack backup cluster restore'"
         )
         self.problem = problem
 

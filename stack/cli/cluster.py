@@ -1,7 +1,7 @@
 """``stack cluster``: initialize, join, leave and inspect a cluster.
 
-`stack.cli.cluster_keys`, `cluster_renew`, `node_hosts`, `stack.features.backups`,
-`stack.features.doctor` and `stack.features.logs` have the other commands.
+`stack.cli.cluster_keys`, `cluster_renew`, `node_hosts`, `stack.features.doctor` and
+`stack.features.logs` have the other commands.
 """
 
 import json
@@ -39,7 +39,6 @@ from stack.engine_api.well_known import (
     ENCRYPTION_PORT_LABEL,
 )
 from stack.errors import StackError, UsageError
-from stack.features.backups.cluster import create, restore
 from stack.features.doctor.commands import doctor
 from stack.features.logs.commands import kept_logs
 from stack.hosts.destination import parse_destination
@@ -51,12 +50,17 @@ _FORCE_QUESTION = (
 )
 
 
-@click.group(commands=[ca, doctor, encryption, lock, unlock, unlock_key, renew, restore, upgrade])
+@click.group(commands=[ca, doctor, encryption, lock, unlock, unlock_key, renew, upgrade])
 def cluster() -> None:
-    """Manage the cluster."""
+    """Check, upgrade and configure the cluster.
+
+    'stack node add' creates a cluster over SSH. Without SSH, run 'stackd install' as root on each
+    host, then 'stack cluster init' on the first, and the command that it prints on the others.
+
+    'stack backup cluster' backs up and restores the cluster's state.
+    """
 
 
-cluster.add_command(create, "backup")
 cluster.add_command(kept_logs)
 
 

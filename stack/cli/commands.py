@@ -101,7 +101,6 @@ SECTIONS = {
         "alert": Entry("features.alerts.commands:alert", "Get a message when something breaks."),
         "audit": Entry("cli.audit:audit", "Show the audit log of the cluster."),
         "dashboard": Entry("cli.ui:ui", "Open the dashboard in a browser."),
-        "ui": Entry("cli.ui:ui", "Open the dashboard in a browser."),
     },
     "Tools": {
         "completion": Entry("cli.system:completion", "Print a shell completion script."),
@@ -111,7 +110,8 @@ SECTIONS = {
 }
 """The commands as ``stack --help`` groups them, by the titles of the sections."""
 
-FORMER_NAMES = {
+SECOND_SPELLINGS = {
+    "ui": "dashboard",
     "entry": "proxy",
     "volume prove": "backup verify",
     "volume recover": "backup restore",
@@ -120,14 +120,15 @@ FORMER_NAMES = {
     "cluster elsewhere generations": "backup offsite snapshots",
     "cluster elsewhere save": "backup offsite run",
     "cluster elsewhere": "backup offsite",
-}
-"""Commands of earlier releases and what they run, longer ones first. Help does not list them."""
-
-_ALIASES = {
-    **FORMER_NAMES,
+    "cluster backup": "backup cluster create",
+    "cluster restore": "backup cluster restore",
+    "backup offsite rm": "backup offsite unset",
+    "backup offsite forget": "backup offsite delete",
     "secrets": "secret",
     **{f"config {name}": f"configs {name}" for name in ("ls", "create", "inspect", "rm")},
 }
+"""Commands that the help does not list, and what they run. The rows apply one after the other."""
+
 _COMMANDS_WITH_DETACH = ("deploy", "rollback")
 _DETACH_FLAGS = {
     **dict.fromkeys(("1", "t", "true"), "--detach"),
@@ -148,10 +149,10 @@ def without_alias(words: list[str]) -> list[str]:
     """Replace former names and other spellings, such as ``config ls`` or ``--detach=true``."""
     if words[0] in _COMMANDS_WITH_DETACH:
         return [_without_value(word) for word in words]
-    for alias, command in _ALIASES.items():
+    for alias, command in SECOND_SPELLINGS.items():
         start = alias.split()
         if words[: len(start)] == start:
-            return [*command.split(), *words[len(start) :]]
+            words = [*command.split(), *words[len(start) :]]
     return words
 
 

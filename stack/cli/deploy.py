@@ -83,7 +83,9 @@ _path_options = option_group(
         "use_volume",
     ),
     click.option(
+        "--convert-mounts",
         "--take-over",
+        "take_over",
         is_flag=True,
         help="Turn the bind mounts that earlier releases made of relative paths into volumes, in "
         "place.",

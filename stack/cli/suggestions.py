@@ -70,6 +70,7 @@ _DESTRUCTIVE_WORDS: Final = frozenset(
         "renew",
         "volumes",
         "depose",
+        "convert",
         "take",
         "use",
     )

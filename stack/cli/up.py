@@ -176,7 +176,8 @@ def _check_exclusions(
     if choices.no_recreate and (any(recreation) or changes_data):
         raise UsageError(
             "--no-recreate excludes the options that need new containers: --force-recreate,"
-            " --always-recreate-deps, -V, --overwrite, --use-directory, --use-volume, --take-over"
+            " --always-recreate-deps, -V, --overwrite, --use-directory, --use-volume,"
+            " --convert-mounts"
         )
     if options["pull"] == "always" and options["resolve"] != "always":
         raise UsageError(

@@ -57,7 +57,8 @@ def _choice(
             raise UsageError("--expires and --preview-domain are for previews: add --preview")
         if data_from is not None:
             raise UsageError(
-                "--data-from is for previews: add --preview, or use `stack backup restore --to`"
+                "--data-from is for previews: add --preview, or use"
+                " `stack backup restore --to-volume`"
             )
         return None
     if data_from is not None and not re.fullmatch(_STACK_NAME, data_from):

@@ -241,7 +241,8 @@ class _Handler(BaseHTTPRequestHandler):
         if self._is_of_another_user:
             self.close_connection = True
             return self._refuse(
-                HTTPStatus.FORBIDDEN, "'stack ui' serves only browsers of the user who runs it"
+                HTTPStatus.FORBIDDEN,
+                "'stack dashboard' serves only browsers of the user who runs it",
             )
         body = self._read_body()
         if body is None:
@@ -290,8 +291,8 @@ class _Handler(BaseHTTPRequestHandler):
         """Return why a request is refused, None if it comes from the dashboard."""
         if not self._has_cookie():
             return HTTPStatus.UNAUTHORIZED, (
-                "this browser has no access: open the address that 'stack ui' printed, which works "
-                "once, or run 'stack ui' again"
+                "this browser has no access: open the address that 'stack dashboard' printed, "
+                "which works once, or run 'stack dashboard' again"
             )
         site = self.headers.get("Sec-Fetch-Site", "same-origin")
         origin = self.headers.get("Origin")

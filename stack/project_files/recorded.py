@@ -100,7 +100,7 @@ def _keep_bind(layout: Layout, local: str, record: PathRecord) -> None:
         text = f"{layout.shown(local)} stays {layout.place_of(directory)}, where its data is"
         if directory != local:
             text += ", and the files here are not used"
-        instead = "`stack deploy --take-over` makes a volume of it, without a copy"
+        instead = "`stack deploy --convert-mounts` makes a volume of it, without a copy"
         layout.say("note", uses[0], text, instead)
 
 

@@ -529,7 +529,7 @@ def test_a_laptop_converts_bind_mounts_in_place(shop: Shop, keys: dict[str, Any]
     if keys:
         shop.deploy(db=[keyed("./data:/data", **keys)])
     else:
-        shop.follow(shop.deploy(), "--take-over")
+        shop.follow(shop.deploy(), "--convert-mounts")
     assert (shop.mounts("db"), shop.nodes("db")) == ({"/data": DATA}, {"h3"})
     shop.container_writes(DATA, {"more": "2"})
     shop.stack("rollback", "shop")

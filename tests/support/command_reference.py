@@ -13,7 +13,7 @@ import click
 
 from cluster.daemon.netd_command import netd
 from cluster.daemon.stackd_command import stackd
-from stack.cli.commands import FORMER_NAMES
+from stack.cli.commands import SECOND_SPELLINGS
 from stack.cli.root_command import cli as stack
 
 WIDTH = 100
@@ -40,7 +40,9 @@ def command_reference() -> str:
 
 
 def _former_names() -> str:
-    names = {f"stack {old}": f"stack {new}" for old, new in FORMER_NAMES.items()} | FORMER_OPTIONS
+    names = {
+        f"stack {old}": f"stack {new}" for old, new in SECOND_SPELLINGS.items()
+    } | FORMER_OPTIONS
     rows = "\n".join(f"| `{old}` | `{new}` |" for old, new in names.items())
     text = "These names of earlier releases still work. Help and completion do not list them."
     return f"## Former names\n\n{text}\n\n| former name | name |\n|---|---|\n{rows}"

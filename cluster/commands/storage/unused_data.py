@@ -43,7 +43,7 @@ def unused_backups(state: ClusterState, service: Service, live: Service | None) 
             yield (
                 f"{text} off-site snapshots: once its service has started, choose one of `stack"
                 f" backup offsite snapshots {name}`, and run `stack backup restore --offsite {name}"
-                " --snapshot ID`"
+                " --id ID`"
             )
 
 

@@ -367,7 +367,7 @@ def check_no_bind_mount(state: ClusterState, name: str, node: Node) -> None:
                 raise FailedPrecondition(
                     f"service {task.service_name} still has a bind mount of {storage.name}, where"
                     f" the data of volume {name} is",
-                    "convert it with `stack deploy --take-over`, and let that update finish",
+                    "convert it with `stack deploy --convert-mounts`, and let that update finish",
                 )
 
 

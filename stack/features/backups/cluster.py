@@ -29,10 +29,7 @@ certificate for pipelines, --metrics and --forbid: set them on this host with 's
 
 @click.group()
 def cluster() -> None:
-    """Back up and restore the state of the cluster.
-
-    These are the same commands as 'stack cluster backup' and 'stack cluster restore'.
-    """
+    """Back up and restore the state of the cluster."""
 
 
 @cluster.command("create")
@@ -67,7 +64,7 @@ def write_backup(
     say(f"{file}: {len(content)} bytes. It cannot be restored without the passphrase.")
 
 
-@cluster.command("restore", context_settings=offsite.FORMER_OPTIONS)
+@cluster.command("restore")
 @click.argument(
     "file", required=False, type=click.Path(exists=True, dir_okay=False, path_type=Path)
 )
@@ -78,7 +75,13 @@ def write_backup(
 )
 @offsite.passphrase_option
 @offsite.credential_options
-@offsite.snapshot_option
+@click.option(
+    "--snapshot",
+    "--generation",
+    default="",
+    metavar="ID",
+    help="With --from: the snapshot to use. Default: the newest.",
+)
 @click.option(
     "--keep-root",
     is_flag=True,

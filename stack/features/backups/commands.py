@@ -143,7 +143,7 @@ def _remove_one(client: EngineClient, name: str, backup_id: str) -> list[str]:
 
 @backup.command("rm")
 @volumes_argument
-@id_option("Remove only")
+@id_option("Remove only the backup with this ID in 'stack backup ls'.")
 @click.option("--stale", is_flag=True, help="Remove only the backups that are no longer updated.")
 @yes_option
 @pass_client

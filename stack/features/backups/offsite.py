@@ -12,7 +12,7 @@ import click
 from stack.console.command_context import if_unsupported, pass_client, print_warnings
 from stack.console.confirmation import confirm, read_secret, yes_option
 from stack.console.files import read_text
-from stack.console.option_groups import option_group, text_option
+from stack.console.option_groups import option_group
 from stack.console.output.tables import Listing, list_options
 from stack.console.terminal import say
 from stack.console.volume_jobs import follow_job
@@ -46,9 +46,6 @@ credential_options = option_group(
     click.option("--ca-cert", "CA_CERT", type=_FILE, help="For S3: a root certificate."),
     click.option("--proxy", "PROXY", metavar="URL", help="For S3: an outbound HTTP proxy."),
 )
-snapshot_option = text_option("--snapshot ID", "Off-site snapshot to use. Default: the newest.")
-FORMER_OPTIONS = {"token_normalize_func": lambda name: {"generation": "snapshot"}.get(name, name)}
-"""Settings with which a command accepts --generation, the former name of --snapshot."""
 
 
 def ask_destination(
@@ -211,7 +208,7 @@ def snapshots(client: EngineClient, name: str, *, listing: Listing) -> None:
     )
 
 
-@offsite.command("forget")
+@offsite.command("delete")
 @click.argument("name", required=False, metavar="[VOLUME]")
 @click.option(
     "--snapshot", "ids", multiple=True, metavar="ID", help="Delete this snapshot. Repeatable."
@@ -219,7 +216,7 @@ def snapshots(client: EngineClient, name: str, *, listing: Listing) -> None:
 @click.option("--all", "is_all", is_flag=True, help="Delete all snapshots of the volume.")
 @yes_option
 @pass_client
-def forget(
+def delete(
     client: EngineClient, name: str | None, *, ids: tuple[str, ...], is_all: bool, yes: bool
 ) -> None:
     """Delete snapshots of a volume, or of the cluster's state.
@@ -259,10 +256,13 @@ def resume(client: EngineClient) -> None:
     client.request("POST", f"{OFFSITE_PATH}/resume")
 
 
-@offsite.command("rm")
+@offsite.command("unset")
 @yes_option
 @pass_client
-def rm(client: EngineClient, *, yes: bool) -> None:
-    """Forget the destination and its credentials; snapshots stay."""
+def unset(client: EngineClient, *, yes: bool) -> None:
+    """Stop making off-site backups; the snapshots stay.
+
+    The cluster forgets the destination and its credentials.
+    """
     confirm("Stop making off-site backups?", yes=yes)
     client.request("DELETE", OFFSITE_PATH)

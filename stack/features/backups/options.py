@@ -7,13 +7,12 @@ import click
 volumes_argument = click.argument("names", nargs=-1, required=True, metavar="VOLUME...")
 
 
-def id_option(verb: str) -> Callable[[Callable[..., None]], Callable[..., None]]:
-    """Return the option --id of a command that does `verb` to a backup."""
+def id_option(text: str) -> Callable[[Callable[..., None]], Callable[..., None]]:
+    """Return the option --id with `text` as its help."""
 
     def check(_context: click.Context, _option: click.Parameter, value: str | None) -> str:
         if value is not None and not value.isalnum():  # an empty ID must not mean all backups
             raise click.BadParameter(f"{value!r} is not an ID from 'stack backup ls'")
         return value or ""
 
-    text = f"{verb} the backup with this ID in 'stack backup ls'."
     return click.option("--id", "backup_id", metavar="ID", callback=check, help=text)

@@ -18,11 +18,15 @@ from stack.console.volume_jobs import follow_job
 from stack.engine.client import EngineClient
 from stack.engine.payloads import Json
 from stack.errors import StackError, UsageError
-from stack.features.backups.offsite import FORMER_OPTIONS, slow_request, snapshot_option
+from stack.features.backups.offsite import slow_request
 from stack.features.backups.options import id_option, volumes_argument
+from stack.features.backups.output import all_backups
 
 _VOLUME_NAME: Final = re.compile(r"\w[\w.-]*")
 """Other names, such as "..", could change the path of the request."""
+
+_SNAPSHOT_ID: Final = re.compile(r"[0-9a-f]{8}|[0-9a-f]{64}")
+"""The short and the full ID of a snapshot. Backups on nodes are listed with 12 characters."""
 
 _OFFSITE_PATH: Final = "/stackyard/elsewhere/restore"
 
@@ -55,23 +59,36 @@ _choice_options = option_group(
     "choice",
     _Choice,
     click.option(
-        "--stack", "is_stack", is_flag=True, help="Restore all volumes of the stack with this name."
+        "--stack",
+        "is_stack",
+        is_flag=True,
+        help="The argument is a stack: restore all its volumes.",
     ),
-    id_option("Restore"),
-    text_option("--from NODE", "Use the backup on this node.", "keeper"),
+    id_option(
+        "Restore the backup with this ID in 'stack backup ls', or the snapshot with this ID in "
+        "'stack backup offsite snapshots VOLUME'."
+    ),
+    text_option("--from-node, --from NODE", "Use the backup on this node.", "keeper"),
     click.option(
-        "--offsite", "is_offsite", is_flag=True, help="Restore from an off-site snapshot."
+        "--offsite",
+        "is_offsite",
+        is_flag=True,
+        help="Restore from an off-site snapshot; without --id, from the newest.",
     ),
-    snapshot_option,
+    click.option("--snapshot", "--generation", default="", hidden=True),
     click.option(
         "--undo", "is_undo", is_flag=True, help="Bring back the data that a restore replaced."
     ),
     click.option(
-        "--to", "target", metavar="VOLUME", help="Fill this volume from the backup instead."
+        "--to-volume",
+        "--to",
+        "target",
+        metavar="VOLUME",
+        help="Fill this volume from the backup instead.",
     ),
     text_option(
         "--node NODE",
-        "With --offsite or --to: the node to restore to, if the volume is new or lost.",
+        "With --offsite or --to-volume: the node to restore to, if the volume is new or lost.",
     ),
     click.option(
         "--allow-damaged", is_flag=True, help="Restore a damaged backup, and name its bad files."
@@ -82,7 +99,16 @@ _choice_options = option_group(
 )
 
 
-@click.command("restore", context_settings=FORMER_OPTIONS)
+_EXAMPLES: Final = """\b
+Examples:
+  stack backup restore shop_data --id ID   go back to an earlier backup
+  stack backup restore --stack shop        all volumes, from the last backup
+  stack backup restore shop_data --undo    take a restore back
+  stack backup restore shop_data           after the loss of its node
+"""
+
+
+@click.command("restore", epilog=_EXAMPLES)
 @volumes_argument
 @_choice_options
 @click.option("--dry-run", is_flag=True, help="Only say what would be restored, and what is lost.")
@@ -97,20 +123,20 @@ def restore(
     and all volumes get their data, or none. The present data is set aside for three days, and the
     command prints how --undo brings it back.
 
-    With --stack, all volumes of a stack go back to the same backup run: the last one, or that of
-    --id or --snapshot.
-
-    With --id, that backup replaces the data of one VOLUME, and the other volumes of its services go
-    back to the same moment. With --offsite, snapshots replace the data of the named volumes.
+    A backup on a node takes the other volumes of the same services back to the same moment.
+    Off-site snapshots replace the data of the named volumes. With --stack, all volumes of a stack
+    go back to the same backup run: the last one, or that of --id.
 
     Without an option, the newest backup replaces volumes whose node is lost. Their services
-    continue on the node with the backup. If the old node comes back, its containers are stopped
-    and its volumes are set aside.
+    continue on the node with the backup. If the old node comes back, its containers are stopped and
+    its volumes are set aside.
 
-    With --to, the newest or the chosen backup of VOLUME replaces the data of another volume, which
-    is created if necessary. VOLUME and its services are left alone. If the other volume exists, a
-    script needs --yes.
+    With --to-volume, the newest or the chosen backup of VOLUME replaces the data of another volume,
+    which is created if necessary. VOLUME and its services are left alone. If the other volume
+    exists, a script needs --yes.
     """
+    if _is_id_of_snapshot(client, choice):
+        choice = choice._replace(is_offsite=True, snapshot=choice.backup_id, backup_id="")
     _check(names, choice)
     request = _request_for(names, choice)
     query = {name: value or None for name, value in request.query.items()}
@@ -140,29 +166,48 @@ def restore(
     follow_job(client, choice.target or ", ".join(names), job["ID"])
 
 
+def _is_id_of_snapshot(client: EngineClient, choice: _Choice) -> bool:
+    """Whether --id names an off-site snapshot. Without --offsite, a backup on a node wins."""
+    if not choice.backup_id or choice.snapshot:
+        return False
+    if choice.is_offsite:
+        return True
+    if not _SNAPSHOT_ID.fullmatch(choice.backup_id):
+        return False
+    return not any(
+        backup.get("ID", "").startswith(choice.backup_id)
+        for backups in client.volumes().get("Copies", ())
+        for backup in all_backups(backups)
+    )
+
+
 def _check(names: Sequence[str], choice: _Choice) -> None:
     """Refuse options that do not go together."""
     has_target = choice.target is not None
     has_source = any((choice.backup_id, choice.keeper, choice.is_offsite, choice.allow_damaged))
     if choice.is_undo and (has_source or has_target or choice.is_stack):
         raise UsageError("--undo takes the data that was set aside: name only that volume")
-    if choice.is_offsite and (choice.backup_id or choice.keeper or choice.allow_damaged):
+    if choice.backup_id and choice.snapshot:
+        raise UsageError("--id and --snapshot both choose the backup: give only --id")
+    if choice.is_offsite and (choice.keeper or choice.allow_damaged):
         raise UsageError(
-            "--allow-damaged, --id and --from are for backups on nodes, not for --offsite"
+            "--allow-damaged and --from-node are for backups on nodes, not for off-site snapshots"
         )
     if choice.snapshot and not choice.is_offsite:
         raise UsageError("--snapshot requires --offsite")
     if choice.node and not (choice.is_offsite or has_target):
-        raise UsageError("--node requires --offsite or --to")
+        raise UsageError("--node requires --offsite or --to-volume")
     if choice.is_stack and (has_target or choice.keeper or len(names) > 1):
-        raise UsageError("--stack takes the name of one stack, and neither --to nor --from")
+        raise UsageError(
+            "--stack takes the name of one stack, and neither --to-volume nor --from-node"
+        )
     if len(names) > 1 and has_target:
-        raise UsageError("--to takes the backup of one volume: name one VOLUME")
+        raise UsageError("--to-volume takes the backup of one volume: name one VOLUME")
     if len(names) > 1 and (choice.backup_id or choice.is_undo):
         raise UsageError("name one volume: the other volumes of its services are restored with it")
     if choice.target is not None and not _VOLUME_NAME.fullmatch(choice.target):
         raise UsageError(
-            f"--to {choice.target!r} is not the name of a volume: see 'stack volume ls'"
+            f"--to-volume {choice.target!r} is not the name of a volume: see 'stack volume ls'"
         )
 
 

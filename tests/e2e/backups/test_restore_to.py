@@ -1,4 +1,4 @@
-"""`stack backup restore --to` fills staging from production's backups, which it leaves alone."""
+"""`stack backup restore --to-volume` fills staging from production's backups, which it leaves alone."""
 
 from __future__ import annotations
 
@@ -61,7 +61,7 @@ def read(cluster: Cluster, stack: str, *paths: str) -> list[str]:
 
 
 def restore(cluster: Cluster, volume: str, stack: str, *options: str, code: int = 0) -> str:
-    words = ("backup", "restore", f"shop_{volume}", "--to", f"{stack}_{volume}", *options)
+    words = ("backup", "restore", f"shop_{volume}", "--to-volume", f"{stack}_{volume}", *options)
     done = cluster.stack(*words, code=code)
     return done.stdout + done.stderr
 
@@ -91,7 +91,7 @@ def as_token(cluster: Cluster, stack: str) -> subprocess.CompletedProcess[str]:
         wait_for(
             "the port", lambda: not cluster.lab.enter(2, *command, "ls", check=False).returncode
         )
-        words = ("backup", "restore", "shop_rows", "--to", "staging_rows", "--yes")
+        words = ("backup", "restore", "shop_rows", "--to-volume", "staging_rows", "--yes")
         return cluster.lab.enter(2, *command, *words, check=False)
     finally:
         cluster.stack("token", "rm", stack)

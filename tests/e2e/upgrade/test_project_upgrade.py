@@ -220,11 +220,11 @@ def test_stacks_with_each_kind_of_path_are_upgraded_without_a_restart_and_lose_n
         assert mount_types(cluster, "held_app") == {"bind"}, "until somebody asks"
 
         held = later[HELD.name]
-        [command] = printed_commands("\n".join(held.findings()), "--take-over")
+        [command] = printed_commands("\n".join(held.findings()), "--convert-mounts")
         assert "data stays in" not in held.type(command)
         assert mount_types(cluster, "held_app") == {"volume"}
         check(HELD, held, "old new")
-        assert not printed_commands("\n".join(held.findings()), "--take-over")
+        assert not printed_commands("\n".join(held.findings()), "--convert-mounts")
         held.write({"app.conf": "edited"})
         held.deploy()
         assert held.inside("app", "cat /app.conf") == "edited"

@@ -206,7 +206,8 @@ class OffsiteBackups:
         if any(snapshot.cluster_id != state.cluster.id for snapshot in found):
             raise FailedPrecondition(
                 f"{destination.url} has the backups of another cluster: choose another directory,"
-                " or restore that one with `stack cluster restore --from` on a node in no cluster"
+                " or restore that one with `stack backup cluster restore --from` on a node in no"
+                " cluster"
             )
         if not keep:
             keep = former.keep if former else rules.DEFAULT_KEEP

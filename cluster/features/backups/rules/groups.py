@@ -362,7 +362,7 @@ def sets_with_id(
                     BackupSet(keeper, at, tuple(shown[volume] for volume in sorted(shown)))
                 )
     if not found:
-        raise NotFound(f"backup {backup_id} is on another node: leave out --from")
+        raise NotFound(f"backup {backup_id} is on another node: leave out --from-node")
 
     def merit(kept: BackupSet) -> tuple[int, Timestamp]:
         return len(kept.backups), kept.taken_at

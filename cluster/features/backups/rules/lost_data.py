@@ -175,7 +175,7 @@ def _restore_of(
     for kept in others:
         with suppress(FailedPrecondition, NotFound):
             chosen = choose_backups(state, name, kept.node, now)
-            return chosen, f"{command} --from {quote(kept.node.shown_name)}"
+            return chosen, f"{command} --from-node {quote(kept.node.shown_name)}"
     return None
 
 

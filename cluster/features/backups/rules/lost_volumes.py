@@ -241,7 +241,7 @@ def _alternative(
             there = kept.node.shown_name
             return (
                 f"; one that is {age_of(kept.taken_at, now).text} old is on {there}:"
-                f" `stack backup restore {name} --from {quote(there)}`"
+                f" `stack backup restore {name} --from-node {quote(there)}`"
             )
     return ""
 

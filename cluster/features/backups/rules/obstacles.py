@@ -215,7 +215,7 @@ def _advice(
     """Return what kind of obstacle some storage is, and how it gets backups."""
     key = backup_key(state)
     if storage.kind == "path" and _is_of_project(state, group, storage):
-        return "project path", "run `stack deploy --take-over` in the project's directory"
+        return "project path", "run `stack deploy --convert-mounts` in the project's directory"
     if storage.kind == "path":
         return "host path", (
             f"keep the data in a named volume with `{key}`; if every node has the same files there,"

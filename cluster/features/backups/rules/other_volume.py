@@ -198,15 +198,19 @@ def _notes(state: ClusterState, source: Source, plan: RestorePlan, copied: Set[s
 def _check_apart(state: ClusterState, source: str, target: str) -> None:
     """Check that the target is a volume which the services of the source do not need."""
     if not VOLUME_NAME.fullmatch(target):
-        raise InvalidArgument(f"--to {target!r} is not the name of a volume: see `stack volume ls`")
+        raise InvalidArgument(
+            f"--to-volume {target!r} is not the name of a volume: see `stack volume ls`"
+        )
     if target == source:
-        raise InvalidArgument(f"--to names volume {source} itself: leave it out to restore that")
+        raise InvalidArgument(
+            f"--to-volume names volume {source} itself: leave it out to restore that"
+        )
     users = {mounting.service.spec.name for mounting in _mountings(state, source)}
     for mounting in _mountings(state, target):
         if mounting.service.spec.name in users:
             raise FailedPrecondition(
                 f"service {mounting.service.spec.name} uses both {source} and {target}, and would"
-                " be stopped: name another volume with --to"
+                " be stopped: name another volume with --to-volume"
             )
 
 
@@ -224,7 +228,7 @@ def _check_mounting(target: str, mounting: _Mounting) -> None:
     if not has_own_data(mounting.mount):
         raise FailedPrecondition(
             f"service {service} mounts volume {target} as scratch space or with a driver: name an"
-            " ordinary volume with --to"
+            " ordinary volume with --to-volume"
         )
     if not mounting.is_binding:
         raise FailedPrecondition(

@@ -131,7 +131,7 @@ def _about_others(state: ClusterState, chosen: Mapping[str, OffsiteSnapshot]) ->
     if not others:
         return []
     short_id = snapshot.id[:SNAPSHOT_ID_CHARACTERS]
-    return [about_other_moment(others, f"--stack {stack} --offsite --snapshot {short_id}")]
+    return [about_other_moment(others, f"--stack {stack} --offsite --id {short_id}")]
 
 
 def node_for(state: ClusterState, names: Sequence[str]) -> Node:

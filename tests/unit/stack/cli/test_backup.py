@@ -30,6 +30,7 @@ LISTED = {
     "Unreported": [],
 }
 PLAN = {"Consequences": ["h3 has it"], "Volumes": ["data"], "Node": "h3", "NodeID": "id-h3"}
+PLAN |= {"ReplacesData": False}
 
 
 @pytest.fixture
@@ -89,11 +90,44 @@ def test_the_json_of_volume_ls_keeps_its_words(cli: Cli, requests: list[str]) ->
             "POST elsewhere/save volumes=data job=1",
         ),
         ("offsite pause", "cluster elsewhere pause", "POST elsewhere/pause"),
+        ("offsite unset -y", "backup offsite rm -y", "DELETE elsewhere"),
+        ("offsite unset -y", "cluster elsewhere rm -y", "DELETE elsewhere"),
+        (
+            "offsite delete a --all -y",
+            "backup offsite forget a --all -y",
+            "DELETE elsewhere/generations volume=a all=1",
+        ),
+        (
+            "restore a --from-node h3 --to-volume b -y",
+            "backup restore a --from h3 --to b -y",
+            "POST volumes/a/restore-to/b from=h3 replace=1",
+        ),
+        (
+            "restore a --offsite --id 1f -y",
+            "backup restore a --offsite --snapshot 1f -y",
+            "POST elsewhere/restore volumes=a generation=1f",
+        ),
+        (
+            "restore a b --id 0123abcd -y",
+            "backup restore a b --offsite --snapshot 0123abcd -y",
+            "POST elsewhere/restore volumes=a,b generation=0123abcd",
+        ),
+        (
+            "restore --stack shop --id 0123abcd -y",
+            "backup restore --stack shop --offsite --snapshot 0123abcd -y",
+            "POST stack-restores/shop id=0123abcd offsite=1",
+        ),
     ],
 )
 def test_a_command_and_its_former_name_do_the_same(cli, requests, line, former, sent) -> None:
     assert cli("backup", *line.split()) == cli(*former.split())
     assert requests == [sent, sent]
+
+
+def test_an_id_that_begins_a_backup_on_a_node_is_no_snapshot(cli, requests, monkeypatch) -> None:
+    monkeypatch.setitem(LISTED["Copies"][0], "Older", [{**KEPT, "ID": "a" * 25}])
+    cli("backup", "restore", "data", "--id", "aaaaaaaa", "-y")
+    assert requests == ["POST volumes/data/backups/aaaaaaaa/restore node=id-h3"]
 
 
 def test_each_volume_is_backed_up_once(cli: Cli, requests: list[str]) -> None:

@@ -41,7 +41,7 @@ def test_an_older_manager_gets_no_request_that_it_knows(cli, requests, options: 
         "a --to ..",
         "a b --to c",
         "a --to c --snapshot 1f",
-        "a --to c --offsite --id abc",
+        "a --to c --offsite --id abc --snapshot 1f",
     ],
 )
 def test_wrong_usage_sends_nothing(cli, requests, words: str) -> None:

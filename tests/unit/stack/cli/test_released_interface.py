@@ -14,7 +14,7 @@ from click.shell_completion import ShellComplete
 
 from cluster.daemon.netd_command import netd
 from cluster.daemon.stackd_command import stackd
-from stack.cli.commands import FORMER_NAMES
+from stack.cli.commands import SECOND_SPELLINGS
 from stack.cli.root_command import cli as stack
 from tests.unit.stack.cli.command_line import Cli
 
@@ -50,8 +50,8 @@ def test_a_released_command_accepts_its_released_options(line: str) -> None:
 
 @pytest.mark.parametrize("line", ["", "volume", "cluster", "backup offsite"])
 def test_help_and_completion_list_no_former_command(cli: Cli, line: str) -> None:
-    former = {name.split()[-1] for name in FORMER_NAMES if name.rpartition(" ")[0] == line}
-    former = former or {"generations", "save"}
+    former = {name.split()[-1] for name in SECOND_SPELLINGS if name.rpartition(" ")[0] == line}
+    assert former
     listed = cli(*line.split(), "--help").partition("Commands:")[2]
     assert not former & {row.split()[0] for row in listed.splitlines() if row}
     assert completed(line, "")

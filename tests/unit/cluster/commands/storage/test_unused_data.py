@@ -92,7 +92,7 @@ def test_a_volume_that_starts_empty_names_its_snapshots() -> None:
         offsite=Offsite(destination=there, key="key", line=Timestamp(1), keep={}, saved=saved)
     )
     said = site.files(mounting("db", volume("rows")))
-    assert "`stack backup restore --offsite rows --snapshot ID`" in said
+    assert "`stack backup restore --offsite rows --id ID`" in said
 
 
 def test_a_path_that_was_renamed_while_its_stack_was_removed_is_named() -> None:

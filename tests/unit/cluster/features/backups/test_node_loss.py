@@ -214,7 +214,7 @@ def test_backups_on_the_same_node_do_not_count_and_off_site_ones_do() -> None:
     site.back_up()
     site.change("a", backups=site.node("b").backups)
     site.change("b", backups=older)
-    assert forecast(site)["shop_data"].command == "stack backup restore shop_data --from b"
+    assert forecast(site)["shop_data"].command == "stack backup restore shop_data --from-node b"
     site.change("b", backups=())
     assert forecast(site)["shop_data"].text == "Its only backups are on the same node."
     saved = {"shop_data": Saved(at=site.clock.now())}

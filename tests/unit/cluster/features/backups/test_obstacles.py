@@ -95,7 +95,7 @@ def test_the_bind_mounts_of_a_project_have_one_warning_and_one_command() -> None
     site.record(project_paths={"shop": (record,)})
     [found] = site.findings()
     assert found.text.endswith("keep its services there (./init.sql, path /srv/shop/nginx.conf)")
-    assert found.remedy == "run `stack deploy --take-over` in the project's directory"
+    assert found.remedy == "run `stack deploy --convert-mounts` in the project's directory"
     assert site.lose()[1] == ["/srv/shop/init.sql"]
 
 
@@ -120,7 +120,7 @@ def test_a_stack_without_backups_gets_only_notes() -> None:
     assert site.findings() == []
     volumes, paths, constraints = site.findings("note")
     assert volumes.text == "volumes without a backup are lost with their node: shop_data"
-    assert "stack deploy --take-over" in paths.remedy
+    assert "stack deploy --convert-mounts" in paths.remedy
     assert constraints.text.endswith("wait if it is lost: shop_cron on a")
 
 

@@ -85,7 +85,7 @@ async def test_an_older_backup_is_taken_only_when_its_node_is_named(why: str) ->
     if "other" in why:
         world.change("c", volumes=(NodeVolume(name="data"),))
     assert f"on c, {why}" in world.reason
-    with pytest.raises(FailedPrecondition, match=f"{why}.*4 minutes old .* data --from b"):
+    with pytest.raises(FailedPrecondition, match=f"{why}.*4 minutes old .* data --from-node b"):
         await world.recover()
     with pytest.raises(FailedPrecondition, match=why):
         await world.recover("c")
@@ -96,7 +96,7 @@ async def test_a_backup_of_former_data_is_not_offered() -> None:
     world = World()
     world.keep("b", age_s=10, generation=6)
     assert "backup" not in world.reason
-    with pytest.raises(NotFound, match=r"no backup of its last data.* --from b"):
+    with pytest.raises(NotFound, match=r"no backup of its last data.* --from-node b"):
         await world.recover()
 
 
