@@ -71,6 +71,13 @@ def stack_and_services(client: EngineClient, names: Sequence[str]) -> tuple[str,
     return only_stack(names), ()
 
 
+def are_full_names(client: EngineClient, names: Sequence[str]) -> bool:
+    """Whether all names are the full names of deployed services, and none is that of a stack."""
+    if any(_short_names(client, name) for name in names):
+        return False
+    return {service["Spec"]["Name"] for service in client.services()}.issuperset(names)
+
+
 def only_stack(names: Sequence[str]) -> str:
     """Return the one stack among arguments that are no services; "" if there are no arguments."""
     if len(names) > 1:

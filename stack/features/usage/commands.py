@@ -15,8 +15,14 @@ import click
 from stack.console.command_context import pass_client, print_warnings
 from stack.console.option_groups import choice_option
 from stack.console.output.tables import Listing, format_options
+from stack.console.project_choice import stack_here
 from stack.console.service_names import find_service
-from stack.console.stack_or_services import names_argument, stack_and_services
+from stack.console.stack_or_services import (
+    are_full_names,
+    named_services,
+    names_argument,
+    only_stack,
+)
 from stack.console.terminal import BOLD, DIM, YELLOW, is_capable, one_line, paint, size
 from stack.engine.client import EngineClient
 from stack.engine.payloads import Json
@@ -52,7 +58,7 @@ _CLEAR_BELOW = "\x1b[J"
     default=None,
     help="How to group the rows. Default: by service, or by task if you name a STACK or SERVICE.",
 )
-@choice_option("--sort", output.SORTS, "Order.")
+@choice_option("--sort", output.SORTS, "Column to sort by.")
 @click.option("--once", is_flag=True, help="Print the table once and exit.")
 @format_options
 @pass_client
@@ -70,9 +76,8 @@ def top(
     In a terminal the table updates live, and you can sort it with the keys shown. As in 'docker
     stats', 100 % CPU is one core, and memory excludes the inactive file cache.
     """
-    stack, short_names = stack_and_services(client, names) if names else ("", ())
-    services = [find_service(client, name)["Spec"]["Name"] for name in short_names]
-    view = _View(stack, services, by or ("task" if stack else "service"), sort)
+    stack, services = _chosen(client, names)
+    view = _View(stack, services, by or ("task" if stack or services else "service"), sort)
     usage = client.usage(view.stack)
     if once or listing.form != "table" or not is_capable(sys.stdout):
         rows = view.rows(usage)
@@ -81,6 +86,17 @@ def top(
         print_warnings(_missing(usage))
     else:
         _follow(client, usage, view)
+
+
+def _chosen(client: EngineClient, names: tuple[str, ...]) -> tuple[str, list[str]]:
+    """Return the stack to ask for, "" for all, and the full names of the services to show."""
+    if not names:
+        return "", []
+    if services := named_services(names, lambda: client):
+        return stack_here(), [find_service(client, name)["Spec"]["Name"] for name in services]
+    if are_full_names(client, names):
+        return "", list(names)
+    return only_stack(names), []
 
 
 @dataclass
@@ -97,7 +113,9 @@ class _View:
         if self.services:
             tasks = [task for task in usage["Tasks"] if task["Service"] in self.services]
             usage = {**usage, "Tasks": tasks}
-        return output.usage_rows(usage, self.by, self.sort, is_whole=not self.stack)
+        return output.usage_rows(
+            usage, self.by, self.sort, is_whole=not (self.stack or self.services)
+        )
 
     def press(self, key: str) -> None:
         """Change the view by a key."""

@@ -13,6 +13,7 @@ import subprocess
 import sys
 import termios
 import time
+from pathlib import Path
 from typing import Any
 
 import pytest
@@ -147,6 +148,15 @@ def test_a_pipe_gets_one_table(cli: Cli, usage: list[str]) -> None:
     assert usage == ["", "shop"]
     nodes = cli("top", "--by", "node", "--format", "{{.Name}} {{.CPU}} {{.Cores}} {{.Memory}}")
     assert nodes == "h2 225.0 4 2.0 GiB\nh1 50.0 4 1.0 GiB\n"
+
+
+def test_full_names_of_services_need_no_project(cli: Cli, usage: list[str]) -> None:
+    Path("other.yml").write_text("services: {web: {image: 'web:1'}, db: {image: 'db:1'}}")
+    cli("deploy", "-d", "--resolve-image", "never", "-c", "other.yml", "shop")
+    Path("docker-compose.yml").unlink(missing_ok=True)
+    assert cli("top", "shop_db", "--format", "{{.Name}}") == "shop_db.1\n"
+    assert len(json.loads(cli("top", "shop_db", "shop_web", "--json"))) == 3
+    assert cli("top", "shop_db", "--by", "node", "--format", "{{.CPU}}") == "75.0\n"
 
 
 def test_json_output_has_numbers(cli: Cli, usage: list[str]) -> None:
