@@ -42,7 +42,9 @@ _option = partial(command_line.option_of, "stack-netd")
     default=DEFAULT_ENGINE,
     help="The local Docker Engine, as unix://PATH; asked which containers still exist.",
 )
-@_option("--log-level", type=command_line.LOG_LEVEL, default="info")
+@_option(
+    "--log-level", type=command_line.LOG_LEVEL, default="info", help="Least severe level to log."
+)
 @command_line.version_option("stack-netd")
 def netd(
     *, state_dir: Path, control_socket: Path, plugin_socket: Path, engine: str, log_level: str

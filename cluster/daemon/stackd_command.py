@@ -14,6 +14,7 @@ from cluster.daemon.interpreter.process_settings import prepare_process, run_pro
 from cluster.daemon.settings.command_line import errors_printed, version_option
 from cluster.daemon.settings.options import daemon_config, daemon_options
 from cluster.system.heap import heap
+from stack.help_layout import SectionedGroup
 
 if TYPE_CHECKING:
     from cluster.features.interface import Feature
@@ -25,7 +26,16 @@ is 5 ms."""
 
 
 @click.group(
-    "stackd", invoke_without_command=True, context_settings={"help_option_names": ["-h", "--help"]}
+    "stackd",
+    cls=SectionedGroup,
+    sections={
+        "Options": "--hostname --metrics --forbid --generic-resource --log-level",
+        "API over TCP": "--host --tls* --accept-tokens --insecure-tcp",
+        "After a change of address": "--advertise-addr --data-path-addr",
+        "Directories and sockets": "--state-dir --run-dir --socket --engine --network-socket",
+    },
+    invoke_without_command=True,
+    context_settings={"help_option_names": ["-h", "--help"]},
 )
 @daemon_options
 @version_option("stackd")

@@ -92,7 +92,7 @@ attachment_options = option_group(
     click.option(
         "--abort-on-container-failure",
         is_flag=True,
-        help="The same, for an exit code other than 0.",
+        help="Like --abort-on-container-exit, but only for an exit code other than 0.",
     ),
     text_option(
         "--exit-code-from SERVICE",

@@ -38,11 +38,22 @@ from stack.engine.local_engine import LocalEngine
 from stack.errors import ComposeError, EngineError, StackError, UsageError
 from stack.features.registry.node_builds import reporting_builds
 from stack.features.registry.push import as_if_pushed, check_server, push_images
+from stack.help_layout import SectionedCommand
 from stack.translate.object_names import full_image
 from stack.translate.stack_spec import StackSpec
 
 
-@click.command()
+@click.command(
+    cls=SectionedCommand,
+    sections={
+        "Options": (
+            "--compose-file --build-arg --no-cache --pull --build-on --push --dry-run --quiet"
+        ),
+        "Compose files": ("--env-file --profile --project-directory --strict --with-dependencies"),
+        "Builder": "--ssh --builder --progress --memory --provenance --sbom",
+        "Previews (temporary stacks)": "--preview --expires",
+    },
+)
 @click.argument("arguments", metavar="[STACK | SERVICE...]", nargs=-1)
 @project_options
 @built_preview_options

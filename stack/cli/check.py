@@ -18,17 +18,24 @@ from stack.console.preview_options import PreviewChoice, compared_preview_option
 from stack.console.project import ProjectOptions, source_options
 from stack.console.terminal import say
 from stack.errors import StackError, UsageError
+from stack.help_layout import SectionedCommand
 from stack.project_files.layout import Note
 from stack.version import package_version
 
 
 @click.command(
+    cls=SectionedCommand,
+    sections={
+        "Options": "--compose-file --strict --ignore --nodes --offline --format",
+        "Compose files": "--env-file --profile --project-directory",
+        "Previews (temporary stacks)": "--preview*",
+    },
     epilog="""\b
 Exit codes:
   0  no errors
   1  errors, or warnings with --strict
   2  wrong usage, or unreadable files
-"""
+""",
 )
 @click.argument("arguments", metavar="[FILE]...", nargs=-1)
 @source_options

@@ -41,6 +41,7 @@ from stack.engine_api.well_known import (
 from stack.errors import StackError, UsageError
 from stack.features.doctor.commands import doctor
 from stack.features.logs.commands import kept_logs
+from stack.help_layout import SectionedCommand
 from stack.hosts.destination import parse_destination
 
 _FORCE_QUESTION = (
@@ -82,7 +83,15 @@ def use(host: str) -> None:
     trust_new_hosts(url for url in others if url not in ("", endpoint.url))
 
 
-@cluster.command("init")
+@cluster.command(
+    "init",
+    cls=SectionedCommand,
+    sections={
+        "Options": "--advertise-addr --encrypt --autolock --availability",
+        "Networking": ("--listen-addr --data-path-addr --encryption-port --default-addr-*"),
+        "After the loss of most managers": "--force-new-cluster --depose-managers --yes",
+    },
+)
 @node_options
 @click.option("--autolock", is_flag=True, help="Require an unlock key when managers restart.")
 @click.option(

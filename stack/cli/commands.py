@@ -9,26 +9,20 @@ import click
 
 from stack.cli.lazy_commands import command_at
 
-HELP = """Deploy Compose files on several hosts, and manage the cluster that runs them.
+HELP = "Deploy Compose files on several servers, and manage their cluster."
 
-\b
+EPILOG = """\b
 To begin:
-  stack node add root@h1 root@h2 root@h3    set up a cluster over SSH
-  stack deploy -c docker-compose.yml shop   run a compose file as the stack 'shop'
-  stack status shop                         see whether it is running
-  stack dashboard                           see the cluster in a browser
+  stack node add root@h1 root@h2 root@h3   set up a cluster over SSH
+  stack deploy -c compose.yaml shop        run the file as the stack 'shop'
+  stack status shop                        see whether it is running
+  stack cluster doctor                     look for problems
+  stack COMMAND --help                     read about a command
 
 \b
-Or without ssh, as root:
-  stackd install                            start the daemons; run it on each host
-  stack cluster init                        make this host the first manager
-  stack cluster join --token TOKEN ADDRESS  add another host; 'init' prints this line
-"""
-
-EXIT_CODES = """\b
 Exit codes:
   0  success
-  1  the cluster refused the request, cannot be reached, or does not run the stack
+  1  the cluster refused, cannot be reached, or does not run the stack
   2  wrong usage or an invalid compose file
 """
 
@@ -41,27 +35,34 @@ class Entry(NamedTuple):
 
 
 SECTIONS = {
-    "Stacks": {
+    "Commands": {
         "deploy": Entry("cli.deploy:deploy", "Deploy or update a stack from a compose file."),
-        "migrate": Entry("cli.migrate:migrate", "Take over a project that Docker Compose runs."),
-        "build": Entry("cli.build:build", "Build the images of a compose project."),
         "diff": Entry("cli.diff:diff", "Show what a deployment would change."),
         "status": Entry("cli.status:status", "Show the status of a stack's services."),
-        "wait": Entry("cli.history:wait", "Wait until all services of a stack are running."),
         "ls": Entry("cli.ls:ls", "List stacks."),
-        "ps": Entry("cli.ls:ps", "List the tasks of a stack."),
-        "services": Entry("cli.ls:services", "List the services of a stack."),
-        "top": Entry("features.usage.commands:top", "Show CPU, memory and network usage."),
+        "ps": Entry("cli.ls:ps", "List the tasks (containers) of a stack."),
         "logs": Entry("cli.logs:stack_logs", "Show the logs of a stack, service or task."),
+        "exec": Entry("cli.exec:exec_", "Run a command in a running container, on any node."),
+        "top": Entry("features.usage.commands:top", "Show CPU, memory and network usage."),
+        "rollback": Entry("cli.history:rollback", "Roll back a stack to an earlier revision."),
+        "backup": Entry(
+            "features.backups.commands:backup", "Back up and restore volumes and the cluster."
+        ),
+        "node": Entry("cli.node:node", "Add, list, reboot and remove servers."),
+        "dashboard": Entry("cli.ui:ui", "Open the dashboard in a browser."),
+    },
+    "More commands for stacks": {
+        "migrate": Entry("cli.migrate:migrate", "Take over a project that Docker Compose runs."),
+        "build": Entry("cli.build:build", "Build the images of a compose project."),
+        "history": Entry("cli.history:history", "List the revisions of a stack."),
+        "services": Entry("cli.ls:services", "List the services of a stack."),
+        "wait": Entry("cli.history:wait", "Wait until all services of a stack are running."),
         "run": Entry("features.run.commands:run", "Run a command in a new container of a service."),
-        "exec": Entry("cli.exec:exec_", "Run a command in a task, on any node."),
-        "cp": Entry("cli.cp:cp", "Copy files from and to a task, on any node."),
+        "cp": Entry("cli.cp:cp", "Copy files from and to a container, on any node."),
         "attach": Entry("cli.exec:attach", "Connect to the main process of a task."),
         "port-forward": Entry(
             "cli.port_forward:port_forward", "Forward a local port to a service."
         ),
-        "history": Entry("cli.history:history", "List the revisions of a stack."),
-        "rollback": Entry("cli.history:rollback", "Roll back a stack to an earlier revision."),
         "rm": Entry("cli.remove:rm", "Remove stacks."),
         "unlock": Entry("cli.status:unlock", "Release the deployment lock of a stack."),
     },
@@ -81,26 +82,26 @@ SECTIONS = {
         ),
     },
     "Cluster": {
-        "cluster": Entry("cli.cluster:cluster", "Manage the cluster."),
-        "node": Entry("cli.node:node", "Manage nodes."),
-        "service": Entry("cli.service:service", "Manage services."),
-        "network": Entry("cli.network:network", "Manage networks."),
+        "cluster": Entry("cli.cluster:cluster", "Check, upgrade and configure the cluster."),
         "proxy": Entry("features.proxy.commands:proxy", "Manage the built-in HTTPS reverse proxy."),
+        "volume": Entry("features.volumes.commands:volume", "List, move, save and remove volumes."),
+        "secret": Entry("cli.secrets_and_configs:secret", "Manage secrets."),
+        "configs": Entry(
+            "cli.secrets_and_configs:configs", "Manage configs, the files that services mount."
+        ),
         "image": Entry(
             "features.registry.commands:image", "Manage images in the built-in registry."
         ),
-        "volume": Entry("features.volumes.commands:volume", "Manage named volumes."),
-        "backup": Entry(
-            "features.backups.commands:backup",
-            "Back up and restore volumes and the cluster.",
+        "service": Entry(
+            "cli.service:service", "Scale and change single services, and run cron jobs."
         ),
-        "secret": Entry("cli.secrets_and_configs:secret", "Manage secrets."),
-        "configs": Entry("cli.secrets_and_configs:configs", "Manage configs of services."),
+        "network": Entry("cli.network:network", "Manage networks."),
+    },
+    "Access and alerts": {
         "team": Entry("cli.team:team", "Give colleagues access, and take it away."),
-        "token": Entry("cli.token:token", "Manage deploy tokens."),
-        "alert": Entry("features.alerts.commands:alert", "Get a message when something breaks."),
+        "token": Entry("cli.token:token", "Manage deploy tokens for pipelines."),
         "audit": Entry("cli.audit:audit", "Show the audit log of the cluster."),
-        "dashboard": Entry("cli.ui:ui", "Open the dashboard in a browser."),
+        "alert": Entry("features.alerts.commands:alert", "Get a message when something breaks."),
     },
     "Tools": {
         "completion": Entry("cli.system:completion", "Print a shell completion script."),
@@ -108,7 +109,11 @@ SECTIONS = {
         "system": Entry("cli.system:system", "Low-level commands for other tools."),
     },
 }
-"""The commands as ``stack --help`` groups them, by the titles of the sections."""
+"""The commands as ``stack --help`` groups them, by the titles of the sections.
+
+The first section has the dozen commands of a normal week. Programs that read the help look for its
+title.
+"""
 
 SECOND_SPELLINGS = {
     "ui": "dashboard",

@@ -25,6 +25,7 @@ from stack.console.option_groups import choice_option, option_group
 from stack.console.project import ProjectOptions, load_project, project_options, report
 from stack.console.stack_or_services import named_services, names_argument, only_stack
 from stack.errors import ComposeError, UsageError
+from stack.help_layout import SectionedCommand
 
 if TYPE_CHECKING:
     from stack.translate.stack_spec import StackSpec
@@ -63,7 +64,18 @@ class _Options(msgspec.Struct, frozen=True):
     quiet: bool
 
 
-@click.command()
+@click.command(
+    cls=SectionedCommand,
+    sections={
+        "Options": "--compose-file --quiet --format --output --strict",
+        "Compose files": (
+            "--env-file --profile --project-directory --no-interpolate --no-env-resolution --build"
+        ),
+        "What to print instead": (
+            "--services --volumes --networks --images --profiles --models --hash --objects --schema"
+        ),
+    },
+)
 @names_argument
 @project_options
 @choice_option("--format", ("yaml", "json"), "Output format.", "form")

@@ -40,14 +40,15 @@ from stack.engine_api.extensions import routes_of
 from stack.engine_api.rollout_rules import LONGEST_ROLLOUT_S
 from stack.engine_api.wording import name_some
 from stack.errors import StackError, UsageError
+from stack.help_layout import SectionedCommand
 from stack.translate.stack_spec import StackSpec
 
 _EXIT_CODES = """\b
 Exit codes:
   0  converged: all tasks are running, and jobs have completed
      (with --detach: the cluster has accepted the stack)
-  1  failed: the cluster rejected the stack, no node has a mounted path, or tasks
-     do not run
+  1  failed: the cluster rejected the stack, no node has a mounted path, or
+     tasks do not run
   2  wrong usage or an invalid compose file; nothing was changed
   3  rolled back: an update failed, and the previous version runs again
   4  unschedulable: there is no suitable node for a task
@@ -55,9 +56,22 @@ Exit codes:
   10 with --dry-run: there are changes
 
 \b
-For 1, 3, 4 and 5 standard error has the failed task, its node, the reason and
-the last lines of its log.
+For 1, 3, 4 and 5 standard error has the failed task, its node, the reason
+and the last lines of its log.
 """
+
+DEPLOYMENT_SECTIONS = {
+    "Safety checks for pipelines": "--atomic --strict --require-variables --protect-data",
+    "Compose files": "--env-file --profile --project-directory --ignore",
+    "Images": ("--no-build --build-on --store-images --resolve-image --with-registry-auth"),
+    "Waiting": "--timeout --wait-* --stable --output",
+    "Previews (temporary stacks)": "--preview --preview-domain --expires --data-from",
+    "Volumes and mounted paths": (
+        "--no-backup --overwrite --use-directory --use-volume --convert-mounts --renew-anon-volumes"
+    ),
+}
+"""The sections of the help that ``stack up`` has too."""
+
 
 _NAMED_FILES = 3
 
@@ -79,7 +93,8 @@ _path_options = option_group(
     ),
     repeated_option(
         "--use-volume PATH",
-        "In that case use the volume, and leave the directory as it is. Repeatable.",
+        "If both have data for this path, use the volume and leave the node's directory as it is. "
+        "Repeatable.",
         "use_volume",
     ),
     click.option(
@@ -93,7 +108,14 @@ _path_options = option_group(
 )
 
 
-@click.command(epilog=_EXIT_CODES)
+@click.command(
+    cls=SectionedCommand,
+    sections={
+        "Options": ("--compose-file --build --dry-run --prune --detach --with-registry-auth"),
+        **DEPLOYMENT_SECTIONS,
+    },
+    epilog=_EXIT_CODES,
+)
 @click.argument("stack", required=False, default="")
 @project_options
 @waiting_options
@@ -137,7 +159,8 @@ _path_options = option_group(
     "--protect-data",
     "protects_data",
     is_flag=True,
-    help="Fail if a service would start without its data, or write beside another writer.",
+    help="Fail if a service would start without its data, or write to data that another "
+    "container writes to.",
 )
 @repeated_option("--ignore RULE", "Silence a rule of stack check. Repeatable.", "ignored")
 @click.pass_context

@@ -27,6 +27,7 @@ from stack.deploy.stack_reader import read_stack
 from stack.deploy.trial import foreseen, try_stack, try_steps
 from stack.engine.client import EngineClient
 from stack.engine.payloads import node_name
+from stack.help_layout import SectionedCommand
 from stack.translate.object_names import stack_label
 from stack.translate.stack_spec import StackSpec
 
@@ -44,7 +45,16 @@ Exit codes:
 """
 
 
-@click.command(epilog=_EPILOG)
+@click.command(
+    cls=SectionedCommand,
+    sections={
+        "Options": "--compose-file --build --prune --out --format",
+        "Compose files": "--env-file --profile --project-directory --strict",
+        "Images": "--build-on --resolve-image --with-registry-auth",
+        "Previews (temporary stacks)": "--preview*",
+    },
+    epilog=_EPILOG,
+)
 @click.argument("stack", required=False, default="")
 @project_options
 @compared_preview_options

@@ -18,6 +18,7 @@ from stack.engine.client import EngineClient
 from stack.engine.payloads import Json
 from stack.engine_api.docker_phrases import CONTAINER_IS_PAUSED
 from stack.errors import EngineError, StackError
+from stack.help_layout import SectionedCommand
 
 T = TypeVar("T")
 
@@ -28,7 +29,15 @@ _PAUSED_TRIES: Final = 240
 _keys_option = text_option("--detach-keys KEYS", "Keys that detach, such as ctrl-p,ctrl-q.")
 
 
-@click.command("exec", context_settings={"allow_interspersed_args": False})
+@click.command(
+    "exec",
+    cls=SectionedCommand,
+    sections={
+        "Options": "--env --user --workdir --index --detach",
+        "Terminal": "--no-tty --tty --interactive --detach-keys",
+    },
+    context_settings={"allow_interspersed_args": False},
+)
 @click.argument("target", metavar="SERVICE|TASK")
 @click.argument("command", nargs=-1, required=True, metavar="COMMAND [ARG]...")
 @process_options

@@ -49,6 +49,7 @@ from stack.engine.registry_logins import RegistryLogins
 from stack.engine_api.project_files import shown_path
 from stack.engine_api.wording import name_some
 from stack.errors import NotFound, StackError, UsageError
+from stack.help_layout import SectionedCommand
 from stack.translate.object_names import stack_label
 
 _SHOWN_DIGEST_LENGTH: Final = 7
@@ -181,7 +182,13 @@ _data_options = option_group(
 )
 
 
-@click.command()
+@click.command(
+    cls=SectionedCommand,
+    sections={
+        "Options": "--with-data --dry-run --yes",
+        "Waiting": "--detach --timeout --wait-lock --stable --output",
+    },
+)
 @click.argument("stack")  # not from the directory, whose files may be of several stacks
 @click.argument("revision", required=False, default=0, type=click.IntRange(min=0))
 @_data_options

@@ -36,6 +36,7 @@ from stack.engine_api.log_search import MOST_TEXT_BYTES
 from stack.errors import NotDeployed, NotFound, StackError, UsageError
 from stack.features.logs.matches import Matching, last_of_each_task, with_context
 from stack.features.logs.search import LogSearch, can_search
+from stack.help_layout import SectionedCommand
 from stack.translate.object_names import stack_label
 
 _LAST_LINES_S: Final = 1
@@ -98,7 +99,7 @@ _options = option_group(
     text_option("--until TIME", "Show only lines up to then; TIME is as for --since."),
     repeated_option(
         "--grep TEXT",
-        "Show only lines that contain this text; it is no pattern. Repeatable, for any of them.",
+        "Show only lines that contain this literal text. Repeatable, for any of them.",
     ),
     click.option(
         "-i", "--ignore-case", is_flag=True, help="Let --grep ignore the case of letters."
@@ -130,7 +131,13 @@ _options = option_group(
 )
 
 
-@click.command("logs")
+_SECTIONS = {
+    "Options": ("--follow --tail --since --until --timestamps --first-failure --index"),
+    "Searching": ("--grep --ignore-case --context --after-context --before-context"),
+}
+
+
+@click.command("logs", cls=SectionedCommand, sections=_SECTIONS)
 @click.argument("name", metavar="SERVICE|TASK")
 @_options
 @no_color_option
@@ -145,7 +152,7 @@ def logs(client: EngineClient, name: str, *, shown: _Format) -> None:
     _show(client, [_find(client, name)], shown)
 
 
-@click.command("logs")
+@click.command("logs", cls=SectionedCommand, sections=_SECTIONS)
 @click.argument("names", nargs=-1, metavar="[STACK|SERVICE|TASK]...")
 @_options
 @no_color_option

@@ -42,7 +42,9 @@ _UPDATES = {
 
 @click.command()
 @filter_option("name")
-@click.option("-a", "--all", is_flag=True, expose_value=False, help="Always enabled.")
+@click.option(
+    "-a", "--all", is_flag=True, expose_value=False, help="Ignored: all stacks are always listed."
+)
 @list_options
 @pass_client
 def ls(client: EngineClient, *, wanted: Wanted, listing: Listing) -> None:
@@ -199,7 +201,8 @@ def ps(
 ) -> None:
     """List the tasks of a stack, including those that have ended, with full error messages.
 
-    The default is the compose project in this directory. Name a STACK, or services of the project.
+    A task is one container of a service. The default is the compose project in this directory. Name
+    a STACK, or services of the project.
     """
     states = checked_states([*status, *wanted.get("status", ())])
     wanted = {key: values for key, values in wanted.items() if key != "status"}

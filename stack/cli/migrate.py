@@ -37,6 +37,7 @@ from stack.features.migrate.migration import Migration, Request
 from stack.features.migrate.project_switch import Server
 from stack.features.migrate.record import locked
 from stack.features.volumes.transfers import move_volume
+from stack.help_layout import SectionedCommand
 from stack.hosts import adding
 from stack.hosts.destination import THIS_HOST, Destination
 from stack.hosts.fleet import Fleet
@@ -67,7 +68,14 @@ Exit codes:
 """
 
 
-@click.command(epilog=_EPILOG)
+@click.command(
+    cls=SectionedCommand,
+    sections={
+        "Options": "--dry-run --all --yes",
+        "After the migration": "--undo --finish --write-overrides --leave",
+    },
+    epilog=_EPILOG,
+)
 @click.argument("host", metavar="[USER@]HOST[:PORT][=ADDRESS]")
 @click.argument("projects", metavar="[PROJECT]...", nargs=-1)
 @click.option("--all", "takes_all", is_flag=True, help="Take all projects of the server.")

@@ -49,7 +49,11 @@ _OVER_SSH: Final = {
 
 @click.group(commands=LazyCommands(**_OVER_SSH))
 def node() -> None:
-    """Manage nodes."""
+    """Add, list, reboot and remove servers.
+
+    A node is a server in the cluster. Managers are the nodes that keep the cluster's state and make
+    its decisions, and the others are workers. Both run tasks, which are the containers of services.
+    """
 
 
 @node.command("ls")
@@ -235,13 +239,18 @@ def _set_role(client: EngineClient, name: str, role: str) -> None:
     epilog="""\b
 'stack node reboot' drains and reboots hosts. For other work on a host:
   stack node drain --wait NODE                   before
-  stack node update --availability active NODE   afterwards: it takes tasks again
-  stack node rebalance                           moves some of them back
+  stack node update --availability active NODE   afterwards
+  stack node rebalance                           moves some tasks back
 """,
 )
 @click.argument("names", nargs=-1, required=True, metavar="NODE...")
 @click.option("--move-volumes", is_flag=True, help="First move the services' volumes away.")
-@click.option("--no-mirror", is_flag=True, help="As for 'stack volume move'.")
+@click.option(
+    "--no-mirror",
+    is_flag=True,
+    help="With --move-volumes: make no local mirror first. This saves disk space, but services "
+    "wait for the transfer.",
+)
 @click.option("--wait", is_flag=True, help="Wait until the nodes have no tasks.")
 @seconds_option("--timeout", "timeout_s", default=TASKS_TIMEOUT_S, text="Timeout of --wait.")
 @pass_client
@@ -361,8 +370,9 @@ def rebalance(client: EngineClient, *, stop: bool, detach: bool, timeout_s: floa
 def remove(client: EngineClient, names: tuple[str, ...], *, force: bool) -> None:
     """Remove nodes from the cluster.
 
-    Run 'stack cluster leave' on the node first, if it still exists. A removed node must join again.
-    'stack node uninstall' does both through ssh, and cleans the host.
+    For a host that still works, use 'stack node uninstall', which also drains and cleans it; or run
+    'stack cluster leave' there first. To give a new host the role and the data of a dead one, use
+    'stack node add --replace'. A removed node must join again.
     """
     name_cluster()
     for one in [_find(client, name) for name in names]:

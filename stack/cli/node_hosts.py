@@ -37,6 +37,7 @@ from stack.features.backups.cluster import write_backup
 from stack.features.backups.offsite import passphrase_option
 from stack.features.proxy.replicas import second_replica_advice
 from stack.features.volumes.transfers import move_volume
+from stack.help_layout import SectionedCommand
 from stack.hosts.adding import Addition, Request
 from stack.hosts.address_pools import parse_pools
 from stack.hosts.destination import Destination, parse_destination
@@ -78,9 +79,9 @@ package_option = repeated_option(
     epilog="""\b
 Examples:
   stack node add root@h1 root@h2 root@h3    a new cluster with three managers
-  stack node add admin@h4=10.0.0.4          a worker, with its private address
+  stack node add admin@h4=10.0.0.4          a worker, with a private address
   stack node add --promote --availability drain root@h3
-                                            a small third manager that runs no tasks
+                                            a third manager without tasks
   stack node add --replace h2 root@h4       h4 takes the place of the dead h2
 """,
 )
@@ -350,7 +351,14 @@ def _password(role: str) -> str:
     return password
 
 
-@click.command("upgrade")
+@click.command(
+    "upgrade",
+    cls=SectionedCommand,
+    sections={
+        "Options": "--dry-run --package --skip --yes",
+        "Backup before the upgrade": "--backup --passphrase-file --no-backup",
+    },
+)
 @package_option
 @click.option("--dry-run", is_flag=True, help="Check the hosts and show the steps; change nothing.")
 @repeated_option("--skip NODE", "Leave a node out; repeatable.")

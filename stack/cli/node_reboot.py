@@ -17,6 +17,7 @@ from stack.engine.payloads import Json
 from stack.errors import StackError, UsageError
 from stack.features.backups.commands import run_backups
 from stack.features.volumes.transfers import move_volume
+from stack.help_layout import SectionedCommand
 from stack.hosts.reboot import Reboot, Request
 
 _TIMEOUT_S: Final = 900.0
@@ -28,11 +29,16 @@ _BALANCER_WAIT_S: Final = 30.0
 
 @click.command(
     "reboot",
+    cls=SectionedCommand,
+    sections={
+        "Options": "--all --update --dry-run --move-volumes --yes",
+        "Waiting": "--balancer-wait --timeout",
+    },
     epilog="""\b
 Examples:
-  stack node reboot --all --update --dry-run   the order, and what will be down
+  stack node reboot --all --update --dry-run   say what will be down
   stack node reboot --all --update             patch and reboot all hosts
-  stack node reboot --move-volumes h2          one host, whose databases move away first
+  stack node reboot --move-volumes h2          move its databases away first
 """,
 )
 @click.argument("names", nargs=-1, metavar="[NODE...]")

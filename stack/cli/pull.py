@@ -25,7 +25,12 @@ _POLICIES: dict[str, ResolveImage] = {"always": "always", "missing": "changed"}
 @click.option("--include-deps", is_flag=True, help="Include the services' dependencies.")
 @choice_option("--policy", _POLICIES, "With missing, deployed images are not looked up again.")
 @click.option("--ignore-pull-failures", is_flag=True, help="Only warn of a missing image.")
-@click.option("--ignore-buildable", is_flag=True, expose_value=False, help="Always enabled.")
+@click.option(
+    "--ignore-buildable",
+    is_flag=True,
+    expose_value=False,
+    help="Ignored: accepted for scripts written for Docker Compose.",
+)
 @click.option("-q", "--quiet", is_flag=True, help="Do not list the images.")
 @pass_client
 def pull(

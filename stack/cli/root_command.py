@@ -11,7 +11,7 @@ import click
 from click.shell_completion import CompletionItem
 
 from stack.cli.commands import (
-    EXIT_CODES,
+    EPILOG,
     HELP,
     SECTIONS,
     import_command,
@@ -20,6 +20,7 @@ from stack.cli.commands import (
 from stack.console.command_context import add_server_notes
 from stack.console.terminal import ANSI_CHOICES, say, use_ansi
 from stack.errors import StackError
+from stack.help_layout import SectionedGroup
 
 if TYPE_CHECKING:
     from stack.engine.client import EngineClient
@@ -29,7 +30,7 @@ if TYPE_CHECKING:
 _PROJECT_COMMANDS = ("down", "stop", "start", "restart", "pull")
 
 
-class RootGroup(click.Group):
+class RootGroup(SectionedGroup):
     """The command ``stack``, which imports its commands on use."""
 
     def list_commands(self, ctx: click.Context) -> list[str]:  # noqa: ARG002 (click's signature)
@@ -95,8 +96,6 @@ class RootGroup(click.Group):
 
     def format_commands(self, ctx: click.Context, formatter: click.HelpFormatter) -> None:  # noqa: ARG002
         """List the commands in sections, without importing them."""
-        formatter.write_paragraph()
-        formatter.write_heading("Commands")  # programs that read the help look for it
         column = max(len(name) for rows in SECTIONS.values() for name in rows)
         for title, rows in SECTIONS.items():
             with formatter.section(title):
@@ -132,22 +131,33 @@ def _print_version(ctx: click.Context, param: object, value: bool) -> None:  # n
         ctx.exit()
 
 
-@click.group("stack", cls=RootGroup, help=HELP, epilog=EXIT_CODES)
+@click.group(
+    "stack",
+    cls=RootGroup,
+    sections={
+        "Options": "--host --context --token-file",
+        "Options as in Docker Compose": (
+            "--project-name --file --env-file --profile --project-directory"
+            " --dry-run --ansi --progress"
+        ),
+    },
+    help=HELP,
+    epilog=EPILOG,
+)
 @click.option(
     "-H",
     "--host",
     metavar="ADDRESS",
-    help="Engine API to connect to: unix:///path, tcp://address:port or ssh://user@host. "
-    "Default: $DOCKER_HOST, else the current context, else the socket of stackd, else that of the "
-    "Docker Engine.",
+    help="Cluster to connect to: ssh://user@host, tcp://address:port or unix:///path. Default: "
+    "that of a remote token, else $DOCKER_HOST or $DOCKER_CONTEXT, else the cluster that 'stack "
+    "node add' or 'stack cluster use' has saved, else Docker's current context, else this machine.",
 )
 @click.option(
     "--context",
     default="",
     metavar="NAME",
     shell_complete=_complete_contexts,
-    help="Docker context to connect to. Default: $DOCKER_CONTEXT, else the one set with 'docker "
-    "context use'.",
+    help="Docker context to connect to, in place of --host.",
 )
 @click.option(
     "--token-file",

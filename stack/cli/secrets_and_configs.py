@@ -86,7 +86,7 @@ secret = _group("secret", "secret", "Manage secrets.")
 configs = _group(
     "config",
     "configs",
-    "Manage configs of services; 'stack config ls', create, inspect and rm do the same.",
+    "Manage configs, the files that services mount.",
 )
 
 

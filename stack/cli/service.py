@@ -32,7 +32,11 @@ from stack.features.cron.commands import run, runs
 
 @click.group(commands=[create, update, rollback, logs, run, runs])
 def service() -> None:
-    """Manage services."""
+    """Scale and change single services, and run cron jobs.
+
+    The service 'web' of the stack 'shop' has the full name shop_web. To change it for good, edit
+    the compose file and run 'stack deploy'.
+    """
 
 
 @service.command("ls")

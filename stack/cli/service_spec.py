@@ -36,6 +36,7 @@ from stack.engine.payloads import FileKind, Json, Service
 from stack.engine_api.rollout_rules import PAUSED
 from stack.engine_api.well_known import NAMESPACE_LABEL
 from stack.errors import NotConverged, NotFound, OutOfSequence, RolledBack, StackError, UsageError
+from stack.help_layout import SectionedCommand
 from stack.translate.service_options import (
     LISTS,
     SETTINGS,
@@ -50,6 +51,22 @@ from stack.translate.service_options import (
 _MAX_DIGITS = 20  # of a 64-bit number
 _MODES = ("replicated", "global", "replicated-job", "global-job")
 _ATTACHED: tuple[tuple[str, FileKind], ...] = (("Secrets", "secret"), ("Configs", "config"))
+
+
+_SECTIONS = {
+    "Container": ("--env* --entrypoint --user --group* --workdir --hostname --init --tty --stop-*"),
+    "Mounts, secrets and configs": "--mount* --secret* --config*",
+    "Networking": "--publish* --network* --endpoint-mode --host* --dns*",
+    "Placement": ("--constraint* --placement-* --replicas-max-per-node --max-concurrent"),
+    "Resources": "--limit-* --reserve-* --generic-* --ulimit* --oom-score-adj",
+    "Health checks and restarts": "--health-* --no-healthcheck --restart-*",
+    "Updates": "--update-*",
+    "Rollbacks": "--rollback-*",
+    "Privileges": "--read-only --cap-* --sysctl*",
+    "Labels and logs": "--label* --container-label* --log-*",
+    "Image": "--resolve-image --no-resolve-image --with-registry-auth",
+}
+"""The sections that the help of ``create`` and ``update`` have in common."""
 
 
 class _Waiting(msgspec.Struct, frozen=True):
@@ -171,7 +188,15 @@ _SETTINGS = (
 )
 
 
-@click.command("create", context_settings={"allow_interspersed_args": False})
+@click.command(
+    "create",
+    cls=SectionedCommand,
+    sections={
+        "Options": ("--name --replicas --mode --env --publish --mount --network --detach"),
+        **_SECTIONS,
+    },
+    context_settings={"allow_interspersed_args": False},
+)
 @click.argument("image")
 @click.argument("args", nargs=-1)
 @text_option("--name TEXT", "Service name. Default: a random one.")
@@ -224,7 +249,14 @@ def create(  # noqa: PLR0913 - one for each option
     waiting.wait(client, service_id)
 
 
-@click.command("update")
+@click.command(
+    "update",
+    cls=SectionedCommand,
+    sections={
+        "Options": ("--image --args --replicas --env-add --env-rm --force --rollback --detach"),
+        **_SECTIONS,
+    },
+)
 @click.argument("service", metavar="SERVICE")
 @click.option("--image", help="New image.")
 @click.option("--args", "arguments", help="New command, split like in a shell.")

@@ -113,7 +113,7 @@ _COLUMNS = {"Name": "PROGRAM", "Version": "VERSION", "ApiVersion": "API VERSION"
 
 @click.command("version")
 @format_options
-@click.option("-f", "short_form", type=list_form, metavar="FORM", help="The same as --format.")
+@click.option("-f", "short_form", type=list_form, metavar="FORM", hidden=True)
 @click.option("--short", is_flag=True, help="Print only the version number of this client.")
 @click.pass_context
 def version(ctx: click.Context, *, listing: Listing, short_form: str | None, short: bool) -> None:

@@ -17,6 +17,7 @@ from stack.engine.client import EngineClient
 from stack.engine.payloads import Json
 from stack.engine_api.previews import LONGEST_LIFETIME_S, PREVIEWS_ONLY, lifetime_text
 from stack.errors import EngineError, StackError, UsageError
+from stack.help_layout import SectionedCommand
 
 _COLUMNS = table_columns(
     "Name", "Stacks", "Allow", "Networks", "Created", "Expires", "Remote", "IssuedBy=ISSUED BY"
@@ -51,7 +52,16 @@ def token() -> None:
     """
 
 
-@token.command("create")
+@token.command(
+    "create",
+    cls=SectionedCommand,
+    sections={
+        "Options": ("--stack --remote --compose-file --expires --read-only --address"),
+        "More permissions": "--allow --network",
+        "Previews (temporary stacks)": "--previews --max-* --default-memory",
+        "Compose files": "--env-file --profile --project-directory",
+    },
+)
 @click.argument("name")
 @repeated_option(
     "--stack NAME", "Stack that it may deploy; '*' matches any characters. Repeatable.", "stacks"
@@ -170,7 +180,7 @@ def create(  # noqa: PLR0913 (one for each option)
     _print_token(client, made)
 
 
-@token.command("grant")
+@token.command("grant", cls=SectionedCommand)
 @click.argument("name")
 @repeated_option("--stack NAME", "Another stack that it may deploy. Repeatable.", "stacks")
 @repeated_option("--allow PERMISSION", "As for 'stack token create'. Repeatable.", "allow")

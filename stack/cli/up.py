@@ -10,7 +10,7 @@ from typing import Any, NamedTuple
 import click
 
 from stack.cli.attached_up import Attachment, ExitReport, ExitWatch, attachment_options, follow_logs
-from stack.cli.deploy import deploy
+from stack.cli.deploy import DEPLOYMENT_SECTIONS, deploy
 from stack.cli.lifecycle import restart, services_argument, stop
 from stack.cli.up_choices import UpChoices, choice_options, without_waiting
 from stack.console.command_context import api_client
@@ -33,6 +33,7 @@ from stack.deploy.stopping import restart_spec
 from stack.engine.client import EngineClient
 from stack.engine.payloads import Json
 from stack.errors import UsageError
+from stack.help_layout import SectionedCommand
 from stack.translate.object_names import scoped, stack_label
 from stack.translate.stack_spec import StackSpec
 
@@ -65,7 +66,21 @@ _recreation_options = option_group(
 )
 
 
-@click.command(params=[one for one in deploy.params if one.name not in _LEFT_OUT])
+@click.command(
+    cls=SectionedCommand,
+    sections={
+        "Options": (
+            "--detach --compose-file --build --pull --no-deps"
+            " --force-recreate --remove-orphans --dry-run"
+        ),
+        **DEPLOYMENT_SECTIONS,
+        "Services": "--scale --no-recreate --always-recreate-deps --prune -t",
+        "Logs and exit code, without -d": (
+            "--attach* --no-attach --no-log-prefix --timestamps --abort-* --exit-code-from"
+        ),
+    },
+    params=[one for one in deploy.params if one.name not in _LEFT_OUT],
+)
 @services_argument
 @click.option("-d", "--detach", "--wait", is_flag=True, help="Return once the services run.")
 @wait_timeout_option

@@ -67,7 +67,7 @@ ALLOWED = (
         r"rounds?", "docs/(reference/performance|testing).md", "a repetition of a benchmark or test"
     ),
     Allowed(r"\|[^|\n]*\|\n", "docs/glossary.md", "the last column has the words to avoid"),
-    Allowed(r"(?s:\n#+ Former names\n.*?(?=\n#|\Z))", "", "names them once"),
+    Allowed(r"(?s:\n#+ (Former names|Second spellings)\n.*?(?=\n#|\Z))", "", "names them once"),
 )
 
 

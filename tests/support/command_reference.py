@@ -6,8 +6,9 @@ An option that many commands share is described once, at the top.
 from __future__ import annotations
 
 import re
-from collections import Counter
+from collections import Counter, defaultdict
 from collections.abc import Iterator
+from itertools import chain
 
 import click
 
@@ -15,37 +16,62 @@ from cluster.daemon.netd_command import netd
 from cluster.daemon.stackd_command import stackd
 from stack.cli.commands import SECOND_SPELLINGS
 from stack.cli.root_command import cli as stack
+from stack.help_layout import help_row, option_sections, second_spellings
 
 WIDTH = 100
 MANY = 4
 """So many commands must share an option before it is described at the top."""
 SEVERAL = 3
 """A command refers to an earlier one with which it shares so many other options."""
-FORMER_OPTIONS = {
+HIDDEN_OPTIONS = {
     "stack volume rm --copies": "stack backup rm",
     "stack volume rm --old-copies": "stack backup rm --stale",
-    "--generation": "--snapshot",
+    "stack backup restore --snapshot": "stack backup restore --id",
+    "stack backup restore --generation": "stack backup restore --id",
+    "stack version -f": "stack version --format",
 }
+"""The second spellings that are declared as options of their own."""
 
 
 def command_reference() -> str:
     """Return a section for each command, in the order of ``stack --help``, then the daemons."""
-    programs = {"stack": stack, "stackd": stackd, "stack-netd": netd}
-    found = [one for name, program in programs.items() for one in _commands(name, program)]
+    found = all_commands()
     uses = Counter(record for context in found for record in _options(context))
     shared = [record for record, count in uses.items() if count >= MANY]
     head = f"## Common options\n\n{_fenced(_table(shared))}"
     sections = (_section(context, shared, found[1:at]) for at, context in enumerate(found))
-    return "\n\n".join([head, *sections, _former_names()])
+    return "\n\n".join([head, *sections, _second_spellings(found)])
 
 
-def _former_names() -> str:
-    names = {
-        f"stack {old}": f"stack {new}" for old, new in SECOND_SPELLINGS.items()
-    } | FORMER_OPTIONS
-    rows = "\n".join(f"| `{old}` | `{new}` |" for old, new in names.items())
-    text = "These names of earlier releases still work. Help and completion do not list them."
-    return f"## Former names\n\n{text}\n\n| former name | name |\n|---|---|\n{rows}"
+def all_commands() -> list[click.Context]:
+    """Return a context for each command and group that the help of the three programs lists."""
+    programs = {"stack": stack, "stackd": stackd, "stack-netd": netd}
+    return [context for name, program in programs.items() for context in _commands(name, program)]
+
+
+def _second_spellings(contexts: list[click.Context]) -> str:
+    names = {f"stack {other}": f"stack {name}" for other, name in SECOND_SPELLINGS.items()}
+    lines = [
+        "## Second spellings",
+        "",
+        "These names come from earlier releases or from Docker. They work, but help and completion",
+        "do not list them.",
+        "",
+        "| second spelling | name |",
+        "|---|---|",
+        *(f"| `{other}` | `{name}` |" for other, name in (names | HIDDEN_OPTIONS).items()),
+        "",
+        "| second spelling | option | commands |",
+        "|---|---|---|",
+    ]
+    commands = defaultdict(list)
+    for context in contexts:
+        for option in chain.from_iterable(option_sections(context).values()):
+            for pair in second_spellings(option).items():
+                commands[pair].append(f"`{context.command_path.removeprefix('stack ')}`")
+    for (other, name), paths in commands.items():
+        lines.append(f"| `{other}` | `{name}` | {', '.join(paths)} |")
+    return "\n".join(lines)
 
 
 def _commands(name: str, command: click.Command) -> Iterator[click.Context]:
@@ -74,14 +100,18 @@ def _below(context: click.Context) -> Iterator[click.Context]:
 
 def _options(context: click.Context) -> list[tuple[str, str]]:
     """Return names and description of each option but --help and --version."""
+    sections = option_sections(context).values()
+    return [record for options in sections for record in _records(context, options)]
+
+
+def _records(context: click.Context, options: list[click.Option]) -> list[tuple[str, str]]:
     records = []
-    for option in context.command.get_params(context):
-        if not isinstance(option, click.Option) or {"--help", "--version"} & set(option.opts):
-            continue
-        names, text = option.get_help_record(context) or ("", "")
-        variable = f"  [${option.envvar}]" if option.envvar else ""
-        records.append((names, text + variable))
-    return [record for record in records if record[0]]
+    for option in options:
+        if {"--help", "--version"}.isdisjoint(option.opts):
+            names, text = help_row(context, option)
+            variable = f"  [${option.envvar}]" if option.envvar else ""
+            records.append((names, text + variable))
+    return records
 
 
 def _section(
@@ -99,12 +129,17 @@ def _section(
     similar, same = max(common.items(), key=lambda item: len(item[1]), default=("", []))
     if len(same) < SEVERAL:
         same = []
-    if own := [record for record in own if record not in same]:
-        formatter.write(f"\n{_table(own)}")
-    if same:
-        formatter.write(f"\n  As for '{similar}': {_names(same)}\n")
-    if also := [record for record in options if record in shared]:
-        formatter.write(f"\n  Common options: {_names(also)}\n")
+    sections = option_sections(context)
+    for heading, members in sections.items():
+        records = _records(context, members)
+        if records:
+            formatter.write(f"\n{heading}:\n" if len(sections) > 1 else "\n")
+        if described := [record for record in records if record not in (*shared, *same)]:
+            formatter.write(_table(described))
+        if repeated := [record for record in records if record in same]:
+            formatter.write(f"  As for '{similar}': {_names(repeated)}\n")
+        if also := [record for record in records if record in shared]:
+            formatter.write(f"  Common options: {_names(also)}\n")
     if isinstance(command, click.Group):
         formatter.write(f"\n  Commands: {', '.join(command.list_commands(context))}\n")
     command.format_epilog(context, formatter)

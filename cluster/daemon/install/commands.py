@@ -40,7 +40,7 @@ def install(*, reset: bool, options: tuple[str, ...]) -> None:
 @click.option("--force", is_flag=True, help="Uninstall even if in a cluster.")
 @click.option("-y", "--yes", is_flag=True, help="Do not ask before the state is deleted.")
 def uninstall(*, purge: bool, force: bool, yes: bool) -> None:
-    """Stop both services, and remove what `stackd install` has written.
+    """Stop stackd and stack-netd, and undo `stackd install`.
 
     Leave the cluster first: that removes the containers of tasks. With --force they continue to
     run, and nothing replaces them.

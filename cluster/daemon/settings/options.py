@@ -118,7 +118,7 @@ _OPTIONS: Final[tuple[Decorator, ...]] = (
         help="A resource that tasks can reserve, in addition to the engine's: a count"
         " (ssd=4), or a name for each (gpu=ID-1, gpu=ID-2). May be repeated.",
     ),
-    _option("--log-level", type=LOG_LEVEL, default="info"),
+    _option("--log-level", type=LOG_LEVEL, default="info", help="Least severe level to log."),
 )
 
 

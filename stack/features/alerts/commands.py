@@ -23,7 +23,12 @@ def alert() -> None:
 
 @alert.command()
 @click.argument("url")
-@click.option("--heartbeat", is_flag=True, help="Call URL each minute while there is a leader.")
+@click.option(
+    "--heartbeat",
+    is_flag=True,
+    help="Call URL each minute while the cluster has a leader, so that an outside monitor "
+    "notices when the calls stop.",
+)
 @pass_client
 def add(client: EngineClient, url: str, *, heartbeat: bool) -> None:
     """Send alerts to Slack, Discord, ntfy or any webhook.
@@ -60,7 +65,10 @@ def rm(client: EngineClient, name: str) -> None:
 @alert.command("test")
 @pass_client
 def send_test(client: EngineClient) -> None:
-    """Send a test message to all receivers; the exit code is 1 if one fails."""
+    """Send a test message to all receivers.
+
+    The exit code is 1 if a message cannot be delivered.
+    """
     receivers = _receivers(client)
     if not receivers:
         raise StackError("no receivers: run 'stack alert add URL'")

@@ -16,6 +16,7 @@ from stack.engine.client import EngineClient
 from stack.engine.payloads import Json, Node, node_name
 from stack.errors import NotFound, StackError, UsageError
 from stack.features.backups import offsite, offsite_cluster
+from stack.help_layout import SectionedCommand
 
 _MAY_WAIT = """
 Volumes may have moved since the backup, so their services may wait until all its nodes are back or
@@ -64,7 +65,15 @@ def write_backup(
     say(f"{file}: {len(content)} bytes. It cannot be restored without the passphrase.")
 
 
-@cluster.command("restore")
+@cluster.command(
+    "restore",
+    cls=SectionedCommand,
+    sections={
+        "Options": ("--from --snapshot --passphrase-file --rehearse --all-lost --keep-root"),
+        "Access to the destination": "--ssh-key --known-hosts --ca-cert --proxy",
+        "This node": "--advertise-addr --data-path-addr --listen-addr --availability",
+    },
+)
 @click.argument(
     "file", required=False, type=click.Path(exists=True, dir_okay=False, path_type=Path)
 )

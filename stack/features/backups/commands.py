@@ -49,11 +49,15 @@ def backup() -> None:
 def ls(client: EngineClient, names: tuple[str, ...], *, listing: Listing) -> None:
     """List the backups of volumes, on nodes and off-site.
 
-    KEPT AS says why a node keeps a backup, and 'stack backup restore VOLUME --id ID' restores it.
-    A backup is stale if backup runs no longer update it, and incomplete if it is older than data in
-    an anonymous volume of its service. It is not enough if its stack would not come back after the
-    loss of a node. VERIFIED is the last restore test of the volume. Of the off-site snapshots, only
-    the newest is listed.
+    'stack backup restore VOLUME --id ID' restores a backup. KEPT AS says why a node keeps it, and
+    VERIFIED is the last restore test of the volume.
+
+    STATE is 'stale' if backup runs no longer update the backup, 'incomplete' if it is older than
+    data in an anonymous volume of its service, and 'not enough' if its stack would not come back
+    after the loss of a node.
+
+    Only the newest off-site snapshot is listed. 'stack backup offsite snapshots VOLUME' lists all
+    of them, with their IDs.
     """
     answer = client.volumes()
     listed = [one for one in answer.get("Copies", ()) if not names or one["Name"] in names]
@@ -80,7 +84,8 @@ def ls(client: EngineClient, names: tuple[str, ...], *, listing: Listing) -> Non
 def run(client: EngineClient, names: tuple[str, ...], *, keep_s: float | None) -> None:
     """Back up volumes to other nodes now, and wait until done.
 
-    The volumes need 'x-stack: {backups: N}'. 'stack backup offsite run' makes an off-site backup.
+    The volumes need backups in their compose file: see 'stack backup --help'. 'stack backup offsite
+    run' makes an off-site backup.
 
     Later backups do not replace this one for the time of --keep.
     """

@@ -21,6 +21,7 @@ from stack.errors import StackError, UsageError
 from stack.features.backups.offsite import slow_request
 from stack.features.backups.options import id_option, volumes_argument
 from stack.features.backups.output import all_backups
+from stack.help_layout import SectionedCommand
 
 _VOLUME_NAME: Final = re.compile(r"\w[\w.-]*")
 """Other names, such as "..", could change the path of the request."""
@@ -108,7 +109,15 @@ Examples:
 """
 
 
-@click.command("restore", epilog=_EXAMPLES)
+@click.command(
+    "restore",
+    cls=SectionedCommand,
+    sections={
+        "Options": "--id --stack --offsite --undo --dry-run --yes",
+        "Source and target": "--from-node --to-volume --node",
+    },
+    epilog=_EXAMPLES,
+)
 @volumes_argument
 @_choice_options
 @click.option("--dry-run", is_flag=True, help="Only say what would be restored, and what is lost.")

@@ -46,6 +46,7 @@ from stack.features.proxy.rules import (
     keeps_silent_streams,
     proxy_project,
 )
+from stack.help_layout import SectionedCommand
 
 _STOP_TIMEOUT_S: Final = 60.0
 """How long ``stack proxy down`` waits for the tasks, which get 40 s to finish open requests."""
@@ -79,11 +80,22 @@ def proxy() -> None:
     """
 
 
-@proxy.command("up")
+@proxy.command(
+    "up",
+    cls=SectionedCommand,
+    sections={
+        "Options": "--email --behind --constraint --standby --reset",
+        "Certificates that are not from Let's Encrypt": "--certificate --ca*",
+        "Image": "--image --resolve-image --with-registry-auth",
+        "Waiting": "--detach --timeout --stable --output",
+    },
+)
 @option_group(
     "given",
     _given_options,
-    click.option("--email", metavar="ADDRESS", help="Contact address for the CA."),
+    click.option(
+        "--email", metavar="ADDRESS", help="Your email address, for the certificate authority."
+    ),
     click.option(
         "--ca",
         metavar="URL",
@@ -302,6 +314,9 @@ def _renewed_route(client: EngineClient, name: str) -> Json:
 @yes_option
 @pass_client
 def down(client: EngineClient, *, yes: bool) -> None:
-    """Remove the reverse proxy and its options; managers keep the ordered certificates."""
+    """Remove the reverse proxy and its options.
+
+    The managers keep the certificates that they have ordered.
+    """
     confirm("Remove the reverse proxy, so that no domain is served any more?", yes=yes)
     remove_stacks(client, (STACK,), timeout_s=_STOP_TIMEOUT_S, yes=True, wait_s=0.0)

@@ -75,7 +75,7 @@ def ls(client: EngineClient, *, by_node: bool, with_paths: bool, listing: Listin
 @yes_option
 @pass_client
 def prune(client: EngineClient, *, automatic: str | None, yes: bool) -> None:
-    """Remove unused images from the managers and from the engines of all nodes.
+    """Remove unused images from the built-in registry and all nodes.
 
     Images stay if a service or a container uses them, and if they were built or loaded on the node
     itself. Those of earlier revisions stay on a node only if it could not pull them again for a

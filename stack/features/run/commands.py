@@ -28,6 +28,7 @@ from stack.features.run.container_options import ContainerOptions, container_opt
 from stack.features.run.own_command import is_command_of_image
 from stack.features.run.ports import open_ports
 from stack.features.run.request import run_request
+from stack.help_layout import SectionedCommand
 
 _RUNS: Final = "/stackyard/runs"
 
@@ -52,7 +53,16 @@ _RETRIES: Final = 60
 """Together a minute without a leader, which is far longer than an election takes."""
 
 
-@click.command(context_settings={"allow_interspersed_args": False})
+@click.command(
+    cls=SectionedCommand,
+    sections={
+        "Options": ("--env --user --workdir --entrypoint --volume --no-deps --detach --no-tty"),
+        "Container": ("--name --label --env-from-file --publish --service-ports --cap-* --tty"),
+        "Image": "--build* --pull --with-registry-auth",
+        "Compose files": "--compose-file --env-file --profile --project-directory",
+    },
+    context_settings={"allow_interspersed_args": False},
+)
 @click.argument("service", metavar="SERVICE")
 @click.argument("command", nargs=-1, metavar="[COMMAND [ARG]...]")
 @process_options

@@ -65,11 +65,14 @@ def ls(client: EngineClient, *, size: bool, node: str, listing: tables.Listing) 
 
     STATE is 'data' where a service has its data, 'begins empty' where its next task makes the
     volume, 'old copy' where a volume was before it was moved, and empty for other volumes.
-    BACKUPS shows where its backups are and their age, and VERIFIED its last restore test. The table
-    also has the paths of bind mounts that keep a service on a node, with the driver 'bind'.
-    HOLDS shows the project's path or the container's directory that a volume stands for, and the
-    directory of the node that it has taken over. SET ASIDE says when other data took a volume's
-    place; 'stack volume rm' frees its room.
+
+    BACKUPS shows where its backups are and their age, and VERIFIED its last restore test.
+
+    The table also has the paths of bind mounts that keep a service on a node, with the driver
+    'bind'. HOLDS shows the project's path or the container's directory that a volume stands for,
+    and the directory of the node that it has taken over.
+
+    SET ASIDE says when other data took a volume's place; 'stack volume rm' frees its room.
     """
     answer = client.volumes(sizes=size)
     found = [one for one in answer["Volumes"] if _is_on(one, node)]
@@ -153,7 +156,10 @@ def _state(listed: Json) -> str:
 @tables.object_format_option
 @pass_client
 def inspect(client: EngineClient, names: tuple[str, ...], *, form: str) -> None:
-    """Show volumes as JSON, one object for each node that has one, with their sizes."""
+    """Show volumes as JSON, with their sizes.
+
+    There is one object for each node that has the volume.
+    """
     found = [one for name in names for one in _find(client, name, sizes=True)]
     tables.show_objects(found, form, may_lack=_OPTIONAL_MEMBERS)
 
@@ -224,7 +230,7 @@ def prune(client: EngineClient, *, everything: bool, yes: bool) -> None:
 @yes_option
 @pass_client
 def use(client: EngineClient, name: str, node: str, *, stack: str | None, yes: bool) -> None:
-    """Switch services to another node's volume or path, without copying data.
+    """Switch services to another node's volume, without copying data.
 
     Nothing is copied: without a volume of that name on NODE, services begin with an empty one. Use
     it when the node with the data is lost; otherwise use 'stack volume move'.

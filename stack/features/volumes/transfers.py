@@ -67,7 +67,7 @@ no_mirror_option = click.option(
 @yes_option
 @pass_client
 def move(client: EngineClient, name: str, node: str, *, no_mirror: bool, yes: bool) -> None:
-    """Move a volume with its data to another node, where its services continue.
+    """Move a volume and its services to another node.
 
     The other volumes of these services move with it. Most of the data is copied while they run.
     They stop for the final sync, and start on the new node. If anything fails before that, they
@@ -176,11 +176,11 @@ def save(
     no_mirror: bool,
     max_pause_s: float,
 ) -> None:
-    """Save volumes as tar archives with a checksum, all at one point in time.
+    """Save volumes as tar archives, all at one point in time.
 
     The containers that use them are paused while the node updates a local copy (the mirror), from
-    which the archives are read. The archives are crash-consistent. With --stop, the containers are
-    shut down cleanly instead.
+    which the archives are read. The archives have a checksum, and are crash-consistent. With
+    --stop, the containers are shut down cleanly instead.
 
     On plain Docker or Docker Swarm, stop the containers first, or pass --live.
     """
@@ -285,7 +285,9 @@ def load(
     dry_run: bool,
     yes: bool,
 ) -> None:
-    """Replace a volume's data with an archive from 'stack volume save' or from tar.
+    """Replace a volume's data with an archive.
+
+    The archive comes from 'stack volume save', or with --plain from tar.
 
     Nothing changes until all data has arrived and its checksum is right. Then the services that use
     the volume stop for a moment. The present data is set aside for three days, and the command

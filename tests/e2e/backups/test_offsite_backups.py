@@ -237,7 +237,7 @@ def test_a_destroyed_cluster_comes_back_on_other_hosts(
     assert "backup offsite resume" in stack("cluster", "doctor", code=None)
     assert cluster.metric("stackyard_elsewhere_failing", "shop_rows") == [1]
     assert "volume shop_rows is not backed up off-site" in stack("volume", "ls")
-    stack("backup", "restore", "--offsite", "shop_rows", "--snapshot", good[0]["ID"])
+    stack("backup", "restore", "shop_rows", "--id", good[0]["ID"])
     wait_for(
         "the older one",
         lambda: (

@@ -66,16 +66,6 @@ def test_suggested_commands_and_options_exist() -> None:
                     command = found
 
 
-def test_help_begins_with_the_first_steps_and_groups_the_commands(cli: Cli) -> None:
-    text = cli("--help")
-    steps = ["stack node add", "stack deploy -c", "stack status", "stack cluster init"]
-    headings = ["Options:", "Commands:", "Stacks:", "Compose files:", "Cluster:", "Tools:"]
-    places = [text.index(one) for one in (*steps, *(f"\n{heading}\n" for heading in headings))]
-    assert places == sorted(places)
-    listed = re.findall(r"^  ([a-z-]+)  ", text.partition("\nStacks:\n")[2], re.MULTILINE)
-    assert listed == root.list_commands(click.Context(root))
-
-
 def test_a_missing_command_of_a_group_gets_what_does_its_work(cli: Cli) -> None:
     cli("service", "restart", "shop_web", code=2)
     assert "'stack restart SERVICE'" in cli.err

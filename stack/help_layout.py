@@ -1,0 +1,94 @@
+"""Lays out the help of commands with many options, for ``stack`` and for ``stackd``.
+
+A section is a heading with some options below it. An option's first short name and its first long
+name are shown. Its other names are second spellings: they work, but help and completion omit them.
+"""
+
+from __future__ import annotations
+
+import re
+from collections.abc import Mapping
+from typing import TYPE_CHECKING, Any
+
+import click
+
+if TYPE_CHECKING:
+    from click.shell_completion import CompletionItem
+
+
+class SectionedCommand(click.Command):
+    """A command whose help has sections, and no second spellings.
+
+    Args:
+        sections: the names of the options below each heading, in order and separated by spaces.
+            "--dns*" stands for all names that begin with "--dns". An option goes to the first
+            section that names it, or else to a last section for the rest.
+    """
+
+    def __init__(
+        self, *arguments: Any, sections: Mapping[str, str] | None = None, **settings: Any
+    ) -> None:
+        super().__init__(*arguments, **settings)
+        self.sections = sections or {}
+
+    def format_options(self, ctx: click.Context, formatter: click.HelpFormatter) -> None:
+        """Write each section."""
+        for heading, options in option_sections(ctx).items():
+            with formatter.section(heading):
+                formatter.write_dl([help_row(ctx, option) for option in options])
+
+    def shell_complete(self, ctx: click.Context, incomplete: str) -> list[CompletionItem]:
+        """Complete the names that the help shows."""
+        hidden = {name for option in self.params for name in second_spellings(option)}
+        items = super().shell_complete(ctx, incomplete)
+        return [item for item in items if item.value not in hidden]
+
+
+class SectionedGroup(SectionedCommand, click.Group):
+    """A group whose help has its commands first, and then the sections of its options."""
+
+    def format_options(self, ctx: click.Context, formatter: click.HelpFormatter) -> None:
+        """Write the commands and the options."""
+        self.format_commands(ctx, formatter)
+        super().format_options(ctx, formatter)
+
+
+def option_sections(ctx: click.Context) -> dict[str, list[click.Option]]:
+    """Return the options that the help of any command shows, by their headings."""
+    declared = ctx.command.sections if isinstance(ctx.command, SectionedCommand) else {}
+    rest = [
+        option
+        for option in ctx.command.get_params(ctx)
+        if isinstance(option, click.Option) and not option.hidden
+    ]
+    sections: dict[str, list[click.Option]] = {heading: [] for heading in declared}
+    for heading, patterns in declared.items():
+        for pattern in patterns.split():
+            sections[heading] += [option for option in rest if is_named(option, pattern)]
+            rest = [option for option in rest if option not in sections[heading]]
+    sections["Other options" if declared else "Options"] = rest
+    return sections
+
+
+def is_named(option: click.Parameter, pattern: str) -> bool:
+    """Whether a word of a section's declaration means this option."""
+    if pattern.endswith("*"):
+        return any(name.startswith(pattern.removesuffix("*")) for name in option.opts)
+    return pattern in option.opts
+
+
+def help_row(ctx: click.Context, option: click.Option) -> tuple[str, str]:
+    """Return the names and the description of an option that is not hidden."""
+    row = option.get_help_record(ctx)
+    assert row is not None
+    names, description = row
+    for name in second_spellings(option):
+        names = re.sub(rf", {name}(?![\w-])", "", names)
+    return names, description
+
+
+def second_spellings(option: click.Parameter) -> dict[str, str]:
+    """Return the second spellings of an option, each with the name that the help shows instead."""
+    long_names = [name for name in option.opts if name.startswith("--")]
+    short_names = [name for name in option.opts if name not in long_names]
+    return {name: names[0] for names in (short_names, long_names) for name in names[1:]}
