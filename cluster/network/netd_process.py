@@ -202,14 +202,14 @@ class NetworkProcess:
                     orphans = group.create_task(self._call(network.orphans))
                     began_s = time.monotonic()
                     tried = await results_of(try_peers(probe, order) for probe in probes)
-                    ended_s = time.monotonic()
+                    ended_s = time.monotonic() - max(result.extra_s for result in tried)
                 status = await self._call(network.status)
             finally:
                 await self._call(network.close_probe)
         problems = {**self._name_problems, **status["problems"]}
         plain, *encrypted = (
-            NetworkDiagnosis(mtu=probe.mtu, peers=peers)
-            for probe, peers in zip(probes, tried, strict=True)
+            NetworkDiagnosis(mtu=probe.mtu, peers=result.peers)
+            for probe, result in zip(probes, tried, strict=True)
         )
         return replace(
             plain,

@@ -8,7 +8,7 @@ what tasks depend on: the port, the rules that accept only nodes, and the packet
 import asyncio
 import contextlib
 import socket
-from typing import Final, cast
+from typing import Final, NamedTuple, cast
 
 from cluster.model.diagnosis import PROBE_S, DiagnosisOrder, PeerReach
 from cluster.network.device_names import TUNNEL, tunnel_address, tunnel_mac
@@ -23,6 +23,12 @@ PROBE_NETWORKS: Final = ("doctor00", "doctor01")
 PROBE_VNI: Final = 0xFFFFFE
 PORT: Final = 7
 """The port of the echo protocol (RFC 862)."""
+
+ENCRYPTED_PERIODS: Final = 3
+"""How often the probes through WireGuard are sent for `PROBE_S` while a peer is silent.
+
+Two nodes that begin a handshake at the same moment both lose it, and retry only after 5 s.
+"""
 
 SEND_INTERVAL_S: Final = 0.25
 HEADERS_BYTES: Final = 28
@@ -65,6 +71,7 @@ class ProbeNetwork:
         if underlay is None:  # plain networks may ask for more than the default
             _, mtu = tunnel_end(host, order.own_address, order.mtu)
         self.mtu = mtu
+        self.max_periods = 1 if underlay is None else ENCRYPTED_PERIODS
         self._overlay = Overlay(host, PROBE_NETWORKS[underlay is not None], underlay)
         try:
             tunnel = Tunnel(
@@ -89,19 +96,34 @@ class ProbeNetwork:
         self._overlay.remove()
 
 
-async def try_peers(network: ProbeNetwork, order: DiagnosisOrder) -> tuple[PeerReach, ...]:
-    """Exchange packets with all peers for 5 s; return which sizes reached each of them."""
+class ProbeResult(NamedTuple):
+    """Which sizes have reached each peer; `extra_s` is the time added for silent ones."""
+
+    peers: tuple[PeerReach, ...]
+    extra_s: float
+
+
+async def try_peers(network: ProbeNetwork, order: DiagnosisOrder) -> ProbeResult:
+    """Exchange packets with all peers, for at least `PROBE_S`."""
     loop = asyncio.get_running_loop()
     largest: dict[str, int] = {}
     peers = {p.index: probe_address(p.index) for p in order.peers if p.index != order.own_index}
     transport, _ = await loop.create_datagram_endpoint(lambda: _Echo(largest), sock=network.socket)
-    with contextlib.closing(transport):
+
+    async def send_for_a_period() -> None:
         for _ in range(round(PROBE_S / SEND_INTERVAL_S)):  # a process that stalls loses no round
             for address in peers.values():
                 for size in sizes_to_try(network.mtu, largest.get(address, 0)):
                     transport.sendto(REQUEST.ljust(size - HEADERS_BYTES, b"."), (address, PORT))
             await asyncio.sleep(SEND_INTERVAL_S)
-    return tuple(
+
+    with contextlib.closing(transport):
+        await send_for_a_period()
+        periods = 1
+        while periods < network.max_periods and set(peers.values()) - set(largest):
+            await send_for_a_period()
+            periods += 1
+    reached = tuple(
         PeerReach(
             index=index,
             has_small=address in largest,
@@ -110,6 +132,7 @@ async def try_peers(network: ProbeNetwork, order: DiagnosisOrder) -> tuple[PeerR
         )
         for index, address in sorted(peers.items())
     )
+    return ProbeResult(reached, extra_s=(periods - 1) * PROBE_S)
 
 
 def sizes_to_try(mtu: int, returned: int) -> list[int]:

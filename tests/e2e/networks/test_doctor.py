@@ -65,6 +65,23 @@ def test_a_healthy_cluster_lacks_only_managers_and_the_diagnosis_leaves_nothing_
         assert not left.stdout
 
 
+def test_a_lost_handshake_of_wireguard_is_no_closed_port(cluster: Cluster) -> None:
+    """Two nodes that begin a handshake at the same moment lose it in the same way."""
+
+    def handshakes_from(host: int) -> str:
+        return f"ip saddr {cluster.address(host)} udp dport 4788 udp length 156"
+
+    with (
+        closed(cluster, 1, "input", handshakes_from(3)),
+        closed(cluster, 3, "input", f"{handshakes_from(1)} numgen inc mod 1000 0"),
+    ):
+        cluster.stack("network", "create", "--opt", "encrypted", "unused")
+        try:
+            assert "data port" not in {found["Check"] for found in cluster.findings(code=None)}
+        finally:
+            cluster.stack("network", "rm", "unused")
+
+
 def test_closed_ports_are_found_between_the_affected_nodes(cluster: Cluster) -> None:
     with closed(cluster, 3, "input", "udp dport 4789"):
         assert findings(cluster, code=1) == {
