@@ -195,7 +195,7 @@ def _check_free(
             raise InvalidArgument.conflict(
                 "service",
                 f"port '{port.published_port}' is already in use by",
-                f"service '{other.spec.name}' ({other.id}) as {kind}",
+                f"service '{other.spec.name}' ({other.id}) as {kind}: publish another one",
             ).at(member)
 
 

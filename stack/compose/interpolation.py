@@ -165,8 +165,8 @@ class _Template:
         filled = self.filled(argument, end, depth + 1)
         if operator[-1] == "-":
             return filled
-        detail = f": {filled}" if filled else ""
-        raise RequiredVariable(f"required variable {name} is missing a value{detail}")
+        advice = filled or "set it in the environment or in .env"
+        raise RequiredVariable(f"required variable {name} is missing a value: {advice}")
 
     def _value(self, name: str) -> str:
         value = self._lookup(name)

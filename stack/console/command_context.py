@@ -165,7 +165,11 @@ def add_server_notes(error: StackError, ctx: click.Context) -> None:
         error, EngineUnreachable | NotFound | Unavailable
     ):
         return
-    from stack.engine.endpoint import add_context_note, remembered_host  # as in `new_client`
+    from stack.engine.endpoint import (  # as in `new_client`
+        GET_A_CLUSTER,
+        add_context_note,
+        remembered_host,
+    )
     from stack.engine.own_cluster import cluster_file
 
     followed = context_of(ctx)
@@ -178,6 +182,8 @@ def add_server_notes(error: StackError, ctx: click.Context) -> None:
         )
     if followed is not None and followed.is_current:
         _add_hidden_cluster(error)
+    if not is_remembered and NO_MANAGER in str(error) and OF_WORKERS not in str(error):
+        error.add_note(f"No cluster was found there: {GET_A_CLUSTER}")
 
 
 def _add_hidden_cluster(error: StackError) -> None:

@@ -21,7 +21,13 @@ from threading import RLock
 from typing import TYPE_CHECKING, Any, Self
 from urllib.parse import quote, urlencode
 
-from stack.engine.endpoint import DOCKER_SOCKET, STACKD_SOCKET, Endpoint, find_endpoint
+from stack.engine.endpoint import (
+    DOCKER_SOCKET,
+    GET_A_CLUSTER,
+    STACKD_SOCKET,
+    Endpoint,
+    find_endpoint,
+)
 from stack.engine.http_connection import HttpError, Response, exchange
 from stack.engine.transport import TIMEOUT_S, open_socket
 from stack.engine_api.docker_phrases import OUT_OF_SEQUENCE, PAGE_NOT_FOUND
@@ -331,6 +337,8 @@ class Connection:
             hint = "only root and the socket's group have access: try sudo"
         elif endpoint.address == STACKD_SOCKET:
             hint = f"is stackd running? The Docker Engine itself is at -H unix://{DOCKER_SOCKET}"
+        elif endpoint.address == DOCKER_SOCKET:  # the last resort if no server was chosen
+            hint = f"no cluster was found: {GET_A_CLUSTER}"
         else:
             hint = "is stackd running? Set another address with -H or DOCKER_HOST"
         return EngineUnreachable(f"cannot connect to {endpoint.url}: {reason} ({hint})")

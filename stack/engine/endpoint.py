@@ -23,6 +23,10 @@ _CONTEXT_PORT: Final = 80
 _CONTEXT_TLS_PORT: Final = 443
 """The default ports of a context, for which Docker's client uses those of the web."""
 
+GET_A_CLUSTER: Final = (
+    "create one with `stack node add root@HOST`, or connect with `stack cluster use root@HOST`"
+)
+
 STACKD_SOCKET = dial.STACKD_SOCKET
 DOCKER_SOCKET = "/var/run/docker.sock"
 _INSTALLED = ("/etc/stackyard/install.json", "/etc/systemd/system/stackd.service")

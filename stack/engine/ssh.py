@@ -36,6 +36,15 @@ _DEFAULTS: Final = {
 }
 """Options for what ``ssh -G`` shows as not configured."""
 
+_CHECK_THE_HOST: Final = "check that the host is up, and that firewalls let SSH through"
+_ADVICE: Final = {
+    "Permission denied": "check the user's name, and add your key to the host with ssh-copy-id",
+    "Could not resolve hostname": "check the host's name",
+    "Connection refused": "check the address and the port, and that sshd runs there",
+    "timed out": _CHECK_THE_HOST,
+    "No route to host": _CHECK_THE_HOST,
+}
+
 _starting = threading.Lock()
 _sessions: dict[int, subprocess.Popen[bytes]] = {}  # by a number that is used again
 
@@ -93,6 +102,11 @@ def accept_new_host_key(endpoint: Endpoint) -> str:
     done = subprocess.run(command, input=b"", capture_output=True, check=False)
     lines = done.stderr.decode(errors="replace").splitlines()
     return next((line for line in lines if line.startswith("Warning: Permanently added ")), "")
+
+
+def ssh_advice(output: str) -> str:
+    """Return what helps after an error of ssh, as the end of a message; "" if that is not known."""
+    return next((f" ({advice})" for sign, advice in _ADVICE.items() if sign in output), "")
 
 
 class SshSocket(socket.socket):
@@ -166,7 +180,7 @@ class SshSocket(socket.socket):
                 f"login without a terminal{output}"
             )
         if code == _SSH_FAILED:
-            raise SshError(f"ssh failed{output or ': the connection was lost'}")
+            raise SshError(f"ssh failed{output or ': the connection was lost'}{ssh_advice(text)}")
         raise SshError(
             f"{self._program} system dial-stdio on {self._host} failed with code {code}{output}"
         )

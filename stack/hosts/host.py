@@ -21,7 +21,7 @@ from concurrent.futures import ThreadPoolExecutor
 from pathlib import Path
 from typing import IO, Final, NamedTuple
 
-from stack.engine.ssh import CONNECT_TIMEOUT_S
+from stack.engine.ssh import CONNECT_TIMEOUT_S, ssh_advice
 from stack.errors import StackError
 from stack.hosts.destination import THIS_HOST, Destination
 
@@ -341,7 +341,7 @@ def _login_error(logged: str, printed: str) -> HostError:
     is_logged = lines and "UNKNOWN" not in lines[-1] and "\nAuthenticated to" not in logged
     reason = _reason("\n".join(lines) if is_logged else printed, _SSH_FAILED)
     kind = LoginRefused if "Permission denied" in reason else HostError
-    return kind(f"cannot log in: {reason.removeprefix('ssh: ')}")
+    return kind(f"cannot log in: {reason.removeprefix('ssh: ')}{ssh_advice(reason)}")
 
 
 def _reason(output: str, code: int) -> str:

@@ -72,6 +72,7 @@ def _certificate_finding(name: str, status: DomainStatus, now: Timestamp) -> Fin
         text = f"domain {name} has a certificate valid only until {time_text(expires_at)}"
         if expires_at < now:
             severity = "error"
+            text = f"domain {name} has a certificate that expired at {time_text(expires_at)}"
     if status.error:
         text += f": {status.error}"
     return finding(severity, "certificates", None, text, "see 'stack proxy status'", name)

@@ -354,10 +354,10 @@ def lack_of_nodes(state: ClusterState, group: BackupGroup, found: int) -> str:
     """Return why there are only so many nodes for the backups."""
     old = sorted(n.shown_name for n in state.nodes if not n.supports(BACKUPS_FEATURE))
     named = ", ".join(old[:_NAMED_NODES])
-    way_out = f"upgrade stackd on {named}" if old else "add one, or ask for fewer"
+    way_out = f"upgrade stackd on {named}" if old else "start or add one, or ask for fewer"
     return (
-        f"backups: {group.backups} needs as many other active nodes that meet the service's"
-        f" constraints, and has {found}: {way_out}"
+        f"too few nodes can keep a backup, as backups: {group.backups} needs as many other active"
+        f" nodes that meet the service's constraints, and has {found}: {way_out}"
     )
 
 

@@ -88,7 +88,8 @@ def test_the_next_manager_stands_in_and_is_asked_first_from_then_on(
 ) -> None:
     hosts[0].switch_off()
     assert written(hosts) == [0, 1, 0]
-    assert f"No route to host; going on with {H2}" in capsys.readouterr().err
+    advice = "check that the host is up, and that firewalls let SSH through"
+    assert f"No route to host ({advice}); going on with {H2}" in capsys.readouterr().err
     assert run(["ls"]) == 0
     assert capsys.readouterr().err == ""
     assert run(["-H", H1, "ls"]) == 1

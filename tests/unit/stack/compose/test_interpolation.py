@@ -59,7 +59,7 @@ def test_invalid_forms_are_rejected(text: str) -> None:
     [
         ("${NO:?set it}", "required variable NO is missing a value: set it"),
         ("${EMPTY:?$A}", "required variable EMPTY is missing a value: 1"),
-        ("${NO?}", "required variable NO is missing a value"),
+        ("${NO?}", "required variable NO is missing a value: set it in the environment or in .env"),
     ],
 )
 def test_a_missing_required_variable_is_an_error(text: str, message: str) -> None:

@@ -94,7 +94,7 @@ def test_an_invalid_text_is_refused(cluster: Cluster) -> None:
 def test_an_expired_token_is_refused(cluster: Cluster) -> None:
     made = cluster.create(until=seconds(2000))
     assert cluster.authenticate(made.text, 1999).name == "ci"
-    with pytest.raises(Unauthenticated, match="deploy token ci has expired"):
+    with pytest.raises(Unauthenticated, match="ci has expired: get a new one with `stack token"):
         cluster.authenticate(made.text, 2000)
 
 

@@ -203,7 +203,7 @@ async def test_another_node_takes_over_and_the_surplus_goes(lab: Lab) -> None:
         )
     )
     assert "has 2 of 3 backups" in short.text
-    assert "and has 2: add one, or ask for fewer" in short.remedy
+    assert "and has 2: start or add one, or ask for fewer" in short.remedy
     assert not plans.is_due(lab.store.view(), lab.group, SystemClock().now())
 
 
