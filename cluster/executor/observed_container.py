@@ -6,6 +6,7 @@ from typing import Any, get_args
 from cluster.model.endpoint import PortConfig, Protocol
 from cluster.model.network_view import GATEWAY_OPTION
 from cluster.model.observed_container import Health, ObservedContainer, Phase
+from stack.engine_api import phrases
 from stack.engine_api.phrases import EXITED_WITH
 from stack.engine_api.redaction import HIDDEN, redacted, redacted_option
 
@@ -23,7 +24,7 @@ _HEALTH: dict[str, Health] = {one: one for one in get_args(Health)}
 _RETRIES = 3  # the engine's default
 _CANNOT_RUN = (126, 127)  # a shell's exit codes
 _SHORTEST_SECRET = 4  # shorter values are part of any text
-OUT_OF_MEMORY = "out of memory"
+OUT_OF_MEMORY = str(phrases.OUT_OF_MEMORY)
 
 
 def inspected_container(response: dict[str, Any]) -> ObservedContainer:

@@ -24,7 +24,13 @@ from cluster.model.task import ONE_OFF, Task
 from cluster.runtime.lazy_property import lazy_property
 from cluster.scheduler.node_load import NodeLoad
 from cluster.scheduler.requirements import Requirements, SlotId, reservations_of, slot_id_of
-from stack.engine_api.docker_phrases import NO_SUITABLE_NODE
+from stack.engine_api.docker_phrases import (
+    HOST_PORT_IN_USE,
+    NO_RESOURCES,
+    NO_SUITABLE_NODE,
+    NODES_UNAVAILABLE,
+    UNMET_CONSTRAINTS,
+)
 from stack.engine_api.phrases import DISK_NEARLY_FULL
 from stack.engine_api.project_files import FEATURE as PROJECT_FILES
 
@@ -89,7 +95,7 @@ def _filter(
     return register
 
 
-@_filter("ready", lambda _: True, "{} not available for new tasks")
+@_filter("ready", lambda _: True, f"{{}} {NODES_UNAVAILABLE}")
 def _is_ready(load: NodeLoad, _: Requirements, __: Allowance) -> bool:
     """The node is ready and active."""
     return load.is_ready
@@ -114,7 +120,7 @@ def _has_devices(load: NodeLoad, requirements: Requirements, allowance: Allowanc
 @_filter(
     "resources",
     lambda r: r.cpu_nano or r.memory_bytes or r.generic,
-    "insufficient resources on {}",
+    f"{NO_RESOURCES} on {{}}",
     is_static=False,
 )
 def _has_resources(load: NodeLoad, requirements: Requirements, allowance: Allowance) -> bool:
@@ -201,7 +207,7 @@ def _takes_one_offs(load: NodeLoad, _: Requirements, __: Allowance) -> bool:
     return load.node.supports(ONE_OFF)
 
 
-@_filter("constraints", lambda r: r.constraints, "scheduling constraints not satisfied on {}")
+@_filter("constraints", lambda r: r.constraints, f"{UNMET_CONSTRAINTS} on {{}}")
 def _meets_constraints(load: NodeLoad, requirements: Requirements, _: Allowance) -> bool:
     """The node meets the placement constraints."""
     return all(constraint.matches(load.node) for constraint in requirements.constraints)
@@ -216,7 +222,7 @@ def _has_platform(load: NodeLoad, requirements: Requirements, _: Allowance) -> b
     )
 
 
-@_filter("host ports", lambda r: r.ports, "host-mode port already in use on {}", is_static=False)
+@_filter("host ports", lambda r: r.ports, f"{HOST_PORT_IN_USE} on {{}}", is_static=False)
 def _has_host_ports(load: NodeLoad, requirements: Requirements, allowance: Allowance) -> bool:
     """The host-mode ports are free."""
     for port in requirements.ports:

@@ -78,6 +78,7 @@ from cluster.scheduler.requirements import NodeRequirements, Requirements, requi
 from cluster.store.change import NOTHING, Change, ChangePlan, Deleted, Updated
 from cluster.store.state import ClusterState
 from stack.engine_api.docker_phrases import NO_SUITABLE_NODE
+from stack.engine_api.phrases import WAITING
 
 PENDING_TASKS = "pending"
 """The only key: all pending tasks are decided together."""
@@ -282,7 +283,7 @@ class _Pass:
         Return whether it was refused. The reason is written to the task's status.
         """
         if why := self._places.volumes.hold_on(task):
-            self._refuse([task], f"waiting: {why}")
+            self._refuse([task], f"{WAITING}{why}")
         elif why := why_outdated(self._state, task):
             self._refuse([task], f"{NO_SUITABLE_NODE} ({why})")
         return bool(why)
@@ -299,7 +300,7 @@ class _Pass:
         else:
             others = self._runs
         if why := why_not_beside(task, others, self._state):
-            self._refuse([task], f"waiting: {why}")
+            self._refuse([task], f"{WAITING}{why}")
         return bool(why)
 
     @lazy_property
@@ -526,7 +527,7 @@ class _Pass:
             self._wakes.append(place.until)
         why = "; ".join(filter(None, (place.refusal, *(ways_out or [place.last_resort]))))
         # clients count a missing node as a failed deployment, but not a short wait
-        return f"waiting: {why}" if place.is_brief else f"{NO_SUITABLE_NODE} ({why})"
+        return f"{WAITING}{why}" if place.is_brief else f"{NO_SUITABLE_NODE} ({why})"
 
     def _after_former_writers(self, task: Task, place: AllowedNodes) -> AllowedNodes:
         """Refuse a place while there are former writers, and stop them.

@@ -11,13 +11,14 @@ from stack.console.output.rows import table_columns
 from stack.console.output.tables import Listing, format_options
 from stack.console.project_choice import stack_argument
 from stack.console.stack_or_services import refuse_service
-from stack.console.terminal import say
+from stack.console.terminal import one_line, say
 from stack.deploy import deployment_status
 from stack.deploy.converge import read_progress
 from stack.deploy.path_owners import OwnedPath, owned_paths
 from stack.deploy.way_back import way_back
 from stack.engine.client import EngineClient
 from stack.engine.payloads import Json
+from stack.engine_api.task_errors import explain
 from stack.errors import EngineError, StackError
 from stack.features.proxy.certificates import certificate_problem, expiry_of
 
@@ -62,13 +63,13 @@ def status(client: EngineClient, stack: str, *, listing: Listing) -> None:
         domains = "\n".join(_domains(client, {row["name"] for row in found}))
         owners = "\n".join(map(str, paths))
         holder = deployment_status.describe_holder(state)
-        for line in filter(None, (owners, domains, note, holder, *advice)):
+        for line in filter(None, (*map(_outlook, found), owners, domains, note, holder, *advice)):
             say(f"\n{line}")
 
 
 def _for_people(service: Json, *, is_scheduled: bool) -> Json:
     """Return a service's row for the table, whose phases and reasons say more than in JSON."""
-    row = dict(service)
+    row = {**service, "reason": explain(service["reason"]).cause}
     if row["former"] and not row["running"]:  # the counts are of the new version
         row["reason"] = "; ".join(filter(None, ("the old version still runs", row["reason"])))
     if is_scheduled:
@@ -76,6 +77,24 @@ def _for_people(service: Json, *, is_scheduled: bool) -> Json:
     elif row["phase"] == "running" and row["wanted"] == 0:
         row |= {"phase": "stopped", "reason": row["reason"] or "no replicas are wanted"}
     return row
+
+
+def _outlook(service: Json) -> str:
+    """Return how a service with an error is, and what comes next; "" if that is not known."""
+    name = service["name"]
+    has_way_back = service["phase"] == "stopped"  # which is advised in place of the log
+    next_step = explain(service["reason"], "" if has_way_back else f"stack logs {name}").next_step
+    if not next_step or service["phase"] in ("running", "completed"):
+        return ""
+    if service["is_job"]:
+        condition = "has not completed"
+    elif service["former"]:
+        condition = "is not updated"
+    elif service["running"]:
+        condition = "lacks a task"
+    else:
+        condition = "is down"
+    return one_line(f"{name} {condition}. {next_step}")
 
 
 def _paths_of(service: str, paths: list[OwnedPath]) -> dict[str, object]:

@@ -9,6 +9,7 @@ from typing import Final, Literal
 import msgspec
 
 from stack.engine_api.project_files import shown_path
+from stack.engine_api.task_errors import explain
 from stack.engine_api.wording import format_size, name_some
 
 Action = Literal["create", "update", "keep", "remove"]
@@ -199,7 +200,10 @@ def failure_lines(event: FailureEvent) -> list[str]:
     node = f" on {event.node}" if event.node else ""
     code = "" if event.exit_code is None else f" (exit code {event.exit_code})"
     reason = " ".join(event.reason.split())  # or it could add lines that look like ours
-    lines = [f"  task {event.task}{node}{code}: {reason}"]
+    cause, next_step = explain(reason)
+    lines = [f"  task {event.task}{node}{code}: {cause}"]
+    if next_step:
+        lines.append(f"  {next_step}")
     if event.log:
         lines.append("  its last lines:")
         lines += [f"    | {re.sub(_COLORS, '', line)}" for line in event.log]

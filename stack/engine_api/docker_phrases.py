@@ -27,6 +27,15 @@ OF_WORKERS: Final = "Worker nodes can't be used"
 NO_SUITABLE_NODE: Final = "no suitable node"
 """Begins the error of a task that the scheduler cannot place."""
 
+NODES_UNAVAILABLE: Final = "not available for new tasks"
+NO_RESOURCES: Final = "insufficient resources"
+UNMET_CONSTRAINTS: Final = "scheduling constraints not satisfied"
+HOST_PORT_IN_USE: Final = "host-mode port already in use"
+"""These four are among the reasons in that error."""
+
+PORT_TAKEN: Final = ("port is already allocated", "bind: address already in use")
+"""What the engine says if another container or program has a port of the host."""
+
 NON_ZERO_EXIT: Final = "task: non-zero exit"
 """Begins the error of a task whose container has failed, before the exit code."""
 
@@ -35,7 +44,7 @@ UNHEALTHY: Final = "dockerexec: unhealthy container"
 
 NO_BIND_SOURCE: Final = "bind source path does not exist"
 PULL_DENIED: Final = "pull access denied"
-MANIFEST: Final = "manifest"
+MANIFEST: Final = " manifest "
 """In the errors of a pull for an unknown tag, or for another platform."""
 
 NO_SPACE: Final = "no space left on device"

@@ -33,6 +33,10 @@ class Phrase:
         """Whether a message ends with the phrase."""
         return message.endswith(self._known)
 
+    def before(self, message: str) -> str:
+        """Return what precedes the phrase in a message; "" if the message does not have it."""
+        return next((message.partition(words)[0] for words in self._known if words in message), "")
+
     def after(self, message: str) -> str:
         """Return what follows the phrase in a message; "" if the message does not have it."""
         return next((message.partition(words)[2] for words in self._known if words in message), "")
@@ -57,13 +61,24 @@ STILL_WRITES: Final = Phrase("still writes to volume", released.STILL_WRITES)
 NETWORK_NAME_TAKEN: Final = Phrase(
     "has a network of that name already", released.NETWORK_NAME_TAKEN
 )
-"""These five are in errors of tasks to which the doctor has no advice to add."""
+"""These five are in errors of tasks that need no further advice."""
 
 WAYS_OUT: Final = ("`stack volume ", "`stack backup ", "`stack node rm ", "--with-registry-auth")
 """An error that names one of these commands or options, in whatever words, has its own advice."""
 
 RESTORE_COMMAND: Final = Phrase("`stack backup restore ", released.RESTORE_COMMAND)
 """In the error of a task that waits for a lost volume, if that volume has a backup."""
+
+FAILS_OVER_AFTER: Final = Phrase(
+    ", which happens automatically once the node has been down for over ", released.FAILS_OVER_AFTER
+)
+"""In that error too if a failover will restore the volume, before a time such as "60s"."""
+
+WAITING: Final = Phrase("waiting: ", released.WAITING)
+"""Begins the error of a task that waits for something to end, such as the move of its volume."""
+
+OUT_OF_MEMORY: Final = Phrase("out of memory", released.OUT_OF_MEMORY)
+"""Ends the error of a task whose container the kernel has killed for lack of memory."""
 
 IS_DAMAGED: Final = Phrase("is damaged", released.IS_DAMAGED)
 """A node refuses to restore a backup that differs from its checksums."""

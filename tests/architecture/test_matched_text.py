@@ -15,6 +15,7 @@ from typing import NamedTuple
 
 import pytest
 
+from cluster.dispatcher.node_status import DOWN_MESSAGE
 from stack.engine_api import docker_phrases, legacy_phrases, phrases, rollout_rules
 
 ROOT = Path(__file__).parents[2]
@@ -142,7 +143,7 @@ def test_a_module_that_matches_words_says_whose_they_are() -> None:
     ("file", "copied"),
     [
         ("cluster/api/dashboard/views/logs.js", docker_phrases.PAGE_NOT_FOUND),
-        ("cluster/api/dashboard/shape.js", docker_phrases.UNHEALTHY),
+        ("cluster/api/dashboard/problems.js", DOWN_MESSAGE),
         ("cluster/api/dashboard/differences.js", rollout_rules.AS_ROLLED_BACK),
         ("stack/hosts/steps.sh", phrases.PACKAGE_STAYS),
         ("packaging/debian/prerm", phrases.PACKAGE_STAYS),

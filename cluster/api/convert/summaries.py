@@ -21,6 +21,7 @@ from cluster.model.task import Task
 from cluster.store.state import ClusterState
 from stack.engine_api.extensions import port_settings_of
 from stack.engine_api.redaction import redacted
+from stack.engine_api.task_errors import explain
 from stack.engine_api.well_known import NAMESPACE_LABEL
 
 _SERVICE_MEMBERS: Final = ("ID", "CreatedAt", "UpdatedAt", "Endpoint", "UpdateStatus")
@@ -72,7 +73,10 @@ def service_overview_json(service: Service, state: ClusterState) -> dict[str, An
 
 
 def task_overview_json(task: Task) -> dict[str, Any]:
-    """Return a task without its settings, networks and version."""
+    """Return a task without its settings, networks and version.
+
+    `Cause` and `NextStep` in its status explain its error to people.
+    """
     status = task.status
     shown: dict[str, Any] = {
         "Timestamp": rfc3339(status.timestamp),
@@ -81,6 +85,8 @@ def task_overview_json(task: Task) -> dict[str, Any]:
     }
     if status.error:
         shown["Err"] = redacted(status.error)  # the engine may quote a command or mount options
+        explained = explain(shown["Err"])
+        shown |= kept(Cause=explained.cause, NextStep=explained.next_step)
     if status.container is not None:
         shown["ContainerStatus"] = {
             "ContainerID": status.container.container_id,

@@ -5,21 +5,39 @@ import { taskName } from "./shape.js";
 
 const LATELY_MS = 60 * 60 * 1000;
 const RECOVERED_MS = 5 * 60 * 1000; // a service that has not failed for so long is well again
+const NO_HEARTBEAT = "heartbeat failure"; // Docker's words
+const ASK_THE_DOCTOR = "`stack cluster doctor` says what to do.";
 
-// → [{id, kind: "bad" | "warn" | "busy", title, href, what, why, where, at, times, service?, task?}]
-//   what: in a few words; why: the error in full; where: the node's name; times: how often it failed;
-//   task: the one with the error
+// → [{id, kind: "bad" | "warn" | "busy", title, href, what, why, next?, where, at, times, service?, task?}]
+//   what: in a few words; why: the error in full; next: what the cluster will do or the user should;
+//   where: the node's name; times: how often it failed; task: the one with the error
 export function findProblems({ nodes, services, tasks, volumes = [], domains = [] }, now = serverTime()) {
   const byService = Map.groupBy(tasks, (task) => task.serviceId);
+  const ofServices = services.map((service) => serviceProblem(service, byService.get(service.id) ?? [], nodes, now)).filter(Boolean);
+  const down = new Set(ofServices.filter((one) => one.isDown).map((one) => one.service.name));
+  const silent = domains.filter((route) => down.has(route.Service) && !route.Redirect && !route.IsShadowed);
   const found = [
     ...nodes.map(nodeProblem),
-    ...domainProblems(domains, now),
+    ...domainProblems(domains, silent, now),
     ...volumes.map(restoreTestProblem),
     ...(volumes.backups ?? []).map((one) => backupProblem((one.Trouble && one.IsEnough !== false) || !one.Elsewhere?.Trouble ? one : { ...one, ...one.Elsewhere, Kept: [one.Elsewhere] })),
-    ...services.map((service) => serviceProblem(service, byService.get(service.id) ?? [], nodes, now)),
+    ...ofServices.map((problem) => withSite(problem, silent)),
   ].filter(Boolean);
-  const weight = { bad: 0, warn: 1, busy: 2 };
-  return found.sort((one, other) => weight[one.kind] - weight[other.kind] || other.at - one.at);
+  const weight = ({ kind, isSite }) => (isSite ? 0 : { bad: 1, warn: 2, busy: 3 }[kind]);
+  return found.sort((one, other) => weight(one) - weight(other) || other.at - one.at);
+}
+
+// The problem of a service under the name of its site, if that is among the `silent` routes.
+function withSite(problem, silent) {
+  const [first, ...others] = silent.filter((route) => route.Service === problem.service.name);
+  if (!first) return problem;
+  return {
+    ...problem,
+    isSite: true,
+    title: others.length ? `${first.address} and ${others.length} more` : first.address,
+    what: others.length ? "are down" : "is down",
+    why: `${first.Service} does not run${problem.why && `: ${problem.why}`}`,
+  };
 }
 
 function nodeProblem(node) {
@@ -31,17 +49,20 @@ function nodeProblem(node) {
     title: node.name,
     href: `#/nodes/${node.id}`,
     what: node.state === "ready" ? "manager cannot be reached" : `node is ${node.state}`,
-    why: node.message,
+    why: node.message === NO_HEARTBEAT ? "it has stopped answering the managers" : node.message,
+    next: ASK_THE_DOCTOR,
     where: "",
     at: node.updatedAt,
     times: 1,
   };
 }
 
-// One for each domain, however many paths it has, and one for all if the proxy does not run.
-function domainProblems(domains, now) {
+// One for each domain, however many paths it has, and one for all if the proxy does not run. The `silent`
+// routes are part of the problem of their service.
+function domainProblems(domains, silent, now) {
   const found = new Map();
   for (const route of domains) {
+    if (domains.nodes.length && silent.includes(route)) continue;
     const trouble = domainTrouble(route, domains, now);
     const title = domains.nodes.length ? route.Name : "Domains";
     if (trouble && found.get(title)?.kind !== "bad") found.set(title, { ...trouble, id: `domain ${title}`, title, href: `#/services/${route.Service}`, where: "", at: 0, times: 1 });
@@ -49,9 +70,9 @@ function domainProblems(domains, now) {
   return found.values();
 }
 
-// Why a route of `domains` is not served as it should be: {kind, what, why}, or null.
+// Why a route of `domains` is not served as it should be: {kind, what, why, next}, or null.
 export function domainTrouble(route, domains, now = serverTime()) {
-  const trouble = (kind, what, command) => ({ kind, what, why: `Run: ${command}` });
+  const trouble = (kind, what, command, why = "") => ({ kind, what, why, next: `Run \`${command}\`.` });
   if (!domains.nodes.length)
     return trouble("bad", "reverse proxy is not running", domains.isDeployed ? "stack ps stackyard-entry" : "stack proxy up");
   if (route.IsShadowed) return trouble("warn", "served by another service", "stack proxy status");
@@ -59,32 +80,35 @@ export function domainTrouble(route, domains, now = serverTime()) {
     const command = `stack service ps ${route.Service}`;
     return route.IsStarting ? trouble("warn", "no healthy task yet", command) : trouble("bad", "does not answer: no healthy task", command);
   }
-  if (!route.Certificate) return trouble("warn", "no certificate yet", route.CertificateError || "stack proxy status");
-  if (route.expiresAt < now) return trouble("bad", "certificate has expired", "stack proxy status");
-  if (route.CertificateError) return trouble("warn", "certificate cannot be renewed", route.CertificateError);
+  if (!route.Certificate) return trouble("warn", "no certificate yet", "stack proxy status", route.CertificateError);
+  if (route.expiresAt < now) return trouble("bad", "certificate has expired", "stack proxy status", route.CertificateError);
+  if (route.CertificateError) return trouble("warn", "certificate cannot be renewed", "stack proxy status", route.CertificateError);
   return route.Certificate.RenewBy * 1000 < now ? trouble("warn", "certificate expires soon", "stack proxy status") : null;
 }
 
 function backupProblem({ Name, Trouble, Error, Kept }) {
   const at = Date.parse(Kept[0]?.TakenAt) || 0;
-  return Trouble && { id: `backups ${Name}`, kind: "warn", title: Name, href: "#/volumes", what: Trouble, why: Error, where: Kept[0]?.Node ?? "", at, times: 1 };
+  return Trouble && { id: `backups ${Name}`, kind: "warn", title: Name, href: "#/volumes", what: Trouble, why: Error, next: ASK_THE_DOCTOR, where: Kept[0]?.Node ?? "", at, times: 1 };
 }
 
 function restoreTestProblem(volume) {
   const test = volume.Proof;
-  return test?.Error && { id: `restore test ${volume.id}`, kind: "bad", title: volume.Name, href: "#/volumes", what: "its restore test failed", why: test.Error, where: "", at: Date.parse(test.At), times: 1 };
+  const next = `Fix the cause, then run \`stack backup verify ${volume.Name}\`.`;
+  return test?.Error && { id: `restore test ${volume.id}`, kind: "bad", title: volume.Name, href: "#/volumes", what: "its restore test failed", why: test.Error, next, where: "", at: Date.parse(test.At), times: 1 };
 }
 
 function serviceProblem(service, tasks, nodes, now) {
-  const { kind, what, task } = conditionOf(service, tasks, now);
+  const { kind, what, task, isDown } = conditionOf(service, tasks, now);
   if (!what) return null;
   return {
     id: service.id,
     kind,
-    title: task ? taskName(task, { byId: new Map([[service.id, service]]) }, nodes) : service.name,
+    isDown,
+    title: task && !isDown ? taskName(task, { byId: new Map([[service.id, service]]) }, nodes) : service.name,
     href: `#/services/${service.id}`,
     what,
     why: task ? task.error || task.message : (service.schedule?.Trouble?.Reason ?? service.rollout?.message ?? ""),
+    next: task?.next,
     where: (task && nodes.byId.get(task.nodeId)?.name) ?? "",
     at: task?.at ?? service.rollout?.startedAt ?? (Date.parse(service.schedule?.Trouble?.EndedAt) || service.updatedAt),
     times: tasks.filter((one) => hasFailed(one) && now - one.at < LATELY_MS).length,
@@ -93,7 +117,7 @@ function serviceProblem(service, tasks, nodes, now) {
   };
 }
 
-// How a service is, for all views: {kind, what, task, earlier, isLacking}. `what` is "" if nothing is to be
+// How a service is, for all views: {kind, what, task, earlier, isLacking, isDown}. `what` is "" if nothing is to be
 // said, and `task` has the error or the reason to show. `earlier` is a failure that the service has got over.
 export function conditionOf(service, tasks, now = serverTime()) {
   if (service.schedule?.Runs) {
@@ -113,9 +137,10 @@ export function conditionOf(service, tasks, now = serverTime()) {
     return { kind: "busy", what: task ? "starting" : "", task };
   }
   if (missing > 0) {
-    const what = `${service.running} of ${service.wanted - service.completed} running`;
+    const isDown = !service.running && !service.completed && !service.mode.endsWith("job");
+    const what = isDown ? "is down" : `${service.running} of ${service.wanted - service.completed} running`;
     const kind = service.running === 0 || last ? "bad" : "warn";
-    return { kind, what: isStopped ? `${what}, ${ROLLOUTS[state]}` : what, task: last, isLacking: true };
+    return { kind, what: isStopped ? `${what}, ${ROLLOUTS[state]}` : what, task: last, isLacking: true, isDown };
   }
   if (isStopped) return { kind: "warn", what: ROLLOUTS[state], task: last };
   if (service.isCompleted || !service.wanted) return { kind: "ok", what: "" };
@@ -138,6 +163,13 @@ function lastError(tasks) {
     if ((hasFailed(task) || isHeld) && (!last || task.at > last.at)) last = task;
   }
   return last;
+}
+
+// The names of the volumes whose data a service needs, and which get no backups.
+export function volumesWithoutBackups(volumes) {
+  const saved = new Set(volumes.backups.filter((one) => one.Wanted || one.Elsewhere).map((one) => one.Name));
+  const hasLiveData = (one) => one.Use === "data" && one.Services.length > 0 && !one.IsRenewable;
+  return [...new Set(volumes.filter((one) => hasLiveData(one) && !saved.has(one.Name)).map((one) => one.Name))];
 }
 
 // What the states of a roll-out mean.

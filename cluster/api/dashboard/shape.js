@@ -90,8 +90,8 @@ export function serviceOf(service) {
   };
 }
 
-// {id, serviceId, nodeId, slot, state, desired, isWanted, isFinished, at, message, error, exitCode,
-//  image, containerId, createdAt}
+// {id, serviceId, nodeId, slot, state, desired, isWanted, isFinished, at, message, error (in words for people),
+//  next (what comes after the error), exitCode, image, containerId, createdAt}
 export function taskOf(task) {
   const status = task.Status;
   return {
@@ -105,7 +105,8 @@ export function taskOf(task) {
     isFinished: FINISHED.has(status.State),
     at: Date.parse(status.Timestamp),
     message: status.Message ?? "",
-    error: (status.Err ?? "").replace(UNHEALTHY, "health check failed"),
+    error: status.Cause ?? "",
+    next: status.NextStep ?? "",
     exitCode: status.ContainerStatus?.ExitCode ?? 0,
     image: task.Spec.ContainerSpec?.Image ?? "",
     containerId: status.ContainerStatus?.ContainerID ?? "",
@@ -113,8 +114,6 @@ export function taskOf(task) {
   };
 }
 
-// Docker Swarm's words, with the exit code of a container that was only told to stop.
-const UNHEALTHY = /^task: (?:non-zero exit \(\d+\)|stopped): dockerexec: unhealthy container/;
 const FINISHED = new Set(["complete", "shutdown", "failed", "rejected", "remove", "orphaned"]);
 
 // {nodes: Map, tasks: Map, missing: [{NodeID, Hostname, Reason}]}: the newest samples by ID, with the

@@ -276,7 +276,7 @@ def test_a_failed_update_shows_its_reason_and_the_way_back(shop: Shop) -> None:
             view.go(shop.service(name), "health check failed", "no 42", "stack rollback blog 1")
             deploy("echo missing $$((2 * 4)); exit 3", "true")
             for path in ("", "stacks", "stacks/blog", shop.service(name)):
-                view.go(path, "non-zero exit (3)", "missing 8", "stack rollback blog 1")
+                view.go(path, "exited with code 3", "missing 8", "stack rollback blog 1")
             view.go("stacks/blog", "Revision 3", "Health check", "Command")
             view.act("Roll back to revision 1", shows=["Command"], said="returns to revision 1")
             shop.group.wait_running(name, 1, without=[good.id])
@@ -507,6 +507,7 @@ def test_a_killed_leader_has_the_foretold_effects(shop: Shop, kept: Kept) -> Non
             view.go(node, "If this node does not come back", "stack backup restore kept_rows")
             for service, outcome in services.items():
                 wait_for(f"that {service} {outcome}", partial(has_happened, service, outcome))
+            view.go("", "is down", f"is on {name}, which is down", "back or restored")
             restored = group.api("GET", "/stackyard/volumes/kept_rows/recovery")
             assert restored["TakenAt"] == of_volume["BackupAt"]
             view.go(free, "1 of 1")

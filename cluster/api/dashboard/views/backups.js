@@ -4,6 +4,7 @@
 import { get, send } from "../api.js";
 import { makeCell } from "../cell.js";
 import { Ago, ask, Badge, canWrite, Card, html, seesWhole, StateDot, toast, useCell, useState } from "../components.js";
+import { volumesWithoutBackups } from "../problems.js";
 import { refresh, useLive } from "../store.js";
 
 const CLUSTER = "(cluster)"; // the name under which the cluster's own off-site backup is listed
@@ -21,16 +22,14 @@ export function NewestBackups({ isWhole, text = "" }) {
   const begun = useCell(jobs);
   if (!volumes) return null;
   const rows = volumes.backups.filter((one) => one.Wanted || one.Elsewhere).map(withNewest);
-  const saved = new Set(rows.map((one) => one.Name));
-  const hasLiveData = (one) => one.Use === "data" && one.Services.length > 0 && !one.IsRenewable;
-  const unsaved = volumes.filter((one) => hasLiveData(one) && !saved.has(one.Name)).map((one) => one.Name);
+  const unsaved = volumesWithoutBackups(volumes);
   if (!rows.length && !unsaved.length) return null;
   const place = (one) => (begun.has(one.Name) ? 0 : one.newestAt); // a new backup must not push its result out of sight
   const shown = rows.filter((one) => one.Name.toLowerCase().includes(text)).sort((one, other) => place(one) - place(other));
   const more = unsaved.length > UNSAVED_NAMED ? ` and ${unsaved.length - UNSAVED_NAMED} more` : "";
   return html`<${Card} title="Newest backups">
     <${FirstRows} class="newest" most=${isWhole ? Infinity : BACKUPS_SHOWN} rows=${shown} show=${(one) => html`<${Row} key=${one.Name} volume=${one} />`} />
-    ${unsaved.length > 0 && html`<p class="note">Volumes without backups: ${unsaved.slice(0, UNSAVED_NAMED).join(", ")}${more}.</p>`}
+    ${unsaved.length > 0 && html`<p class="note">Volumes without backups: ${unsaved.slice(0, UNSAVED_NAMED).join(", ")}${more}. To back one up, give it <code>x-stack: {backups: 1}</code>.</p>`}
   </${Card}>`;
 }
 

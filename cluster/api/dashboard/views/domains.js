@@ -4,6 +4,7 @@ import { Card, html, StateDot, Table } from "../components.js";
 import { fullTime } from "../format.js";
 import { domainTrouble } from "../problems.js";
 import { useLive } from "../store.js";
+import { NextStep } from "./next_step.js";
 
 // The domains of these services; nothing if they have none.
 export function Domains({ services }) {
@@ -12,9 +13,9 @@ export function Domains({ services }) {
   if (!rows.length) return null;
   const aside = domains.nodes.length > 0 && html`<span class="muted small">reverse proxy on ${domains.nodes.join(", ")}</span>`;
   const more = (route) => {
-    const { kind, what, why } = domainTrouble(route, domains) ?? {};
+    const { kind, what, why, next } = domainTrouble(route, domains) ?? {};
     if (!what && route.IsStopped && !route.Redirect) return html`<span class="muted">answers with status 503, as its service is stopped</span>`;
-    return what && html`<${StateDot} state=${kind === "bad" ? "failed" : "warning"} label=${what} /> <span class="muted">${why}</span>`;
+    return what && html`<${StateDot} state=${kind === "bad" ? "failed" : "warning"} label=${what} /> <span class="muted">${why}</span><${NextStep} text=${next} />`;
   };
   return html`<${Card} title="Domains" aside=${aside}><${Table} caption="Domains" columns=${COLUMNS} rows=${rows} more=${more} /></${Card}>`;
 }

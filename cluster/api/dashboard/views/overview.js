@@ -25,6 +25,7 @@ import { useLive } from "../store.js";
 import { NewestBackups } from "./backups.js";
 import { Domains } from "./domains.js";
 import { LastLines } from "./last_lines.js";
+import { NextStep } from "./next_step.js";
 import { Dependences } from "./node_loss.js";
 import { WayBack } from "./way_back.js";
 
@@ -111,7 +112,7 @@ function Problems({ nodes, services, tasks }) {
   return html`<${Card} title="Needs attention" aside=${html`<span class="muted">${problems.length}</span>`}>
     <ul class="problems rows">
       ${shown.map(
-        ({ id, kind, title, href, what, why, where, at, times, service, task }) => html`<li key=${id} class=${kind}>
+        ({ id, kind, title, href, what, why, next, where, at, times, service, task }) => html`<li key=${id} class=${kind}>
           <i class="dot" aria-hidden="true"></i>
           <div>
             <p class="problem-head">
@@ -121,6 +122,7 @@ function Problems({ nodes, services, tasks }) {
               </span>
             </p>
             ${why && html`<p class="why">${why}</p>`}
+            <${NextStep} text=${next} />
             ${task && html`<${LastLines} task=${task} nodes=${nodes} />`}
             ${service && html`<${WayBack} service=${service} />`}
           </div>

@@ -105,7 +105,7 @@ function Troubles({ service, tasks, nodes }) {
   const { rollout } = service;
   const isRolling = rollout && (rollout.state === "updating" || rollout.state === "rollback_started");
   const isStopped = rollout && (rollout.state === "paused" || rollout.state === "rollback_paused");
-  const { kind, task: last, earlier } = conditionOf(service, tasks);
+  const { kind, task: last, earlier, isDown } = conditionOf(service, tasks);
   const renewed = tasks.filter(
     (task) => task.isWanted && task.state === "running" && task.createdAt >= rollout?.startedAt,
   );
@@ -119,7 +119,7 @@ function Troubles({ service, tasks, nodes }) {
     }
     ${isStopped && html`<div class="notice warn inside"><b>The ${rollout.state === "paused" ? "roll-out" : "roll-back"} has stopped.</b> ${rollout.message}<${WayBack} service=${service} /></div>`}
     ${!last && earlier && html`<p class="note">Recovered from a failure <${Ago} time=${earlier.at} />: ${earlier.error || earlier.message}</p>`}
-    ${last && kind !== "busy" && html`<div class=${`notice ${kind} inside`}><${LastError} task=${last} nodes=${nodes} /></div>`}
+    ${last && kind !== "busy" && html`<div class=${`notice ${kind} inside`}><${LastError} isDown=${isDown} task=${last} nodes=${nodes} /></div>`}
   `;
 }
 

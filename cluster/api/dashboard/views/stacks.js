@@ -22,6 +22,7 @@ import { conditionOf, hasFailed, ROLLOUTS } from "../problems.js";
 import { useLive } from "../store.js";
 import { FirstDomain } from "./domains.js";
 import { LastLines } from "./last_lines.js";
+import { NextStep } from "./next_step.js";
 import { WayBack } from "./way_back.js";
 
 export default function Stacks() {
@@ -112,13 +113,13 @@ export function ServiceTable({ services, tasks, nodes, isPlain }) {
     },
   ];
   const more = (service) => {
-    const { what, task } = conditionOf(service, tasksOf(service));
+    const { what, task, isDown } = conditionOf(service, tasksOf(service));
     const state = service.rollout?.state;
     const isRolling = state && state !== "completed" && (state !== "rollback_completed" || what);
     if (!isRolling && !task) return null;
     return html`
       ${isRolling && html`<p><${StateDot} state=${state} label=${ROLLOUTS[state]} /> <span class="muted">${service.rollout.message}</span></p>`}
-      ${task && html`<${LastError} task=${task} nodes=${nodes} />`}
+      ${task && html`<${LastError} isDown=${isDown} task=${task} nodes=${nodes} />`}
       <${WayBack} service=${service} />
     `;
   };
@@ -128,14 +129,16 @@ export function ServiceTable({ services, tasks, nodes, isPlain }) {
 
 const SORT = { column: "Service", isDown: false };
 
-export function LastError({ task, nodes }) {
+export function LastError({ task, nodes, isDown }) {
   const node = nodes.byId.get(task.nodeId)?.name;
   const isStarting = task.state === "starting";
   return html`<p>
+      ${isDown && html`<b>The service is down. </b>`}
       <span class="muted">${isStarting ? "Starting: " : hasFailed(task) ? "Last error: " : "Waiting: "}</span>
       <span class=${isStarting ? "" : "error-text"}>${task.error || task.message}</span>
       <span class="muted small"> ${hasFailed(task) ? "" : "since "}<${Ago} time=${task.at} suffix=${hasFailed(task) ? " ago" : ""} />${node && ` on ${node}`}</span>
     </p>
+    <${NextStep} text=${task.next} />
     <${LastLines} task=${task} nodes=${nodes} />`;
 }
 

@@ -30,32 +30,12 @@ from stack.engine_api.rollout_rules import (
     ServiceFacts,
     TaskFacts,
 )
-from stack.engine_api.well_known import FREE_SPACE
+from stack.engine_api.task_errors import advice_for
 
 MINUTES: Final = 10
 """For so many minutes a task's failure counts, even if its replacement runs."""
 
 _ENDS: Final = frozenset({TaskState.COMPLETE, TaskState.FAILED, TaskState.REJECTED})
-
-_NEED_NO_ADVICE: Final = (
-    phrases.NEVER_PULLED,
-    phrases.NO_ROOM_FOR_IMAGE,
-    phrases.KEEPS_OPTIONS,
-    phrases.STILL_WRITES,
-    phrases.NETWORK_NAME_TAKEN,
-)
-
-_CHECK_THE_NAME: Final = "check the image's name, and deploy with --with-registry-auth"
-_REMEDIES: Final = {
-    docker_phrases.NO_SUITABLE_NODE: (
-        "bring nodes back, add some, or change its placement and reservations"
-    ),
-    docker_phrases.NO_SPACE: FREE_SPACE,
-    docker_phrases.PULL_DENIED: _CHECK_THE_NAME,
-    docker_phrases.NO_SUCH_IMAGE: _CHECK_THE_NAME,
-    docker_phrases.MANIFEST: "check the image's name and tag",
-}
-"""The advice for a task's error that has one of Docker's phrases; the first that fits counts."""
 
 LARGE_LOG_BYTES: Final = 500_000_000
 """Engines set no limit by default, so a smaller log is no reason to warn."""
@@ -168,7 +148,7 @@ def _not_running(state: ClusterState, facts: ServiceFacts) -> Finding | None:
     last = culprits[-1]
     text = f"{facts.filled} of {facts.wanted or 0} tasks run: {last.error or last.message}"
     severity: Severity = "note" if _names_held_volume(state, text) else "error"
-    return _finding(state, facts, severity, text, _remedy(state, facts, text), culprits)
+    return _finding(state, facts, severity, text, _remedy(state, facts, last.error), culprits)
 
 
 def _lost_node(state: ClusterState, service: Service, down: Mapping[NodeId, Node]) -> Node | None:
@@ -230,16 +210,9 @@ def _is_starting(task: TaskFacts) -> bool:
 
 
 def _remedy(state: ClusterState, facts: ServiceFacts, text: str) -> str:
-    """Return the advice for a finding that quotes a task's error; "" if the error has its own."""
-    if docker_phrases.UNHEALTHY in text or phrases.NOT_HEALTHY_YET.is_in(text):
-        # The logs would not help, as they lack the check's output.
-        return "fix what its health check reports, or the check, and deploy again"
-    if _needs_no_advice(text):
-        return ""
-    if phrases.DISK_NEARLY_FULL.is_in(text):
-        return FREE_SPACE
-    known = (remedy for phrase, remedy in _REMEDIES.items() if phrase in text)
-    return next(known, _logs_command(state, facts, text))
+    """Return the advice for a text that ends with a task's error; "" if the error has its own."""
+    advice = advice_for(text)
+    return _logs_command(state, facts, text) if advice is None else advice
 
 
 def _logs_command(state: ClusterState, facts: ServiceFacts, text: str) -> str:
@@ -250,14 +223,6 @@ def _logs_command(state: ClusterState, facts: ServiceFacts, text: str) -> str:
     if keep_logs and docker_phrases.NON_ZERO_EXIT in text:
         return f"stack logs --first-failure {facts.name}"
     return f"stack logs {facts.name}"
-
-
-def _needs_no_advice(text: str) -> bool:
-    return (
-        any(way_out in text for way_out in phrases.WAYS_OUT)
-        or any(phrase.is_in(text) for phrase in _NEED_NO_ADVICE)
-        or docker_phrases.NO_BIND_SOURCE in text  # the node adds advice to the engine's error
-    )
 
 
 def _finding(

@@ -13,7 +13,7 @@ const { serverTime, setClock } = await load("clock");
 const { differencesOf, revisionChanges, revisionOutcomes, revisionToReturnTo } = await load("differences");
 const { KEPT, partsOf, readLog, withLines } = await load("log_lines");
 const { linkOf } = await load("links");
-const { conditionOf, findProblems } = await load("problems");
+const { conditionOf, findProblems, volumesWithoutBackups } = await load("problems");
 const { binaryBytes, bytes, since, userName } = await load("format");
 const { findRoute } = await load("routes");
 const { domainsOf, makeList, nodeOf, presentTasks, serviceOf, taskName, taskOf, usageOf, withNames } = await load("shape");
@@ -179,7 +179,7 @@ const task = (id, serviceId, state, minutesAgo, error = "") =>
     Slot: 1,
     NodeID: "n1",
     DesiredState: ["running", "starting"].includes(state) ? "running" : "shutdown",
-    Status: { State: state, Err: error, Timestamp: new Date(NOW - minutesAgo * 60_000).toISOString() },
+    Status: { State: state, Cause: error, Timestamp: new Date(NOW - minutesAgo * 60_000).toISOString() },
     Spec: { ContainerSpec: { Image: "web:1", Env: ["PASSWORD=hush"] } },
   });
 
@@ -203,8 +203,8 @@ test("problems come worst first, each with its reason", () => {
   assert.deepEqual(
     found.map(({ kind, title, what, why, times }) => [kind, title, what, why, times]),
     [
-      ["bad", "crashing.1", "0 of 1 running", "exit 2", 2],
-      ["bad", "host-n2", "node is down", "heartbeat failure", 1],
+      ["bad", "crashing", "is down", "exit 2", 2],
+      ["bad", "host-n2", "node is down", "it has stopped answering the managers", 1],
       ["warn", "recovered.1", "running again after a failure", "exit 3", 1],
       ["warn", "held", "roll-out has stopped", "update paused", 0],
     ],
@@ -238,7 +238,7 @@ test("what has completed, starts, or runs after a rollback is no alarm", () => {
   const starts = task("t3", "slow", "starting", 0, "not healthy yet: no socket");
   assert.deepEqual(said(slow, task("t3", "slow", "starting", 0)), ["busy", "", undefined]);
   assert.deepEqual(said(slow, starts), ["busy", "starting", starts.error]);
-  assert.deepEqual(said(slow, starts, task("t4", "slow", "failed", 1, "unhealthy")), ["bad", "0 of 1 running", "unhealthy"]);
+  assert.deepEqual(said(slow, starts, task("t4", "slow", "failed", 1, "unhealthy")), ["bad", "is down", "unhealthy"]);
 
   const back = (CompletedAt) => service("back", 1, 1, { UpdateStatus: { State: "rollback_completed", CompletedAt } });
   assert.deepEqual(said(back("2026-01-02T11:50:00Z")), ["warn", "running; its last update was rolled back", undefined]);
@@ -327,6 +327,30 @@ test("a domain without a good certificate or without the proxy needs attention",
     findProblems({ nodes: [], services: [], tasks: [], domains: domainsOf({ Routes, Nodes }) }, NOW).map(({ title, what }) => `${title}: ${what}`);
   assert.deepEqual(said(["h1"]), ["old: certificate has expired", "own: certificate expires soon", "new: no certificate yet"]);
   assert.deepEqual(said([]), ["Domains: reverse proxy is not running"]);
+});
+
+test("a site that is down comes first and once, with the cause and what comes next", () => {
+  const Status = { State: "pending", Err: "no suitable node", Cause: "its volume is lost", NextStep: "It returns.", Timestamp: "2026-01-02T10:00:00Z" };
+  const tasks = [taskOf({ ServiceID: "web", DesiredState: "running", Status, Spec: {} })];
+  const domains = domainsOf({ Routes: [{ Name: "shop.test", Path: "", Service: "web", Tasks: 0 }], Nodes: ["h1"] });
+  const found = findProblems({ nodes: makeList([node("n2", "down")]), services: [service("web", 0, 1)], tasks, domains }, NOW);
+  assert.deepEqual(found.map(({ title, what, why, next }) => [title, what, why, next]), [
+    ["shop.test", "is down", "web does not run: its volume is lost", "It returns."],
+    ["host-n2", "node is down", "it has stopped answering the managers", "`stack cluster doctor` says what to do."],
+  ]);
+});
+
+test("the error of a certificate is its cause, and no command", () => {
+  const domains = domainsOf({ Routes: [{ Name: "new", Path: "", Tasks: 1, CertificateError: "no DNS record" }], Nodes: ["h1"] });
+  const [{ why, next }] = findProblems({ nodes: [], services: [], tasks: [], domains }, NOW);
+  assert.deepEqual([why, next], ["no DNS record", "Run `stack proxy status`."]);
+});
+
+test("unused volumes and a project's files do not lack backups", () => {
+  const volume = (Name, more) => ({ Name, Use: "data", Services: ["db"], ...more });
+  const volumes = [volume("rows"), volume("rows"), volume("saved"), volume("old", { Services: [] }), volume("conf", { IsRenewable: true })];
+  volumes.backups = [{ Name: "saved", Wanted: 1 }];
+  assert.deepEqual(volumesWithoutBackups(volumes), ["rows"]);
 });
 
 test("a domain without a healthy task needs attention, unless it redirects or is stopped", () => {

@@ -80,6 +80,7 @@ def test_a_rejected_task_has_exit_code_1_and_the_reason(cli: Cli) -> None:
     cli.engine.outcome = lambda _: {"State": "rejected", "Err": "No such image: i:latest"}
     cli(*DEPLOY, code=1)
     detail = "  task shop_db.1 on alpha: No such image: i:latest\n"
+    detail += "  Check the image's name, and deploy with --with-registry-auth.\n"
     reason = "error: shop_db: a task cannot run: No such image: i:latest\n"
     assert cli.err == detail + reason + "left as deployed; `stack rm shop` removes it\n"
     cli(*DEPLOY, code=1)  # tried again; the stack was there before

@@ -113,7 +113,7 @@ def test_a_task_without_a_node_has_its_reason_in_the_finding() -> None:
     pending = make_task("t1", WEB, state=TaskState.PENDING, at=NOW, made_at=NOW, error=error)
     [(severity, node, text, remedy)] = found(WEB, pending)
     assert (severity, node, text) == ("error", "", f"service web: 0 of 1 tasks run: {error}")
-    assert "add some" in remedy
+    assert remedy == "lower its deploy.resources.reservations, or add a node"
 
 
 def test_a_paused_update_is_a_warning() -> None:
