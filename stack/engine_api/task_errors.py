@@ -8,6 +8,7 @@ import re
 from typing import Final, NamedTuple
 
 from stack.engine_api import docker_phrases, phrases
+from stack.engine_api.rollout_rules import LOST_WITH_ENGINE
 from stack.engine_api.well_known import FREE_SPACE
 from stack.engine_api.wording import counted
 
@@ -80,6 +81,8 @@ def advice_for(error: str) -> str | None:
         return ""
     if phrases.WAITING.begins(error):
         return "it starts by itself when that is over"
+    if error.endswith(LOST_WITH_ENGINE):
+        return "it starts again by itself if its restart policy allows that"
     if phrases.DISK_NEARLY_FULL.is_in(error):
         return FREE_SPACE
     if phrases.OUT_OF_MEMORY.ends(error):
@@ -126,6 +129,8 @@ def _cause(error: str) -> str:
         return error
     if phrases.OUT_OF_MEMORY.ends(error):
         return "it ran out of memory"
+    if error.endswith(LOST_WITH_ENGINE):
+        return f"it {LOST_WITH_ENGINE}"
     return f"its program exited with code {ended[1]}{ended[2]}"
 
 

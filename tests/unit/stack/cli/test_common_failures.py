@@ -48,6 +48,11 @@ GET_ONE = (
             "its health check failed: out of memory",
             "Fix what its health check reports, or the check, and deploy again.",
         ),
+        (
+            "task: non-zero exit (255): stopped with its host or Docker Engine",
+            "it stopped with its host or Docker Engine",
+            "It starts again by itself if its restart policy allows that.",
+        ),
         ("No such image: i:2", "", "Check the image's name, and deploy with --with-registry-auth."),
         ("port is already allocated", "", "Stop what uses that port, or publish another one."),
         ("executable file not found in $PATH", "", "Check its command, entrypoint and image."),
