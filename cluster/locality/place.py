@@ -66,9 +66,10 @@ def condition_of(node: Node, now: Timestamp) -> str:
 
 
 def _since(since: Timestamp, now: Timestamp) -> str:
-    """Return "since" with the time of today, or for how many days."""
+    """Return "since" with the time of today or yesterday, or for how many days."""
     days = now // DAY_NS - since // DAY_NS
-    if days > 0:
-        return f"for {days} day{'' if days == 1 else 's'}"
+    if days > 1:
+        return f"for {days} days"
+    day = "yesterday, " if days == 1 else ""
     minutes = since % DAY_NS // (60 * SECOND_NS)
-    return f"since {minutes // 60:02}:{minutes % 60:02} UTC"
+    return f"since {day}{minutes // 60:02}:{minutes % 60:02} UTC"

@@ -30,7 +30,7 @@ from cluster.model.volume import STACK_BACKUPS_FEATURE
 from cluster.model.volume_mounts import volumes_of
 from cluster.model.volume_recovery import FEATURE
 from cluster.store.state import ClusterState
-from stack.engine_api.phrases import RESTORE_COMMAND
+from stack.engine_api.phrases import FAILS_OVER_AFTER, RESTORE_COMMAND
 from stack.engine_api.wording import counted
 
 _UNITS_S: Final = {"day": 86400, "hour": 3600, "minute": 60}
@@ -266,7 +266,7 @@ def _about_failover(state: ClusterState, name: str) -> str:
         return ""
     if error := homes_of(state)[name].failover_error:
         return f"; automatic failover failed, and is retried: {error}"
-    return f", which happens automatically once the node has been down for over {limit_s}s"
+    return f"{FAILS_OVER_AFTER}{limit_s}s"
 
 
 def _against_failover(
