@@ -19,6 +19,7 @@ from cluster.features.backups.rules.obstacles import (
     owner_name,
     owners_with_backups,
     shown_name,
+    stack_backup_advice,
 )
 from cluster.features.volumes.asides import kept_until
 from cluster.locality.homes import homes_of, left_volumes
@@ -89,7 +90,7 @@ def _without_backups(state: ClusterState, needed: Set[str], warned: Set[str]) ->
     names = sorted(_plain_name(state, name) for name in volumes if not group_of(state, name))
     if names:
         text = f"volumes without a backup are lost with their node: {name_some(names, _MOST_NAMED)}"
-        yield finding("note", "volumes", None, text, f"give them {backup_key(state)}")
+        yield finding("note", "volumes", None, text, stack_backup_advice(state))
 
 
 def _notes(found: Sequence[Obstacle]) -> Iterator[Finding]:

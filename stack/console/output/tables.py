@@ -49,8 +49,13 @@ class Listing:
         self.quiet = quiet
         self._is_whole = no_trunc
 
-    def show(self, rows: Sequence[Row], columns: Columns, identity: str = "ID") -> None:
-        """Print rows, which may hold more than a table's columns; `identity` names a row."""
+    def show(
+        self, rows: Sequence[Row], columns: Columns, identity: str = "ID", *, sentences: int = 0
+    ) -> None:
+        """Print rows, which may hold more than a table's columns; `identity` names a row.
+
+        The last `sentences` columns are never cut. A narrow terminal gets a line for each of them.
+        """
         if self.form not in WORDS:
             from stack.console.output.row_templates import filled_in
 
@@ -61,12 +66,16 @@ class Listing:
         elif self.form == "json":
             say(json.dumps([dict(row) for row in rows], indent=2))
         else:
-            cells = [[_cell(str(row[name])) for name in columns] for row in rows]
+            whole = list(columns)[len(columns) - sentences :]
+            cells = [
+                [_cell(str(row[name]), is_whole=name in whole) for name in columns] for row in rows
+            ]
             headings = [*columns.values()]
             if self.form == "markdown":
                 say(markdown_table(cells, headings))
             elif sys.stdout.isatty():
-                say(terminal_table(cells, headings, None if self._is_whole else size()[0]))
+                width = None if self._is_whole else size()[0]
+                say(terminal_table(cells, headings, width, sentences))
             else:
                 say(table(cells, headings))
 
@@ -146,9 +155,11 @@ def _write(text: str) -> None:
     sys.stdout.write(harmless(text) if sys.stdout.isatty() else text)
 
 
-def _cell(text: str) -> str:
+def _cell(text: str, *, is_whole: bool) -> str:
     text = one_line(text)
-    return text if len(text) <= _LONGEST_CELL else text[: _LONGEST_CELL - 1] + ellipsis()
+    if is_whole or len(text) <= _LONGEST_CELL:
+        return text
+    return text[: _LONGEST_CELL - 1] + ellipsis()
 
 
 def table(rows: Sequence[Sequence[str]], headings: Sequence[str]) -> str:

@@ -41,13 +41,18 @@ _COLORS = {
 
 
 def terminal_table(
-    rows: Sequence[Sequence[str]], headings: Sequence[str], columns: int | None
+    rows: Sequence[Sequence[str]], headings: Sequence[str], columns: int | None, sentences: int = 0
 ) -> str:
-    """Return a table whose cells are shortened to fit the terminal's `columns`, if given."""
+    """Return a table whose cells are shortened to fit the terminal's `columns`, if given.
+
+    If rows end with some `sentences`, a table that does not fit becomes a paragraph for each row.
+    """
     widths = _widths(headings, rows)
     gap = _GAP
     shown_headings = headings
     if columns is not None and sum(widths) + gap * (len(widths) - 1) > columns:
+        if sentences:
+            return "\n".join(_paragraph(row, headings, sentences) for row in rows)
         kept = [at for at in range(len(headings)) if not rows or any(row[at] for row in rows)]
         headings = [headings[at] for at in kept]
         rows = [[_short_age(row[at]) for at in kept] for row in rows]
@@ -63,6 +68,14 @@ def terminal_table(
         ]
         shown.append((" " * gap).join(cells).rstrip())
     return "\n".join(shown)
+
+
+def _paragraph(row: Sequence[str], headings: Sequence[str], sentences: int) -> str:
+    """Return a row as lines. The terminal wraps them, so that a command can be copied whole."""
+    title = (" " * _NARROW_GAP).join(cell for cell in row[:-sentences] if cell)
+    labelled = zip(headings[-sentences:], row[-sentences:], strict=True)
+    lines = [f"  {heading.capitalize()}: {text}" for heading, text in labelled if text]
+    return "\n".join([paint(title, BOLD), *lines, ""])
 
 
 def _widths(headings: Sequence[str], lines: Sequence[Sequence[str]]) -> list[int]:

@@ -51,7 +51,7 @@ def doctor(client: EngineClient, *, strict: bool, if_lost: str, listing: Listing
     is_for_people = listing.form == "table" and not listing.quiet
     problems = [one for one in found if one["Severity"] != "note"]
     if found or not is_for_people:
-        listing.show(problems if listing.quiet else found, _COLUMNS, "Node")
+        listing.show(problems if listing.quiet else found, _COLUMNS, "Node", sentences=2)
     if is_for_people and not problems:
         say("No problems found.")
     # The summary needs the cluster's state, which managers with a problem may not provide.
@@ -69,7 +69,7 @@ def _show_loss(client: EngineClient, node: str, listing: Listing, *, is_strict: 
         answer = client.request("GET", f"/stackyard/nodes/{quote(node, safe='')}/loss")
     effects = answer["Effects"]
     problems = [one for one in effects if one["Severity"] != "note"]
-    listing.show(problems if listing.quiet else effects, _LOSS_COLUMNS, "Name")
+    listing.show(problems if listing.quiet else effects, _LOSS_COLUMNS, "Name", sentences=2)
     failures = problems if is_strict else [one for one in problems if one["Severity"] == "error"]
     if failures:
         names = _named([one["Name"] for one in failures])

@@ -232,8 +232,8 @@ def test_the_doctor_names_a_pair_whose_path_is_too_small_and_its_remedy_helps(
 ) -> None:
     with links(ipv6, 1500, 1400):
         found = ipv6.problems(code=1)
-    assert {(one["Check"], one["Node"], one["Text"][:6]) for one in found} == {
-        ("mtu", "h1", "and h2")
+    assert {(one["Check"], one["Node"], one["Text"].split()[-1]) for one in found} == {
+        ("mtu", "h1", "h2")
     }
     assert "ip link set DEVICE mtu 1400" in found[0]["Remedy"]
     with links(ipv6, 1400, 1400):

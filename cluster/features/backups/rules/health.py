@@ -114,7 +114,9 @@ def backed_up_group(state: ClusterState, name: str) -> BackupGroup:
     group = group_of(state, name)
     if group is None or not group.backups:
         raise FailedPrecondition(
-            f"volume {name} gets no backups on nodes", "give it x-stack: {backups: 1}"
+            f"volume {name} gets no backups on nodes",
+            "add `x-stack: {volumes: {backups: 1}}` at the top of the compose file, or"
+            " `x-stack: {backups: 1}` to this volume",
         )
     if name not in homes_of(state):
         raise FailedPrecondition(f"no task has used volume {name} yet")

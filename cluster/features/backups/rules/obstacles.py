@@ -158,6 +158,15 @@ def backup_key(state: ClusterState) -> str:
     return "x-stack: {backups: 1}" if len(state.nodes) > 1 else "x-stack: {offsite: true}"
 
 
+def stack_backup_advice(state: ClusterState) -> str:
+    """Return how all volumes of a stack get backups in this cluster."""
+    setting = "backups: 1" if len(state.nodes) > 1 else "offsite: true"
+    return (
+        f"add `x-stack: {{volumes: {{{setting}}}}}` at the top of the compose file;"
+        f" an external volume needs its own `{backup_key(state)}`"
+    )
+
+
 # -- storage ---------------------------------------------------------------------------------
 
 

@@ -118,13 +118,13 @@ def _of_pairs(
             text = "is slow, so its connections to some nodes were not tested"
             yield finding("warning", "not tested", slower.node, text, SLOW_REMEDY)
         elif is_silent:
-            text = f"and {name} do not reach each other's {networks}"
+            text = f"has no connection with {name} in the {networks} of tasks"
             remedy = f"open UDP {port} between the nodes, in both directions"
             yield finding("error", "data port", node, text, remedy)
         elif loses_large:
             ways = ((own.mtu, reach), (others.mtu, back))
             size, passing = max((mtu, way.largest) for mtu, way in ways if not way.has_large)
-            text = f"and {name} lose packets of {size} bytes, which tasks may send"
+            text = f"loses packets of {size} bytes, which tasks may send, to or from {name}"
             remedy = _smaller_mtu(passing, family, encryption_bytes)
             yield finding("error", "mtu", node, text, remedy)
         elif own.mtu != others.mtu:

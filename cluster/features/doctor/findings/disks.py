@@ -14,6 +14,7 @@ from cluster.model.diagnosis import Amount, DiskPart, FillingDisk, Finding, Node
 from cluster.model.node import Node
 from cluster.model.units import SECOND_NS, Timestamp
 from cluster.model.volume import NodeVolume
+from cluster.model.volume_exchange import KEPT_UNTIL_LABEL
 from cluster.model.volume_recovery import ASIDE_LABEL
 from stack.engine_api.well_known import FREE_SPACE
 from stack.engine_api.wording import counted, format_size, name_some
@@ -63,8 +64,15 @@ def disk_findings(node: Node, diagnosis: NodeDiagnosis | None) -> Iterator[Findi
 def aside_findings(
     node: Node, typed_name: str, sizes: Mapping[str, Amount], now: Timestamp
 ) -> Iterator[Finding]:
-    """Yield one note with the sizes and ages of the volumes that a node has set aside."""
-    asides = [volume for volume in node.volumes or () if ASIDE_LABEL in volume.labels]
+    """Yield one note with the sizes and ages of the volumes that a node has set aside for good.
+
+    The data that a restore has replaced is deleted after some days, and has a note of its own.
+    """
+    asides = [
+        volume
+        for volume in node.volumes or ()
+        if ASIDE_LABEL in volume.labels and KEPT_UNTIL_LABEL not in volume.labels
+    ]
     if not asides:
         return
     asides.sort(key=lambda volume: -sizes.get(volume.name, Amount()).size_bytes)

@@ -97,3 +97,14 @@ def test_an_older_manager_cannot_say_what_a_loss_would_do(engine: Any, capsys: A
     _, host = engine
     assert run(["-H", host, "cluster", "doctor", "--if-lost", "alpha"]) == 1
     assert "upgrade stackd on the managers" in capsys.readouterr().err
+
+
+def test_a_remedy_is_never_cut_off(engine: Any, capsys: Any, monkeypatch: Any) -> None:
+    server, host = engine
+    remedy = "stack volume rm" + " shop_data" * 200
+    server.findings = [finding("note") | {"Remedy": remedy}]
+    assert run(["-H", host, "cluster", "doctor"]) == 0
+    assert f"   {remedy}\n" in capsys.readouterr().out
+    monkeypatch.setattr("sys.stdout.isatty", lambda: True)
+    assert run(["-H", host, "cluster", "doctor"]) == 0
+    assert f"\n  Remedy: {remedy}\n" in capsys.readouterr().out

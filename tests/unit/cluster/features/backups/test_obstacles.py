@@ -120,6 +120,7 @@ def test_a_stack_without_backups_gets_only_notes() -> None:
     assert site.findings() == []
     volumes, paths, constraints = site.findings("note")
     assert volumes.text == "volumes without a backup are lost with their node: shop_data"
+    assert volumes.remedy.startswith("add `x-stack: {volumes: {backups: 1}}` at the top")
     assert "stack deploy --convert-mounts" in paths.remedy
     assert constraints.text.endswith("wait if it is lost: shop_cron on a")
 

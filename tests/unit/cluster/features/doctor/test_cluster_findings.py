@@ -76,7 +76,7 @@ def test_a_pair_that_loses_large_packets_is_told_what_its_path_carries() -> None
         lossy = PeerReach(index=2, has_small=True, largest=largest)
         responses = {A.id: response(lossy), B.id: response(reach(1))}
         [finding] = findings(make_state(cluster_object(), A, B), responses, NOW)
-        assert finding.text == "and b lose packets of 1450 bytes, which tasks may send"
+        assert finding.text == "loses packets of 1450 bytes, which tasks may send, to or from b"
         return finding.remedy
 
     assert "ip link set DEVICE mtu 1400" in remedy(1350)

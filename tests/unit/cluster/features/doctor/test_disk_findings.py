@@ -16,6 +16,7 @@ from cluster.locality.left_volumes import aside_name
 from cluster.model.diagnosis import Amount, DiskPart, FillingDisk, Finding, headline
 from cluster.model.units import SECOND_NS, Timestamp
 from cluster.model.volume import NodeVolume
+from cluster.model.volume_exchange import KEPT_UNTIL_LABEL
 from cluster.model.volume_recovery import ASIDE_LABEL
 from stack.engine_api.well_known import FREE_SPACE
 from tests.unit.cluster.features.doctor.node_responses import NOW, A, response
@@ -95,3 +96,9 @@ def test_data_that_was_set_aside_is_noted_with_size_age_and_command() -> None:
     [note] = aside_findings(replace(A, volumes=volumes), "a", {name: Amount(size_bytes=GB)}, NOW)
     assert note.text.endswith(f": {name} (1 GB, 3 days old)")
     assert note.remedy.endswith(f"stack volume rm --node a {name}")
+
+
+def test_data_that_a_restore_has_replaced_gets_no_second_note() -> None:
+    labels = {ASIDE_LABEL: "db", KEPT_UNTIL_LABEL: "1"}
+    node = replace(A, volumes=(NodeVolume(name=aside_name("db", NOW), labels=labels),))
+    assert not list(aside_findings(node, "a", {}, NOW))
