@@ -191,7 +191,8 @@ def add(  # noqa: PLR0913
             replacement.finish(fleet, addition.node_ids[addition.hosts[0]])
             return
     program = "stack" if shutil.which("stack") else sys.argv[0]
-    say(f"Next: {program} deploy -c docker-compose.yml NAME")
+    say(f"To take over what Docker Compose runs on a host: {program} migrate USER@HOST --all")
+    say(f"Next, for a new project: {program} deploy -c docker-compose.yml NAME")
 
 
 def _connect_to_replace(ctx: click.Context) -> EngineClient:

@@ -17,6 +17,7 @@ from stack.deploy.schedule_status import is_scheduled, schedule_line
 from stack.deploy.task_status import by_age, has_ended, state_of, task_warnings
 from stack.engine.payloads import JobStatus, Json, Service, Task
 from stack.engine_api.extensions import dependencies_of, routes_of
+from stack.engine_api.proxy import SERVICE as PROXY_SERVICE
 from stack.engine_api.rollout_rules import (
     BRIEF_RUN_S,
     COMPLETED_FOR_GOOD,
@@ -343,6 +344,8 @@ def _about_ports(service: Service, facts: ServiceFacts) -> str:
     for port in named:
         number = port.get("PublishedPort")
         if number and number not in given:
+            if service["Spec"]["Name"] == PROXY_SERVICE:
+                return f"gets port {number} when no other service publishes it"
             return f"gets port {number} when --prune has removed the service that has it"
     return ""
 

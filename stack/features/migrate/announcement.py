@@ -69,7 +69,7 @@ class Announcement:
         name = facts.compose.name
         say(one_line(f"Project {name} on {self._host.name}, in {facts.directory}"))
         for line in (
-            *report.announcement(make_plan(facts)),
+            *report.announcement(make_plan(facts), front_proxy.tied_services(facts, group)),
             *front_proxy.announcement(facts, group),
         ):
             say(line)
@@ -90,7 +90,7 @@ class Announcement:
         names = [scoped(wanted.name, one.name) for one in found.facts.services]
         nodes = len(self._client.nodes()) if self._client else 1
         ignored = ["proxy-labels"]  # the plan says what becomes of a front proxy and its sites
-        if front_proxy.is_only_proxy(found.facts):
+        if not front_proxy.has_other_socket_users(found.facts):
             ignored.append("engine-socket")
         warnings = [str(one) for one in (*found.loaded.notices, *wanted.notes) if one.in_deploy]
         warnings += deploy_warnings(wanted, names, ignored, lambda: nodes)

@@ -68,10 +68,27 @@ def announcement(facts: Facts, group: Sequence[Facts]) -> Iterator[str]:
     """Yield the lines of the plan about a project's proxies."""
     for proxy, kind in _proxies(facts):
         yield f"  {proxy.name} is a front proxy ({kind}), and goes on serving."
-        neighbours = _neighbours(facts, proxy, group).items()
-        behind = [name for name, one in neighbours if has_routes(kind, one.labels, one.environment)]
-        if behind:
+        if behind := _behind(facts, proxy, kind, group):
             yield f"  It sees only its own node, so these stay with it: {', '.join(behind)}"
+            yield "  Afterwards, --write-overrides prepares the change to the built-in proxy."
+
+
+def tied_services(facts: Facts, group: Sequence[Facts]) -> set[str]:
+    """Return a project's proxies that see only one node, and its services behind such a proxy."""
+    tied = set[str]()
+    for member in group:
+        for proxy, kind in _proxies(member):
+            if behind := _behind(member, proxy, kind, group):
+                tied.update(behind, [scoped(member.compose.name, proxy.name)])
+    names = (service.name for service in facts.services)
+    return {name for name in names if scoped(facts.compose.name, name) in tied}
+
+
+def has_other_socket_users(facts: Facts) -> bool:
+    """Whether a service mounts the Docker socket without being part of a front proxy."""
+    proxies = proxies_of(facts)
+    others = (one for one in facts.services if one.name not in proxies and not is_companion(one))
+    return any(is_engine_socket(mount.source) for service in others for mount in service.mounts)
 
 
 def proxy_obstacles(facts: Facts, group: Sequence[Facts]) -> Iterator[str]:
@@ -123,6 +140,12 @@ def _out_of_reach(proxy: str) -> str:
 def _proxies(facts: Facts) -> list[tuple[Service, ProxyKind]]:
     kinds = proxies_of(facts)
     return [(service, kinds[service.name]) for service in facts.services if service.name in kinds]
+
+
+def _behind(facts: Facts, proxy: Service, kind: ProxyKind, group: Sequence[Facts]) -> list[str]:
+    """Return the full names of the services that a proxy finds through its engine."""
+    neighbours = _neighbours(facts, proxy, group).items()
+    return [name for name, one in neighbours if has_routes(kind, one.labels, one.environment)]
 
 
 def _neighbours(facts: Facts, proxy: Service, group: Sequence[Facts]) -> dict[str, Service]:

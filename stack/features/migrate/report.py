@@ -3,7 +3,7 @@
 import json
 import posixpath
 import shlex
-from collections.abc import Iterator, Sequence
+from collections.abc import Iterator, Sequence, Set
 from typing import Final
 
 from stack.engine_api.front_proxies import ASKING_THE_ENGINE
@@ -32,14 +32,14 @@ _OUTCOMES: Final[dict[Kind, str]] = {
 }
 
 
-def announcement(plan: MigrationPlan) -> Iterator[str]:
-    """Yield the lines that say what a migration will do."""
+def announcement(plan: MigrationPlan, tied: Set[str]) -> Iterator[str]:
+    """Yield the lines that say what a migration will do; `tied` services stay with a proxy."""
     if plan.storage:
         yield "Data:"
     for one in plan.storage:
         yield f"  {one.shown} {_OUTCOMES[one.kind].format(volume=one.volume)}"
     yield "Services:"
-    yield from (f"  {_placement(group)}" for group in plan.groups)
+    yield from (f"  {_placement(group, tied)}" for group in plan.groups)
     for name in plan.left_out:
         yield f"  {name} does not run, and is left out until the next 'stack deploy'"
     yield "  All keep the images that they run now; the next deployment looks the tags up."
@@ -72,11 +72,17 @@ def runs(projects: Sequence[str]) -> str:
 
 def advice(facts: Facts, plan: MigrationPlan) -> Iterator[str]:
     """Yield the lines about a project that end its migration."""
-    name = facts.compose.name
-    yield f"From now on deploy {name} with this command, in {facts.directory} or a copy of it:"
-    yield deploy_command(facts)
+    yield from how_to_deploy(facts, "Until you use --write-overrides")
     yield from _without_backups(plan.storage)
     yield from _spreading(facts, plan)
+
+
+def how_to_deploy(facts: Facts, when: str) -> Iterator[str]:
+    """Yield the command for a project's next releases; `when` begins the sentence before it."""
+    yield f"{when}, deploy {facts.compose.name} like this, in {facts.directory} or a copy of it:"
+    yield deploy_command(facts)
+    if facts.compose.built_images:
+        yield "# Add --build when the source code has changed."
 
 
 def further_servers(managers: int) -> Iterator[str]:
@@ -100,8 +106,10 @@ def deploy_command(facts: Facts, *options: str) -> str:
     return shlex.join([*words, facts.compose.name])
 
 
-def _placement(group: ColocatedServices) -> str:
+def _placement(group: ColocatedServices, tied: Set[str]) -> str:
     names = ", ".join(group.services)
+    if not group.storage and not tied.isdisjoint(group.services):
+        return f"{names} stays on the node of the front proxy"
     if not group.storage:
         return f"{names} can spread over the nodes"
     reasons = ", ".join(one.shown for one in group.storage)

@@ -315,6 +315,7 @@ def test_the_third_manager_is_let_in_later_with_a_package_that_the_client_builds
     assert "building the package" in said
     assert "warning: restic 0.11.0 on h3 cannot read" in said
     assert "3 managers. Its networks are encrypted.\nIt survives the loss of any 1 host" in said
+    assert "stack migrate USER@HOST --all" in said
     assert said.endswith("stack deploy -c docker-compose.yml NAME\n")
     hosts.run(3, "ls /opt/stackyard-*/python/lib/python3.*/site-packages/stack/cli/__pycache__")
     assert site.roles() == {"h1": "manager", "h2": "manager", "h3": "manager"}

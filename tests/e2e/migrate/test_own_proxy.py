@@ -72,6 +72,7 @@ def test_the_printed_commands_replace_a_projects_own_caddy_and_the_undo_still_wo
         assert ADDRESS in wiki.run(f"{in_web} cat /etc/hosts")
         servers.type("stack node add cloud@h2")
         said = servers.type(f"{MIGRATE} --write-overrides")
+        assert "After the steps below, deploy " in said
         _, standby, deployment, removal = printed_steps(said)
         servers.type(f"{standby} --ca local")
         servers.type(deployment)

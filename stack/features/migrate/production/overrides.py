@@ -58,6 +58,9 @@ def write_overrides(
         else:
             say(one_line(f"Kept {project.path} on {host.name}. Delete it to get a new one."))
     print_warnings(dict.fromkeys(map(_warning, left)))
+    for project in projects:
+        for line in report.how_to_deploy(project.facts, "After the steps below"):
+            say(line)
     say("Keep a copy of the projects' files on another machine. If you already deploy from such a")
     say("copy, put the new files there, and run the deployments there instead.")
     say("Steps to production:")
@@ -122,6 +125,8 @@ def _standby(proxies: OldProxies) -> Iterator[str]:
     options = [word for pair in proxies.options.items() for word in pair]
     yield "# The built-in proxy starts, and waits for the ports. It will redirect HTTP to HTTPS:"
     yield shlex.join(["stack", "proxy", "up", "--standby", *options])
+    if proxies.services:
+        yield "# Warnings about ports 80 and 443 are expected while the old proxy serves the sites."
 
 
 def _deployments(host: Host, node: Node, projects: Sequence[MigratedProject]) -> Iterator[str]:
@@ -150,7 +155,8 @@ def _replacement(
         for service in compose.services:
             if scoped(compose.name, service.name) in retired:
                 yield f"# Then remove {service.name} from the compose files of {compose.name}."
-    yield "# Point the domains at all servers. 'stack proxy' tests them."
+    yield "# 'stack proxy' tests the domains. Their DNS records can stay as they are for now."
+    yield "# To survive the loss of this server, see docs/guide/high-availability.md."
 
 
 def _by_hand(proxies: OldProxies, composes: Iterable[Compose]) -> Iterator[str]:

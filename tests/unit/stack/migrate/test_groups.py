@@ -9,7 +9,7 @@ from stack.features.migrate.facts import Facts
 from stack.features.migrate.groups import groups_of, missing_partners, start_stages
 from stack.features.migrate.obstacles import obstacles
 from stack.features.migrate.plan import make_plan
-from stack.features.migrate.report import advice
+from stack.features.migrate.report import advice, announcement
 from tests.unit.stack.migrate.projects import running, with_settings
 
 NGINX = "image: nginx, ports: ['80:80'], networks: [proxy]"
@@ -118,3 +118,17 @@ def test_a_site_cannot_leave_a_proxy_in_the_network_of_the_host() -> None:
     blog = with_settings(blog, "blog-1", labels={"traefik.enable": "true"})
     [line] = obstacles(blog, discards_files=False)
     assert "the proxy traefik-traefik-1 has network_mode: host" in line
+
+
+def test_a_site_behind_a_proxy_on_the_socket_is_not_said_to_spread() -> None:
+    blog = f"{SITE}, labels: [traefik.enable=true]"
+    projects = server(front=f"{TRAEFIK}, networks: [proxy]", blog=blog, wiki=SITE)
+    for name, facts in projects.items():
+        tied = front_proxy.tied_services(facts, list(projects.values()))
+        assert ("can spread" in "".join(announcement(make_plan(facts), tied))) == (name == "wiki")
+
+
+@pytest.mark.parametrize("mounts", [[], [SOCKET]])
+def test_only_a_socket_outside_the_proxy_needs_a_warning(mounts: list[str]) -> None:
+    facts = running(f"services: {{front: {{{TRAEFIK}}}, web: {{image: web, volumes: {mounts}}}}}")
+    assert front_proxy.has_other_socket_users(facts) == bool(mounts)

@@ -63,7 +63,7 @@ def test_each_volume_and_path_is_named_once_with_what_it_becomes() -> None:
 
 
 def test_services_stay_together_also_through_others() -> None:
-    lines = list(announcement(make_plan(running(SHOP, PATHS))))
+    lines = list(announcement(make_plan(running(SHOP, PATHS)), set()))
     assert (
         "  nginx, web, worker stay together on one node, with ./nginx.conf, uploads, ./data"
         in lines
@@ -169,3 +169,9 @@ def test_the_printed_deployment_loads_the_files_that_compose_has_loaded() -> Non
         "stack deploy -c deploy/compose.yml -c 'prod env.yml' --env-file ../prod.env"
         " --profile jobs --project-directory . shop"
     )
+
+
+def test_the_printed_deployment_says_how_long_it_holds_and_when_to_build() -> None:
+    lines = advised(running("services: {web: {build: .}}"))
+    assert lines[0].startswith("Until you use --write-overrides, deploy shop")
+    assert "--build" in lines[2]
