@@ -222,6 +222,7 @@ def rollback(
         refuse_service(client, stack, "service", "rollback")
         plan = _confirmed_plan(client, stack, revision, data, output)
     if data.dry_run:
+        say("Nothing was changed.", err=True)  # beside the warnings; the output may be JSON
         return
     poller = output.poller()
     with (

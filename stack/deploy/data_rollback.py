@@ -93,6 +93,7 @@ class DataRestore:
         self._lease = lease
         self._notify = notify
         self._timeout_s = timeout_s
+        self._said_stopped: set[str] = set()
 
     def run(self) -> None:
         """Stop the services, back up their data and replace it; the services stay stopped.
@@ -151,7 +152,9 @@ class DataRestore:
         follow_backup_job(self._client, job["ID"], self._notify, self._lease.poller)
 
     def _say_stopped(self, name: str) -> None:
-        self._say(f"{name} stopped")
+        if name not in self._said_stopped:  # both the backup and the restore stop the writers
+            self._said_stopped.add(name)
+            self._say(f"{name} stopped")
 
     def _say(self, message: str) -> None:
         self._notify(BackupEvent(message=message))

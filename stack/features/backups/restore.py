@@ -173,6 +173,8 @@ def restore(
     with if_unsupported(too_old):
         job = slow_request(client, "POST", request.begin_path, query)
     follow_job(client, choice.target or ", ".join(names), job["ID"])
+    stack = names[0] if choice.is_stack else "STACK"
+    say(f"Services that use the data may still be starting: see 'stack status {stack}'.")
 
 
 def _is_id_of_snapshot(client: EngineClient, choice: _Choice) -> bool:

@@ -160,6 +160,7 @@ def test_one_command_brings_back_the_column_and_the_image(
     assert sql(group, "select * from items") == ["1|red", "1|red"]
     assert image_of_web(group) == f"{IMAGE}:1"
     assert f"`stack rollback undo {released} --with-data` undoes this rollback" in done.stdout
+    assert "restore --undo" not in done.stdout
     assert "already rolled back" in pipeline.run(*ROLLBACK, code=1).stderr
 
     # The undo follows a move, and is killed while the leader restores the volumes.

@@ -162,7 +162,14 @@ class Restores:
             record(tx)
 
         await self._store.update(begin)
-        wanted = Replacement(self._new_data(plan), plan.options.keeps_former, check_all, end, wait)
+        wanted = Replacement(
+            self._new_data(plan),
+            plan.options.keeps_former,
+            check_all,
+            end,
+            wait,
+            advises_undo=plan.advises_undo,
+        )
         await self._volumes.replacements.replace(wanted, report)
 
     def _new_data(self, plan: RestorePlan) -> list[NewData]:

@@ -103,7 +103,8 @@ def plan_revision(state: ClusterState, target: Target) -> RestorePlan:
             reader = groups.restoring_service(state, part.volume)
             # If the rollback removes that service, another one must read a dump.
             parts.append(part._replace(dump_reader=reader if reader in services else ""))
-    return RestorePlan(parts)
+    # An undo of the restore alone would give the new data to the old images.
+    return RestorePlan(parts, advises_undo=False)
 
 
 def plan_lost(

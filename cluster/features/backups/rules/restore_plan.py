@@ -82,6 +82,7 @@ class RestorePlan(NamedTuple):
     parts: Sequence[RestorePart]
     notes: Sequence[str] = ()
     options: RestoreOptions = USUAL_OPTIONS
+    advises_undo: bool = True
 
     @property
     def targets(self) -> dict[str, Node]:

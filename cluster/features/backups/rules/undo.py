@@ -43,6 +43,8 @@ def plan_undo(state: ClusterState, name: str, options: RestoreOptions) -> Restor
         for left, node in left_volumes(state)
         if left.aside.endswith(found[0].stamp) and left.name not in names
     )
+    if any(state.nodes.find("copy", volume) for volume in names):
+        notes.append("The backups on nodes stay, as stale ones, and --id can still restore them.")
     return RestorePlan(parts, [*notes, "The services that use it stop for a moment."], options)
 
 

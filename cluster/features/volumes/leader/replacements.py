@@ -88,7 +88,7 @@ class Replacement(NamedTuple):
 
     `check` may refuse the replacement, before the tasks stop and in the deciding transaction.
     `record` runs in that transaction, after the homes have changed. `wait` is awaited between
-    steps 1 and 2.
+    steps 1 and 2. With `advises_undo`, the user is told the command that undoes it.
     """
 
     parts: Sequence[NewData]
@@ -96,6 +96,7 @@ class Replacement(NamedTuple):
     check: Settle = lambda _: None
     record: Settle = lambda _: None
     wait: Wait | None = None
+    advises_undo: bool = True
 
     @property
     def targets(self) -> dict[str, Node]:
@@ -213,8 +214,11 @@ class VolumeReplacements:
             await self._store.update(lambda tx: _decide(tx, wanted, transfer_id, holds, stamp))
         if kept:
             until = time_text(after(stamp, asides.ASIDE_NS))
-            undo = asides.undo_command(min(kept))
-            report(f"the former data is kept until {until}: `{undo}` brings it back")
+            if wanted.advises_undo:
+                undo = asides.undo_command(min(kept))
+                report(f"the former data is kept until {until}: `{undo}` brings it back")
+            else:
+                report(f"the former data is kept until {until} in {', '.join(sorted(kept))}")
         return kept
 
     async def _prepare(

@@ -267,6 +267,7 @@ async def test_former_data_stays_for_its_time_and_repeated_restores_fill_no_disk
         await lab.restore(lab.plan(backup_id))
         await report_volumes(lab)
     state = lab.store.view()
+    assert "as stale ones" in " ".join(plan_undo(state, "data", USUAL_OPTIONS).notes)
     every = asides_on(state.nodes)
     surplus = expired_asides(state, every[0].until - 1)
     assert surplus == every[2:4], "those of the second restore"

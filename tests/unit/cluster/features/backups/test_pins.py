@@ -128,7 +128,10 @@ async def test_a_revision_gets_back_the_moment_of_its_pin_though_one_volume_has_
     now = lab.present()
     for pin_id, expected in (("p", then), ("undo", now)):
         target = Target(REVISION, pins.find_pin(lab.store.view(), pin_id))
-        await lab.control.restores.replace(plan_revision(lab.store.view(), target), print)
+        said: list[str] = []
+        await lab.control.restores.replace(plan_revision(lab.store.view(), target), said.append)
+        [kept] = (line for line in said if "is kept until" in line)
+        assert "--undo" not in kept, "only a rollback undoes a rollback"
         assert lab.present() == expected
         assert not list(removable_backups(lab.store.view())), "--stale must not remove the undo"
 
