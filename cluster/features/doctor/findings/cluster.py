@@ -229,7 +229,8 @@ def _rank(problem: Finding) -> tuple[int, int, str, str, str]:
 def _lagging_managers(state: ClusterState, lagging: Sequence[ManagerLag]) -> Iterator[Finding]:
     by_raft_id = {n.manager_status.raft_id: n for n in state.nodes if n.manager_status}
     for lag in lagging:
-        if node := by_raft_id.get(lag.raft_id):
+        node = by_raft_id.get(lag.raft_id)
+        if node is not None and node.status.state != "down":  # that has a finding of its own
             remedy = "check its disk and network; stop no other manager until it has caught up"
             yield finding("error", "managers", node, f"is {lag}", remedy, "lag")
 
@@ -357,8 +358,11 @@ def _absence(
         name = _typed_name(node, state)
         demote = f"stack node demote {name}, then " if node.manager_status is not None else ""
         removal = f"{demote}stack node rm {name}"
-        cost = ", with the data of its volumes" if node.is_unreported else ""
-        remedy = f"start the host or repair its network; if it is lost{cost}: {removal}"
+        remedy = "start the host or repair its network; if it is lost"
+        if node.is_unreported:
+            remedy += f", with the data of its volumes: {removal}"
+        else:
+            remedy += f": stack node add --replace {name} USER@HOST; without a new host: {removal}"
     text = f"is {node.status.state}: {message}{host}"
     if node.manager_status is not None:
         managers = state.nodes.find("manager", "")

@@ -133,7 +133,8 @@ def test_a_manager_that_is_down_may_be_locked_and_counts_for_the_quorum() -> Non
     [finding] = findings(state, responses, NOW, (), {NodeId("m3"): True})
     assert "2 of 3 managers are up, 2 are needed" in finding.text
     assert "stack cluster unlock" in finding.remedy
-    [finding] = findings(state, responses, NOW, (), {NodeId("m3"): False})
+    [finding] = findings(state, responses, NOW, [ManagerLag(raft_id=3)], {NodeId("m3"): False})
+    assert "if it is lost: stack node add --replace m3 USER@HOST;" in finding.remedy
     assert "stack node demote m3, then stack node rm m3" in finding.remedy
 
 
