@@ -174,7 +174,7 @@ class Replacement:
             return []
         command = f"`stack node close-ports {address}`"
         try:
-            hosts = close_firewalls(self._client, fleet, [address])
+            hosts = close_firewalls(self._client, fleet, [address], expects_rules=False)
         except StackError as error:  # nodes without a login have got no rules from us
             print_warnings([f"{command}: {error}"])
             return []

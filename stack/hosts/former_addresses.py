@@ -14,8 +14,12 @@ from stack.hosts.host import Host
 from stack.hosts.steps import step
 
 
-def close_firewalls(client: EngineClient, fleet: Fleet, addresses: Collection[str]) -> list[Host]:
+def close_firewalls(
+    client: EngineClient, fleet: Fleet, addresses: Collection[str], *, expects_rules: bool = True
+) -> list[Host]:
     """Remove the rules for these addresses on all nodes, and return the nodes' hosts.
+
+    With `expects_rules`, a host that has no rules for an address says so.
 
     Raises:
         StackError: an address is that of a node, so nothing was changed; or no login to some nodes
@@ -35,7 +39,7 @@ def close_firewalls(client: EngineClient, fleet: Fleet, addresses: Collection[st
             if address in opened:
                 step(host, "close_firewall", address)
                 host.say(f"closed the cluster's ports to {address}")
-            else:
+            elif expects_rules:
                 host.say(f"has no rules of 'stack node add' for {address}")
 
     destinations = fleet.locate(client, nodes)

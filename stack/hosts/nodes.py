@@ -113,7 +113,9 @@ def describe(cluster: Json, nodes: Sequence[Node], named: Destination) -> str:
     majority = len(managers) // 2 + 1
     spare = reachable - majority
     if spare > 0:
-        outlook = f"It survives the loss of any {counted(spare, 'host')}; volumes need backups."
+        outlook = (
+            f"It survives the loss of any {counted(spare, 'host')}, as do volumes with backups."
+        )
     elif reachable < len(managers):
         outlook = "It does not survive the loss of another manager: see 'stack cluster doctor'."
     else:

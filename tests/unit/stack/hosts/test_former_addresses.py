@@ -15,8 +15,9 @@ from stack.hosts.fleet import Fleet
 from stack.hosts.host import Host
 
 
+@pytest.mark.parametrize("expects_rules", [True, False])
 def test_only_the_rules_of_the_address_go_and_a_node_without_a_login_is_named(
-    tmp_path: Path, monkeypatch: pytest.MonkeyPatch
+    tmp_path: Path, monkeypatch: pytest.MonkeyPatch, expects_rules: bool
 ) -> None:
     def step(_: Host, name: str, *values: str) -> str:
         ufw = f'ufw() {{ echo "$*" >>{tmp_path}/typed; }}'
@@ -37,11 +38,11 @@ def test_only_the_rules_of_the_address_go_and_a_node_without_a_login_is_named(
         Fleet(lambda _, text: said.append(text), str, may_ask=False) as fleet,
         pytest.raises(StackError, match="no login to h2 is known"),
     ):
-        former_addresses.close_firewalls(client, fleet, ["10.0.0.3", "10.0.0.4"])
-    assert said == [
-        "closed the cluster's ports to 10.0.0.3",
-        "has no rules of 'stack node add' for 10.0.0.4",
-    ]
+        former_addresses.close_firewalls(
+            client, fleet, ["10.0.0.3", "10.0.0.4"], expects_rules=expects_rules
+        )
+    lacking = ["has no rules of 'stack node add' for 10.0.0.4"] if expects_rules else []
+    assert said == ["closed the cluster's ports to 10.0.0.3", *lacking]
     typed = (tmp_path / "typed").read_text()
     assert typed == "delete allow from 10.0.0.3 to any port 2377 proto tcp\n"
     assert (tmp_path / "firewall").read_text() == "10.0.0.30 2377/tcp ufw -\n"
