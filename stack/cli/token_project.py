@@ -1,21 +1,26 @@
 """Translates a project as a pipeline will deploy it, so that its token gets what it needs."""
 
+import shlex
 from collections.abc import Iterator
+from pathlib import Path
 
 from msgspec.structs import replace
 
 from stack.cli.project_paths import stack_with_paths
 from stack.compose.loader import load
 from stack.compose.resolve import Options, Resolved, resolve
+from stack.compose.source import OWN_OVERRIDE, Source
 from stack.console.command_context import print_warnings
 from stack.console.project import ProjectOptions, report
 from stack.engine.client import EngineClient
+from stack.errors import UsageError
 from stack.translate.stack_spec import StackSpec
 
 
 def planned_stack(client: EngineClient, project: ProjectOptions, name: str) -> StackSpec:
     """Return the stack without the values of its secrets, which only the pipeline may have."""
     source = project.source()
+    _check_override_is_read(source)
     resolved = resolve(source, Options(name, project.profiles))
     unread = {key: {"external": True} for key in resolved.root.entries_at("secrets")}
     root = resolved.root.with_values({"secrets": unread})
@@ -26,6 +31,17 @@ def planned_stack(client: EngineClient, project: ProjectOptions, name: str) -> S
         for key in _keys_outside(resolved, name)
     )
     return stack_with_paths(loaded, client, strict=False, is_remote=True)
+
+
+def _check_override_is_read(source: Source) -> None:
+    """Refuse to grant without the override, as the proxy that it retires may need root access."""
+    path = Path(source.directory, OWN_OVERRIDE)
+    names = {Path(file.name).name for file in source.files}
+    if path.is_file() and OWN_OVERRIDE not in names:
+        raise UsageError(
+            f"{OWN_OVERRIDE} changes what the project needs, so nothing was granted: add"
+            f" -c {shlex.quote(str(path))}, or name the permissions with --allow instead of -c"
+        )
 
 
 def _keys_outside(resolved: Resolved, stack: str) -> Iterator[str]:

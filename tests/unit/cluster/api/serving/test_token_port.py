@@ -199,6 +199,18 @@ async def test_a_compose_file_decides_what_is_granted(
     assert "--allow http=bank.test" in shell.err
 
 
+async def test_a_retired_proxy_gives_a_token_no_root_access(shell: Shell) -> None:
+    await shell.remote()
+    proxy = "{image: traefik, volumes: ['/var/run/docker.sock:/var/run/docker.sock']}"
+    shell.write(f"services: {{web: {{image: i}}, proxy: {proxy}}}")
+    override = Path.cwd() / "compose.stackyard.yaml"
+    override.write_text("services: {proxy: {profiles: [replaced-proxy]}}")
+    grant = ("token", "grant", "ci", "-c", "compose.yaml")
+    await shell.stack(*grant, code=2)
+    assert f"add -c {override}," in shell.err
+    assert await shell.stack(*grant, "-c", str(override)) == "Granted: --stack shop"
+
+
 async def test_a_token_gets_more_rights_and_keeps_its_text(shell: Shell) -> None:
     text = await shell.remote()
     shell.write("services: {web: {image: i, devices: [/dev/fuse]}}")
