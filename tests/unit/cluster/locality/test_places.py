@@ -87,6 +87,13 @@ def test_a_task_goes_to_the_node_with_its_data() -> None:
             ),
         ),
         (
+            {"state": "down", "since": -60},
+            (
+                "is down since yesterday, 23:59 UTC; bring b back, or begin without its data:"
+                " `stack volume use data NODE`"
+            ),
+        ),
+        (
             {"availability": "drain"},
             "is drained: `stack volume move data NODE` moves it to another node",
         ),
