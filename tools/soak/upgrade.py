@@ -240,7 +240,7 @@ def upgrade(site: Site) -> None:
         raise LabError(f"not all nodes run {package.name}")
     rows = site.sql("select count(*) from items")
     site.type(f"{new} backup run shop_data")
-    backups = json.loads(site.type(f"{new} backup ls --format json shop_data"))
+    backups = json.loads(site.type(f"({new} backup ls --format json shop_data 2>/dev/null)"))
     site.sql("delete from items")
     site.type(f"{new} backup restore --yes --id {backups[0]['ID']} shop_data")
     if wait_for("PostgreSQL", lambda: site.sql("select count(*) from items")) != rows:
