@@ -135,6 +135,9 @@ def debian(suite: str, packages: Path, directory: Path) -> str:
     (root / "soak/word").write_text(suite)
     (root / "usr/sbin/policy-rc.d").write_text("#!/bin/sh\nexit 101\n")
     (root / "usr/sbin/policy-rc.d").chmod(0o755)
+    # A machine whose mirror is a snapshot accepts lists of packages that have expired.
+    validity = run("apt-config", "dump", "Acquire::Check-Valid-Until")
+    (root / "etc/apt/apt.conf.d/validity").write_text(validity)
     client = "" if suite in ("bullseye", "bookworm") else "docker-cli"
     install = (
         "mount -t proc proc /proc && apt-get update && DEBIAN_FRONTEND=noninteractive apt-get"
