@@ -82,8 +82,8 @@ def help_row(ctx: click.Context, option: click.Option) -> tuple[str, str]:
     row = option.get_help_record(ctx)
     assert row is not None
     names, description = row
-    for name in second_spellings(option):
-        names = re.sub(rf", {name}(?![\w-])", "", names)
+    hidden = second_spellings(option)
+    names = re.sub(r", (-[\w-]+)", lambda listed: "" if listed[1] in hidden else listed[0], names)
     return names, description
 
 

@@ -474,7 +474,7 @@ def test_a_note_that_fits_most_services_is_given_once(rule: str) -> None:
 def test_a_database_is_led_to_backups_and_never_to_scratch(mount: str, more: str) -> None:
     text = web(f"volumes: [{mount}]", more, top="volumes: {data: }").replace("nginx", "postgres")
     found = {one.rule: one.instead for one in look(text)}
-    assert "x-stack: {backups: 1}" in found["volume-moves"]
+    assert "x-stack: {volumes: {backups: 1}}" in found["volume-moves"]
     assert "scratch" not in str(found)
 
 

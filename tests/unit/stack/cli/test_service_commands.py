@@ -268,7 +268,8 @@ def test_the_help_of_a_group_lists_its_commands(tmp_path: Path, cli: Cli) -> Non
     )
     nodes = cli("node", "--help")
     assert {"drain", "rebalance", "promote", "demote"} <= set(nodes.split())
-    (reboot,) = (line for line in nodes.splitlines() if "reboot" in line)
+    commands = nodes.partition("Commands:")[2]
+    (reboot,) = (line for line in commands.splitlines() if "reboot" in line)
     assert reboot.split()[0] == "reboot"
 
 
