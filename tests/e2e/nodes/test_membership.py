@@ -183,7 +183,9 @@ def test_a_manager_leaves_only_with_force_and_its_cluster_can_be_restored(cluste
     }
     [lay_back] = [line.strip() for line in said.splitlines() if line.startswith("    cp ")]
     assert lay_back == f"cp -a {directory.joinpath(*former)}/. {directory}/"
-    assert "not a swarm manager" in refused(cluster, "ls", host=MANAGER)
+    error, advice = cluster.stack("ls", host=MANAGER, code=1).stderr.splitlines()
+    assert "not a swarm manager" in error
+    assert "stack node add" in advice
 
     cluster.stack("cluster", "init", "--advertise-addr", cluster.address(MANAGER))
     assert cluster.service_names() == set()
