@@ -13,7 +13,7 @@ from typing import Final, NamedTuple
 
 ROOT = Path(__file__).parents[2]
 README: Final = "README.md"
-FIRST_STEPS: Final = "docs/guide/deploy.md"
+DEPLOY_GUIDE: Final = "docs/guide/deploy.md"
 INSTALL: Final = "docs/reference/installation.md"
 _ABOUT_OPERATIONS: Final = (
     "alerts",

@@ -2,7 +2,7 @@
 
 from __future__ import annotations
 
-from tests.support.typed_commands import FIRST_STEPS, INSTALL, README, Typed
+from tests.support.typed_commands import DEPLOY_GUIDE, INSTALL, README, Typed
 
 AUTOLOCK = "docs/reference/autolock.md"
 BACKUP = "docs/reference/offsite-backups.md"
@@ -134,19 +134,19 @@ NO_NETWORKS = (
     Typed(NETWORKING, 3, "nft delete table inet stackyard"),
 )
 
-VISIT = Typed(FIRST_STEPS, 1, "curl http://ADDRESS_OF_H2:8080")
-STEP_UPDATE = Typed(FIRST_STEPS, 1, "stack deploy --build --atomic")
-STEP_DEPLOY = (Typed(FIRST_STEPS, 1, "stack check"), STEP_UPDATE)
+VISIT = Typed(DEPLOY_GUIDE, 1, "curl http://ADDRESS_OF_H2:8080")
+STEP_UPDATE = Typed(DEPLOY_GUIDE, 1, "stack deploy --build --atomic")
+STEP_DEPLOY = (Typed(DEPLOY_GUIDE, 1, "stack check"), STEP_UPDATE)
 STEP_EVERYDAY = (
-    Typed(FIRST_STEPS, 1, "stack status"),
-    Typed(FIRST_STEPS, 1, "stack ps"),
-    Typed(FIRST_STEPS, 1, "stack logs --tail 20 web"),
-    Typed(FIRST_STEPS, 1, "stack exec db ls"),
-    Typed(FIRST_STEPS, 1, "stack restart web"),
+    Typed(DEPLOY_GUIDE, 1, "stack status"),
+    Typed(DEPLOY_GUIDE, 1, "stack ps"),
+    Typed(DEPLOY_GUIDE, 1, "stack logs --tail 20 web"),
+    Typed(DEPLOY_GUIDE, 1, "stack exec db ls"),
+    Typed(DEPLOY_GUIDE, 1, "stack restart web"),
 )
 STEP_ROLLBACK = (
-    Typed(FIRST_STEPS, 1, "stack history shop"),
-    Typed(FIRST_STEPS, 1, "stack rollback shop 1"),
+    Typed(DEPLOY_GUIDE, 1, "stack history shop"),
+    Typed(DEPLOY_GUIDE, 1, "stack rollback shop 1"),
 )
 
 TYPED = (

@@ -35,7 +35,7 @@ from tests.e2e.manual.manual_commands import (
     VISIT,
     WORKER_LEAVES,
 )
-from tests.support.typed_commands import FIRST_STEPS, README, Typed, blocks, replaced
+from tests.support.typed_commands import DEPLOY_GUIDE, README, Typed, blocks, replaced
 from tools.lab.cluster import HOSTS, MANAGER, Cluster, idle, wait_for
 from tools.lab.host import ROOT, Host, environment, in_parallel
 from tools.support.certificates import TestAuthority
@@ -267,7 +267,7 @@ def test_the_guide_deploys_updates_and_rolls_back(desk: Desk) -> None:
         (desk.directory / "Dockerfile").write_text("\n".join([*lines, instruction]))
 
     cluster = desk.cluster
-    desk.write(FIRST_STEPS)
+    desk.write(DEPLOY_GUIDE)
     (desk.directory / ".env").write_text("DB_PASSWORD=canary-of-the-guide\n")
     (desk.directory / "manage.py").write_text("print('migrated')\n")
     form(desk)
@@ -288,4 +288,4 @@ def test_the_guide_deploys_updates_and_rolls_back(desk: Desk) -> None:
 
     assert "first from container" in desk.type(*STEP_ROLLBACK, VISIT)
     assert cluster.container_ids("shop_db") == database
-    desk.type(Typed(FIRST_STEPS, MANAGER, "stack down --volumes --yes"))
+    desk.type(Typed(DEPLOY_GUIDE, MANAGER, "stack down --volumes --yes"))
