@@ -33,7 +33,9 @@ _CERTIFICATES_OF_WORKER: Final = 2
 _CERTIFICATES_OF_MANAGER: Final = 32
 
 
-def check_member(caller: NodeIdentity, chain_pem: str, state: ClusterState) -> None:
+def check_member(
+    caller: NodeIdentity, chain_pem: str, state: ClusterState, *, root_ahead: str = ""
+) -> None:
     """Check that a node was not removed from the cluster.
 
     A lagging manager may accept a removed node a little longer than the others. It accepts a root
@@ -43,6 +45,7 @@ def check_member(caller: NodeIdentity, chain_pem: str, state: ClusterState) -> N
         caller: the identity in the certificate.
         chain_pem: the certificate with its chain.
         state: this manager's copy of the state, which is current on the leader.
+        root_ahead: the result of `root_ahead_of`, which counts in place of the state's root.
 
     Raises:
         PermissionDenied: the node was removed.
@@ -56,7 +59,7 @@ def check_member(caller: NodeIdentity, chain_pem: str, state: ClusterState) -> N
         raise not_a_member(caller.node_id)
     if cluster.root_rotation is None and not cluster.retired_roots:
         return
-    if leads_to(chain_pem, cluster.signing_root.cert_pem):
+    if leads_to(chain_pem, root_ahead or cluster.signing_root.cert_pem):
         return
     node = state.node(caller.node_id)
     known = node.certificates if node is not None else ()

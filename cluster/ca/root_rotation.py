@@ -20,7 +20,8 @@ from typing import Final
 import msgspec
 
 from cluster.ca.authority import Authority
-from cluster.ca.chain import certificates_in, issuer_info
+from cluster.ca.chain import certificates_in, is_signed_by, issuer_info
+from cluster.ca.credentials import NodeCredentials
 from cluster.ca.join_token import join_token_of
 from cluster.model.cluster import Cluster, RetiredRoot, RootCa, RootRotation
 from cluster.model.ids import NewId
@@ -78,6 +79,20 @@ def accepted_roots(cluster: Cluster) -> str:
     if cluster.root_rotation is not None:
         roots.append(cluster.root_rotation.root.cert_pem)
     return "".join(roots)
+
+
+def root_ahead_of(cluster: Cluster | None, own: NodeCredentials) -> str:
+    """Return the root that a manager trusts if its state has not reached that root yet, else "".
+
+    A new manager begins with the leader's last snapshot, which may be older than a rotation. With
+    the roots of that state it would refuse the leader, and never get the rest of the log.
+    """
+    roots = accepted_roots(cluster) if cluster is not None else ""
+    if own.root_ca_pem in roots:
+        return ""
+    if any(is_signed_by(own.certificate_pem, root) for root in certificates_in(roots)):
+        return ""  # A rotation has just ended, and the manager is about to trust the new root.
+    return own.root_ca_pem
 
 
 class RootRotations:

@@ -51,6 +51,7 @@ def check_membership(
     state: ClusterState,
     *,
     is_leader: bool,
+    root_ahead: str = "",
 ) -> None:
     """Check that the caller still is the member that its certificate names, with that role.
 
@@ -63,6 +64,7 @@ def check_membership(
         method: the method that it calls.
         state: this manager's state of the cluster.
         is_leader: whether this manager is the leader.
+        root_ahead: the root that this manager trusts, if its state has not reached that root yet.
 
     Raises:
         NotLeader: only the leader can decide.
@@ -70,7 +72,7 @@ def check_membership(
         Unauthenticated: the certificate is under a replaced root, and not one that the cluster has
             issued.
     """
-    check_member(caller, chain_pem, state)
+    check_member(caller, chain_pem, state, root_ahead=root_ahead)
     if method.is_for_managers:
         check_not_revoked(caller, chain_pem, state)
     if method.may_lag:

@@ -23,7 +23,7 @@ from cluster.api.local_node import (
 from cluster.ca.credentials import NodeCredentials
 from cluster.ca.identity import NodeIdentity
 from cluster.ca.issuer import CertificateIssuer
-from cluster.ca.root_rotation import accepted_roots
+from cluster.ca.root_rotation import accepted_roots, root_ahead_of
 from cluster.control.change_counts import ChangeCounts
 from cluster.control.controller import Controller
 from cluster.daemon.membership.addresses import listening_place
@@ -455,6 +455,7 @@ class ManagerRole:
         self._is_channel_stale = True
         self._peers.replace_connections()
         self.server.replace_credentials(credentials)
+        self._accept_roots(self.store.view())
         self._join_server.replace_credentials(credentials)
         self._heartbeat_server.replace_credentials(credentials)
 
@@ -529,12 +530,15 @@ class ManagerRole:
     def _check_member(self, caller: NodeIdentity, chain_pem: str, method: Method[Any, Any]) -> None:
         state = self.store.view()
         is_leader = self.store.is_leader
-        check_membership(caller, chain_pem, method, state, is_leader=is_leader)
+        ahead = root_ahead_of(state.cluster, self._credentials)
+        check_membership(caller, chain_pem, method, state, is_leader=is_leader, root_ahead=ahead)
         if method is methods.SESSION:
             self.rivals.check_session(caller.node_id)
 
     def _accept_roots(self, state: ClusterState) -> None:
-        if state.cluster is not None:
+        if ahead := root_ahead_of(state.cluster, self._credentials):
+            self.server.accept_roots(ahead)
+        elif state.cluster is not None:
             self.server.accept_roots(accepted_roots(state.cluster))
 
     async def _become_informed(self) -> None:
