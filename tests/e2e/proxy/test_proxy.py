@@ -113,7 +113,13 @@ def test_domains_are_served_and_keep_their_certificates_when_the_proxys_node_is_
         routes = cluster.api("GET", "/stackyard/entry")["Routes"]
         return {one["Name"] for one in routes if one["Certificate"]}
 
+    def is_trusted_each_time() -> bool:
+        """The proxies take turns, and each loads a certificate a moment after it is stored."""
+        urls = ["https://app.test/"] * 5 + ["https://www.app.test/"] * 5
+        return all("curl: " not in get(cluster, root, url) for url in urls)
+
     wait_for("certificates, without a visitor", lambda: certified() == names.keys())
+    wait_for("the proxies to load them", is_trusted_each_time)
     assert get(cluster, root, "https://APP.test/api/v2").startswith("web /api/v2 ")
     assert get(cluster, root, "https://app.test/api/v1/{env.HOME}", "-g").startswith("api /api/v1/")
     assert get(cluster, root, "http://www.app.test/a?b", "-L").startswith("web /a?b ")
