@@ -4,30 +4,38 @@
 follows its own copy of the state, and `replication` merges their records.
 """
 
+import asyncio
 from collections.abc import Iterable
 
 from cluster.commands.images.image_choice import with_deployments
-from cluster.errors import FailedPrecondition
 from cluster.features.registry.storage.image_store import ImageStore
 from cluster.model.service import Service
 from cluster.model.stack import stack_of
-from cluster.runtime.log import log
+from cluster.runtime.task_group import TaskGroup
 from cluster.store.previews import is_preview
 from cluster.store.state import ClusterState
 from cluster.store.transaction import ClusterStore
 
 
 async def follow_deployments(store: ClusterStore, files: ImageStore) -> None:
-    """Record the images of all services, and then of each changed one, until cancelled."""
-    async with store.subscribe() as feed:
-        await _record(files, feed.start, feed.start.services)
+    """Record the images of all services, and then of each changed one, until cancelled.
+
+    Recording never waits for the disk, as the next deployment must know about a rollback.
+    """
+    unsaved = asyncio.Event()
+    async with store.subscribe() as feed, TaskGroup() as group:
+        group.create_task(_keep_saving(files, unsaved), name="saving deployments")
+        if _record(files, feed.start, feed.start.services):
+            unsaved.set()
         async for committed in feed:
             items = (change.item for change in committed.changes)
             services = [item for item in items if isinstance(item, Service)]
-            await _record(files, committed.state, services)
+            if _record(files, committed.state, services):
+                unsaved.set()
 
 
-async def _record(files: ImageStore, state: ClusterState, services: Iterable[Service]) -> None:
+def _record(files: ImageStore, state: ClusterState, services: Iterable[Service]) -> bool:
+    """Update the records in memory, and return whether any has changed."""
     has_changes = False
     for service in services:  # one after the other, as a service may have changed twice
         stamped = list(with_deployments(files.named, service))
@@ -37,9 +45,11 @@ async def _record(files: ImageStore, state: ClusterState, services: Iterable[Ser
         if changed := [record for record in stamped if not (record.token and files.is_full)]:
             files.merge_unsaved(changed)
             has_changes = True
-    if not has_changes:
-        return
-    try:
-        await files.merge(())
-    except FailedPrecondition as error:  # they are in memory, and the next exchange saves them
-        log.warning("cannot store the deployments of images", error=str(error))
+    return has_changes
+
+
+async def _keep_saving(files: ImageStore, unsaved: asyncio.Event) -> None:
+    while True:
+        await unsaved.wait()
+        unsaved.clear()
+        await files.save_if_possible()

@@ -5,6 +5,7 @@ The command talks to a real API server, whose cluster is in memory. tests/e2e bu
 
 from __future__ import annotations
 
+import asyncio
 from pathlib import Path
 
 import pytest
@@ -48,6 +49,18 @@ async def test_a_rollback_is_remembered_longer_than_its_revision(
     for number in range(KEPT_REVISIONS + 2):
         monkeypatch.setenv("N", str(number + 1))
         await cluster.deploy()
+    assert cluster.runs("good")
+
+
+async def test_a_rollback_counts_while_the_disk_still_saves_the_release(
+    cluster: Cluster, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    await cluster.release("good")
+    await cluster.push("bad")
+    monkeypatch.setattr(cluster.node.images().files, "_save", asyncio.Event().wait)
+    await cluster.deploy()
+    await cluster.stack("rollback", "--detach", "shop")
+    await cluster.deploy()
     assert cluster.runs("good")
 
 
