@@ -11,6 +11,7 @@ import asyncio
 import io
 import posixpath
 import tarfile
+import time
 from collections.abc import AsyncGenerator, AsyncIterator, Awaitable, Callable, Mapping, Sequence
 from contextlib import AbstractAsyncContextManager, AsyncExitStack, asynccontextmanager
 from datetime import datetime
@@ -49,6 +50,9 @@ _STOPPING_S: Final = 3.0  # systemd's socket accepts connections for an engine t
 
 _CACHE_TIMEOUT_S: Final = 600.0  # engines before 23 add up all volumes to list their build cache
 _CACHE_ENTRIES_PER_CALL: Final = 200
+
+KEPT_EVENTS: Final = 256
+"""An engine remembers only so many of its latest events."""
 
 PULLS: Final = 3
 """Image pulls at a time."""
@@ -480,6 +484,15 @@ class Engine:
         query = urlencode({"filters": msgspec.json.encode(filters)})
         async with self._client.chunks("GET", f"/events?{query}") as chunks:
             yield _events(chunks)
+
+    async def past_events(self, since_s: float) -> list[Json]:
+        """Return the events since a Unix time, as far as they are among the `KEPT_EVENTS`."""
+        now_s = time.time()  # noqa: TID251 - the engine dates its events by this clock
+        query = urlencode({"since": f"{min(since_s, now_s):.6f}", "until": f"{now_s:.6f}"})
+        response = await self._client.request("GET", f"/events?{query}", timeout_s=CALL_TIMEOUT_S)
+        if response.status != _OK:
+            raise response_error(response.status, response.body)
+        return [_decoded(line) for line in response.body.splitlines()]
 
     async def read_log(
         self, container: str, task_id: TaskId, options: LogOptions, *, has_terminal: bool

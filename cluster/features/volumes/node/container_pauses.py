@@ -9,6 +9,7 @@ import asyncio
 import contextlib
 import json
 import sys
+import time
 from collections.abc import Awaitable, Callable, Collection, Iterable
 from pathlib import Path
 from typing import Any, Final
@@ -18,6 +19,7 @@ from cluster.engine.volume_directory import data_directory, source_of
 from cluster.errors import RUN_AGAIN, ClusterError, FailedPrecondition, NotFound, Unavailable
 from cluster.features.volumes.node.child_process import ChildProcess
 from cluster.features.volumes.node.files import in_thread
+from cluster.features.volumes.node.route_refresh import RouteRefresh
 from cluster.model.volume import MAX_PAUSE_HINT
 from cluster.runtime.log import log
 from stack.engine_api.host_paths import is_within, normal_path
@@ -39,6 +41,7 @@ class ContainerPauses:
         self._file = file
         self._guards: dict[ChildProcess, list[str]] = {}
         self._beginning = asyncio.Lock()
+        self._routes = RouteRefresh(engine)
 
     async def recover(self) -> None:
         """Let the containers continue that an earlier process has paused.
@@ -49,7 +52,9 @@ class ContainerPauses:
         if self._file.exists():
             # A power failure may have cut the file off, but it has ended the containers too.
             with contextlib.suppress(ValueError):
-                await self._unpause(json.loads(self._file.read_text()))
+                paused = json.loads(self._file.read_text())
+                await self._unpause(paused)
+                await self._routes.after_pause(paused, self._file.stat().st_mtime)
             self._file.unlink()
 
     async def check_unused(self, volumes: Collection[str]) -> None:
@@ -79,6 +84,7 @@ class ContainerPauses:
             MAX_PAUSE_HINT,
         )
         guard, users = await self._start_guard(volumes, limit_s)
+        began_at_s = time.time()  # noqa: TID251 - the engine dates its events by this clock
         try:
             async with asyncio.timeout(limit_s):
                 if (output := await guard.read()) != b"paused\n":
@@ -96,6 +102,7 @@ class ContainerPauses:
                     await self._unpause(paused)
                 output = await guard.read()
             self._write_file()
+            await self._routes.after_pause(users, began_at_s)
         pause_s = float(output or 0)
         log.info("containers paused", volumes=",".join(volumes), seconds=round(pause_s, 3))
         return pause_s if users else 0.0
