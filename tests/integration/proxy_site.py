@@ -2,6 +2,7 @@
 
 import asyncio
 import json
+import re
 import socket
 import ssl
 import subprocess
@@ -12,11 +13,14 @@ from pathlib import Path
 from types import SimpleNamespace
 from typing import Any
 
+import aiohttp
 import msgspec
 import pytest
 from aiohttp import web
 
-from cluster.features.proxy import rules
+from cluster.ca.account_key import AccountKey
+from cluster.features.proxy import rules, storage
+from cluster.features.proxy.acme import AcmeClient
 from cluster.features.proxy.issuer import Issuer
 from cluster.features.proxy.node import WriteFiles, write_files
 from stack.engine_api.proxy import DIRECTORY, SERVICE
@@ -81,6 +85,18 @@ class Site:
         url = f"http://{HERE}:{self._dns_api}/set-default-ipv4"
         run("curl", "-sf", "--noproxy", "*", "-d", json.dumps({"ip": address}), url)
         self.is_here = address == HERE
+
+    async def end_authorization(self) -> None:
+        """Deactivate the only valid authorization; Pebble reuses one in 100 even if told not to."""
+        [name] = re.findall(r"authz (\S+) set VALID", (self.top / "pebble.log").read_text())
+        ca = storage.authority_of(self.shop.state)
+        key = AccountKey(storage.read(self.shop.state, ca.account)["root.key"])
+        async with aiohttp.ClientSession(connector=aiohttp.TCPConnector(ssl=False)) as session:
+            urls = await (await session.get(ca.url)).json()
+            client = AcmeClient(session, key, None)
+            client._nonce_url = urls["newNonce"]
+            await client._find_account(urls["newAccount"])
+            await client._post(ca.url.replace("/dir", f"/authZ/{name}"), {"status": "deactivated"})
 
     def count(self, what: str) -> int:
         return pebble_counts(self.top / "pebble.log")[what]

@@ -145,12 +145,13 @@ async def test_a_failing_name_stays_below_the_limits(site: Site, arrives_at_minu
 
 
 async def test_a_failed_renewal_is_found_and_tried_again_when_the_name_returns(site: Site) -> None:
-    await site.up(*site.start_pebble(site.http), "--email", "a+b@example.com")
+    await site.up(*site.start_pebble(site.http, reuse=100), "--email", "a+b@example.com")
     await site.deploy(f"a.test:{await site.backend()}")
     served = ("https://a.test/", *CERTIFICATE)
     first = await site.get(*served)
     assert "Pebble" in first
     assert not site.findings()
+    await site.end_authorization()
     site.point_at("127.0.0.3")
     site.clock.advance(55 * DAY_S)
     await site.lead()
