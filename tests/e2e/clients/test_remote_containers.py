@@ -23,8 +23,10 @@ from tools.lab.host import ROOT, environment
 
 IMAGE = "stackyard/test:1"
 FOLLOWER, WORKER = 2, 3
+# Its two processes stay the same, so that `top` and `stats` show them at any moment.
 COMMAND = (
-    "echo warned >&2; sleep 1; echo started; trap 'echo hung up' HUP; while true; do sleep 1; done"
+    "sleep 9999 & trap 'echo hung up' HUP; echo warned >&2; sleep 1; echo started;"
+    " while true; do wait; done"
 )
 
 
@@ -83,12 +85,13 @@ def test_commands_have_equal_results_on_local_and_remote_tasks(
         docker("exec", "-e", "A=b", "-w", "/tmp", container, "sh", "-c", "echo $A; pwd")
         docker("exec", container, "no-such-program")
         docker("exec", "-t", container, "echo", "x")
-        docker("exec", "-d", container, "touch", "/tmp/detached")
         docker("top", container, "-eo", "pid,comm")
         done[-1] = (done[-1][0], re.sub("[0-9]+ +", "PID ", done[-1][1]), done[-1][2])
         docker("logs", container)
         docker("logs", "-n", "1", container)
         docker("stats", "--no-stream", "--format", "{{.PIDs}}", container)
+        docker("exec", "-d", container, "touch", "/tmp/detached")
+        docker("exec", container, "sh", "-c", "until [ -e /tmp/detached ]; do sleep 1; done")
         docker("inspect", "-f", "{{.Config.Image}} {{.State.Running}}", container)
         docker("cp", str(tmp_path / "in"), f"{container}:/tmp/copied")
         docker("exec", container, "sh", "-c", "sha256sum </tmp/copied/file; ls /tmp")
@@ -97,7 +100,8 @@ def test_commands_have_equal_results_on_local_and_remote_tasks(
         docker("cp", f"{container}:/nothing", str(directory))
         docker("cp", str(tmp_path / "in" / "file"), f"{container}:/nowhere/at/all")
         docker("kill", "-s", "HUP", container)
-        time.sleep(1.5)  # the shell waits for its sleep
+        logs = partial(cluster.docker, "logs", container, host=FOLLOWER)
+        wait_for("the shell's answer", lambda: "hung up" in logs().stdout)
         docker("logs", container)
         docker("pause", container)
         docker("unpause", container)
@@ -107,7 +111,8 @@ def test_commands_have_equal_results_on_local_and_remote_tasks(
 
     here = replay(tasks[FOLLOWER], tmp_path / "here")
     there = replay(tasks[WORKER], tmp_path / "there")
-    assert there == here
+    for remote, local in zip(there, here, strict=True):
+        assert remote == local
     assert here[0] == (7, "out\n", "err\n")
     assert here[1] == (0, text, "")
     assert "hung up" in here[-5][1]
