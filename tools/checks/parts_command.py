@@ -42,6 +42,8 @@ WITH_DOCKERS_SECCOMP = ("one-engine", "data-plane", "hosts", "upgrade")
 """The parts whose engines keep Docker's own profile in a reduced run."""
 SLOWEST = 10
 FAILURE_LINES = 80
+FIRST_ERROR_LINES = 8
+ERROR_LINE_CHARACTERS = 500
 IMAGES = ("hello", "guestbook")
 
 
@@ -296,10 +298,13 @@ def as_minutes(duration_s: float) -> str:
 
 
 def print_failure(record: TestRecord) -> None:
-    """Print the end of what a failed test said."""
+    """Print the end of what a failed test said, and the beginning of a longer error."""
     lines = record.text.splitlines()
     print(f"\n==== {record.name}")
     if len(lines) > FAILURE_LINES:
+        errors = [line for line in lines[:-FAILURE_LINES] if line.startswith("E ")]
+        for line in errors[:FIRST_ERROR_LINES]:
+            print(line[:ERROR_LINE_CHARACTERS])
         print(f"… {len(lines) - FAILURE_LINES} lines before these are in {RESULTS}")
     print("\n".join(lines[-FAILURE_LINES:]))
 
