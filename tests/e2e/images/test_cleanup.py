@@ -188,7 +188,7 @@ def test_a_node_removes_its_old_builds_and_their_cache_but_not_a_users(tight, tm
     (project / "compose.yaml").write_text("services: {web: {build: .}}")
 
     def cache_ids():
-        entries = lab.engine(MANAGER, "GET", "/system/df")["BuildCache"] or ()
+        entries = lab.engine(MANAGER, "GET", "/system/df?type=build-cache")["BuildCache"] or ()
         return {one["ID"] for one in entries if one["Type"] == "regular"}
 
     (project / "page").write_bytes(os.urandom(1000))
