@@ -283,9 +283,17 @@ withdraw() {
     grep -qsF "$1/" /etc/systemd/system/stackd.service || rm -rf "$1"
 }
 
+# A slow node leaves the cluster before it has removed its containers and networks. Volumes stay.
+finish_leaving() {
+    of_cluster=label=com.stackyard.cluster
+    docker ps -aq --filter $of_cluster 2>/dev/null | xargs -r docker rm -f >/dev/null
+    docker network prune -f --filter $of_cluster >/dev/null 2>&1 || true # the engine may be stopped
+}
+
 # Removes Stackyard from a host that is in no cluster.
 uninstall() {
     if has stackd; then
+        finish_leaving # while the driver of the networks still runs
         said=$(stackd uninstall --purge --yes)
         echo "$said" | grep '^The package itself stays' | grep -v ' /opt/stackyard-' || true
     fi
