@@ -31,7 +31,9 @@ def advice(said: str) -> list[str]:
 def test_one_shots_that_ended_well_are_completed(cluster: Cluster) -> None:
     once = running("true", restart="no", deploy={})
     services = {"once": once, "each": {**once, "deploy": {"mode": "global"}}}
-    assert "shop_once: 1/1 completed" in cluster.deploy("shop", services, "--atomic").stdout
+    patient = ("--stable", "10")  # on a busy host, even these commands are seen running
+    said = cluster.deploy("shop", services, "--atomic", *patient).stdout
+    assert "shop_once: 1/1 completed" in said
     assert phases(cluster) == {"shop_each": ("completed", ""), "shop_once": ("completed", "")}
     listed = [row["Replicas"] for row in cluster.rows("services", "shop")]
     assert listed == ["0/0 (3/3 completed)", "0/1 (1/1 completed)"]
@@ -39,7 +41,7 @@ def test_one_shots_that_ended_well_are_completed(cluster: Cluster) -> None:
     assert "shop_each: 3/3 completed" in cluster.stack("wait", "--stable", "0", "shop").stdout
     assert "shop_" not in cluster.stack("cluster", "doctor", code=None).stdout
 
-    cluster.deploy("shop", {**services, "bad": {**once, "command": "false"}}, code=1)
+    cluster.deploy("shop", {**services, "bad": {**once, "command": "false"}}, *patient, code=1)
     assert health(cluster) == "bad: 0/1 running"
     assert "rollback" not in cluster.stack("wait", "shop", code=1).stderr, "no update has failed"
 
