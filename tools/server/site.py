@@ -68,7 +68,14 @@ class Site:
         """Return the output of a script in a host's container of a service."""
         container = f"docker ps -q -f label=com.docker.swarm.service.name={service} | head -n 1"
         command = f'docker exec "$({container})" sh -ec {shlex.quote(script)}'
-        return self.server.run(command) if host == SERVER else self.hosts.run(host, command)
+        deadline_s = time.monotonic() + PATIENCE_S
+        while True:
+            try:
+                return self.server.run(command) if host == SERVER else self.hosts.run(host, command)
+            except LabError as error:  # a backup may pause the container at any time
+                if "paused" not in str(error) or time.monotonic() > deadline_s:
+                    raise
+            time.sleep(1)
 
     def get(self, *, through: int, served_by: int, path: str = "") -> str:
         """Request a page of one host's web server at the published port of any host."""
