@@ -5,11 +5,13 @@ import shlex
 import subprocess
 import time
 from collections.abc import Callable
+from functools import partial
 from typing import Any, Final
 
 from tools.lab.cluster import wait_for
 from tools.lab.host import LabError, environment
 from tools.lab.lab import Lab
+from tools.lab.pauses import retry_while_paused
 from tools.lab.real_server import PATIENCE_S, RealServer
 from tools.lab.ssh_hosts import SshHosts
 
@@ -68,14 +70,8 @@ class Site:
         """Return the output of a script in a host's container of a service."""
         container = f"docker ps -q -f label=com.docker.swarm.service.name={service} | head -n 1"
         command = f'docker exec "$({container})" sh -ec {shlex.quote(script)}'
-        deadline_s = time.monotonic() + PATIENCE_S
-        while True:
-            try:
-                return self.server.run(command) if host == SERVER else self.hosts.run(host, command)
-            except LabError as error:  # a backup may pause the container at any time
-                if "paused" not in str(error) or time.monotonic() > deadline_s:
-                    raise
-            time.sleep(1)
+        run = self.server.run if host == SERVER else partial(self.hosts.run, host)
+        return retry_while_paused(lambda: run(command), PATIENCE_S)
 
     def get(self, *, through: int, served_by: int, path: str = "") -> str:
         """Request a page of one host's web server at the published port of any host."""

@@ -12,6 +12,7 @@ import yaml
 from tools.applications.catalogue import write_wordpress
 from tools.applications.installation import PROJECTS
 from tools.lab.cluster import WORKERS, Cluster, wait_for
+from tools.lab.pauses import retry_while_paused
 from tools.workloads.checkouts import Checkout
 from tools.workloads.deploying_machines import laptop
 
@@ -54,7 +55,8 @@ def describe(blog: Checkout, block: dict[str, object], **wordpress: object) -> N
 def run(blog: Checkout, service: str, *command: str, options: tuple[str, ...] = ()) -> str:
     [container] = blog.cluster.wait_running(f"blog_{service}", 1, limit_s=300)
     inside = ("docker", "exec", *options, container.id, *command)
-    return blog.cluster.lab.enter(container.host, *inside, timeout_s=120).stdout
+    lab = blog.cluster.lab
+    return retry_while_paused(lambda: lab.enter(container.host, *inside, timeout_s=120).stdout)
 
 
 def posts(blog: Checkout) -> list[str]:
