@@ -192,6 +192,7 @@ class NetworkProcess:
 
     async def _diagnose(self, order: DiagnosisOrder, network: NodeNetwork) -> NetworkDiagnosis:
         asked_s = time.monotonic()
+        rng = random.SystemRandom()
         async with self._probes_lock:
             # The probes come first, as other nodes send theirs now.
             probes = await self._call(network.open_probe, order)
@@ -201,7 +202,7 @@ class NetworkProcess:
                     firewall = group.create_task(self._check_firewall(network))
                     orphans = group.create_task(self._call(network.orphans))
                     began_s = time.monotonic()
-                    tried = await results_of(try_peers(probe, order) for probe in probes)
+                    tried = await results_of(try_peers(probe, order, rng) for probe in probes)
                     ended_s = time.monotonic() - max(result.extra_s for result in tried)
                 status = await self._call(network.status)
             finally:

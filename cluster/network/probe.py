@@ -7,6 +7,7 @@ what tasks depend on: the port, the rules that accept only nodes, and the packet
 
 import asyncio
 import contextlib
+import random
 import socket
 from typing import Final, NamedTuple, cast
 
@@ -103,7 +104,9 @@ class ProbeResult(NamedTuple):
     extra_s: float
 
 
-async def try_peers(network: ProbeNetwork, order: DiagnosisOrder) -> ProbeResult:
+async def try_peers(
+    network: ProbeNetwork, order: DiagnosisOrder, rng: random.Random
+) -> ProbeResult:
     """Exchange packets with all peers, for at least `PROBE_S`."""
     loop = asyncio.get_running_loop()
     largest: dict[str, int] = {}
@@ -111,11 +114,12 @@ async def try_peers(network: ProbeNetwork, order: DiagnosisOrder) -> ProbeResult
     transport, _ = await loop.create_datagram_endpoint(lambda: _Echo(largest), sock=network.socket)
 
     async def send_for_a_period() -> None:
-        for _ in range(round(PROBE_S / SEND_INTERVAL_S)):  # a process that stalls loses no round
+        for delay_s in send_delays_s(rng):  # a process that stalls loses no round
+            await asyncio.sleep(delay_s)
             for address in peers.values():
                 for size in sizes_to_try(network.mtu, largest.get(address, 0)):
                     transport.sendto(REQUEST.ljust(size - HEADERS_BYTES, b"."), (address, PORT))
-            await asyncio.sleep(SEND_INTERVAL_S)
+            await asyncio.sleep(SEND_INTERVAL_S - delay_s)
 
     with contextlib.closing(transport):
         await send_for_a_period()
@@ -133,6 +137,16 @@ async def try_peers(network: ProbeNetwork, order: DiagnosisOrder) -> ProbeResult
         for index, address in sorted(peers.items())
     )
     return ProbeResult(reached, extra_s=(periods - 1) * PROBE_S)
+
+
+def send_delays_s(rng: random.Random) -> list[float]:
+    """Return, for each round of a period, how long after its start the packets are sent.
+
+    All nodes get the order at once, and a packet makes WireGuard begin or repeat its handshake.
+    With a fixed rhythm, two nodes whose handshakes have collided would often collide again.
+    """
+    rounds = round(PROBE_S / SEND_INTERVAL_S)
+    return [rng.uniform(0, SEND_INTERVAL_S) for _ in range(rounds)]
 
 
 def sizes_to_try(mtu: int, returned: int) -> list[int]:

@@ -77,7 +77,7 @@ def test_a_lost_handshake_of_wireguard_is_no_closed_port(cluster: Cluster) -> No
     ):
         cluster.stack("network", "create", "--opt", "encrypted", "unused")
         try:
-            assert "data port" not in {found["Check"] for found in cluster.findings(code=None)}
+            assert [one for one in cluster.findings(code=None) if one["Check"] == "data port"] == []
         finally:
             cluster.stack("network", "rm", "unused")
 
