@@ -350,7 +350,10 @@ def test_a_preview_begins_with_the_backups_of_staging(site: Site, tmp_path: Path
         assert rows_of(cluster, "shop-pr-1") == own
 
         site.remove_previews()
-        assert "shop-pr-1" not in cluster.stack("volume", "ls").stdout
+        for host in HOSTS:
+            assert "shop-pr-1" not in str(cluster.lab.engine(host, "GET", "/volumes"))
+        # A report that a node began during the removal can list a volume until its next one.
+        wait_for("the reports", lambda: "shop-pr-1" not in cluster.stack("volume", "ls").stdout)
         assert set(rows_of(cluster, "shop").values()) == {"saved+later"}
         assert cluster.container_ids("shop_web") == containers
     finally:
@@ -458,6 +461,7 @@ def test_nothing_remains_of_previews_that_expire_while_their_leader_is_off(
         cluster.asked = MANAGER
         cluster.lab.poweron(off)
     wait_for("the returned node to be clean", lambda: site.previews() == [], limit_s=90)
+    wait_for("its report", lambda: "gone-" not in str(cluster.api("GET", "/stackyard/volumes")))
 
     for host in HOSTS:
         left = traces(cluster, host, "gone-")
