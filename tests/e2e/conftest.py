@@ -11,6 +11,8 @@ from pathlib import Path
 import pytest
 
 from tools.lab.cluster import Cluster, three_hosts
+from tools.lab.evidence import save_evidence
+from tools.lab.host import ROOT, LabError
 from tools.lab.warm_commands import WarmCommands
 
 Measure = Callable[[str], AbstractContextManager[None]]
@@ -28,6 +30,15 @@ def pytest_collection_modifyitems(items: list[pytest.Item]) -> None:
             item.add_marker(pytest.mark.e2e)
             if item.get_closest_marker("timeout") is None:
                 item.add_marker(pytest.mark.timeout(TEST_LIMIT_S))
+
+
+def pytest_runtest_makereport(item: pytest.Function, call: pytest.CallInfo[None]) -> None:
+    """Keep the logs of the shared hosts when a test fails, before its fixtures clean up."""
+    has_failed = call.excinfo is not None and not call.excinfo.errisinstance(pytest.skip.Exception)
+    cluster = (item.funcargs or {}).get("hosts")
+    if has_failed and isinstance(cluster, Cluster):
+        with contextlib.suppress(OSError, LabError):  # an error in a hook would end the whole run
+            save_evidence(cluster.lab, ROOT / ".lab/results" / item.originalname)
 
 
 def pytest_terminal_summary(terminalreporter: pytest.TerminalReporter) -> None:

@@ -4,6 +4,7 @@ from __future__ import annotations
 
 import json
 import re
+import subprocess
 from collections.abc import Mapping
 from typing import Any
 
@@ -47,7 +48,11 @@ class Checkout:
 
     def type(self, script: str, *, code: int | None = 0) -> str:
         """Run commands here, check the exit code unless that is None, and return all output."""
-        done = self.machine.run(self.directory, "sh", "-ec", script)
+        try:
+            done = self.machine.run(self.directory, "sh", "-ec", script)
+        except subprocess.TimeoutExpired as error:
+            error.add_note((error.output or b"").decode(errors="replace"))
+            raise
         said = f"$ {script}\n{done.stdout}"
         print(said)  # a test that fails shows the whole session
         assert code in (None, done.returncode), f"exit code {done.returncode}, not {code}: {said}"
