@@ -83,10 +83,10 @@ class ContainerPauses:
             f"the pause has reached its limit of {limit_s:g} s, and the containers continue",
             MAX_PAUSE_HINT,
         )
-        guard, users = await self._start_guard(volumes, limit_s)
+        guard, users, end_s = await self._start_guard(volumes, limit_s)
         began_at_s = time.time()  # noqa: TID251 - the engine dates its events by this clock
         try:
-            async with asyncio.timeout(limit_s):
+            async with asyncio.timeout_at(end_s):
                 if (output := await guard.read()) != b"paused\n":
                     raise Unavailable(f"containers cannot be paused: {output.decode().strip()}")
                 await self._check_paused(volumes, users)
@@ -111,10 +111,11 @@ class ContainerPauses:
         self,
         volumes: Collection[str],
         limit_s: float,
-    ) -> tuple[ChildProcess, set[str]]:
-        """Start a guard for the containers that use the volumes; return it and their IDs.
+    ) -> tuple[ChildProcess, set[str], float]:
+        """Start a guard for the containers that use the volumes; return it, their IDs and a time.
 
-        It first waits until no other guard has one of them paused.
+        It first waits until no other guard has one of them paused. After that time on the loop's
+        clock, the guard may thaw containers that the engine still shows as paused.
         """
         while True:
             async with self._beginning:
@@ -125,9 +126,10 @@ class ContainerPauses:
                     running = [str(one["Id"]) for one in users if one.get("State") != "paused"]
                     self._write_file(running)
                     arguments = (str(self._engine.socket), str(limit_s), *running)
+                    end_s = asyncio.get_running_loop().time() + limit_s
                     guard = ChildProcess((*_GUARD, *arguments))
                     self._guards[guard] = running
-                    return guard, ids
+                    return guard, ids, end_s
             await asyncio.sleep(UNUSED_PAUSE_S)
 
     def _guarded_containers(self) -> set[str]:
