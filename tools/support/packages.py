@@ -20,7 +20,7 @@ from stack.version import source_version
 ROOT = Path(__file__).resolve().parents[2]
 _BUILT = ROOT / ".lab/packages/for-tests"
 
-LAST_RELEASE = "46f78cfa"
+LAST_RELEASE = "8cfdb067"
 """The commit from whose package `.ci/run` and `scripts/soak upgrade` upgrade."""
 
 WHOLE_PACKAGE = r"""
