@@ -14,24 +14,13 @@ concurrency:
 
 jobs:
   check:
-    runs-on: ubuntu-24.04
-    timeout-minutes: 30
-    steps:
-      - uses: actions/checkout@v6
-        with:
-          fetch-depth: 0 # the version comes from the history
-          persist-credentials: false
-      - uses: actions/setup-python@v6
-        with:
-          python-version: "3.11"
-      - run: .ci/check
+    uses: ./.github/workflows/in-debian.yml
+    with:
+      command: .ci/check
+      minutes: 30
 
   engines:
-    runs-on: ubuntu-24.04
-    timeout-minutes: 45
-    steps:
-      - uses: actions/checkout@v6
-        with:
-          fetch-depth: 0 # earlier releases are built from the history
-          persist-credentials: false
-      - run: sudo scripts/test quick
+    uses: ./.github/workflows/in-debian.yml
+    with:
+      command: scripts/test quick
+      minutes: 45

@@ -35,7 +35,7 @@ jobs:
     needs: build
     strategy:
       matrix:
-        machine: [ubuntu-22.04, ubuntu-24.04, ubuntu-24.04-arm]
+        machine: [ubuntu-24.04, ubuntu-24.04-arm]
     runs-on: ${{ matrix.machine }}
     steps:
       - uses: actions/download-artifact@v7
