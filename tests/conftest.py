@@ -2,12 +2,16 @@
 
 from __future__ import annotations
 
+import os
+
 import pytest
 from hypothesis import HealthCheck, is_hypothesis_test, settings
 from hypothesis.internal.conjecture import providers
 
 from cluster.daemon.interpreter.old_python import fix_timeouts
 from cluster.daemon.interpreter.process_settings import raise_file_limit
+from tools.lab.host import DOCKER_CLIENT
+from tools.lab.programs import tool
 from tools.support.random_cases import cases, first_seed
 
 fix_timeouts()
@@ -54,6 +58,15 @@ def pytest_collection_modifyitems(items: list[pytest.Function]) -> None:
         takes_seeds = not {"seed", "only_seed"}.isdisjoint(item.fixturenames)
         if takes_seeds or is_hypothesis_test(item.obj):
             item.add_marker("random")
+
+
+def pytest_runtest_setup(item: pytest.Item) -> None:
+    """Give the tests on real engines the fetched `docker` command, before their fixtures run."""
+    if not item.get_closest_marker("integration") and not item.get_closest_marker("e2e"):
+        return
+    tool("docker-client")
+    first = f"{DOCKER_CLIENT.parent}{os.pathsep}"
+    os.environ["PATH"] = first + os.environ["PATH"].removeprefix(first)
 
 
 @pytest.fixture

@@ -130,20 +130,6 @@ def _options(help_text: str) -> set[str]:
     return set(re.findall(r"^ *(?:-\w, )?(--[a-z][a-z-]*)", help_text, re.MULTILINE))
 
 
-def _as_spelled_by(release: int, value: str) -> str:
-    """Return a value as a release of Docker's client accepts it: it was renamed in 25."""
-    new, old = "bind-recursive=disabled", "bind-nonrecursive"
-    return value if release >= 25 else value.replace(new, old)
-
-
-def _release() -> int:
-    """Return the major number of Docker's client."""
-    shown = subprocess.run(["docker", "--version"], capture_output=True, text=True, check=True)
-    found = re.search(r"version (\d+)", shown.stdout)
-    assert found, shown.stdout
-    return int(found[1])
-
-
 def _theirs(command: str, home: Path) -> set[str]:
     """Return the options of Docker's client, which may be an older one that has fewer."""
     environment = {
@@ -211,17 +197,14 @@ async def test_both_clients_create_the_same_service(swarm: DockerCli, tmp_path: 
     await swarm("secret", "create", "key", "-", stdin=b"x")
     await swarm("config", "create", "conf", "-", stdin=b"x")
     words = ["--detach", "--no-resolve-image"]
-    known, release = _theirs("create", tmp_path), _release()
+    known = _theirs("create", tmp_path)
     for name, values in CREATED.items():
         if f"--{name}" not in known or name in NEWER_THAN_THE_ENGINE:
             continue
         if not values:
             words.append(f"--{name}")
         for value in values:
-            words += [
-                f"--{name}",
-                str(file) if name == "env-file" else _as_spelled_by(release, value),
-            ]
+            words += [f"--{name}", str(file) if name == "env-file" else value]
     swarm.environment["FROM_SHELL"] = "yes"
 
     async def docker(*arguments: str) -> None:

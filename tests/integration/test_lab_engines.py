@@ -1,14 +1,15 @@
 """Hosts of a lab run the release of Docker that they were given."""
 
 import os
+import shutil
 import subprocess
 from collections.abc import Iterator
 
 import pytest
 
-from tools.lab.docker_release import VARIABLE, releases, search_path
+from tools.lab.docker_release import VARIABLE, release_directory, releases, search_path
 from tools.lab.engine import image_archive
-from tools.lab.host import ROOT, LabError
+from tools.lab.host import DOCKER_CLIENT, ROOT, LabError, run
 from tools.lab.lab import Lab
 from tools.lab.programs import missing_tool
 
@@ -18,16 +19,21 @@ CONTAINERD = ["driver-type", "io.containerd.snapshotter.v1"]
 @pytest.fixture(scope="module")
 def lab() -> Iterator[Lab]:
     try:
-        search_path("28")
+        search_path("newest")
     except LabError as error:
         missing_tool(str(error))
-    with Lab("engines-test", subnet="10.78.1.0/24", engine="28,machine") as lab:
+    with Lab("engines-test", subnet="10.78.1.0/24", engine="newest,machine") as lab:
         lab.up(2)
         yield lab
 
 
 def version(lab: Lab, host: int) -> str:
     return str(lab.engine(host, "GET", "/version")["Version"])
+
+
+def has_newest_engine(lab: Lab, host: int) -> bool:
+    fetched = run(str(release_directory("newest") / "usr/sbin/dockerd"), "--version").stdout
+    return f"version {version(lab, host)}," in fetched
 
 
 def has_containerd_store(lab: Lab, host: int) -> bool:
@@ -43,11 +49,17 @@ def runs(lab: Lab, host: int, image: str) -> bool:
 
 
 def test_hosts_of_one_lab_can_have_different_engines_and_equal_images(lab: Lab) -> None:
-    assert version(lab, 1).startswith("28.")
+    assert has_newest_engine(lab, 1)
     assert has_containerd_store(lab, 1)
-    assert [row["DOCKER"] for row in lab.status()] == ["28", "machine"]
+    assert [row["DOCKER"] for row in lab.status()] == ["newest", "machine"]
     for host in (1, 2):
         assert runs(lab, host, "stackyard/test:1")
+
+
+def test_tests_and_hosts_have_the_fetched_client(lab: Lab, monkeypatch: pytest.MonkeyPatch) -> None:
+    assert shutil.which("docker") == str(DOCKER_CLIENT)
+    monkeypatch.setenv("PATH", os.defpath)  # as for scripts/lab
+    assert lab.enter(2, "sh", "-c", "command -v docker").stdout.strip() == str(DOCKER_CLIENT)
 
 
 def test_images_are_loaded_again_only_if_another_image_has_their_name(lab: Lab) -> None:
@@ -71,7 +83,7 @@ def test_images_are_loaded_again_only_if_another_image_has_their_name(lab: Lab) 
 def test_a_host_keeps_its_engine_over_power_off_and_in_other_processes(lab: Lab) -> None:
     lab.poweroff(1)
     Lab(lab.name).poweron(1)
-    assert version(lab, 1).startswith("28.")
+    assert has_newest_engine(lab, 1)
     assert has_containerd_store(lab, 1)
 
 
@@ -80,8 +92,8 @@ def test_an_engine_keeps_its_images_over_an_upgrade_and_a_rollback(lab: Lab) -> 
     old = version(lab, 2)
     images = lab.engine(2, "GET", "/images/json")
     assert images
-    lab.start_engine(2, release="28")
-    assert version(lab, 2).startswith("28.")
+    lab.start_engine(2, release="newest")
+    assert has_newest_engine(lab, 2)
     assert {i["Id"] for i in lab.engine(2, "GET", "/images/json")} == {i["Id"] for i in images}
     lab.start_engine(2, release="machine")
     assert version(lab, 2) == old

@@ -16,7 +16,7 @@ from tools.lab.host import ROOT
 DIRECTORIES = ("tests/e2e", "tests/integration", "tests/compat")
 
 NO_ENGINE = ""
-MIXED = "28,20.10"
+MIXED = "newest,20.10"
 """The hosts of one cluster take these releases in turn, so no test has to run twice."""
 
 
@@ -48,13 +48,13 @@ _WITHOUT_ENGINES = ("tests/architecture", "tests/scenarios", "tests/simulation",
 
 PARTS = (
     Part("hosts", "20.10", is_in_order=True),
-    Part("one-engine", "28", ("tests/integration", "tests/compat")),
+    Part("one-engine", "newest", ("tests/integration", "tests/compat")),
     Part("migrate", "20.10", is_in_order=True),
-    Part("nodes", "28"),
+    Part("nodes", "newest"),
     Part("images", MIXED),
     Part("slow", NO_ENGINE, _WITHOUT_ENGINES, selection=_WITHOUT_ENGINES, marks="slow"),
-    Part("managers", "28"),
-    Part("data-plane", "28", ("tests/integration/network",)),
+    Part("managers", "newest"),
+    Part("data-plane", "newest", ("tests/integration/network",)),
     Part("applications", MIXED),
     Part("backups", "20.10"),
     Part("stacks", "20.10"),

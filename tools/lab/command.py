@@ -54,8 +54,8 @@ def command_line() -> argparse.ArgumentParser:
     parser.add_argument(
         "--engine",
         metavar="RELEASE,…",
-        help="Docker releases that up gives the hosts in turn, as 28 or 28,20.10, or the one that start"
-        " changes a host to; fetched if it is not installed. From 28 on with the containerd image"
+        help="Docker releases that up gives the hosts in turn, as 28 or newest,20.10, or the one that"
+        " start changes a host to; fetched if it is not installed. From 28 on with the containerd image"
         f" store. Default: hosts keep theirs, new ones get ${VARIABLE}, else this machine's",
     )
     commands = parser.add_subparsers(required=True, metavar="COMMAND")

@@ -1,7 +1,8 @@
 """Finds releases of Docker for the engines that tests start: the machine's, and others of Debian.
 
 A release is written as its number, "28" or "20.10", or "machine" for whatever is installed here.
-One that is not installed is fetched by `scripts/fetch-test-tools`.
+"newest" is the release of Debian unstable. Tests ask for that and not for its number, which Debian
+stops offering when the next one arrives. `scripts/fetch-test-tools` fetches what is not installed.
 """
 
 from __future__ import annotations
@@ -20,6 +21,7 @@ from tools.lab.seccomp import short_profile
 
 VARIABLE = "STACKYARD_LAB_ENGINE"
 MACHINE = "machine"
+NEWEST = "newest"
 CONTAINERD_STORE_SINCE = 28
 """From this release on images are kept in containerd's store, as a fresh Docker 29 does by itself."""
 
@@ -61,14 +63,15 @@ def release_directory(release: str) -> Path:
     Raises:
         LabError: they cannot be had.
     """
-    name = f"docker-{release}"
-    directory = ROOT / ".lab/tools" / name
-    if not directory.exists():
-        command = [sys.executable, str(ROOT / "scripts/fetch-test-tools"), name]
-        done = subprocess.run(command, stderr=subprocess.PIPE, text=True, check=False)
-        if done.returncode:
-            raise LabError(done.stderr.strip().splitlines()[-1])
-    return directory
+    return _fetched(f"docker-{release}")
+
+
+def fetch_client() -> None:
+    """Fetch the `docker` command for a lab, which also works with the machine's if that fails."""
+    try:
+        _fetched("docker-client")
+    except LabError as error:
+        print(f"lab: using this machine's docker command: {error}", file=sys.stderr)
 
 
 def is_of_machine(release: str) -> bool:
@@ -90,6 +93,8 @@ def engine_command(host: Host, release: str, registries: str, options: Sequence[
         *("--pidfile", "/run/docker.pid", "-H", f"unix://{host.engine_socket}"),
         *("-H", "unix:///run/docker.sock", "--exec-opt", "native.cgroupdriver=cgroupfs"),
         *("--cgroup-parent", f"/{host.label}/containers", "--insecure-registry", registries),
+        # From 29.10 on, an engine with such a list no longer adds loopback by itself.
+        *("--insecure-registry", "127.0.0.0/8"),
         *(*store_options(release, host.directory / "data"), *options),
     ]
     if profile := short_profile(host.directory):
@@ -107,15 +112,28 @@ def store_options(release: str, data: Path) -> Sequence[str]:
         data: its data directory. Where older engines have left images there, their store stays in
             use, as after an upgrade.
     """
-    if release == MACHINE or int(release.partition(".")[0]) < CONTAINERD_STORE_SINCE:
+    if release == MACHINE:
+        return ()
+    if release != NEWEST and int(release.partition(".")[0]) < CONTAINERD_STORE_SINCE:
         return ()
     layers = set((data / "overlay2").glob("*")) - {data / "overlay2/l"}
     return () if layers else ("--feature", "containerd-snapshotter=true")
 
 
 def _check(name: str, place: str) -> None:
-    if name != MACHINE and not re.fullmatch(r"\d+(\.\d+)*", name):
-        raise LabError(f"{place}: {name!r} is no release; want a number as 28, or {MACHINE}")
+    if name not in (MACHINE, NEWEST) and not re.fullmatch(r"\d+(\.\d+)*", name):
+        wanted = f"a number as 28, or {MACHINE}, or {NEWEST}"
+        raise LabError(f"{place}: {name!r} is no release; want {wanted}")
+
+
+def _fetched(name: str) -> Path:
+    directory = ROOT / ".lab/tools" / name
+    if not directory.exists():
+        command = [sys.executable, str(ROOT / "scripts/fetch-test-tools"), name]
+        done = subprocess.run(command, stderr=subprocess.PIPE, text=True, check=False)
+        if done.returncode:
+            raise LabError(done.stderr.strip().splitlines()[-1])
+    return directory
 
 
 @functools.cache

@@ -18,6 +18,8 @@ from pathlib import Path
 from typing import Literal, cast
 
 ROOT = Path(__file__).resolve().parents[2]
+DOCKER_CLIENT = ROOT / ".lab/tools/docker-client/usr/bin/docker"
+"""The `docker` command of tests and labs, once `scripts/fetch-test-tools` has fetched it."""
 CGROUPS = Path("/sys/fs/cgroup")
 NETNS = Path("/run/netns")
 END_LIMIT_S = 120  # for a program after its signal, on a busy machine
@@ -255,7 +257,8 @@ def environment() -> dict[str, str]:
     others = ("DOCKER_", "PYTHONDONTWRITEBYTECODE", "SUDO_")
     own = {k: v for k, v in os.environ.items() if not k.startswith(others)}
     path = own.get("PATH", os.defpath)
-    return {**own, "PATH": f"{ROOT / '.venv/bin'}:{path}:/usr/local/sbin:/usr/sbin:/sbin"}
+    first = f"{ROOT / '.venv/bin'}:{DOCKER_CLIENT.parent}"
+    return {**own, "PATH": f"{first}:{path}:/usr/local/sbin:/usr/sbin:/sbin"}
 
 
 def run(

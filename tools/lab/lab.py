@@ -32,7 +32,7 @@ from typing import Any, Literal, Self
 from tools.lab import clock as lab_clock
 from tools.lab import disk as lab_disk
 from tools.lab.boot import boot
-from tools.lab.docker_release import engine_command, releases, search_path
+from tools.lab.docker_release import engine_command, fetch_client, releases, search_path
 from tools.lab.engine import call, image_archive, load_images
 from tools.lab.host import (
     CGROUPS,
@@ -177,6 +177,7 @@ class Lab:
             raise LabError(reason)
         hosts = [self.host(i) for i in range(1, count + 1)]
         archives = [image_archive(name) for name in images]
+        fetch_client()
         self.state.mkdir(parents=True, exist_ok=True)
         with self._locked():
             self._record.write_text(json.dumps({"subnet": str(self.subnet)}))

@@ -21,7 +21,7 @@ import time
 from collections.abc import Collection, Mapping
 from pathlib import Path
 
-from tools.lab.docker_release import is_of_machine, release_directory
+from tools.lab.docker_release import fetch_client, is_of_machine, release_directory
 from tools.lab.host import (
     NETNS,
     ROOT,
@@ -139,6 +139,7 @@ class SshHosts:
     def up(self, count: int) -> None:
         """Bring the laptop and hosts h1..h`count` up, and wait for their sshd."""
         run(str(ROOT / "scripts/fetch-test-tools"), self._system or REPOSITORY.name, timeout_s=1800)
+        fetch_client()
         self.home.mkdir(parents=True, exist_ok=True)
         (self.lab.state / "lab.json").write_text(json.dumps({"subnet": str(self.lab.subnet)}))
         self.lab.switch.up()

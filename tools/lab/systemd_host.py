@@ -8,6 +8,7 @@ from __future__ import annotations
 
 import hashlib
 import os
+import shlex
 import shutil
 import subprocess
 import time
@@ -15,7 +16,7 @@ from pathlib import Path
 from types import TracebackType
 from typing import Self
 
-from tools.lab.host import CGROUPS, LabError, environment
+from tools.lab.host import CGROUPS, DOCKER_CLIENT, ROOT, LabError, environment
 
 SYSTEMD = Path("/lib/systemd/systemd")
 START_TIMEOUT_S = 120
@@ -41,14 +42,30 @@ ip link set eth9 up
 ip link set eth0 up
 """
 
+# An overlay of / leaves out other mounts, which in a container are the checkout and the temporary
+# directories. So each of those gets a layer too. The client is that of the tests, on any machine.
+_OF_THIS_MACHINE = f"""
+for place in /tmp /var/tmp {shlex.quote(str(ROOT))}; do
+    [ "$(findmnt -fno TARGET --target "$place")" != / ] || continue
+    layer=$1/work/layers$place
+    mkdir -p "$layer/upper" "$layer/work" "$root$place"
+    chmod --reference="$place" "$layer/upper"
+    mount -t overlay overlay -o "lowerdir=$place,upperdir=$layer/upper,workdir=$layer/work" "$root$place"
+done
+client={shlex.quote(str(DOCKER_CLIENT))}
+if [ -e "$client" ]; then ln -sf "$client" "$root/usr/local/bin/docker"; fi
+"""
+
 # $1 directory, $2 units to mask, $3 a script that runs on the host before systemd,
 # $4 the system whose files the host has; by default this machine's.
 # Control groups are either one hierarchy or one for each controller. Debian 13's systemd accepts
 # the latter only when it is told to.
-BOOT = r"""
+BOOT = rf"""
 set -eu
 root=$1/root
-mount -t overlay overlay -o "lowerdir=${4:-/},upperdir=$1/upper,workdir=$1/work" "$root"
+mkdir -p "$1/work/root"
+mount -t overlay overlay -o "lowerdir=${{4:-/}},upperdir=$1/upper,workdir=$1/work/root" "$root"
+if [ "${{4:-/}}" = / ]; then {_OF_THIS_MACHINE} fi
 mount -t proc proc "$root/proc"
 mount -t sysfs sysfs "$root/sys"
 groups=$root/sys/fs/cgroup

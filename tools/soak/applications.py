@@ -14,7 +14,7 @@ def main() -> int:
     """Run the named applications, by default all, side by side."""
     parser = argparse.ArgumentParser(prog="scripts/soak applications", description=__doc__)
     parser.add_argument("names", metavar="NAME", nargs="*", help=", ".join(APPLICATIONS))
-    parser.add_argument("--engines", default="28,20.10", help="the hosts take these in turn")
+    parser.add_argument("--engines", default="newest,20.10", help="the hosts take these in turn")
     options = parser.parse_args()
     if unknown := sorted(set(options.names) - APPLICATIONS.keys()):
         parser.error(f"{unknown[0]}: no such application; there are: {', '.join(APPLICATIONS)}")

@@ -77,7 +77,7 @@ def main() -> int:
     parser.add_argument("--runs", type=int, default=20)
     options = parser.parse_args()
     failed = 0
-    with three_hosts("initdb", "10.84.9.0/24", "28,20.10") as cluster:
+    with three_hosts("initdb", "10.84.9.0/24", "newest,20.10") as cluster:
         cluster.restore()
         for host in (1, 2):
             cluster.lab.load_images(host, image_archive("databases"))

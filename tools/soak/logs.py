@@ -148,13 +148,13 @@ def flood(cluster: Cluster, host: int, runs: int, run_bytes: int = RUN_BYTES) ->
 
 
 def main() -> int:
-    """Run both scenarios on Docker 20.10 and 28."""
+    """Run both scenarios on Docker 20.10 and the newest."""
     parser = argparse.ArgumentParser(prog="scripts/soak logs", description=__doc__)
     parser.add_argument("--crashes", type=int, default=50)
     parser.add_argument("--deployments", type=int, default=12)
     parser.add_argument("--gigabytes", type=float, default=2.0, help="that the flood prints")
     options = parser.parse_args()
-    with three_hosts("logs", "10.84.12.0/24", "28,20.10") as cluster:
+    with three_hosts("logs", "10.84.12.0/24", "newest,20.10") as cluster:
         host = WORKERS[-1]
         cluster.lab.give_disk(host, 800 * MIB)
         cluster.restore()

@@ -61,7 +61,7 @@ def main() -> int:
     parser.add_argument(
         "names", metavar="NAME", nargs="*", help="only these projects or applications"
     )
-    parser.add_argument("--engines", default="20.10,28", help="one after the other")
+    parser.add_argument("--engines", default="20.10,newest", help="one after the other")
     parser.add_argument("--only", choices=PARTS)
     arguments = parser.parse_args()
     known = {name: one for name, one in projects().items() if "checks" in one.parts}

@@ -18,7 +18,7 @@ def main() -> int:
     """Print a count for each engine and machine; the exit code says whether all have passed."""
     parser = argparse.ArgumentParser(prog="scripts/soak projects", description=__doc__)
     parser.add_argument("names", metavar="PROJECT", nargs="*", help="default: all")
-    parser.add_argument("--engines", default="20.10,28", help="one after the other")
+    parser.add_argument("--engines", default="20.10,newest", help="one after the other")
     parser.add_argument("--machines", default=",".join(MACHINES), help="default: %(default)s")
     parser.add_argument(
         "--compose",

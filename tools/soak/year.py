@@ -244,7 +244,7 @@ def _compose_file() -> dict[str, Any]:
 @contextlib.contextmanager
 def small_servers(name: str, subnet: str) -> Iterator[Cluster]:
     """Bring up three hosts with disks and clocks of their own, and the pipeline's host."""
-    lab = Lab(name, subnet=subnet, engine="28,20.10")
+    lab = Lab(name, subnet=subnet, engine="newest,20.10")
     with lab, tempfile.TemporaryDirectory(prefix="sy-year-") as directory:
         lab.down()  # what a run that was killed has left
         for host in HOSTS:

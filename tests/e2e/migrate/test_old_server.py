@@ -132,7 +132,7 @@ DATA = {
 @pytest.fixture
 def cluster() -> Iterator[Cluster]:
     """Three managers, as `stack node add` makes them."""
-    with three_hosts("old-server", "10.77.0.0/24", "28,20.10") as made:
+    with three_hosts("old-server", "10.77.0.0/24", "newest,20.10") as made:
         made.restore()
         made.load_images("guestbook")
         made.stack("node", "promote", *(f"h{host}" for host in WORKERS))

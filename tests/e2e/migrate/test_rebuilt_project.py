@@ -1,6 +1,6 @@
 """`stack migrate` reads a project that was rebuilt and edited while the real Compose ran it.
 
-The server has Docker 28 with the containerd image store. Each test begins where the last has ended.
+The server has the newest Docker with the containerd image store. Each test begins where the last has ended.
 """
 
 import shlex
@@ -40,7 +40,7 @@ networks:
 
 @pytest.fixture(scope="module")
 def site() -> Iterator[ComposeProject]:
-    with compose_servers("rebuilt", 1, "28") as servers:
+    with compose_servers("rebuilt", 1, "newest") as servers:
         servers.import_image(STAND_IN, stand_in_archive(), IDLE)
         made = ComposeProject(servers, "shop", "/srv/shop, [old]")
         made.write(FILES)

@@ -96,7 +96,8 @@ def test_a_network_without_ipv4_has_names_and_carries_ipv6_only(six: Cluster) ->
         for one in tasks:
             wait_for_answer(six, client, "only", one)
         assert not addresses(six, client, "only", "A")
-        if six.lab.engine(client.host, "GET", "/version")["Version"].startswith("28"):
+        version = six.lab.engine(client.host, "GET", "/version")["Version"]
+        if int(version.partition(".")[0]) >= 28:
             assert "eth" not in six.enter(client, "ip", "-4", "-o", "address").stdout
 
 

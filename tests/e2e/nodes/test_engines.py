@@ -35,12 +35,12 @@ class Listener:
 
 @pytest.fixture(scope="module")
 def mixed() -> Iterator[Cluster]:
-    """The machine's own engine on h1; on the others 28, which gives every image a digest."""
+    """The machine's own engine on h1; on the others the newest, which gives every image a digest."""
     try:
-        search_path("28")
+        search_path("newest")
     except LabError as error:
         missing_tool(str(error))
-    with three_hosts(NAME, SUBNET, "machine,28,28") as cluster:
+    with three_hosts(NAME, SUBNET, "machine,newest,newest") as cluster:
         cluster.restore()
         cluster.docker("node", "promote", "h2", "h3")
         for host in HOSTS:
@@ -220,7 +220,7 @@ def test_a_forced_update_pulls_the_current_image_on_every_engine(
 @pytest.mark.variant(of="test_tasks_of_a_worker_whose_engine_was_killed_are_replaced")
 def test_tasks_return_after_an_upgrade_and_a_rollback_of_the_engine(cluster: Cluster) -> None:
     cluster.deploy("shop", {"web": idle(placement={"constraints": [f"node.hostname==h{OLD}"]})})
-    for release in ("28", "machine"):
+    for release in ("newest", "machine"):
         before = {c.id for c in cluster.wait_running("shop_web", 1)}
         replace_engine(cluster, release)
         cluster.wait_running("shop_web", 1, without=before)
@@ -232,7 +232,7 @@ def test_containers_survive_an_engine_upgrade_with_live_restore(cluster: Cluster
     cluster.deploy("shop", {"web": web})
     containers = {container.id for container in cluster.wait_running("shop_web", len(HOSTS))}
     with cluster.lab.live_restore(OLD), cluster.long_heartbeats():
-        for release in ("28", "machine"):
+        for release in ("newest", "machine"):
             replace_engine(cluster, release)
             assert cluster.container_ids("shop_web") == containers
             answers = {cluster.http(OLD, 8080) for _ in HOSTS}

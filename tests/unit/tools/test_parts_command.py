@@ -63,7 +63,7 @@ def test_wrong_names_are_refused(names: list[str], reason: str) -> None:
 def test_the_quick_selection_runs_each_of_its_tests_once_on_both_engines() -> None:
     parts = parts_named(["quick"])
     assert sorted(test for part in parts for test in files_of(part)) == sorted(set(QUICK_TESTS))
-    assert releases_of(parts) == {"20.10", "28"}
+    assert releases_of(parts) == {"20.10", "newest"}
     assert not any(part.is_in_order for part in parts)  # their tests cannot run alone
 
 
