@@ -75,6 +75,8 @@ def plain_endpoints(state: ClusterState, network_id: NetworkId) -> Iterator[Task
 def service_endpoint(service: Service, network_id: NetworkId) -> ServiceEndpoint:
     """Return the names and the virtual IP of a service in a network."""
     ips = service.endpoint.virtual_ips
+    hostname = service.spec.task_template.container.hostname
+    is_template = "{{" in hostname
     return ServiceEndpoint(
         service_id=service.id,
         name=service.spec.name,
@@ -82,6 +84,7 @@ def service_endpoint(service: Service, network_id: NetworkId) -> ServiceEndpoint
         vip=next((ip.address for ip in ips if ip.network_id == network_id), ""),
         stack=stack_of(service.spec.labels),
         container_names=names_of_only_replica(service.spec, network_id),
+        hostname="" if is_template else hostname,
     )
 
 

@@ -328,9 +328,10 @@ class Engine:
 
     async def connect(self, network: str, container_id: str, settings: Json) -> None:
         """Connect a container to a further network."""
+        links = [link.split(":") for link in settings.get("Links", ())]
         await self._sdk.call(
             lambda sdk: sdk.connect_container_to_network(
-                container_id, network, driver_opt=settings.get("DriverOpts")
+                container_id, network, links=links, driver_opt=settings.get("DriverOpts")
             )
         )
 

@@ -73,6 +73,7 @@ from cluster.executor.payloads.front_payload import name_network, needs_ports, w
 from cluster.executor.payloads.network_payload import JoinedNetwork, further_endpoints, join_first
 from cluster.executor.payloads.node_policy import check_policy
 from cluster.executor.payloads.preview_payload import with_preview_address
+from cluster.executor.payloads.reserved_names import with_reserved_names
 from cluster.executor.payloads.template_context import TemplateContext
 from cluster.executor.slots.slot_volumes import SlotVolumes
 from cluster.executor.sqlite.mounted_databases import MountedDatabases
@@ -280,8 +281,11 @@ class ContainerController:
             network = self._node.networks.network(attachment.network_id)
             if network is None:
                 raise Unavailable(f"network {attachment.network_id} has just been removed")
-            engine_name = await self._node.engine_networks.ensure(network)
             is_ingress = self._node.networks.is_ingress(network.id)
+            if is_ingress:
+                engine_name = await self._node.engine_networks.ensure_private(network, self.task.id)
+            else:
+                engine_name = await self._node.engine_networks.ensure(network)
             options = driver_options(self.task, network.id)
             entry = JoinedNetwork(attachment, network, is_ingress, engine_name, options)
             if network.ipv6 is not None:
@@ -289,7 +293,7 @@ class ContainerController:
                 named = named_by(self.task.spec, network.name)
                 entry = entry._replace(address6=named, api_version=version)
             joined.append(entry)
-        return joined
+        return with_reserved_names(joined, stack_of(self.task.service_labels))
 
     async def _create_with_image(self, payload: dict[str, Any], api_version: ApiVersion) -> None:
         """Create the container, and pull its image first if the pull policy calls for that."""
@@ -529,6 +533,8 @@ class ContainerController:
         await self.rescue_databases()
         if self._exists():
             await remove_container(self._engine, self._id())
+        if self.task.networks:
+            await self._node.engine_networks.remove_private(lambda owner: owner == self.task.id)
         self._monitor.record_removed(self.task.id)
         self._node.slots.tidy_soon(self.task)
         self._discard_files()

@@ -2,6 +2,10 @@
 
 `container` joins its task to them. The networks themselves are the work of ``stack-netd``, the
 engine's driver for them.
+
+The engine lets the containers of one of its networks find each other by their host names, and all
+stacks share the ingress network. So each task joins that through a private network of the engine,
+which lasts as long as its container. ``stack-netd`` takes all of them for the same network.
 """
 
 import asyncio
@@ -19,8 +23,14 @@ from cluster.errors import (
 from cluster.executor.payloads.create_payload import CLUSTER_LABEL
 from cluster.executor.payloads.network_payload import network_request
 from cluster.executor.shared_calls import SharedCalls
-from cluster.model.ids import ClusterId, NetworkId
-from cluster.model.network_view import DRIVER_NAME, NETWORK_OPTION, SHORT_ID, NetworkView
+from cluster.model.ids import ClusterId, NetworkId, TaskId
+from cluster.model.network_view import (
+    ADDRESS_OPTION,
+    DRIVER_NAME,
+    NETWORK_OPTION,
+    SHORT_ID,
+    NetworkView,
+)
 from cluster.model.port_guard import ContainerGuards
 from cluster.model.task import Task
 from cluster.runtime.log import log
@@ -100,6 +110,33 @@ class EngineNetworks:
             log.info("network created on the engine", network=network.name, name=name)
             return name
 
+    async def ensure_private(self, network: NetworkView, task_id: TaskId) -> str:
+        """Create the private network through which a task joins `network`, and return its name.
+
+        Raises:
+            ClusterError: the engine rejects the request.
+        """
+        name = f"{network.name}.{task_id}"
+        request = network_request(network, self._cluster_id)
+        labels = {**request["Labels"], TASK_ID_LABEL: task_id}
+        async with self._lock:
+            if not await self._engine.list_networks({"label": [f"{TASK_ID_LABEL}={task_id}"]}):
+                await self._engine.create_network({**request, "Name": name, "Labels": labels})
+        return name
+
+    async def remove_private(self, is_gone: Callable[[TaskId], bool]) -> None:
+        """Remove the private networks of the tasks that are gone.
+
+        One that the engine does not release harms no other task, and waits for the next sweep.
+
+        Raises:
+            ClusterError: the engine does not respond.
+        """
+        for found in await self._engine.list_networks({"label": [TASK_ID_LABEL]}):
+            if _is_ours(found) and is_gone(found["Labels"][TASK_ID_LABEL]):
+                with log.warning_on(FailedPrecondition, event="cannot remove a task's network"):
+                    await self._remove(found["Id"])
+
     async def _free_name(self, network: NetworkView, former: dict[str, Any]) -> str:
         """Remove the network that has the name, and return the name for the new one.
 
@@ -138,8 +175,10 @@ class EngineNetworks:
             return
         inspected = await self._engine.inspect(container_id)
         present = (inspected.get("NetworkSettings") or {}).get("Networks") or {}
+        # An earlier release may have connected it to the ingress network under another name.
+        addresses = set(map(_address_in, present.values())) - {""}
         for name, settings in endpoints.items():
-            if name not in present:
+            if name not in present and _address_in(settings) not in addresses:
                 await self._engine.connect(name, container_id, settings)
 
     async def disconnect_plain_containers(self) -> None:
@@ -193,6 +232,10 @@ class EngineNetworks:
             return
         except PermissionDenied as error:  # it has containers
             raise FailedPrecondition(str(error)) from error
+
+
+def _address_in(endpoint: Mapping[str, Any]) -> str:
+    return str((endpoint.get("DriverOpts") or {}).get(ADDRESS_OPTION, ""))
 
 
 def _is_ours(network: dict[str, Any]) -> bool:

@@ -234,7 +234,12 @@ class DockerExecutor:
                 self._monitor.forget(task_id)
         if failures:
             raise failures[0]
-        self.parts.hooks.value.forget(lambda task_id: not keep(owner_of(task_id)))
+
+        def is_gone(task_id: TaskId) -> bool:
+            return not keep(owner_of(task_id))
+
+        self.parts.hooks.value.forget(is_gone)
+        await self.parts.engine_networks.remove_private(is_gone)
 
     def _is_spared(self, task_id: TaskId) -> bool:
         return any(task_id in of_feature for of_feature in self.spared)

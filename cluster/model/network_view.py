@@ -122,7 +122,8 @@ class ServiceEndpoint(ObjectStruct, frozen=True, kw_only=True, gc=False):
 
     `name` and `aliases` resolve to `vip`. If that is empty (endpoint mode dnsrr), they resolve to
     the addresses from `backends_in` in turn, as ``tasks.<name>`` always does. `container_names`
-    resolve to `vip` unless a service or task has that name.
+    resolve to `vip` unless a service or task has that name. `hostname` is the one that its spec
+    gives to all its tasks, also while none runs.
     """
 
     service_id: ServiceId
@@ -131,6 +132,7 @@ class ServiceEndpoint(ObjectStruct, frozen=True, kw_only=True, gc=False):
     vip: str = ""
     stack: str = ""
     container_names: tuple[str, ...] = ()
+    hostname: str = ""
 
 
 class NetworkView(ObjectStruct, frozen=True, kw_only=True, gc=False):

@@ -79,8 +79,7 @@ async def inspect_network(api: RequestContext, request: ApiRequest) -> web.Strea
     if state is None and scope != "local":
         own = find_worker_network(_own_networks(api), text)
         if own is not None:
-            answer = await api.engine.request("GET", f"/networks/{quote(own.spec.name, safe='')}")
-            found = answer.json().get("Containers") if answer.status == HTTPStatus.OK else None
+            found = await _local_members(api, own)
             return json_response(network_json(own, request.version) | {"Containers": found or None})
     if state is None or scope == "local":
         _check_engine_is_visible(api, text)
@@ -104,6 +103,18 @@ async def inspect_network(api: RequestContext, request: ApiRequest) -> web.Strea
         raise NotFound(f"network {text} not found")
     _check_engine_is_visible(api, text)
     return await _show_local(api, request)
+
+
+async def _local_members(api: RequestContext, network: Network) -> dict[str, object]:
+    """Return this node's containers in a network, which may have several parts on the engine."""
+    listed = await api.engine.request("GET", "/networks")
+    members: dict[str, object] = {}
+    for part in listed.json() if listed.status == HTTPStatus.OK else ():
+        if represents_cluster_network(part) and part["Options"][NETWORK_OPTION] == network.id:
+            answer = await api.engine.request("GET", f"/networks/{quote(part['Name'], safe='')}")
+            if answer.status == HTTPStatus.OK:
+                members |= answer.json().get("Containers") or {}
+    return members
 
 
 async def _represented_network(

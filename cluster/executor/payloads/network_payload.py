@@ -30,6 +30,7 @@ class JoinedNetwork(NamedTuple):
     options: Mapping[str, str] = {}
     address6: str = ""  # if the service names it
     api_version: tuple[int, int] = (0, 0)  # of the engine
+    links: tuple[str, ...] = ()  # see `reserved_names`
 
 
 def network_request(network: network_view.NetworkView, cluster_id: ClusterId) -> Json:
@@ -57,7 +58,7 @@ def endpoint_settings(joined: JoinedNetwork) -> Json:
         ipv6 = joined.network.ipv6
         ipv4 = joined.attachment.address
         options |= ipv6_options(ipv6, ipv4, joined.address6, joined.api_version)
-    return {"DriverOpts": options}
+    return kept(DriverOpts=options, Links=list(joined.links))
 
 
 def further_endpoints(task: Task, networks: Sequence[JoinedNetwork]) -> dict[str, Json]:

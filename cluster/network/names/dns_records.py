@@ -1,8 +1,8 @@
 """Looks up the names and addresses of services and tasks, for `dns_server`.
 
-A container can look up the names of all networks that it is in, and no others. If services of
-several stacks have the name, a task gets those of its own stack. Otherwise a name in the network of
-the query takes precedence over one in its other networks.
+A container can look up the names of all networks that it is in, and no others. If several
+stacks have a name, of whatever kind, a task gets that of its own stack. Otherwise a name in the
+network of the query takes precedence over one in its other networks.
 
 A name leads to the serving tasks that have it. If there are none, it leads to the starting tasks
 that the leader has marked for that (`cluster.dispatcher.compose_names`). The leader also says when
@@ -12,12 +12,13 @@ and still belongs to its address in reverse lookups.
 
 import ipaddress
 import socket
-from collections import Counter
-from collections.abc import Callable, Iterable, Mapping, Sequence
+from collections import Counter, defaultdict
+from collections.abc import Callable, Iterable, Iterator, Mapping, Sequence
 from itertools import chain
 from typing import Final
 
 import msgspec
+from msgspec.structs import replace
 
 from cluster.model import network_view
 from cluster.network.names.dns_message import can_be_encoded
@@ -29,17 +30,29 @@ SEARCH_SUFFIX: Final = b"." + network_view.SEARCH_DOMAIN.encode()
 _Names = Mapping[bytes, tuple[bytes, ...]]
 
 
+class NameTables(msgspec.Struct, frozen=True, kw_only=True):
+    """The names that some services and their tasks have in one network.
+
+    A container's host name may be that of a service, so `primary` takes precedence over
+    `of_containers`. `expected` has the names that their containers have whenever they run.
+    """
+
+    primary: _Names
+    of_containers: _Names
+    expected: frozenset[bytes]
+
+
 class Zone(msgspec.Struct, frozen=True, kw_only=True):
     """The names of one network, in lower case, with packed addresses of both IP versions.
 
     `stacks` has the stacks of services with tasks on this node, by service ID, and `by_stack` the
-    names of all services of these stacks.
+    names of all services and tasks of these stacks.
     """
 
     view: network_view.NetworkView
     names: Mapping[bytes, tuple[bytes, ...]]
     stacks: Mapping[str, str]
-    by_stack: Mapping[str, Mapping[bytes, tuple[bytes, ...]]]
+    by_stack: Mapping[str, NameTables]
     reverse: Mapping[bytes, bytes]
     suffix: bytes
     names_of_services: Mapping[str, Sequence[bytes]]  # of those in `stacks`, without shared aliases
@@ -195,7 +208,7 @@ def _client(
 ) -> Client:
     known = tuple(zones[network_id] for network_id in networks if network_id in zones)
     own = ((own_names[zone.view.id], zone.suffix) for zone in known if own_names.get(zone.view.id))
-    of_stack = ((zone.by_stack[stack], zone.suffix) for zone in known if stack in zone.by_stack)
+    of_stack = _names_of_stack(known, stack)
     return Client(
         known,
         names=(*own, *of_stack, *((zone.names, zone.suffix) for zone in known)),
@@ -205,6 +218,21 @@ def _client(
         is_mixed=len({(zone.view.has_ipv4, zone.view.ipv6 is None) for zone in known}) > 1,
         stack=stack,
     )
+
+
+def _names_of_stack(zones: Sequence[Zone], stack: str) -> Iterator[tuple[_Names, bytes]]:
+    """Yield the tables of a stack's names in the order of the search, each with its suffix.
+
+    While one of its containers is away, a namesake in another stack must not stand in for it.
+    """
+    own = [(zone.by_stack[stack], zone.suffix) for zone in zones if stack in zone.by_stack]
+    yield from ((tables.primary, suffix) for tables, suffix in own)
+    yield from ((tables.of_containers, suffix) for tables, suffix in own)
+    for tables, suffix in own:
+        absent = tables.expected.difference(tables.of_containers)
+        taken = [name for name in absent if any(name in zone.names for zone in zones)]
+        if taken:
+            yield dict.fromkeys(taken, ()), suffix
 
 
 def _own_names(zone: Zone, task: network_view.TaskEndpoint) -> _Names:
@@ -220,42 +248,69 @@ def _own_names(zone: Zone, task: network_view.TaskEndpoint) -> _Names:
 
 def _zone(network: network_view.NetworkView, own_index: int) -> Zone:
     suffix = b"." + network.name.lower().encode()
-    families = network_view.by_family(network)
-    endpoints = [(task, _packed(task.address)) for one in families for task in one.tasks]
-    reverse = {address: task.name.encode() + suffix for task, address in endpoints}
-    names = _names_of_tasks(endpoints, lambda task: (task.name, *task.aliases))
-    hostnames = _names_of_tasks(endpoints, lambda task: task.hostnames)
-    serving: dict[str, list[bytes]] = {}
-    for family in families:
-        for service_id, backends in network_view.backends_in(family).items():
-            serving.setdefault(service_id, []).extend(map(_packed, backends))
+    reverse = {}
+    for family in network_view.by_family(network):
+        reverse |= {_packed(s.vip): s.name.encode() + suffix for s in family.services if s.vip}
+        reverse |= {_packed(task.address): task.name.encode() + suffix for task in family.tasks}
     local = {task.service_id for task in network.tasks if task.node_index == own_index}
     stacks: dict[str, str] = {
         s.service_id: stack_of(s) for s in network.services if s.service_id in local
     }
-    by_stack: dict[str, dict[bytes, tuple[bytes, ...]]] = {s: {} for s in stacks.values() if s}
-    for service in chain.from_iterable(one.services for one in families):
-        tasks = tuple(sorted(serving.get(service.service_id, ()))) if service.service_id else ()
-        addresses = (_packed(service.vip),) if service.vip else tasks
-        own = by_stack.get(stack_of(service))
-        for name in (service.name, *service.aliases):
-            key = name.lower().encode()
-            for known in (names,) if own is None else (names, own):
-                _add(known, key, addresses)
-                _add(known, b"tasks." + key, tasks)
-        if service.vip:
-            reverse.setdefault(_packed(service.vip), service.name.encode() + suffix)
-    # A container's host name may be that of its service, whose virtual address then takes
-    # precedence.
+    tables = _name_tables(network)
+    parts = _parts_of_stacks(network, set(stacks.values()) - {""})
+    by_stack = {
+        stack: tables if part == network else _name_tables(part) for stack, part in parts.items()
+    }
     return Zone(
         view=network,
-        names=hostnames | _container_names(families) | names,
+        names={**tables.of_containers, **tables.primary},
         stacks=stacks,
         by_stack=by_stack,
         reverse=reverse,
         suffix=suffix,
         names_of_services=_unshared_names(network, stacks),
         with_one_replica=_with_one_replica(network),
+    )
+
+
+def _parts_of_stacks(
+    network: network_view.NetworkView, stacks: Iterable[str]
+) -> dict[str, network_view.NetworkView]:
+    """Return for each stack the network with only its services and tasks."""
+    stack_by_id = {service.service_id: stack_of(service) for service in network.services}
+    services = defaultdict(list)
+    for service in network.services:
+        services[stack_by_id[service.service_id]].append(service)
+    tasks = defaultdict(list)
+    for task in network.tasks:
+        tasks[stack_by_id.get(task.service_id, "")].append(task)
+    return {
+        stack: replace(network, services=tuple(services[stack]), tasks=tuple(tasks[stack]))
+        for stack in stacks
+    }
+
+
+def _name_tables(network: network_view.NetworkView) -> NameTables:
+    families = network_view.by_family(network)
+    endpoints = [(task, _packed(task.address)) for one in families for task in one.tasks]
+    names = _names_of_tasks(endpoints, lambda task: (task.name, *task.aliases))
+    hostnames = _names_of_tasks(endpoints, lambda task: task.hostnames)
+    serving: dict[str, list[bytes]] = {}
+    for family in families:
+        for service_id, backends in network_view.backends_in(family).items():
+            serving.setdefault(service_id, []).extend(map(_packed, backends))
+    for service in chain.from_iterable(one.services for one in families):
+        tasks = tuple(sorted(serving.get(service.service_id, ()))) if service.service_id else ()
+        addresses = (_packed(service.vip),) if service.vip else tasks
+        for name in (service.name, *service.aliases):
+            key = name.lower().encode()
+            _add(names, key, addresses)
+            _add(names, b"tasks." + key, tasks)
+    expected = (name for s in network.services for name in (s.hostname, *s.container_names))
+    return NameTables(
+        primary=names,
+        of_containers=hostnames | _container_names(families),
+        expected=frozenset(name.lower().encode() for name in expected if name),
     )
 
 

@@ -150,6 +150,22 @@ async def test_unwanted_networks_are_removed_unless_they_are_wanted_again(
     assert not engine.names()
 
 
+async def test_a_container_of_an_earlier_release_does_not_join_ingress_twice() -> None:
+    ingress = {"DriverOpts": {"stackyard.address": "10.255.0.9/16"}}
+    joined = {"ingress": ingress}
+
+    class WithContainer:
+        async def inspect(self, _):
+            return {"NetworkSettings": {"Networks": dict(joined)}}
+
+        async def connect(self, name, _, settings):
+            joined[name] = settings
+
+    networks = EngineNetworks(WithContainer(), ClusterId("c"))
+    await networks.join("container", {"ingress.task1": ingress, "bridge": {}})
+    assert list(joined) == ["ingress", "bridge"]
+
+
 async def test_plain_containers_are_disconnected_when_the_node_leaves_the_cluster(
     networks: EngineNetworks, engine: FakeEngine
 ) -> None:

@@ -224,6 +224,33 @@ def test_a_task_gets_the_service_of_its_own_stack(
     assert found == Lookup(packed(*addresses), exists=True)
 
 
+@pytest.mark.parametrize(
+    ("name", "addresses"),
+    [
+        ("shop-web-1", ("10.0.5.11",)),
+        ("rabbit", ("10.0.5.104",)),
+        ("away", ()),
+        ("mail.example.org", None),  # nobody else has it, so it is looked up outside
+    ],
+)
+def test_names_of_containers_prefer_the_own_stack(name, addresses) -> None:
+    network = shared()
+    app, web, blog, entry = network.services
+    services = (
+        replace(app, hostname="away"),
+        replace(web, container_names=("shop-web-1",), hostname="mail.example.org"),
+        replace(blog, aliases=("shop-web-1", "away", "app")),
+        entry,
+    )
+    tasks = tuple(
+        replace(one, hostnames=("rabbit",)) if one.service_id.endswith("_app") else one
+        for one in network.tasks
+    )
+    directory = build_directory(view(replace(network, services=services, tasks=tasks)))
+    found = look_up(directory, "shared00", "10.0.5.101", name.encode())
+    assert found.addresses == (addresses and packed(*addresses))
+
+
 def test_a_service_of_the_own_stack_precedes_others_in_the_network_of_the_query() -> None:
     app = ServiceEndpoint(
         service_id=ServiceId("shop_app"), name="shop_app", aliases=("app",), vip="10.0.2.9"

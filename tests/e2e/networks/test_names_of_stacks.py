@@ -1,0 +1,100 @@
+"""No stack answers for the names of another, also where one engine runs the containers of both."""
+
+from __future__ import annotations
+
+from functools import partial
+from typing import Any
+
+import pytest
+
+from tests.e2e.networks.name_lookups import eventually
+from tools.lab.cluster import Cluster, Container
+from tools.support.small_image import SMALL, import_small
+
+pytestmark = pytest.mark.parametrize("host", [1, 2])  # their engines differ
+
+ASK = """
+for name; do
+    busybox timeout 3 busybox wget -qO- "http://$name/who" 2>/tmp/error && continue
+    busybox grep -q 'bad address' /tmp/error && echo unknown || echo unreachable
+done
+"""
+
+
+def server(host: int, who: str, **keys: Any) -> dict[str, Any]:
+    serve = f"busybox mkdir -p /tmp; echo {who} >/tmp/who; exec busybox httpd -f -p 80 -h /tmp"
+    return {
+        "image": SMALL,
+        "command": ["sh", "-c", serve],
+        "stop_signal": "SIGKILL",
+        "deploy": {"placement": {"constraints": [f"node.hostname==h{host}"]}},
+        **keys,
+    }
+
+
+def deploy(cluster: Cluster, stack: str, **file: Any) -> None:
+    path = cluster.compose_file(file)
+    cluster.stack("deploy", "--stable", "0", "--resolve-image", "never", "-c", path, stack)
+
+
+def who_answers(cluster: Cluster, client: Container, *names: str) -> list[str]:
+    return cluster.enter(client, "sh", "-c", ASK, "sh", *names).stdout.split()
+
+
+def ingress_parts(cluster: Cluster, host: int) -> list[str]:
+    networks = cluster.lab.engine(host, "GET", "/networks")
+    return [network["Name"] for network in networks if network["Name"].startswith("ingress.")]
+
+
+def test_no_name_resolves_through_ingress(cluster: Cluster, host: int) -> None:
+    import_small(cluster.lab, host)
+
+    def services(stack: str) -> dict[str, Any]:
+        return {
+            "web": server(host, stack, ports=["8090:80"]),
+            "mq": server(host, f"{stack}-mq", hostname="rabbit"),
+        }
+
+    cluster.deploy("live", {**services("live"), "db": server(host, "live-db")})
+    cluster.deploy("other", {"app": server(host, "other", hostname="db", ports=["8091:80"])})
+    cluster.deploy("pr", services("pr"), "--preview")
+    try:
+        [live] = cluster.wait_running("live_web", 1)
+        [preview] = cluster.wait_running("pr_web", 1)
+        [other] = cluster.wait_running("other_app", 1)
+        answers = who_answers(cluster, live, "rabbit", "db", other.id[:12])
+        assert answers == ["live-mq", "live-db", "unknown"]
+        assert who_answers(cluster, preview, "rabbit", "db") == ["pr-mq", "unknown"]
+        assert cluster.http(3, 8090, "/who").strip() == "live"
+        assert live.id in cluster.api("GET", "/networks/ingress", host=host)["Containers"]
+    finally:
+        cluster.stack("rm", "--preview", "pr")
+    assert ingress_parts(cluster, host)
+    cluster.remove_services()
+    eventually("the tasks' networks", [], partial(ingress_parts, cluster, host))
+
+
+def test_names_prefer_the_own_stack_in_shared_networks(cluster: Cluster, host: int) -> None:
+    import_small(cluster.lab, host, 3)
+    cluster.api("POST", "/networks/create", {"Name": "common", "Driver": "overlay"})
+    external = {"external": True}
+    site = {
+        "front": server(host, "site-front", networks=["default", "common"]),
+        "db": server(3, "site-db"),
+        "mq": server(3, "site-mq", hostname="rabbit", depends_on=["front"]),
+    }
+    deploy(cluster, "site", services=site, networks={"common": external})
+    both = ["common", "site_default"]
+    staging = {
+        "data": server(host, "staging", hostname="db", container_name="site-db-1", networks=both),
+        "queue": server(host, "staging", hostname="rabbit", networks=["common"]),
+    }
+    deploy(cluster, "staging", services=staging, networks=dict.fromkeys(both, external))
+
+    [front] = cluster.wait_running("site_front", 1)
+    eventually("the other stack", ["staging"], partial(who_answers, cluster, front, "queue"))
+    answers = who_answers(cluster, front, "db", "site-db-1", "rabbit")
+    assert answers == ["site-db", "site-db", "site-mq"]
+
+    cluster.stack("service", "scale", "site_mq=0")
+    eventually("no stand-in", ["unknown"], partial(who_answers, cluster, front, "rabbit"))
