@@ -11,6 +11,7 @@ from datetime import UTC, datetime, tzinfo
 from typing import Final
 
 from cluster.model.units import SECOND_NS, Timestamp
+from stack.engine_api.durations import stored_interval_s
 
 _FIELDS: Final = 5  # minute, hour, day of the month, month and day of the week
 _DAY_OF_MONTH: Final = -3  # counted from the end, since a time zone or seconds may come first
@@ -27,8 +28,6 @@ _WORDS: Final = {
     "@midnight": "0 0 * * *",
     "@hourly": "0 * * * *",
 }
-_UNITS_S: Final = {"d": 86_400, "h": 3600, "m": 60, "s": 1}
-_PART: Final = r"([0-9]{1,8}(?:\.[0-9]{1,8})?)([dhms])"
 _LONGEST_S: Final = 366 * 86_400
 _FORMS: Final = 'write it like "0 3 * * *" (minute, hour, day, month, weekday) or "@every 15m"'
 
@@ -146,8 +145,8 @@ def _next_s(fields: str, zone: tzinfo, after_s: int) -> int:
 
 
 def _interval_s(text: str) -> int:
-    parts = re.findall(_PART, text) if re.fullmatch(f"(?:{_PART})+", text) else ()
-    seconds = round(sum(float(number) * _UNITS_S[unit] for number, unit in parts))
+    # The text is stored, and an older manager may lead next. `stack` rewrites the other forms.
+    seconds = stored_interval_s(text)
     if not 1 <= seconds <= _LONGEST_S:
         raise ValueError("@every needs a duration from 1s to 366d, such as 15m or 1h30m")
     return seconds

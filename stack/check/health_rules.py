@@ -17,10 +17,9 @@ from typing import Final
 
 from stack.check.project import Project, Section, ServicePart
 from stack.check.rule import Found, FoundInService, RuleTable, Severity
-from stack.compose.quantities import duration_ns
 from stack.compose.tree import EMPTY
-from stack.compose.typed_forms import usual_duration
 from stack.engine_api.backup_policy import BackupPolicy
+from stack.engine_api.durations import duration_ns
 from stack.engine_api.rollout_rules import FIRST_START_S
 from stack.errors import ComposeError
 
@@ -171,7 +170,7 @@ def _pause_intervals_s(project: Project, service: ServicePart) -> Iterator[float
         every = keys.text("every") or defaults.text("every") or _DEFAULT_EVERY
         if (is_on_nodes or is_offsite) and not keys.has("dump"):
             with contextlib.suppress(ValueError):  # the loader reports it
-                yield duration_ns(usual_duration(every)) / 1e9
+                yield duration_ns(every) / 1e9
 
 
 def is_database(service: ServicePart) -> bool:

@@ -4,15 +4,16 @@ from pathlib import Path
 
 import click
 
-from stack.compose.quantities import duration_ns
 from stack.console.command_context import pass_client
 from stack.console.confirmation import read_secret
+from stack.console.duration_type import warn_of_bare_number
 from stack.console.files import read_text
 from stack.console.node_options import UNPRIVILEGED_PORT
 from stack.console.terminal import say
 from stack.deploy.poller import Poller
 from stack.engine.client import EngineClient
 from stack.engine.payloads import Node, node_name
+from stack.engine_api.durations import option_ns
 from stack.engine_api.well_known import ENCRYPTION_PORT_LABEL, RETIRED_KEY_LABEL
 from stack.errors import StackError, UsageError
 from stack.features.doctor.commands import encryption_summary
@@ -65,7 +66,8 @@ def ca(
         found = client.cluster()
         config = found["Spec"]["CAConfig"] = found["Spec"].get("CAConfig") or {}
         if cert_expiry:
-            config["NodeCertExpiry"] = read_option("cert-expiry", duration_ns, cert_expiry)
+            config["NodeCertExpiry"] = read_option("cert-expiry", option_ns, cert_expiry)
+            warn_of_bare_number("--cert-expiry", cert_expiry)
         if ca_cert:
             config["SigningCACert"] = read_text(str(ca_cert))
             config["SigningCAKey"] = read_text(str(ca_key))

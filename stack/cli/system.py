@@ -9,6 +9,7 @@ import click
 from click.shell_completion import BashComplete, FishComplete, ZshComplete
 
 from stack.console.command_context import api_client, given_context, given_host, print_warnings
+from stack.console.duration_type import duration
 from stack.console.output.rows import Row
 from stack.console.output.tables import Listing, format_options, list_form
 from stack.console.terminal import say
@@ -54,7 +55,14 @@ def dial_stdio(ctx: click.Context) -> None:
 @click.argument("action", type=click.Choice(["migrate", "settle", "undo", "finish"]))
 @click.argument("projects", metavar="PROJECT...", nargs=-1, required=True)
 @click.option("--discard-files", "discards_files", is_flag=True, help="As for 'stack migrate'.")
-@click.option("--timeout", "timeout_s", type=float, required=True, help="Seconds to wait.")
+@click.option(
+    "--timeout",
+    "timeout_s",
+    type=duration,
+    metavar="SECONDS",
+    required=True,
+    help="Seconds to wait.",
+)
 @click.pass_context
 def migrate(
     ctx: click.Context,

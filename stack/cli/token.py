@@ -1,6 +1,5 @@
 """``stack token``: manages deploy tokens, which may deploy certain stacks or only read."""
 
-import re
 from collections.abc import Iterable
 from urllib.parse import quote
 
@@ -8,6 +7,7 @@ import click
 
 from stack.compose.quantities import size_bytes
 from stack.console.command_context import if_unsupported, pass_client, print_warnings
+from stack.console.duration_type import warn_of_bare_number
 from stack.console.option_groups import repeated_option
 from stack.console.output.rows import table_columns
 from stack.console.output.tables import Listing, age, date_and_time, list_options
@@ -15,6 +15,7 @@ from stack.console.project import ProjectOptions, source_options
 from stack.console.terminal import say
 from stack.engine.client import EngineClient
 from stack.engine.payloads import Json
+from stack.engine_api.durations import option_s
 from stack.engine_api.previews import LONGEST_LIFETIME_S, PREVIEWS_ONLY, lifetime_text
 from stack.errors import EngineError, StackError, UsageError
 from stack.help_layout import SectionedCommand
@@ -38,8 +39,6 @@ _RISKS = {
     "exec": "lets it enter, change and restart the running containers of its stacks",
 }
 """The risk of each value of --allow."""
-
-_UNITS_S = {"s": 1, "m": 60, "h": 3600, "d": 86_400, "w": 604_800}
 
 
 @click.group()
@@ -382,12 +381,18 @@ def _print_token(client: EngineClient, made: Json) -> None:
 
 def expiry(duration: str, client: EngineClient) -> int:
     """The server's Unix time at the end of a duration from now."""
-    duration_s = _seconds("--expires", duration)
-    return int(client.now_s()) + duration_s
+    lifetime_s = _seconds("--expires", duration)
+    return int(client.now_s()) + lifetime_s
 
 
 def _seconds(option: str, duration: str) -> int:
-    match = re.fullmatch(r"([1-9][0-9]{0,5})([smhdw])", duration)
-    if match is None:
-        raise UsageError(f"invalid {option} {duration!r}: write it like 90d, 12h or 30m")
-    return int(match[1]) * _UNITS_S[match[2]]
+    """Read a lifetime of at least one second; the managers check its upper limit."""
+    invalid = UsageError(f"invalid {option} {duration!r}: write it like 90d, 12h or 30m")
+    try:
+        seconds = int(option_s(duration))
+    except (ValueError, OverflowError):
+        raise invalid from None
+    if seconds < 1:
+        raise invalid
+    warn_of_bare_number(option, duration)
+    return seconds

@@ -1,4 +1,4 @@
-"""Parses durations, sizes and CPU counts of compose files into the numbers of the Engine API."""
+"""Parses sizes and CPU counts into the numbers of the Engine API, and formats its durations."""
 
 import re
 from fractions import Fraction
@@ -7,42 +7,11 @@ _MAX_LENGTH = 60  # characters; longer ones are slow to compute
 
 _LIMIT = 2**63  # of signed 64-bit integers
 
-_NANOSECONDS = {
-    "ns": 1,
-    "us": 10**3,
-    "µs": 10**3,
-    "μs": 10**3,
-    "ms": 10**6,
-    "s": 10**9,
-    "m": 60 * 10**9,
-    "h": 3600 * 10**9,
-    "d": 24 * 3600 * 10**9,
-    "w": 7 * 24 * 3600 * 10**9,
-}
-_DURATION_PART = re.compile(r"(?<![0-9])([0-9]+(?:\.[0-9]*)?|\.[0-9]+)(ns|us|µs|μs|ms|s|m|h|d|w)")
 _SIZE = re.compile(
     r"([0-9][0-9_]*(?:\.[0-9]*)?(?:e[-+]?[0-9]{1,2})?|\.[0-9]+) ?(?:([kmgtp])(?:i?b)?|b)?"
 )
 _POWERS = {None: 0, "k": 1, "m": 2, "g": 3, "t": 4, "p": 5}
 _CPUS = re.compile(r"[+]?([0-9]+(?:\.[0-9]*)?|\.[0-9]+)(?:[eE][-+]?[0-9]{1,2})?")
-
-
-def duration_ns(text: str) -> int:
-    """Parse a duration such as "1m30s", "1.5h", "2d" or "0" into nanoseconds.
-
-    Raises:
-        ValueError: invalid duration.
-    """
-    sign = -1 if text.startswith("-") else 1
-    rest = text[1:] if text.startswith(("-", "+")) else text
-    if rest == "0":
-        return 0
-    if not 0 < len(rest) <= _MAX_LENGTH or _DURATION_PART.sub("", rest):
-        raise ValueError(f"invalid duration {text!r}: write it like 10s or 1m30s")
-    total = sum(Fraction(n) * _NANOSECONDS[unit] for n, unit in _DURATION_PART.findall(rest))
-    if total >= _LIMIT:
-        raise ValueError(f"invalid duration {text!r}: the maximum is 292 years")
-    return sign * int(total)
 
 
 def size_bytes(text: str) -> int:

@@ -19,7 +19,7 @@ import msgspec
 from stack.compose.casts import FALSE, TRUE
 from stack.compose.keys import ANY, Key, Value
 from stack.compose.own_keys import near_key, usage
-from stack.compose.quantities import duration_ns, size_bytes
+from stack.compose.quantities import size_bytes
 from stack.compose.shell_words import split_words
 from stack.compose.structure import one_of
 from stack.compose.tree import (
@@ -36,6 +36,7 @@ from stack.compose.tree import (
 )
 from stack.compose.typed_forms import usual_schedule
 from stack.engine_api.backup_policy import FORMER_KEYS
+from stack.engine_api.durations import duration_ns
 from stack.errors import ComposeError
 
 T = TypeVar("T")

@@ -5,10 +5,11 @@ from typing import Any, NamedTuple
 
 from stack.compose.interpolation import Unfilled
 from stack.compose.keys import ANY, ROOT, Key
-from stack.compose.quantities import duration_ns, duration_text, size_bytes
+from stack.compose.quantities import duration_text, size_bytes
 from stack.compose.shell_words import split_words
 from stack.compose.short_syntax import STARTED
 from stack.compose.tree import Mapping, Node, Scalar, Sequence, fail, go_text, is_null, to_plain
+from stack.engine_api.durations import duration_ns
 
 Plain = Any
 

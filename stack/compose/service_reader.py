@@ -13,11 +13,11 @@ from stack.compose.http_routes import read_http
 from stack.compose.keys import ROOT, STEP
 from stack.compose.merge import finish, merge_values
 from stack.compose.own_keys import SAME, SERVICE_KEYS
-from stack.compose.quantities import duration_ns, size_bytes
+from stack.compose.quantities import size_bytes
 from stack.compose.reader import ANY_INTEGER, Reader
 from stack.compose.shell_words import has_operators
 from stack.compose.tree import Mapping, Mark, Notice, Scalar, fail
-from stack.compose.typed_forms import schedule_doubt, usual_duration
+from stack.compose.typed_forms import schedule_doubt
 from stack.compose.types import (
     CredentialSpec,
     FileReference,
@@ -32,6 +32,7 @@ from stack.compose.types import (
 )
 from stack.compose.volume_keys import mounted_path, volume_notices
 from stack.engine_api.backup_policy import BackupPolicy
+from stack.engine_api.durations import duration_ns
 from stack.engine_api.extensions import (
     BlockIo,
     ContainerExtensions,
@@ -109,7 +110,7 @@ def read_service(name: str, reader: Reader, context: LoadContext) -> Service:
         early_checks=own.boolean("early_checks") is not False,
         pre_deploy=bool(own.boolean("pre_deploy")),
         schedule=schedule,
-        time_limit_ns=own.parsed("time_limit", lambda text: duration_ns(usual_duration(text)), 0),
+        time_limit_ns=own.parsed("time_limit", duration_ns, 0),
         links={alias or linked: linked for linked, _, alias in links},
         expose=tuple(reader.strings("expose")),
         extra_hosts=tuple((host, address) for host, _, address in hosts),

@@ -1,4 +1,4 @@
-"""Normalizes the durations and schedules that people write for our own keys, such as "1 hour".
+"""Normalizes the schedules that people write for our own keys, such as "every 1 hour".
 
 The result is a form that managers of every release accept. A text that they accept already is not
 changed, so that no service is updated. Neither is a text that is not understood, so that the error
@@ -8,29 +8,10 @@ shows what the user wrote.
 import re
 from typing import Final
 
-_PART: Final = (
-    r"([0-9]{1,9}(?:\.[0-9]{1,9})?) ?(s(?:ec(?:ond)?s?)?|m(?:in(?:ute)?s?)?|h(?:(?:ou)?rs?)?"
-    r"|d(?:ays?)?|w(?:eeks?)?),? ?"
-)
-_PERIODS: Final = {"hourly": "1h", "daily": "1d", "weekly": "1w"}
-_WORDS: Final = (*_PERIODS, "midnight", "monthly", "yearly", "annually")
-_UNITS: Final = ("minute", "hour", "day", "week")
-_LONGEST_CHARACTERS: Final = 256  # no duration is longer, and matching such a text would be slow
-_DAYS_A_WEEK: Final = 7
+from stack.engine_api.durations import duration_s, short_form, stored_interval_s
 
-
-def usual_duration(text: str) -> str:
-    """Return "1h30m" for "1 hour 30 min" or "1H30M". "1M" stays, as it may be a month."""
-    words = " ".join(text.lower().split())
-    if words in _PERIODS:
-        words = _PERIODS[words]
-    elif words in _UNITS:
-        words = f"1{words}"
-    if len(text) > _LONGEST_CHARACTERS or re.fullmatch("[0-9 ]+M", text):
-        return text
-    if not re.fullmatch(f"(?:{_PART}){{1,5}}", words):
-        return text
-    return "".join(number + unit[0] for number, unit in re.findall(_PART, words))
+_WORDS: Final = ("hourly", "daily", "weekly", "midnight", "monthly", "yearly", "annually")
+_DAY_S: Final = 24 * 3600
 
 
 def usual_schedule(text: str) -> str:
@@ -43,10 +24,7 @@ def usual_schedule(text: str) -> str:
         fields = fields[1:]
     word = fields[0].lower().removeprefix("@") if fields else ""
     if word == "every":
-        interval = usual_duration(" ".join(fields[1:]))
-        if weeks := re.fullmatch("([0-9]{1,2})w", interval):  # managers know no weeks here
-            interval = f"{int(weeks[1]) * _DAYS_A_WEEK}d"
-        fields = ["@every", interval]
+        fields = ["@every", _portable_interval(" ".join(fields[1:]))]
     elif word in _WORDS:
         fields[0] = f"@{word}"
     return text if [*zone, *fields] == text.split() else " ".join((*zone, *fields))
@@ -65,3 +43,17 @@ def schedule_doubt(schedule: str) -> str:
         f"runs every hour, as the first of six fields is the second: write "
         f'"{zone}{first} {second} * * *" for every day, or "{zone}{second} * * * *" for every hour'
     )
+
+
+def _portable_interval(text: str) -> str:
+    short = short_form(text)
+    if stored_interval_s(short):
+        return short
+    try:
+        seconds = round(duration_s(text))
+    except ValueError:
+        return text
+    if seconds < 1:
+        return text
+    days, rest_s = divmod(seconds, _DAY_S)
+    return f"{seconds}s" if rest_s else f"{days}d"

@@ -13,20 +13,21 @@ import msgspec
 
 from stack.compose.casts import FALSE
 from stack.compose.own_keys import DEFAULT_KEYS, HOST_PATH, POLICY_KEYS, SAME, VOLUME_KEYS
-from stack.compose.quantities import duration_ns
 from stack.compose.reader import Reader
 from stack.compose.shell_words import has_operators
 from stack.compose.top_level_keys import looks_like_defaults
 from stack.compose.tree import Mark, Node, Notice, Scalar
-from stack.compose.typed_forms import schedule_doubt, usual_duration
+from stack.compose.typed_forms import schedule_doubt
 from stack.compose.types import ProjectPath
 from stack.engine_api.backup_policy import FORMER_KEYS, BackupPolicy, policy_in, with_defaults
+from stack.engine_api.durations import duration_ns, duration_s
 from stack.engine_api.host_paths import is_within, normal_path
 from stack.engine_api.well_known import SCRATCH, SHARED, VOLUME_LABEL
 
 SAFE_RESTORE: Final = "use the recipe for PostgreSQL in docs/reference/databases.md"
 
 _ROLES: Final = (SCRATCH, SHARED)
+_DAY_S: Final = 24 * 3600
 _DURATION_SUFFIX: Final = "_s"
 _POLICY_MEMBERS: Final = POLICY_KEYS | {
     former: POLICY_KEYS[key] for key, former in FORMER_KEYS.items()
@@ -150,14 +151,15 @@ def _value(reader: Reader, key: str) -> Any:
     if member.endswith(_DURATION_SUFFIX):
         if member == "failover_after_s" and reader.string(key).lower() in _NEVER:
             return 0
-        time_ns = reader.parsed(key, lambda text: duration_ns(usual_duration(text)), 0)
+        time_ns = reader.parsed(key, duration_ns, 0)
         if 0 < time_ns < _SECOND_NS:
             return 1  # rounding down to 0 would turn failover off
         return time_ns // _SECOND_NS
     if key == "keep_days":
-        days = usual_duration(reader.string(key))
-        if re.fullmatch("[0-9]+d", days):
-            return int(days.removesuffix("d"))
+        with contextlib.suppress(ValueError):  # a number of days is read below
+            days, rest_s = divmod(duration_s(reader.string(key)), _DAY_S)
+            if not rest_s:
+                return days
     match getattr(BackupPolicy(), member):
         case bool() | None:
             return reader.boolean(key)

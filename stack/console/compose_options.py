@@ -6,6 +6,7 @@ from typing import Final
 import click
 from click.core import ParameterSource
 
+from stack.console.duration_type import WholeSeconds
 from stack.engine_api.rollout_rules import LONGEST_ROLLOUT_S
 from stack.engine_api.stop_timeouts import LONGEST_S
 from stack.errors import UsageError
@@ -16,7 +17,7 @@ _NO_LIMIT: Final = 0
 stop_timeout_option = click.option(
     "-t",
     "stop_s",
-    type=click.IntRange(0, LONGEST_S),
+    type=WholeSeconds(0, LONGEST_S),
     metavar="SECONDS",
     help="Time that a container gets to stop before it is killed, in place of its "
     "stop_grace_period. It applies to this command only.",
@@ -25,7 +26,7 @@ stop_timeout_option = click.option(
 wait_timeout_option = click.option(
     "--wait-timeout",
     "wait_timeout_s",
-    type=click.IntRange(_NO_LIMIT, LONGEST_ROLLOUT_S),
+    type=WholeSeconds(_NO_LIMIT, LONGEST_ROLLOUT_S),
     metavar="SECONDS",
     help="How long the services may take until they run, in place of --timeout; 0 sets no limit.",
 )

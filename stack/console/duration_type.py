@@ -1,10 +1,17 @@
-"""Options that take a time: seconds, or a duration as in compose files."""
+"""Declares options that take a time, which `stack.engine_api.durations` reads.
 
+A *lifetime* says how long something is kept or valid. People count that in days, so a number
+without a unit gets a warning there.
+"""
+
+import math
 from typing import Final
 
 import click
 
+from stack.console.command_context import print_warnings
 from stack.console.option_groups import Decorator
+from stack.engine_api.durations import is_bare_number, option_s
 
 TASKS_TIMEOUT_S: Final = 300.0
 """How long commands wait for tasks by default; that leaves time to pull a large image."""
@@ -17,18 +24,47 @@ def duration(value: str | float) -> float:
         click.BadParameter: it is negative or no duration.
     """
     try:
-        seconds = float(value)
+        seconds = option_s(str(value))
     except ValueError:
-        from stack.compose.quantities import duration_ns  # slow to import
-
-        try:
-            seconds = duration_ns(str(value)) / 1e9
-        except ValueError:
-            problem = f"{value!r} is not a time: write seconds, or a duration such as 1m30s"
-            raise click.BadParameter(problem) from None
+        problem = f"{value!r} is not a time: write seconds, or a duration such as 1m30s"
+        raise click.BadParameter(problem) from None
     if not seconds >= 0:  # also for nan
         raise click.BadParameter(f"{value} is below 0")
     return seconds
+
+
+class WholeSeconds(click.IntRange):
+    """A time within a range, rounded up to whole seconds."""
+
+    def convert(
+        self, value: str | int, param: click.Parameter | None, ctx: click.Context | None
+    ) -> int:
+        """Return the seconds."""
+        seconds = duration(value)
+        if math.isinf(seconds):
+            self.fail(f"{value} is above {self.max}", param, ctx)
+        return int(super().convert(math.ceil(seconds), param, ctx))
+
+
+def read_lifetime(ctx: click.Context, option: click.Parameter, text: str | None) -> float | None:
+    """Return the seconds of a lifetime, as the callback of its option."""
+    if text is None or ctx.resilient_parsing:  # the shell's completion must print nothing
+        return None
+    seconds = duration(text)
+    warn_of_bare_number(option.opts[0], text)
+    return seconds
+
+
+def warn_of_bare_number(option: str, text: str) -> None:
+    """Warn if a lifetime has no unit. Scripts rely on that form, so --strict does not count it."""
+    if not is_bare_number(text) or not 0 < float(text) < math.inf:
+        return
+    number = f"{float(text):.12g}"
+    warning = (
+        f"{option} {number} has no unit, so it counts seconds:"
+        f" write {number}s for that, or a time such as 12h or 7d"
+    )
+    print_warnings([warning])
 
 
 def seconds_option(*names: str, default: float, text: str) -> Decorator:

@@ -5,7 +5,7 @@ from collections.abc import Callable
 from datetime import datetime
 from typing import Final
 
-from stack.compose.quantities import duration_ns
+from stack.engine_api.durations import duration_ns
 from stack.errors import UsageError
 
 _UNIX_TIME: Final = re.compile(r"[0-9]+(?:\.[0-9]*)?")

@@ -6,7 +6,7 @@ from typing import Final
 import click
 import msgspec
 
-from stack.console.duration_type import duration
+from stack.console.duration_type import read_lifetime
 from stack.console.option_groups import option_group
 from stack.console.project_choice import root_option
 from stack.engine_api.previews import LONGEST_LIFETIME_S, lifetime_text
@@ -91,7 +91,7 @@ _PREVIEW: Final = click.option(
 _EXPIRES: Final = click.option(
     "--expires",
     "expires_s",
-    type=duration,
+    callback=read_lifetime,
     metavar="DURATION",
     help="Remove the preview so long after its last deployment, such as 12h. Default: 3d.",
 )

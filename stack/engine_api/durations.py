@@ -4,7 +4,7 @@ A duration is written as in Go, with days and weeks too ("1d12h"), or in words (
 A number without a unit is no duration here: only `option_s` takes it for seconds.
 
 Older releases read fewer forms, so a duration is sent and stored as a number. The exception is the
-interval of a schedule, which `is_portable_interval` restricts.
+interval of a schedule, which managers read with `stored_interval_s`.
 """
 
 import re
@@ -74,9 +74,11 @@ def option_s(text: str) -> float:
     The number may be "inf" or "nan", so the caller checks the range.
 
     Raises:
-        ValueError: as for `duration_ns`.
+        ValueError: the text is neither.
     """
-    return float(text) if is_bare_number(text) else duration_ns(text) / _SECOND_NS
+    if is_bare_number(text):
+        return float(text)
+    return int(duration_s(text) * _SECOND_NS) / float(_SECOND_NS)
 
 
 def option_ns(text: str) -> int:
@@ -97,9 +99,15 @@ def is_bare_number(text: str) -> bool:
     return True
 
 
-def is_portable_interval(text: str) -> bool:
-    """Whether managers of every release read this duration after ``@every``."""
-    return bool(re.fullmatch(r"(?:[0-9]{1,8}(?:\.[0-9]{1,8})?[dhms])+", text))
+def stored_interval_s(text: str) -> int:
+    """Return the seconds after ``@every`` as managers of every release read them, or else 0.
+
+    The sum is one of floats, so that all releases round half a second in the same direction.
+    """
+    if not re.fullmatch(r"(?:[0-9]{1,8}(?:\.[0-9]{1,8})?[dhms])+", text):
+        return 0
+    parts = re.findall(_SHORT_PART, text)
+    return round(sum(float(number) * (_UNITS_NS[unit] // _SECOND_NS) for number, unit in parts))
 
 
 def short_form(text: str) -> str:

@@ -8,9 +8,10 @@ import re
 from collections.abc import Callable, Mapping, Sequence
 from typing import Any
 
-from stack.compose.quantities import duration_ns, nano_cpus, size_bytes
+from stack.compose.quantities import nano_cpus, size_bytes
 from stack.compose.short_syntax import port_entries
 from stack.engine.payloads import Json
+from stack.engine_api.durations import option_ns
 from stack.translate.json_members import filled
 from stack.translate.mounts import RECURSIVE
 
@@ -198,7 +199,7 @@ def network(text: str) -> Json:
     return {"Target": target, "Aliases": _repeated(text, "alias"), **options}
 
 
-duration = duration_ns
+duration = option_ns
 size = size_bytes
 cpus = nano_cpus
 

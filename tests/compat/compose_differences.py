@@ -23,6 +23,10 @@ DIFFERENCES: dict[str, str] = {
     "command-amp-in-word": _OPERATORS,
     "command-lt": _OPERATORS,
     "command-paren": "Parentheses in a command are treated as text. Compose refuses them.",
+    **dict.fromkeys(
+        ("dur-bad1", "dur-bad4", "stop-grace-bad"),
+        "A duration may have spaces, capitals and words, as in `1h 30m`. Compose refuses those.",
+    ),
     "env-after-quote": "Text after a closing quote in an environment file is an error. Compose drops it.",
     "inc-unknown-key": "An unknown key under `include` is an error. Compose ignores it.",
     "interp-key": "A dollar sign in a key is printed unchanged. Compose doubles it.",

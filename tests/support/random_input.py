@@ -53,7 +53,6 @@ from cluster.rpc.client_hello import NotTls, record_bytes, server_name
 from cluster.rpc.join_messages import REQUESTS, RESPONSES, InvalidFrame, read_frame
 from stack.compose.env_file import read_env_text, read_raw_env_text
 from stack.compose.loader import load
-from stack.compose.quantities import duration_ns
 from stack.compose.render import escaped, render
 from stack.compose.resolve import resolve
 from stack.compose.shell_words import split_words
@@ -61,6 +60,7 @@ from stack.compose.source import Source, SourceFile
 from stack.compose.tree import to_plain
 from stack.compose.yaml_reader import read_yaml
 from stack.console.output.row_templates import check_template
+from stack.engine_api.durations import duration_ns
 from stack.engine_api.redaction import redacted, without_values
 from stack.engine_api.volume_archive import ArchiveReader, ArchiveWriter, DamagedArchive
 from stack.errors import StackError

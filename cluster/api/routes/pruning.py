@@ -4,6 +4,7 @@ The leader removes the cluster's networks. The engine's networks and volumes are
 that received the request.
 """
 
+import contextlib
 import datetime
 import re
 from collections.abc import Mapping
@@ -30,6 +31,7 @@ from cluster.model.network import Network
 from cluster.model.units import SECOND_NS, Timestamp
 from cluster.store.state import ClusterState
 from cluster.store.transaction import Transaction
+from stack.engine_api.durations import duration_s
 
 ROUTES = Routes()
 _NETWORK_FILTERS: Final = ("until", "label", "label!")
@@ -128,9 +130,6 @@ def _prune(tx: Transaction, filters: Filters, before: Timestamp | None) -> list[
     return names
 
 
-_UNITS_NS = {"h": 3_600 * SECOND_NS, "m": 60 * SECOND_NS, "s": SECOND_NS}
-
-
 def _until(filters: Filters, now: Timestamp) -> Timestamp | None:
     """Return the time before which a network must have been created, None for any."""
     values = filters.get("until")
@@ -139,10 +138,10 @@ def _until(filters: Filters, now: Timestamp) -> Timestamp | None:
     text = values[0]
     if re.fullmatch(r"[0-9]{1,12}(\.[0-9]+)?", text):
         return Timestamp(int(float(text) * SECOND_NS))
+    # Only these forms pass, as the filter is forwarded to a leader that may be older.
     if re.fullmatch(r"(?:[0-9]{1,12}(?:\.[0-9]+)?[hms])+", text):
-        parts = re.split("([hms])", text)  # numbers and units in turn, and nothing after the last
-        spans = zip(parts[:-1:2], parts[1::2], strict=True)
-        return Timestamp(now - sum(int(float(n) * _UNITS_NS[unit]) for n, unit in spans))
+        with contextlib.suppress(ValueError):  # the text is too long
+            return Timestamp(now - int(duration_s(text) * SECOND_NS))
     raise InvalidArgument(
         f"filters: until: {text!r} is neither a duration such as 24h nor seconds since 1970"
     )

@@ -15,7 +15,7 @@ import click
 
 from stack.console.command_context import if_unsupported, pass_client, print_warnings
 from stack.console.confirmation import confirm, yes_option
-from stack.console.duration_type import duration
+from stack.console.duration_type import read_lifetime
 from stack.console.output.tables import Listing, list_options
 from stack.console.terminal import say
 from stack.console.volume_jobs import follow_job
@@ -75,7 +75,7 @@ def ls(client: EngineClient, names: tuple[str, ...], *, listing: Listing) -> Non
 @click.option(
     "--keep",
     "keep_s",
-    type=duration,
+    callback=read_lifetime,
     metavar="TIME",
     help="Keep the backup for this time, such as 12h or 30d; with 0 the next backup may replace "
     "it. Default: 7d.",

@@ -6,11 +6,12 @@ from urllib.parse import quote
 
 import click
 
-from stack.compose.quantities import duration_ns, duration_text, size_bytes
+from stack.compose.quantities import duration_text, size_bytes
 from stack.console.command_context import pass_client, print_warnings
 from stack.console.confirmation import confirm, yes_option
 from stack.console.terminal import say
 from stack.engine.client import EngineClient
+from stack.engine_api.durations import duration_ns
 from stack.errors import NotFound, StackError, UsageError
 from stack.translate.object_names import stack_label
 
@@ -34,6 +35,7 @@ def limit(client: EngineClient, *, max_age: str | None, max_size: str | None) ->
     """
     changes = {}
     if max_age is not None:
+        # A bare 7 is refused: as seconds, it would delete the logs before a warning is read.
         changes["MaxAge"] = _quantity("--max-age", max_age, duration_ns)
     if max_size is not None:
         changes["MaxSize"] = _quantity("--max-size", max_size, size_bytes)

@@ -150,6 +150,16 @@ def test_the_time_to_keep_a_backup_reaches_only_a_leader_that_follows_it(
     assert requests[1:] == ["POST volumes/a/backup keep=172800", "POST volumes/a/backup keep=0"]
 
 
+@pytest.mark.parametrize(("keep", "seconds"), [("7", 7), ("7s", 7), ("0", 0), ("2 days", 172800)])
+def test_a_time_to_keep_without_a_unit_gets_a_warning(
+    cli: Cli, requests: list[str], monkeypatch: pytest.MonkeyPatch, keep: str, seconds: int
+) -> None:
+    monkeypatch.setitem(LISTED, "CanKeep", True)
+    assert cli("backup", "run", "a", "--keep", keep) == "a: done\n"
+    assert requests == [f"POST volumes/a/backup keep={seconds}"]
+    assert (f"warning: --keep {keep} has no unit" in cli.err) == (keep == "7")
+
+
 @pytest.mark.parametrize("noticed", ["0.5.0", ""])
 def test_a_backup_run_has_one_note_on_downgrades(
     cli: Cli, requests: list[str], monkeypatch: pytest.MonkeyPatch, noticed: str

@@ -119,6 +119,12 @@ async def test_dockers_stack_deploy_is_told_that_the_stack_is_a_preview(cluster:
     assert expiry not in await cluster.stack("service", "scale", "-d", "shop-pr-1_web=0")
 
 
+async def test_an_expiry_without_a_unit_gets_a_warning_that_strict_allows(cluster: Cluster) -> None:
+    said = await cluster.stack(*PREVIEW, "--strict", "--expires", "7", "shop-pr-1")
+    assert said.count("warning: --expires 7 has no unit, so it counts seconds: write 7s") == 1
+    assert "has no unit" not in await cluster.stack(*PREVIEW, "--expires", "2 days", "shop-pr-2")
+
+
 async def test_an_unchanged_deployment_moves_the_expiry(cluster: Cluster) -> None:
     await cluster.stack(*PREVIEW, "--expires", "1h", "shop-pr-1")
     first = (await cluster.get("/stacks/shop-pr-1"))["Preview"]["ExpiresAt"]

@@ -4,7 +4,8 @@ import pytest
 from hypothesis import given
 from hypothesis import strategies as st
 
-from stack.compose.quantities import duration_ns, duration_text, nano_cpus, size_bytes
+from stack.compose.quantities import duration_text, nano_cpus, size_bytes
+from stack.engine_api.durations import duration_ns
 
 SECOND = 10**9
 
@@ -21,7 +22,7 @@ def test_durations_are_parsed(text: str, nanoseconds: int) -> None:
     assert duration_ns(text) == nanoseconds
 
 
-@pytest.mark.parametrize("text", ["", "10", "1min", "1h 30m", "s", "-", "1s ", "one"])
+@pytest.mark.parametrize("text", ["", "10", "1M", "1 month", "1h30", "s", "-", "one", "1s" * 200])
 def test_an_invalid_duration_is_rejected_with_an_example(text: str) -> None:
     with pytest.raises(ValueError, match="write it like 10s"):
         duration_ns(text)

@@ -56,6 +56,9 @@ def test_a_typed_form_gives_the_same_service(typed: str, usual: str) -> None:
         ("Every 1 hour 30 minutes", "@every 1h30m"),
         ("every day", "@every 1d"),
         ("@every 2 weeks", "@every 14d"),
+        ("@every 1w2d", "@every 9d"),
+        ("@every .5h", "@every 1800s"),
+        ("@every 2000ms", "@every 2s"),
         *(
             (same, same)
             for same in ("0  3 * * MON", "@every  90m", "TZ=UTC  @daily", "@every 1.5h")
@@ -79,6 +82,7 @@ def test_a_schedule_is_sent_in_the_form_that_managers_know(typed: str, usual: st
         ("every: 1 week", "every: 1w"),
         ("max_pause: 10 sec", "max_pause: 10s"),
         ("keep_days: 7 days", "keep_days: 7"),
+        ("keep_days: 1 week", "keep_days: 7"),
         ("recover_after: never", ""),
         ("failover_after: false", ""),
     ],
@@ -86,6 +90,16 @@ def test_a_schedule_is_sent_in_the_form_that_managers_know(typed: str, usual: st
 def test_a_typed_duration_gives_the_same_policy(typed: str, usual: str) -> None:
     [first], [second] = (loaded(volume=keys).compose.volumes.values() for keys in (typed, usual))
     assert first.policy == second.policy
+
+
+@pytest.mark.parametrize("interval", ["1w", "2 days", "2000ms", ".5h", "+1h"])
+def test_a_manager_stores_no_interval_that_an_older_one_cannot_read(interval: str) -> None:
+    assert "@every needs a duration" in schedule_problem(f"@every {interval}")
+
+
+def test_the_keys_of_compose_take_durations_in_words() -> None:
+    typed = loaded("stop_grace_period: 1 min 30 sec")
+    assert typed.compose == loaded("stop_grace_period: 90s").compose
 
 
 def test_less_than_a_second_does_not_turn_failover_off() -> None:
