@@ -32,7 +32,7 @@ def build_package(directory: Path, name: str, version: str) -> None:
     program.chmod(0o755)
     (tree / "DEBIAN").mkdir()
     (tree / "DEBIAN").chmod(0o755)
-    control = f"Package: {name}\nVersion: {version}\nArchitecture: all\n"
+    control = f"Package: {name}\nVersion: {version}\nArchitecture: all\nDescription: A stand-in\n"
     (tree / "DEBIAN/control").write_text(control)
     run("dpkg-deb", "--build", "-Znone", str(tree))
 
