@@ -1,4 +1,4 @@
-"""The command `scripts/check`: static checks beside the tests that need only Python.
+"""The command `scripts/check`: static checks beside the tests that need no engine.
 
 The static checks run one after the other while the tests do: together they keep two cores busy.
 """
@@ -51,7 +51,7 @@ def main(arguments: Sequence[str] | None = None) -> int:
     """Run all parts; return the exit code."""
     parser = argparse.ArgumentParser(
         prog="scripts/check",
-        description="Run everything that needs only Python: format, lint, types, imports, the manual, fast tests.",
+        description="Run everything that needs no engine: format, lint, types, imports, the manual, fast tests.",
     )
     parser.add_argument(
         "--all-cases",
@@ -102,7 +102,7 @@ def static_parts() -> list[Check]:
 
 
 def tests_part(workers: int, *, with_slow: bool) -> Check:
-    """Return the run of the tests that need only Python, shared among so many processes.
+    """Return the run of the tests that need no engine, shared among so many processes.
 
     Those with the mark `slow` are left to `scripts/test`, unless they are asked for.
     """

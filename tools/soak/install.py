@@ -1,9 +1,10 @@
 """Install as a new user does, and serve a domain with HTTPS from three bare hosts.
 
+    clone-uv, clone-pipx    the client comes from a clone, as in the README
     wheel-uv, wheel-pipx    the client comes from the wheel of a release
     git-uv, git-pipx        the client comes from a git URL
 
-Without a name, all four are tried, each on new hosts, with the code of the last commit. The user
+Without a name, all six are tried, each on new hosts, with the code of the last commit. The user
 types four commands: the installation, `stack node add`, `stack proxy up` and `stack deploy`. Then
 the client of a later commit is installed, and `stack cluster upgrade` must bring its code to all
 hosts. Two wheels have the same version, and at a release so do the two commits.
@@ -40,7 +41,7 @@ from tools.lab.ssh_hosts import SYSTEMS, SshHosts
 from tools.support.small_image import SMALL, busybox_archive
 from tools.workloads.proxy_lab import IMAGE, caddy_archive, pebble_command
 
-WAYS: Final = ("wheel-uv", "wheel-pipx", "git-uv", "git-pipx")
+WAYS: Final = ("clone-uv", "clone-pipx", "wheel-uv", "wheel-pipx", "git-uv", "git-pipx")
 HOSTS: Final = (1, 2, 3)
 DOMAIN: Final = "shop.example.com"
 MIRROR_PORT: Final = 8000
@@ -118,7 +119,7 @@ def fill_mirror(mirror: Path) -> None:
 
 
 class NewUser:
-    """A user whose laptop has Python, ssh, git and one installer, but no clone and no cache."""
+    """A user whose laptop has Python, ssh, git and one installer, but no cache."""
 
     def __init__(self, hosts: SshHosts, directory: Path, way: str) -> None:
         """Use the mirror in `directory`, and keep all other files there too."""
@@ -141,14 +142,19 @@ class NewUser:
         (hosts.home / "docker-compose.yml").write_text(SHOP)
         mirror = (sys.executable, "-m", "http.server", "-b", "127.0.0.1", str(MIRROR_PORT))
         with self._serving(MIRROR_PORT, *mirror, "-d", str(self._mirror)):
-            self._type(f"{INSTALL[self._installer]} {client}")
+            self._install(INSTALL[self._installer], client)
             self._type("stack node add root@h1 root@h2 root@h3")
         self._check_versions()
         self._serve_domain()
         if upgrades:
             with self._serving(MIRROR_PORT, *mirror, "-d", str(self._mirror)):
-                self._type(f"{INSTALL_AGAIN[self._installer]} {self._publish_later()}")
+                self._install(INSTALL_AGAIN[self._installer], self._publish_later())
             self._upgrade()  # without the mirror, as the downloads were kept
+
+    def _install(self, command: str, client: str) -> None:
+        if self._source == "clone":
+            command = f"cd {self._repository} && {command}"
+        self._type(f"{command} {client}")
 
     def _get_installer(self) -> None:
         environment = self._directory / "installer"
@@ -180,6 +186,8 @@ class NewUser:
     def _publish(self, name: str) -> str:
         """Commit the repository's files, and return what the user gives to the installer."""
         self._git("commit", "--quiet", "--all", f"--message={name}")
+        if self._source == "clone":
+            return "."
         if self._source == "git":
             return f"git+file://{self._repository}"
         wheels = self._directory / name
