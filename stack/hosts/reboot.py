@@ -34,7 +34,7 @@ from stack.hosts.reboot_record import LABEL, Round, Turn, label_text, round_to_r
 from stack.hosts.reboot_rules import Snapshot
 from stack.hosts.restarts import AGAIN, NodeHosts
 from stack.hosts.steps import apt_step, step
-from stack.hosts.upgrade_order import Member, member_of, steps
+from stack.hosts.upgrade_order import Member, member_of, reason_to_wait, steps
 
 _REFUSAL_S: Final = 2 * 3600
 """A host whose turn was given up serves visitors again after this time; apt is given less."""
@@ -372,16 +372,12 @@ class Reboot:
         def why_not() -> str:
             silent = self._hosts.silent_managers() if asks_managers else {}
             silent.pop(one.id, None)
-            reasons = list(silent.values())
-            for node in self._client.nodes():
-                other = member_of(node)
-                if other.id == one.id:
-                    continue
-                if turn_of(node) and other.id not in self._begun:
-                    raise StackError(f"another command is rebooting {other.name}")
-                if other.trouble:
-                    reasons.append(f"{other.name} {other.trouble}")
-            return "; ".join(reasons)
+            nodes = self._client.nodes()
+            for node in nodes:
+                if turn_of(node) and node["ID"] not in {one.id, *self._begun}:
+                    raise StackError(f"another command is rebooting {node_name(node)}")
+            members = [member_of(node) for node in nodes]
+            return reason_to_wait([one], members, silent, drains=True)
 
         self._wait(why_not)
 

@@ -1,4 +1,4 @@
-"""Decides which nodes `stack.hosts.upgrade` restarts next, from the list of nodes."""
+"""Decides which nodes `stack.hosts.upgrade` and `stack.hosts.reboot` restart next, and when."""
 
 import re
 from collections.abc import Collection, Iterable, Mapping, Sequence
@@ -84,14 +84,22 @@ def reason_to_wait(
     group: Sequence[Member],
     members: Sequence[Member],
     silent: Mapping[str, str],
-    broken: Collection[str],
-    skipped: Collection[str],
+    broken: Collection[str] = (),
+    skipped: Collection[str] = (),
+    *,
+    drains: bool = False,
 ) -> str:
     """Return why a group from `steps` must not restart yet, "" if it may.
 
     `silent` has the managers that do not answer on their own hosts, by ID, each with the reason.
-    Workers may always restart, and so may a `broken` manager, as the majority does not count on it.
+    A restart that `drains` the group waits for all other nodes, because they take over its tasks.
+    Otherwise workers may always restart, and so may a `broken` manager, as the majority does not
+    count on it.
     """
+    restarting = {one.id for one in group}
+    unwell = [one for one in members if one.trouble and one.id not in restarting]
+    if drains and unwell:
+        return "; ".join(silent.get(one.id, f"{one.name} {one.trouble}") for one in unwell)
     if not group or not group[0].is_manager or group[0].id in broken:
         return ""
     for member in members:

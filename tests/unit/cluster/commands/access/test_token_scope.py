@@ -505,3 +505,11 @@ def test_a_dot_in_a_name_leads_into_no_other_stack(cluster: Cluster) -> None:
     cluster.as_token(create_service, service("shop_wazuh.manager"), cluster.new_id)
     for name in ("other_web.1", "shop.other_web", "tasks.shop_web"):
         cluster.refused(name, create_service, service(name), cluster.new_id)
+
+
+@pytest.mark.parametrize(("owner", "where"), [("other", "of stack other"), ("", "of no stack")])
+def test_a_new_label_takes_over_no_service_even_if_its_name_fits(owner: str, where: str) -> None:
+    cluster = Cluster()
+    cluster(create_service, service("shop_admin", owner), cluster.new_id)
+    relabelling = cluster.update("shop_admin", service("shop_admin", "shop"))
+    cluster.refused(f"service shop_admin {where}", *relabelling)

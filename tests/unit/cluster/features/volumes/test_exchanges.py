@@ -13,6 +13,7 @@ from unittest.mock import Mock
 
 import pytest
 
+from cluster.errors import FailedPrecondition
 from cluster.features.volumes import steps
 from cluster.features.volumes.node import exchange_files
 from cluster.features.volumes.node.pending_dumps import staged_dump
@@ -71,6 +72,31 @@ def volume_on(node: FakeNode, place: str) -> Iterator[None]:
             node.data().symlink_to(node.engine.root.with_name("project"))
         put(node.data(), node.data().with_name(PENDING_DUMP), "former")
         yield
+
+
+async def test_an_exchange_waits_for_a_container_that_started_after_its_preparation(
+    tmp_path: Path, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    monkeypatch.setattr("cluster.system.libc.syncfs", lambda *_: None)  # no power fails here
+    monkeypatch.setattr("cluster.features.volumes.node.container_pauses.UNUSED_PAUSE_S", 0)
+    node = FakeNode("a", tmp_path, Mock())
+    await node.steps.recover()
+    do = partial(node.steps.carry_out, received=Mock(), send=Mock())
+    put(node.data(), node.data().with_name(PENDING_DUMP), "former")
+    prepare = steps.PrepareExchange(volume="data", transfer_id="restore", aside="first")
+    staged = await node.steps.staged(prepare)
+    put(staged, staged_dump(staged), "new")
+    await do(prepare)
+
+    node.engine.run("shell")
+    settle = steps.SettleExchange(volume="data", transfer_id="restore", is_decided=True)
+    with pytest.raises(FailedPrecondition, match="container shell uses volume data"):
+        await do(settle)
+    assert found(node, "data") == {"former"}
+
+    node.engine.users.clear()
+    await do(settle)
+    assert (found(node, "data"), found(node, "first")) == ({"new"}, {"former"})
 
 
 @pytest.mark.parametrize("place", ["the engine's disk", "its own disk", "a directory of the host"])
