@@ -175,6 +175,7 @@ class NodeDiagnosis(ObjectStruct, frozen=True, kw_only=True, gc=False):
     closed_volume_peers: tuple[str, ...] = ()  # those of the order whose port a firewall closes
     is_netd_running: bool = False  # earlier releases do not say
     is_engine_slow: bool = False  # `engine_error` is a time-out
+    is_registry_distrusted: bool = False  # see `cluster.model.pull_registry`
 
 
 LEFTOVER: Final = "leftover"

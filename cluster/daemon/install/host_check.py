@@ -16,6 +16,7 @@ from cluster.errors import ClusterError
 from cluster.executor.restic_version import old_restic_warning
 from cluster.model.encryption import GET_WIREGUARD, NO_WIREGUARD
 from cluster.model.engine_version import CRASH, CRASH_REMEDY, crashes_with_plugins
+from cluster.model.pull_registry import DISTRUST, DISTRUST_REMEDY, is_distrusted
 from cluster.network.encryption import wireguard
 from cluster.network.kernel_check import kernel_problems
 from cluster.system import libc
@@ -36,6 +37,9 @@ class Problem(NamedTuple):
     is_error: bool = True
 
 
+_DISTRUST: Final = Problem(f"{DISTRUST}: {DISTRUST_REMEDY}", is_error=False)
+
+
 async def host_problems(config: DaemonConfig, programs: Path, *, is_member: bool) -> list[Problem]:
     """Return what is wrong with this host.
 
@@ -44,7 +48,8 @@ async def host_problems(config: DaemonConfig, programs: Path, *, is_member: bool
     found = [Problem(text) for text in kernel_problems()]
     of_engine = await engine_problems(config.engine_socket, is_member=is_member)
     found += of_engine
-    if not is_member and not of_engine:  # an engine in swarm mode has the ports
+    is_engine_usable = of_engine in ([], [_DISTRUST])
+    if not is_member and is_engine_usable:  # an engine in swarm mode has the ports
         found += port_problems()
     found += clock_problems()
     found += program_problems(programs)
@@ -59,7 +64,7 @@ async def host_problems(config: DaemonConfig, programs: Path, *, is_member: bool
 
 
 async def engine_problems(engine_socket: Path, *, is_member: bool = False) -> list[Problem]:
-    """Return whether the Docker Engine is missing, too old, faulty, or in a swarm of its own.
+    """Return whether the Docker Engine is missing, too old, faulty, or has unsuitable settings.
 
     A faulty engine is only a warning for a member, whose upgrade must not stop half-way.
     """
@@ -77,10 +82,11 @@ async def engine_problems(engine_socket: Path, *, is_member: bool = False) -> li
     if crashes_with_plugins(running.release):
         text = f"Docker Engine {running.release} {CRASH}: {CRASH_REMEDY}"
         return [Problem(text, is_error=not is_member)]
+    problems = [_DISTRUST] if is_distrusted(info) else []
     if info.get("Swarm", {}).get("LocalNodeState", "inactive") not in ("", "inactive"):
         text = "the Docker Engine is in swarm mode: run 'docker swarm leave' before this node joins"
-        return [Problem(f"{text} a cluster of Stackyard", is_error=False)]
-    return []
+        problems.append(Problem(f"{text} a cluster of Stackyard", is_error=False))
+    return problems
 
 
 def port_problems(ports: Mapping[str, int] = PORTS) -> Iterator[Problem]:

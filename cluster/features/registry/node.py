@@ -1,7 +1,7 @@
 """Serves the pull half of the registry API (OCI distribution) to the engine of this node.
 
-Engines accept plain HTTP from registries in 127.0.0.0/8, so no node needs a setting. The server
-reads from the managers and stores nothing.
+Engines accept plain HTTP from registries in 127.0.0.0/8 by default; `cluster.model.pull_registry`
+knows the exception. The server reads from the managers and stores nothing.
 
 Every local process can reach the port, and so can containers in the host's network, while images
 may hold secrets. So the server demands a password, which only this process knows and gives to the
@@ -27,12 +27,9 @@ from cluster.errors import ClusterError, NotFound
 from cluster.features.registry.blob_source import BlobSource
 from cluster.features.registry.manifest import read_manifest
 from cluster.model.image_origin import tagged_name
+from cluster.model.pull_registry import HOST, PORT
 from cluster.runtime.log import log
 from cluster.runtime.task_group import listen
-
-HOST: Final = "127.0.0.1"
-PORT: Final = 2374
-"""The preferred port: the engine's names of images contain it. Any free one works as well."""
 
 _USER: Final = "stackd"
 _PASSWORD_BYTES: Final = 32  # of randomness, far too many to guess

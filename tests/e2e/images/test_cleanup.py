@@ -9,6 +9,7 @@ from pathlib import Path
 
 import pytest
 
+from cluster.engine.disk_usage import read_usage, usage_path
 from tests.e2e.images.private_registry import (
     image,
     registry,  # noqa: F401 - a fixture
@@ -188,7 +189,7 @@ def test_a_node_removes_its_old_builds_and_their_cache_but_not_a_users(tight, tm
     (project / "compose.yaml").write_text("services: {web: {build: .}}")
 
     def cache_ids():
-        entries = lab.engine(MANAGER, "GET", "/system/df?type=build-cache")["BuildCache"] or ()
+        entries = read_usage(lab.engine(MANAGER, "GET", usage_path("build-cache"))).build_cache
         return {one["ID"] for one in entries if one["Type"] == "regular"}
 
     (project / "page").write_bytes(os.urandom(1000))

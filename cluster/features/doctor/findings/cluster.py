@@ -57,6 +57,7 @@ from cluster.model.ids import NodeId
 from cluster.model.manager_lag import ManagerLag
 from cluster.model.network_view import PeerNode, neighbours
 from cluster.model.node import Node
+from cluster.model.pull_registry import DISTRUST, DISTRUST_REMEDY
 from cluster.model.units import SECOND_NS, Timestamp
 from cluster.raft.quorum import majority
 from cluster.store.state import ClusterState
@@ -284,6 +285,9 @@ def _of_ready_node(
             text = f"cannot connect to the manager at {addr}: {error}"
             remedy = f"open TCP {addr.rpartition(':')[2]} from this node to the manager"
             yield finding("error", "manager port", node, text, remedy)
+    if diagnosis.is_registry_distrusted:
+        # Many clusters push no images, and the containerd store has its own rule for loopback.
+        yield finding("note", "engine", node, DISTRUST, DISTRUST_REMEDY, "registry")
     if diagnosis.reboot_reason:
         text = f"needs a reboot: {diagnosis.reboot_reason}"
         yield finding("note", "reboot", node, text, f"stack node reboot {_typed_name(node, state)}")

@@ -23,6 +23,7 @@ from cluster.features.doctor.node.reboots import reboot_reason
 from cluster.features.interface import NodeContext
 from cluster.model.diagnosis import DiagnosisOrder, NetworkDiagnosis, NodeDiagnosis, TaskLimits
 from cluster.model.network_counters import CountersOrder, CountersReport
+from cluster.model.pull_registry import is_distrusted
 from cluster.model.units import SECOND_NS, Timestamp
 from cluster.model.volume import LINK_PORT
 from cluster.runtime.clock import Clock
@@ -49,6 +50,7 @@ class NodeChecks:
         self._survey = survey
         self._running = asyncio.Lock()  # stack-netd runs one diagnosis at a time
         self._engine_directories: tuple[str, ...] = ()  # they also name disks while it is down
+        self._is_registry_distrusted = False
 
     async def run(self, order: DiagnosisOrder) -> NodeDiagnosis:
         """Check the engine, the disks, the kernel, the limits of tasks and the networks."""
@@ -73,6 +75,7 @@ class NodeChecks:
             _answered(network.result(), node.clock.now()),
             is_engine_slow=is_engine_slow,
             engine_error=engine_error,
+            is_registry_distrusted=self._is_registry_distrusted,
             volumes_error=node.volume_reports.error,
             limits=limits.result(),
             full_disks={disk.directory: disk.free_bytes for disk in nearly_full(disks)},
@@ -82,12 +85,13 @@ class NodeChecks:
         )
 
     async def _check_engine(self) -> str:
-        """Note the engine's directories; return why it does not respond, or else ""."""
+        """Note the engine's settings; return why it does not respond, or else ""."""
         try:
             info = await self._node.engine.info()
         except ClusterError as error:
             return str(error)
         self._engine_directories = engine_directories(info)
+        self._is_registry_distrusted = is_distrusted(info)
         return ""
 
 

@@ -10,16 +10,18 @@ import contextlib
 from collections.abc import Mapping, Sequence
 from http import HTTPStatus
 from pathlib import Path
-from typing import Any, Final, NamedTuple
+from typing import Final, NamedTuple
 
 from msgspec.structs import replace
 
 from cluster.engine.client import EngineClient
+from cluster.engine.disk_usage import read_usage, usage_path
 from cluster.engine.engine import Engine
 from cluster.errors import ClusterError
 from cluster.executor.disks import RELIEF, Disk
 from cluster.features.doctor.node.file_counts import count_files
 from cluster.model.diagnosis import Amount, DiskPart, FillingDisk
+from cluster.model.spec_struct import Json
 from cluster.model.volume import is_own
 from cluster.model.volume_recovery import ASIDE_LABEL
 from cluster.runtime.clock import Clock
@@ -180,12 +182,12 @@ class DiskSurvey:
         until_s = now_s + (now_s - began_s) * REST_FACTOR
         self._measurements[disk.directory] = _Measurement(disk, parts, until_s)
 
-    async def _engine_sizes(self) -> Mapping[str, Any]:
+    async def _engine_sizes(self) -> Json:
         """Return the engine's ``/system/df``. It stops counting when the connection is closed."""
-        path = "/system/df?type=image&type=container&type=build-cache"
+        path = usage_path("image", "container", "build-cache")
         async with EngineClient(self._engine.socket) as client:
             response = await client.request("GET", path, timeout_s=PART_LIMIT_S)
-        sizes: Mapping[str, Any] = response.json() if response.status == HTTPStatus.OK else {}
+        sizes: Json = response.json() if response.status == HTTPStatus.OK else {}
         return sizes
 
     async def _measure_asides(self, asides: Mapping[str, Path]) -> None:
@@ -197,15 +199,16 @@ class DiskSurvey:
                 self._asides[name] = await count_files([data], str(directory), PART_LIMIT_S)
 
 
-def split_layers(layers: Amount, sizes: Mapping[str, Any]) -> dict[str, Amount]:
+def split_layers(layers: Amount, sizes: Json) -> dict[str, Amount]:
     """Divide the engine's layers into parts, by the `sizes` in its ``/system/df``.
 
     The engine counts no inodes, so all of them stay with the images.
     """
-    cache_bytes = sum(one["Size"] for one in sizes.get("BuildCache") or () if not one["Shared"])
-    written_bytes = sum(max(0, one.get("SizeRw", 0)) for one in sizes.get("Containers") or ())
+    usage = read_usage(sizes)
+    cache_bytes = sum(one["Size"] for one in usage.build_cache if not one["Shared"])
+    written_bytes = sum(max(0, one.get("SizeRw", 0)) for one in usage.containers)
     if layers.is_partial:
-        image_bytes = sizes.get("LayersSize", layers.size_bytes)
+        image_bytes = layers.size_bytes if usage.images_bytes is None else usage.images_bytes
     else:
         written_bytes = min(written_bytes, layers.size_bytes)  # they may be on another disk
         cache_bytes = min(cache_bytes, layers.size_bytes - written_bytes)
