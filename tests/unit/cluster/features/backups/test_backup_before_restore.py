@@ -3,7 +3,6 @@
 from __future__ import annotations
 
 import asyncio
-import os
 import re
 
 import pytest
@@ -14,6 +13,7 @@ from cluster.locality.homes import homes_of
 from cluster.model.volume_recovery import FEATURE as RECOVERY
 from cluster.store.backup_pins import pins_in
 from cluster.store.formats import FORMAT_FEATURES
+from tests.support.root_mark import needs_root
 from tests.unit.cluster.features.backups.backup_days import (
     Days,
     add_features,
@@ -25,10 +25,7 @@ from tests.unit.cluster.features.backups.backup_lab import NAMES, Lab
 
 __all__ = ["days", "names", "size_bytes"]
 
-pytestmark = [
-    pytest.mark.slow,
-    pytest.mark.skipif(os.geteuid() != 0, reason="needs root: files of other owners"),
-]
+pytestmark = pytest.mark.slow
 
 
 @pytest.fixture(autouse=True)
@@ -36,6 +33,7 @@ def older_node(lab: Lab, days: Days) -> None:
     add_features(lab, "a", RECOVERY, *FORMAT_FEATURES)
 
 
+@needs_root
 @pytest.mark.parametrize("names", [NAMES])
 async def test_the_printed_command_undoes_a_restore(lab: Lab, days: Days) -> None:
     lab.ask(backups=1, keep_days=0)  # an ordinary run would replace the chosen backup
@@ -57,6 +55,7 @@ async def test_the_printed_command_undoes_a_restore(lab: Lab, days: Days) -> Non
     assert lab.present() == replaced
 
 
+@needs_root
 @pytest.mark.parametrize("obstacle", ["is empty", "within"])
 async def test_a_restore_goes_on_without_a_backup(
     lab: Lab, days: Days, monkeypatch: pytest.MonkeyPatch, obstacle: str
@@ -75,6 +74,7 @@ async def test_a_restore_goes_on_without_a_backup(
     assert obstacle in warning
 
 
+@needs_root
 async def test_the_question_says_which_writes_are_lost(lab: Lab, days: Days) -> None:
     chosen = await days.run(0)
     for backs_up in (True, False):

@@ -52,14 +52,12 @@ from cluster.model.node_step import NodeStep
 from cluster.model.volume import BLOCKS_FEATURE, LINK_PORT, VolumeBackup
 from cluster.model.volume_recovery import FEATURE as RECOVERY
 from cluster.store.formats import FORMAT_FEATURES
+from tests.support.root_mark import needs_root
 from tests.support.volume_trees import MIB, access_list, digest, fill
 from tests.unit.cluster.features.backups.backup_lab import FEATURES, NAMES, Lab
 from tools.support.builders import make_node
 
-pytestmark = [
-    pytest.mark.skipif(os.geteuid() != 0, reason="needs root: files of other owners"),
-    pytest.mark.slow,
-]
+pytestmark = pytest.mark.slow
 
 
 @pytest.fixture
@@ -144,6 +142,7 @@ def largest(lab: Lab, backup: VolumeBackup, pattern: str) -> Path:
     return max(stored(lab, backup).directory.glob(pattern), key=lambda one: one.stat().st_size)
 
 
+@needs_root
 @pytest.mark.usefixtures("keeps_all")
 async def test_sending_and_storing_follow_the_changes(lab: Lab, size_bytes: int) -> None:
     backups = []
@@ -172,6 +171,7 @@ async def test_sending_and_storing_follow_the_changes(lab: Lab, size_bytes: int)
     assert used_bytes(lab) < 2 * BLOCK_BYTES
 
 
+@needs_root
 async def test_each_node_hashes_the_changed_blocks_and_audits_one_segment(
     lab: Lab, monkeypatch: pytest.MonkeyPatch
 ) -> None:
@@ -195,6 +195,7 @@ async def test_each_node_hashes_the_changed_blocks_and_audits_one_segment(
     assert (sum(changed), len(hashed) - len(changed)) == (2 * 20, 2)
 
 
+@needs_root
 async def test_files_of_every_shape_come_back_on_both_nodes(lab: Lab) -> None:
     data = lab.a.data()
     fill(data)
@@ -246,6 +247,7 @@ async def test_files_of_every_shape_come_back_on_both_nodes(lab: Lab) -> None:
     assert digest(data) == before
 
 
+@needs_root
 @pytest.mark.skipif(not shutil.which("mkfs.xfs"), reason="needs xfsprogs")
 async def test_a_clone_reaches_another_disk_and_takes_no_room_on_one_xfs(
     lab: Lab, tmp_path: Path
@@ -275,6 +277,7 @@ async def test_a_clone_reaches_another_disk_and_takes_no_room_on_one_xfs(
         image.unlink()
 
 
+@needs_root
 async def test_a_terabyte_of_holes_costs_nothing(lab: Lab) -> None:
     file = lab.a.data() / "file"
     os.truncate(file, 0)
@@ -290,6 +293,7 @@ async def test_a_terabyte_of_holes_costs_nothing(lab: Lab) -> None:
     assert disk_usage(clone) + used_bytes(lab) < MIB
 
 
+@needs_root
 async def test_a_small_file_that_keeps_its_size_and_time_arrives_beside_large_ones(
     lab: Lab,
 ) -> None:
@@ -307,6 +311,7 @@ async def test_a_small_file_that_keeps_its_size_and_time_arrives_beside_large_on
     assert await taken(lab, backup) == digest(lab.a.data())
 
 
+@needs_root
 @pytest.mark.parametrize("has_basis", [True, False])
 async def test_a_range_that_the_mirror_does_not_name_is_noticed(
     lab: Lab, monkeypatch: pytest.MonkeyPatch, has_basis: bool
@@ -325,6 +330,7 @@ async def test_a_range_that_the_mirror_does_not_name_is_noticed(
     assert await taken(lab, await back_up(lab)) == digest(lab.a.data())
 
 
+@needs_root
 @pytest.mark.usefixtures("keeps_all")
 @pytest.mark.parametrize("part", ["segments/*.blocks", "segments/*.index", "large-files"])
 async def test_rot_is_found_and_the_next_run_does_not_inherit_it(lab: Lab, part: str) -> None:
@@ -340,6 +346,7 @@ async def test_rot_is_found_and_the_next_run_does_not_inherit_it(lab: Lab, part:
     assert await taken(lab, await back_up(lab)) == digest(lab.a.data())
 
 
+@needs_root
 @pytest.mark.usefixtures("keeps_all")
 async def test_a_later_backup_with_the_same_rot_is_not_renewed(lab: Lab) -> None:
     tested = await back_up(lab)
@@ -351,6 +358,7 @@ async def test_a_later_backup_with_the_same_rot_is_not_renewed(lab: Lab) -> None
     assert await taken(lab, await back_up(lab)) == digest(lab.a.data())
 
 
+@needs_root
 @pytest.mark.parametrize("size_bytes", [LARGE_BYTES])
 @pytest.mark.parametrize(("part", "offset"), [("blocks", MIB), ("index", 40_000)])
 async def test_a_run_finds_and_heals_rot_without_a_restore_test(
@@ -361,6 +369,7 @@ async def test_a_run_finds_and_heals_rot_without_a_restore_test(
     assert await taken(lab, await back_up(lab)) == digest(lab.a.data())
 
 
+@needs_root
 @pytest.mark.usefixtures("keeps_all")
 async def test_older_backups_stay_if_their_own_blocks_would_not_make_room(
     lab: Lab, monkeypatch: pytest.MonkeyPatch
@@ -378,6 +387,7 @@ async def test_older_backups_stay_if_their_own_blocks_would_not_make_room(
     assert len(lab.backups()) == 2
 
 
+@needs_root
 async def test_a_backup_that_is_being_read_holds_up_no_run(lab: Lab) -> None:
     read = await back_up(lab)
     before = digest(lab.a.data())
@@ -390,6 +400,7 @@ async def test_a_backup_that_is_being_read_holds_up_no_run(lab: Lab) -> None:
     assert await taken(lab, read) == before
 
 
+@needs_root
 @pytest.mark.parametrize("fault", ["full disk", "receive blocks", "copy", "publish"])
 async def test_a_run_that_fails_leaves_the_last_backup_whole_and_frees_its_blocks(
     lab: Lab, monkeypatch: pytest.MonkeyPatch, fault: str
@@ -422,6 +433,7 @@ async def test_a_run_that_fails_leaves_the_last_backup_whole_and_frees_its_block
     assert await taken(lab, await back_up(lab)) == digest(lab.a.data())
 
 
+@needs_root
 async def test_no_slot_is_reused_while_a_link_to_its_file_is_unknown(lab: Lab) -> None:
     first = await back_up(lab)
     saved = lab.b.engine.root.parent / "saved"
@@ -433,6 +445,7 @@ async def test_no_slot_is_reused_while_a_link_to_its_file_is_unknown(lab: Lab) -
     assert all(block_store.Segment(saved, one).check() for one in files[0].segments.values())
 
 
+@needs_root
 async def test_older_nodes_get_plain_files_and_see_no_other_kind(lab: Lab) -> None:
     set_release(lab, "b", is_old=True)
     plain = await back_up(lab)
@@ -453,6 +466,7 @@ async def test_older_nodes_get_plain_files_and_see_no_other_kind(lab: Lab) -> No
     assert lab.newest() == lab.present()
 
 
+@needs_root
 async def test_plain_files_stay_where_there_is_no_room_to_change_the_format(
     lab: Lab, monkeypatch: pytest.MonkeyPatch
 ) -> None:
@@ -485,6 +499,7 @@ async def test_a_description_creates_nothing_outside_its_directory(
     assert list(outside.iterdir()) == [root]
 
 
+@needs_root
 @pytest.mark.parametrize("part", ["block", "index", "segment", "small file"])
 async def test_damage_costs_only_its_file_until_the_next_run_repairs_it(
     lab: Lab, part: str
@@ -534,6 +549,7 @@ async def test_damage_costs_only_its_file_until_the_next_run_repairs_it(
     assert lab.present() == then
 
 
+@needs_root
 @pytest.mark.parametrize("node", "ab")
 async def test_the_backups_of_release_0_5_0_are_restored(lab: Lab, node: str) -> None:
     """Their archives have rounded all times to seconds."""
@@ -552,6 +568,7 @@ async def test_the_backups_of_release_0_5_0_are_restored(lab: Lab, node: str) ->
     assert found == (released / "large.sha256").read_text().split()[0]
 
 
+@needs_root
 async def test_a_backup_is_restored_without_a_file_that_was_deleted_from_it(lab: Lab) -> None:
     """The manual advises that for a small file which the disk cannot read."""
     for name in ("good", "unreadable"):
@@ -566,6 +583,7 @@ async def test_a_backup_is_restored_without_a_file_that_was_deleted_from_it(lab:
     assert (lab.a.data("copy") / "good").read_text() == "good"
 
 
+@needs_root
 @pytest.mark.parametrize("offset", [100, 2**30], ids=["in data", "in a hole"])
 async def test_the_check_of_a_clone_reads_the_clone_itself(
     lab: Lab, monkeypatch: pytest.MonkeyPatch, offset: int

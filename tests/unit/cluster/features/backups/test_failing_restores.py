@@ -5,7 +5,6 @@ from __future__ import annotations
 import asyncio
 import contextlib
 import itertools
-import os
 from collections.abc import AsyncIterator, Awaitable, Callable
 from functools import partial
 from typing import Any
@@ -34,6 +33,7 @@ from cluster.model.node_step import NodeStep
 from cluster.model.offsite import Destination, OffsiteSnapshot
 from cluster.model.units import Timestamp
 from cluster.model.volume import SaveOptions, VolumeHome
+from tests.support.root_mark import needs_root
 from tests.unit.cluster.features.backups.backup_days import days, size_bytes
 from tests.unit.cluster.features.backups.backup_lab import NAMES, Lab
 from tests.unit.cluster.features.backups.stack_lab import (
@@ -48,7 +48,6 @@ __all__ = ["days", "size_bytes"]
 
 pytestmark = [
     pytest.mark.slow,
-    pytest.mark.skipif(os.geteuid() != 0, reason="needs root: files of other owners"),
     pytest.mark.usefixtures("days"),
 ]
 
@@ -201,16 +200,19 @@ SOURCES = (
 )
 
 
+@needs_root
 @pytest.mark.parametrize("source", SOURCES)
 async def test_a_dying_leader_leaves_no_mixture_and_loses_no_data(lab: Lab, source: Any) -> None:
     await fail_each_step(lab, source, "leader")
 
 
+@needs_root
 @pytest.mark.parametrize("source", SOURCES)
 async def test_a_dying_node_leaves_no_mixture_and_loses_no_data(lab: Lab, source: Any) -> None:
     await fail_each_step(lab, source, "node before")
 
 
+@needs_root
 @pytest.mark.variant(of="test_a_dying_node_leaves_no_mixture_and_loses_no_data")
 @pytest.mark.parametrize("source", SOURCES)
 async def test_a_node_that_dies_before_it_answers_leaves_no_mixture(lab: Lab, source: Any) -> None:
@@ -250,6 +252,7 @@ async def fail_each_step(lab: Lab, source: Any, kind: str) -> None:
     assert outcomes == {"present", "backup"}, "faults have struck before and after the decision"
 
 
+@needs_root
 async def test_a_forgotten_shell_on_one_volume_leaves_both_as_they_are(lab: Lab) -> None:
     work = await by_id(lab)
     write_texts(lab, "present")
@@ -260,6 +263,7 @@ async def test_a_forgotten_shell_on_one_volume_leaves_both_as_they_are(lab: Lab)
     assert not exchanges_in(lab.store.view())
 
 
+@needs_root
 async def test_former_data_stays_for_its_time_and_repeated_restores_fill_no_disk(lab: Lab) -> None:
     backup_id = await backed_up(lab)
     for _ in range(4):

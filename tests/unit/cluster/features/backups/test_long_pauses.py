@@ -1,7 +1,5 @@
 """A backup that pauses containers for long says so, with the way out, and so does the doctor."""
 
-import os
-
 import pytest
 from msgspec.structs import replace
 
@@ -20,9 +18,8 @@ from cluster.features.volumes.steps import Freeze
 from cluster.model.ids import NodeId
 from cluster.model.units import SECOND_NS
 from cluster.model.volume import MAX_PAUSE_HINT
+from tests.support.root_mark import needs_root
 from tests.unit.cluster.features.backups.stack_lab import deploy_stack
-
-pytestmark = pytest.mark.skipif(os.geteuid() != 0, reason="needs root: owners and mounts")
 
 
 def pause_for(lab, length_s):
@@ -66,6 +63,7 @@ def findings(lab):
     return list(pause_findings(lab.store.view()))
 
 
+@needs_root
 @pytest.mark.slow
 async def test_a_long_pause_is_said_until_a_shorter_one(lab):
     pause_for(lab, 3.14)
@@ -82,6 +80,7 @@ async def test_a_long_pause_is_said_until_a_shorter_one(lab):
     assert not [line for line in lab.said if SHORTER_PAUSES in line]
 
 
+@needs_root
 async def test_a_long_pause_is_not_said_once_the_next_backup_differs(lab):
     pause_for(lab, LONG_PAUSE_S)
     assert not await lab.back_up()
@@ -100,6 +99,7 @@ async def test_a_long_pause_is_not_said_once_the_next_backup_differs(lab):
     assert not findings(lab)
 
 
+@needs_root
 async def test_the_doctor_warns_of_a_pause_near_its_limit_until_that_is_raised(lab):
     pause_for(lab, 11)
     assert not await lab.back_up()
@@ -110,6 +110,7 @@ async def test_the_doctor_warns_of_a_pause_near_its_limit_until_that_is_raised(l
     assert [one.severity for one in findings(lab)] == ["note"]
 
 
+@needs_root
 async def test_timeouts_delay_the_schedule_more_and_more_but_never_a_command(lab):
     lab.ask(backups=1, every_s=10)
     need_for_each_volume(lab, 40)
@@ -127,6 +128,7 @@ async def test_timeouts_delay_the_schedule_more_and_more_but_never_a_command(lab
     assert not findings(lab)
 
 
+@needs_root
 @pytest.mark.parametrize(
     ("policy", "helps"),
     [
@@ -144,6 +146,7 @@ async def test_only_a_setting_that_may_help_ends_the_delay(lab, policy, helps):
     assert lab.findings(), "the failure is reported until a backup has worked"
 
 
+@needs_root
 async def test_a_backup_that_fails_after_a_long_pause_is_not_repeated_at_once(lab):
     def refuse(_):
         raise FailedPrecondition("a broken disk")
@@ -155,6 +158,7 @@ async def test_a_backup_that_fails_after_a_long_pause_is_not_repeated_at_once(la
     assert is_due(lab, 200)
 
 
+@needs_root
 async def test_a_common_pause_that_has_timed_out_is_not_tried_in_each_run(lab):
     deploy_stack(lab)
     attempts = need_for_each_volume(lab, 20)

@@ -2,7 +2,6 @@
 
 from __future__ import annotations
 
-import os
 from unittest.mock import AsyncMock, Mock
 
 import msgspec
@@ -15,12 +14,12 @@ from cluster.features.backups.steps import SaveOffsite
 from cluster.features.volumes.node.handlers import plain
 from cluster.model.offsite import FEATURE, RELAY_FEATURE, Destination, Offsite
 from cluster.runtime.clock import SystemClock
+from tests.support.root_mark import needs_root
 from tests.unit.cluster.features.backups.backup_lab import Lab
 from tools.support.builders import seconds
 
-pytestmark = pytest.mark.skipif(os.geteuid() != 0, reason="needs root: it mounts")
 
-
+@needs_root
 @pytest.mark.slow
 async def test_a_worker_gets_no_credentials_and_cannot_choose_the_time(
     lab: Lab, monkeypatch: pytest.MonkeyPatch

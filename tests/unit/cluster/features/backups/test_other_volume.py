@@ -3,7 +3,6 @@
 from __future__ import annotations
 
 import asyncio
-import os
 from typing import Any
 from unittest.mock import Mock
 
@@ -28,11 +27,10 @@ from cluster.model.task_state import TaskState
 from cluster.model.units import Timestamp
 from cluster.model.volume import VolumeHome
 from stack.engine_api.well_known import NAMESPACE_LABEL, SCRATCH, VOLUME_LABEL
+from tests.support.root_mark import needs_root
 from tests.support.volume_trees import digest
 from tests.unit.cluster.features.backups.backup_lab import Lab
 from tools.support.builders import make_service, make_task
-
-pytestmark = pytest.mark.skipif(os.geteuid() != 0, reason="needs root: files of other owners")
 
 SOURCE = Source("data", Timestamp(1), {"data": "id"}, dumps=(), keeper=None, data={"data": Mock()})
 
@@ -66,6 +64,7 @@ async def restore(lab: Lab, node: str = "") -> None:
     await lab.restore(plan_restore(state, source, "copy", state.node(NodeId(node))))
 
 
+@needs_root
 @pytest.mark.slow
 async def test_a_new_volume_gets_the_backup_and_none_of_its_history(lab: Lab) -> None:
     await lab.back_up()
@@ -81,6 +80,7 @@ async def test_a_new_volume_gets_the_backup_and_none_of_its_history(lab: Lab) ->
     assert lab.a.actions == []
 
 
+@needs_root
 @pytest.mark.slow
 async def test_backup_runs_go_on_and_spare_the_backup_that_is_being_read(lab: Lab) -> None:
     await lab.back_up()
@@ -94,6 +94,7 @@ async def test_backup_runs_go_on_and_spare_the_backup_that_is_being_read(lab: La
     assert lab.runs.being_read == []
 
 
+@needs_root
 @pytest.mark.slow
 async def test_a_damaged_backup_leaves_no_volume(lab: Lab) -> None:
     await lab.back_up()

@@ -2,8 +2,6 @@
 
 from __future__ import annotations
 
-import os
-
 import pytest
 from msgspec.structs import replace
 
@@ -17,9 +15,8 @@ from cluster.features.backups.rules.lost_volumes import choose_backups, offer_fo
 from cluster.model.offsite import Destination, Offsite, Saved
 from cluster.runtime.clock import SystemClock
 from stack.features.backups.output import backups_text
+from tests.support.root_mark import needs_root
 from tests.unit.cluster.features.backups.backup_lab import Lab
-
-pytestmark = pytest.mark.skipif(os.geteuid() != 0, reason="needs root: files of other owners")
 
 ONLY_A = ("node.hostname!=b", "node.hostname!=c")
 
@@ -53,6 +50,7 @@ async def test_a_scheduled_run_leaves_the_volume_alone_until_a_node_can_take_it(
     assert is_due(lab), "the wait after the failures has ended"
 
 
+@needs_root
 @pytest.mark.slow
 async def test_the_backup_stays_on_the_node_and_is_no_protection(lab: Lab) -> None:
     lab.ask(*ONLY_A, backups=1)
@@ -73,6 +71,7 @@ async def test_the_backup_stays_on_the_node_and_is_no_protection(lab: Lab) -> No
     assert severities(lab)[text] == "note"
 
 
+@needs_root
 @pytest.mark.slow
 async def test_a_lost_node_takes_its_own_backups_along(lab: Lab) -> None:
     lab.ask(*ONLY_A, backups=1)
@@ -88,6 +87,7 @@ async def test_a_lost_node_takes_its_own_backups_along(lab: Lab) -> None:
     assert "restore --offsite data" in offer_for(lab.store.view(), "data", now).text
 
 
+@needs_root
 @pytest.mark.slow
 async def test_it_replaces_no_backup_on_another_node_and_a_new_node_takes_over(lab: Lab) -> None:
     await lab.run_now()

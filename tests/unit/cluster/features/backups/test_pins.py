@@ -3,7 +3,6 @@
 from __future__ import annotations
 
 import asyncio
-import os
 from collections.abc import Coroutine
 from typing import Any
 
@@ -22,13 +21,13 @@ from cluster.model.meta import Meta
 from cluster.model.stack import StackRevision
 from cluster.store.backup_pins import pins_in
 from stack.engine_api.backup_policy import BACKUPS_LABEL, BackupPolicy, policy_in
+from tests.support.root_mark import needs_root
 from tests.unit.cluster.features.backups.backup_days import Days, days, names, size_bytes
 from tests.unit.cluster.features.backups.backup_lab import NAMES, Lab
 from tools.support.builders import make_node
 
 __all__ = ["days", "names", "size_bytes"]
 
-pytestmark = pytest.mark.skipif(os.geteuid() != 0, reason="needs root: files of other owners")
 
 REVISION = StackRevision(id=RevisionId("first"), meta=Meta(), stack="shop", number=1)
 
@@ -49,6 +48,7 @@ async def reporting(lab: Lab, work: Coroutine[Any, Any, None]) -> None:
     running.result()
 
 
+@needs_root
 @pytest.mark.slow
 @pytest.mark.parametrize(("keep_s", "kept_days"), [(None, 7), (2 * 24 * 3600, 2)])
 async def test_a_manual_backup_is_kept_for_the_stated_time(
@@ -72,6 +72,7 @@ async def test_a_manual_backup_is_kept_for_the_stated_time(
     assert days.kept() == {("b", kept_days, 13): "newest"}
 
 
+@needs_root
 @pytest.mark.slow
 async def test_only_the_backup_that_prevents_a_downgrade_says_so(
     lab: Lab, pinned: PinnedRuns
@@ -84,6 +85,7 @@ async def test_only_the_backup_that_prevents_a_downgrade_says_so(
         assert (lab.store.view().cluster.stored_format == pins.FORMAT) == (keep_s is None)
 
 
+@needs_root
 @pytest.mark.slow
 async def test_a_pinned_backup_stays_on_a_node_that_gets_no_new_ones(
     lab: Lab, days: Days, pinned: PinnedRuns
@@ -95,6 +97,7 @@ async def test_a_pinned_backup_stays_on_a_node_that_gets_no_new_ones(
     assert set(days.kept()) == {("b", 0, 1), ("c", 1, 12)}
 
 
+@needs_root
 @pytest.mark.slow
 @pytest.mark.parametrize("obstacle", ["an older release", "already has 1 manual backups"])
 async def test_a_backup_that_cannot_be_kept_says_so_or_is_refused(
@@ -114,6 +117,7 @@ async def test_a_backup_that_cannot_be_kept_says_so_or_is_refused(
     assert pins_in(lab.store.view()) == before
 
 
+@needs_root
 @pytest.mark.slow
 @pytest.mark.parametrize("names", [NAMES])
 async def test_a_revision_gets_back_the_moment_of_its_pin_though_one_volume_has_not_changed(

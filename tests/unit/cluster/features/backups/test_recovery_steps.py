@@ -28,11 +28,10 @@ from stack.engine_api.anonymous_volumes import anonymous_labels, anonymous_name
 from stack.engine_api.backup_policy import BackupPolicy
 from stack.engine_api.host_paths import PATH_LABEL
 from stack.engine_api.well_known import NAMESPACE_LABEL, TASK_ID_LABEL
+from tests.support.root_mark import needs_root
 from tests.support.storage_cases import mounting, volume
 from tests.support.volume_trees import digest, fill
 from tools.support.builders import make_task
-
-pytestmark = pytest.mark.skipif(os.geteuid() != 0, reason="needs root: files of other owners")
 
 STEP = RestoreBackup(volume="data", transfer_id="t", record=VolumeBackup(volume="data", id="one"))
 
@@ -96,6 +95,7 @@ async def directories(tmp_path: Path) -> BackupDirectories:
     return directories
 
 
+@needs_root
 async def test_a_clone_has_all_of_its_backup_and_shares_no_file(
     directories: BackupDirectories, tmp_path: Path
 ) -> None:
@@ -105,6 +105,7 @@ async def test_a_clone_has_all_of_its_backup_and_shares_no_file(
     assert (tmp_path / "before").read_text() == "with the copy before"
 
 
+@needs_root
 async def test_a_backup_with_one_other_byte_is_refused_and_marked(
     directories: BackupDirectories, tmp_path: Path
 ) -> None:
@@ -116,6 +117,7 @@ async def test_a_backup_with_one_other_byte_is_refused_and_marked(
     assert [one.is_damaged for one in await directories.list()] == [True]
 
 
+@needs_root
 async def test_a_backup_is_not_taken_where_a_path_of_the_service_is_missing(
     directories: BackupDirectories, tmp_path: Path
 ) -> None:

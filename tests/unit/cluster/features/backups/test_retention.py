@@ -38,6 +38,7 @@ from stack.engine_api.backup_policy import BACKUPS_LABEL, KEEP_LABEL, BackupPoli
 from stack.engine_api.extensions import ContainerExtensions, VolumeFill
 from stack.engine_api.project_files import FEATURE as FILES
 from stack.engine_api.well_known import NAMESPACE_LABEL, SHARED, VOLUME_LABEL
+from tests.support.root_mark import needs_root
 from tests.support.volume_trees import MIB, fill
 from tests.unit.cluster.features.backups.backup_days import (
     Days,
@@ -51,7 +52,6 @@ from tools.support.builders import counting_ids, make_node, make_service, make_t
 
 __all__ = ["days", "names", "size_bytes"]
 
-pytestmark = pytest.mark.skipif(os.geteuid() != 0, reason="needs root: files of other owners")
 
 with_two_volumes = pytest.mark.parametrize("names", [NAMES], ids=["two volumes"])
 
@@ -68,6 +68,7 @@ def mount(lab: Lab, service: Any, *mounts: Mount) -> Any:
     return service
 
 
+@needs_root
 @pytest.mark.slow
 async def test_the_last_backup_of_each_day_stays_and_shares_its_files(lab: Lab, days: Days) -> None:
     lab.ask(backups=1, keep_days=2)
@@ -83,6 +84,7 @@ async def test_the_last_backup_of_each_day_stays_and_shares_its_files(lab: Lab, 
     assert days.kept() == {("b", 51, 12): "newest"}
 
 
+@needs_root
 @pytest.mark.slow
 async def test_a_volume_that_was_unchanged_for_days_has_a_yesterday(lab: Lab, days: Days) -> None:
     await days.run(0)
@@ -91,6 +93,7 @@ async def test_a_volume_that_was_unchanged_for_days_has_a_yesterday(lab: Lab, da
     assert days.kept() == {("b", 9, 1): "daily", ("b", 9, 2): "newest"}
 
 
+@needs_root
 @pytest.mark.slow
 @with_two_volumes
 async def test_a_ruin_is_a_warning_and_its_remedy_undoes_it(lab: Lab, days: Days) -> None:
@@ -119,6 +122,7 @@ async def test_a_ruin_is_a_warning_and_its_remedy_undoes_it(lab: Lab, days: Days
     assert lab.present() == after, "a restore can be undone"
 
 
+@needs_root
 @pytest.mark.slow
 async def test_the_warning_ends_and_the_backup_from_before_stays(lab: Lab, days: Days) -> None:
     lab.ask(backups=1, keep_days=1)
@@ -133,6 +137,7 @@ async def test_the_warning_ends_and_the_backup_from_before_stays(lab: Lab, days:
     assert list(days.kept()) == [("b", 2, 12)]
 
 
+@needs_root
 @pytest.mark.slow
 async def test_a_run_keeps_the_backup_that_is_being_verified_and_has_been(
     lab: Lab, days: Days
@@ -150,6 +155,7 @@ async def test_a_run_keeps_the_backup_that_is_being_verified_and_has_been(
     assert days.kept() == {("b", 0, 1): "verified", ("b", 7, 12): "newest"}
 
 
+@needs_root
 async def test_a_node_that_is_too_old_for_project_files_comes_last_and_starts_no_test(
     lab: Lab, days: Days
 ) -> None:
@@ -174,6 +180,7 @@ async def test_a_node_that_is_too_old_for_project_files_comes_last_and_starts_no
     assert [one.id for one in plans.targets(lab.store.view(), lab.group, a)] == ["c", "b"]
 
 
+@needs_root
 @pytest.mark.slow
 async def test_the_origin_stays_and_what_was_before_it_until_a_test(lab: Lab, days: Days) -> None:
     lab.ask(backups=1, keep_days=0)
@@ -187,6 +194,7 @@ async def test_the_origin_stays_and_what_was_before_it_until_a_test(lab: Lab, da
     assert list(days.kept().values()) == ["restored from", "verified", "newest"]
 
 
+@needs_root
 @pytest.mark.slow
 async def test_a_former_node_keeps_the_days_that_its_successor_lacks(lab: Lab, days: Days) -> None:
     lab.ask(backups=1, keep_days=1)
@@ -201,6 +209,7 @@ async def test_a_former_node_keeps_the_days_that_its_successor_lacks(lab: Lab, d
     assert list(days.kept()) == [("c", 1, 3), ("c", 2, 12)]
 
 
+@needs_root
 @pytest.mark.slow
 @with_two_volumes
 async def test_a_backup_is_restored_with_the_others_of_its_moment(lab: Lab, days: Days) -> None:
@@ -219,6 +228,7 @@ async def test_a_backup_is_restored_with_the_others_of_its_moment(lab: Lab, days
     assert lab.present() == before
 
 
+@needs_root
 @pytest.mark.slow
 @pytest.mark.parametrize(
     ("why", "names"),
@@ -270,6 +280,7 @@ def limit_disk(lab: Lab, most: int, refusal: ClusterError = FULL) -> None:
     lab.c.mark("down")
 
 
+@needs_root
 @pytest.mark.slow
 @with_two_volumes
 @pytest.mark.parametrize("refusal", [FULL, FULL_ON_AN_OLDER_NODE])
@@ -293,6 +304,7 @@ async def test_a_full_disk_gives_up_the_oldest_and_says_so(
     assert list(days.kept().values()) == ["daily, verified", "newest"], "the last good ones stay"
 
 
+@needs_root
 @pytest.mark.slow
 async def test_a_full_node_gives_up_the_oldest_of_an_unchanged_volume(lab: Lab, days: Days) -> None:
     for day in (0, 1, 2):
@@ -319,6 +331,7 @@ async def test_a_restore_ends_as_the_reading_of_its_dump_does(lab: Lab, error: s
     assert len(lab.said) == 1
 
 
+@needs_root
 @pytest.mark.slow
 async def test_a_backup_that_can_never_fit_costs_no_older_one(lab: Lab, days: Days) -> None:
     for day in (0, 1):
@@ -329,6 +342,7 @@ async def test_a_backup_that_can_never_fit_costs_no_older_one(lab: Lab, days: Da
     assert len(days.kept()) == 2
 
 
+@needs_root
 @pytest.mark.slow
 async def test_a_full_disk_costs_no_other_stack_its_backups(lab: Lab, days: Days) -> None:
     for day in (0, 1):
@@ -342,6 +356,7 @@ async def test_a_full_disk_costs_no_other_stack_its_backups(lab: Lab, days: Days
     assert not expendable(state, groups.group_of(state, "theirs"), state.node(NodeId("b")))
 
 
+@needs_root
 @pytest.mark.slow
 @with_two_volumes
 async def test_nobody_is_advised_to_remove_the_last_backup(lab: Lab, days: Days) -> None:
@@ -353,6 +368,7 @@ async def test_nobody_is_advised_to_remove_the_last_backup(lab: Lab, days: Days)
     assert not any(" rm " in one for one in days.findings())
 
 
+@needs_root
 @pytest.mark.slow
 @with_two_volumes
 async def test_stale_backups_stay_while_a_volume_has_no_others(lab: Lab, days: Days) -> None:
@@ -375,6 +391,7 @@ async def test_the_constraints_of_every_service_of_a_volume_hold(lab: Lab) -> No
     assert [n.id for n in plans.targets(state, lab.group, state.node(NodeId("a")))] == ["c"]
 
 
+@needs_root
 @with_two_volumes
 async def test_replicas_have_one_group_on_shared_volumes_and_one_for_each_slot(lab: Lab) -> None:
     labels = BackupPolicy(backups=1).labels()

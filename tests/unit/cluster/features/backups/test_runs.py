@@ -55,13 +55,13 @@ from cluster.model.volume import (
 from cluster.rpc.bounded_stream import BoundedStream
 from cluster.runtime.clock import SystemClock
 from stack.engine_api.backup_policy import RATE_LABEL
+from tests.support.root_mark import needs_root
 from tests.support.volume_trees import MIB, digest, fill
 from tests.unit.cluster.features.backups.backup_lab import NAMES, Lab
 from tools.support.builders import make_node, make_task
 
-pytestmark = pytest.mark.skipif(os.geteuid() != 0, reason="needs root: files of other owners")
 
-
+@needs_root
 @pytest.mark.slow
 async def test_only_changes_travel_and_nothing_for_an_unchanged_volume(lab: Lab) -> None:
     (lab.a.data() / "tree").mkdir()
@@ -84,6 +84,7 @@ async def test_only_changes_travel_and_nothing_for_an_unchanged_volume(lab: Lab)
     assert "has only backups that are too old" in lab.findings(later_s=7300)[0]
 
 
+@needs_root
 @pytest.mark.slow
 @pytest.mark.parametrize("change", ["same size and time", "link broken", "mode"])
 async def test_changes_that_rsync_passes_over_arrive(lab: Lab, change: str) -> None:
@@ -106,6 +107,7 @@ async def test_changes_that_rsync_passes_over_arrive(lab: Lab, change: str) -> N
     assert lab.newest() == lab.present()
 
 
+@needs_root
 @pytest.mark.slow
 @pytest.mark.parametrize(
     ("who", "action", "count"),
@@ -147,6 +149,7 @@ async def test_a_whole_moment_remains_wherever_a_run_ends(
             await asyncio.sleep(0.05)
 
 
+@needs_root
 @pytest.mark.slow
 async def test_an_empty_or_missing_volume_replaces_no_copy(lab: Lab) -> None:
     await lab.back_up()
@@ -158,12 +161,14 @@ async def test_an_empty_or_missing_volume_replaces_no_copy(lab: Lab) -> None:
     assert lab.newest() == before
 
 
+@needs_root
 async def test_a_volume_whose_first_backup_fails_is_reported(lab: Lab) -> None:
     lab.a.data().rename(lab.a.data().with_name("moved"))
     assert "No such file" in await lab.back_up()
     assert any("has no backup of its current data yet" in one for one in lab.findings())
 
 
+@needs_root
 @pytest.mark.slow
 async def test_the_backup_of_a_volume_that_was_made_anew_stays_beside_the_new_one(lab: Lab) -> None:
     await lab.back_up()
@@ -182,6 +187,7 @@ async def test_the_backup_of_a_volume_that_was_made_anew_stays_beside_the_new_on
     assert (lab.findings(), lab.newest()) == ([], lab.present())
 
 
+@needs_root
 @pytest.mark.slow
 async def test_another_node_takes_over_and_the_surplus_goes(lab: Lab) -> None:
     await lab.back_up()
@@ -207,6 +213,7 @@ async def test_another_node_takes_over_and_the_surplus_goes(lab: Lab) -> None:
     assert not plans.is_due(lab.store.view(), lab.group, SystemClock().now())
 
 
+@needs_root
 @pytest.mark.slow
 async def test_a_damaged_backup_is_sent_anew(lab: Lab) -> None:
     await lab.back_up()
@@ -222,6 +229,7 @@ async def test_a_damaged_backup_is_sent_anew(lab: Lab) -> None:
     assert lab.newest() == lab.present()
 
 
+@needs_root
 @pytest.mark.slow
 async def test_data_passes_through_the_leader_if_the_port_is_taken(lab: Lab) -> None:
     with socket.create_server((lab.store.view().node(NodeId("b")).address, LINK_PORT)):
@@ -249,6 +257,7 @@ async def test_a_link_needs_the_ticket_and_the_certificate_that_the_leader_has_p
         await asyncio.open_connection(address, LINK_PORT)
 
 
+@needs_root
 @pytest.mark.slow
 async def test_a_backup_that_no_leader_has_sent_does_not_count(lab: Lab) -> None:
     await lab.back_up()
@@ -280,6 +289,7 @@ async def test_the_rate_is_shared_by_all_backups(lab: Lab, monkeypatch: pytest.M
     assert waits == pytest.approx([0.9, 1.9, 2.9])
 
 
+@needs_root
 @pytest.mark.slow
 async def test_the_leader_begins_by_itself_and_removes_the_mirror_with_the_key(lab: Lab) -> None:
     cluster = lab.store.view().cluster
@@ -334,6 +344,7 @@ async def test_a_node_without_a_backup_cannot_move_the_time_of_backups(lab: Lab)
     assert plans.next_moment(lab.store.view(), lab.group, now) == now
 
 
+@needs_root
 @pytest.mark.slow
 async def test_backups_of_a_volume_that_was_moved_and_removed_are_not_replaced(lab: Lab) -> None:
     await lab.back_up()
@@ -374,6 +385,7 @@ async def test_a_new_dump_command_enters_no_container_of_other_settings(lab: Lab
         task()
 
 
+@needs_root
 @pytest.mark.parametrize("kind", ["plain", "link", "pipe", "link beside it"])
 async def test_only_one_plain_file_is_kept_as_a_dump(lab: Lab, kind: str) -> None:
     async def dump(step: Dump) -> int:
@@ -405,6 +417,7 @@ async def test_a_node_that_forbids_exec_runs_no_dump(lab: Lab, tmp_path: Path) -
         await lab.a.steps.carry_out(step, Mock(), Mock())
 
 
+@needs_root
 @pytest.mark.parametrize("is_restore", [False, True])
 async def test_a_failed_off_site_job_is_stored_without_its_hint(
     lab: Lab, tmp_path: Path, monkeypatch: pytest.MonkeyPatch, is_restore: bool
@@ -456,6 +469,7 @@ async def test_failures_double_the_wait_and_a_changed_policy_ends_it(lab: Lab) -
     assert not is_due(100, "logs")
 
 
+@needs_root
 @pytest.mark.slow
 async def test_a_run_that_took_its_whole_interval_is_followed_once_it_is_reported(lab: Lab) -> None:
     def is_due() -> bool:

@@ -3,7 +3,6 @@
 from __future__ import annotations
 
 import asyncio
-import os
 from typing import Any
 from unittest.mock import Mock
 
@@ -29,12 +28,12 @@ from cluster.model.volume import (
     VolumeHold,
 )
 from cluster.runtime.clock import SystemClock
+from tests.support.root_mark import needs_root
 from tests.unit.cluster.features.backups.backup_lab import Lab
 from tools.support.builders import counting_ids
 
-pytestmark = pytest.mark.skipif(os.geteuid() != 0, reason="needs root: files of other owners")
 
-
+@needs_root
 @pytest.mark.slow
 async def test_a_user_gets_a_backup_that_is_not_due_and_sees_it_at_once(lab: Lab) -> None:
     await lab.run_now()
@@ -45,6 +44,7 @@ async def test_a_user_gets_a_backup_that_is_not_due_and_sees_it_at_once(lab: Lab
     assert lab.said == ["backed up data, logs on b"] * 2
 
 
+@needs_root
 @pytest.mark.slow
 async def test_a_run_that_a_user_asks_for_waits_for_the_one_under_way(lab: Lab) -> None:
     leading = asyncio.ensure_future(lab.runs.run())
@@ -58,6 +58,7 @@ async def test_a_run_that_a_user_asks_for_waits_for_the_one_under_way(lab: Lab) 
     assert order == ["a: freeze", "publish", "publish", "a: freeze", "renew", "renew"]
 
 
+@needs_root
 @pytest.mark.slow
 async def test_a_failed_run_tells_the_user_and_is_recorded(lab: Lab) -> None:
     await lab.run_now()
@@ -91,6 +92,7 @@ async def test_a_run_that_cannot_begin_is_refused_and_is_no_failure(lab: Lab, wh
     assert lab.a.actions == []
 
 
+@needs_root
 @pytest.mark.slow
 async def test_a_run_passes_over_drained_nodes_and_reads_a_drained_source(lab: Lab) -> None:
     def drain(name: str) -> None:
@@ -112,6 +114,7 @@ async def test_a_run_passes_over_drained_nodes_and_reads_a_drained_source(lab: L
         await lab.run_now()
 
 
+@needs_root
 @pytest.mark.slow
 @pytest.mark.parametrize("action", ["freeze", "publish"])
 @pytest.mark.parametrize("change", [{"node_id": "b"}, {"generation": 1}])
@@ -144,6 +147,7 @@ async def test_an_error_without_a_text_ends_a_run(lab: Lab) -> None:
         await lab.run_now()
 
 
+@needs_root
 @pytest.mark.slow
 @pytest.mark.parametrize(("node", "step"), [("a", Freeze), ("b", PublishBackup)])
 async def test_a_run_ends_with_the_term_of_its_leader_and_can_be_repeated(
@@ -188,6 +192,7 @@ async def test_a_run_ends_with_the_term_of_its_leader_and_can_be_repeated(
     assert lab.newest() == lab.present()
 
 
+@needs_root
 async def test_a_run_ends_when_its_source_is_lost(lab: Lab) -> None:
     lab.a.breaks = "freeze"
     with pytest.raises(FailedPrecondition, match="node a went away"):

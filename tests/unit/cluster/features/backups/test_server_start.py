@@ -2,7 +2,6 @@
 
 from __future__ import annotations
 
-import os
 import subprocess
 import sys
 from collections.abc import Iterator
@@ -12,8 +11,7 @@ import pytest
 
 from cluster.features.backups.node import server_start
 from cluster.features.backups.node.server_start import wait_for_server
-
-pytestmark = pytest.mark.skipif(os.geteuid() != 0, reason="needs root: a network namespace")
+from tests.support.root_mark import needs_root
 
 SERVER = """
 import socket, sys
@@ -59,6 +57,7 @@ def container(monkeypatch: pytest.MonkeyPatch) -> Iterator[Container]:
         yield Container(one)
 
 
+@needs_root
 @pytest.mark.parametrize("real", ["0.0.0.0 5432", ":: 6000"])
 async def test_the_wait_ends_with_the_first_port_beyond_loopback(container: Any, real: str) -> None:
     container.listeners = [*TEMPORARY, real, "0.0.0.0 80"]
@@ -66,18 +65,21 @@ async def test_the_wait_ends_with_the_first_port_beyond_loopback(container: Any,
     assert container.listeners == ["0.0.0.0 80"]
 
 
+@needs_root
 async def test_on_the_network_of_the_host_only_exposed_ports_count(container: Any) -> None:
     container.network, container.listeners = "host", ["0.0.0.0 22", "0.0.0.0 5432", "0.0.0.0 80"]
     await wait_for_server(container, "db")
     assert container.listeners == ["0.0.0.0 80"]
 
 
+@needs_root
 async def test_a_container_without_a_tcp_port_is_not_waited_for(container: Any) -> None:
     container.exposed, container.listeners = ["53/udp"], ["127.0.0.1 53", "0.0.0.0 80"]
     await wait_for_server(container, "db")
     assert container.listeners == ["0.0.0.0 80"]
 
 
+@needs_root
 async def test_a_container_that_never_listens_is_restored_in_the_end(
     container: Any, monkeypatch: pytest.MonkeyPatch
 ) -> None:

@@ -2,7 +2,6 @@
 
 from __future__ import annotations
 
-import os
 from functools import partial
 from unittest.mock import Mock
 
@@ -25,6 +24,7 @@ from cluster.model.offsite import Destination, Offsite, Saved
 from cluster.model.restore_test import RestoreTestResult
 from cluster.model.units import SECOND_NS, Timestamp
 from cluster.model.volume import RestoreTest
+from tests.support.root_mark import needs_root
 from tests.unit.cluster.features.backups.backup_days import HOUR_NS, Days, days, size_bytes
 from tests.unit.cluster.features.backups.backup_lab import NAMES, Lab
 from tests.unit.cluster.features.backups.stack_lab import (
@@ -39,7 +39,6 @@ __all__ = ["days", "size_bytes"]
 
 pytestmark = [
     pytest.mark.slow,
-    pytest.mark.skipif(os.geteuid() != 0, reason="needs root: files of other owners"),
     pytest.mark.usefixtures("days"),
 ]
 
@@ -52,6 +51,7 @@ def freezes(lab: Lab) -> list[tuple[str, ...]]:
     return found
 
 
+@needs_root
 async def test_one_node_pauses_once_and_two_nodes_begin_with_the_database(lab: Lab) -> None:
     deploy_stack(lab)
     paused = freezes(lab)
@@ -63,6 +63,7 @@ async def test_one_node_pauses_once_and_two_nodes_begin_with_the_database(lab: L
     assert paused[1:] == [("logs",), ("data",)]
 
 
+@needs_root
 async def test_a_failing_volume_holds_no_other_back_and_the_last_whole_run_is_restored(
     lab: Lab,
 ) -> None:
@@ -88,6 +89,7 @@ async def test_a_failing_volume_holds_no_other_back_and_the_last_whole_run_is_re
     assert len({home.node_id for home in homes_of(lab.store.view()).values()}) == 1
 
 
+@needs_root
 async def test_different_moments_are_said(lab: Lab, days: Days) -> None:
     lab.store.put(stack_service("web", "data"), stack_service("db", "logs", every_s=60))
     for name in NAMES:
@@ -133,6 +135,7 @@ async def test_only_a_service_that_needs_another_may_be_unhealthy_in_its_test(
     assert judge(RestoreTestResult(error="no such image")).error
 
 
+@needs_root
 async def test_snapshots_are_tested_weekly_and_after_a_failure_nightly(
     lab: Lab, days: Days
 ) -> None:

@@ -3,7 +3,6 @@
 from __future__ import annotations
 
 import asyncio
-import os
 import threading
 from collections.abc import AsyncIterator, Callable, Coroutine
 from pathlib import Path
@@ -36,10 +35,9 @@ from cluster.runtime.clock import SystemClock
 from stack.engine_api.backup_policy import BackupPolicy
 from stack.engine_api.well_known import NAMESPACE_LABEL
 from tests.support.memory_store import MemoryStore
+from tests.support.root_mark import needs_root
 from tests.unit.cluster.features.backups.backup_lab import Lab
 from tools.support.builders import make_cluster, make_service
-
-needs_root = pytest.mark.skipif(os.geteuid() != 0, reason="needs root: files of other owners")
 
 PREVIEWS = tuple(f"pr-{number}_data" for number in range(9))
 SHOP = "shop_data"
@@ -256,8 +254,8 @@ async def test_hanging_dumps_of_a_token_stop_no_other_off_site_backup(
     assert advice(lab, PREVIEWS[0]).startswith("it has failed; the dump of pr-0_data still runs")
 
 
-@pytest.mark.slow
 @needs_root
+@pytest.mark.slow
 async def test_a_hanging_restore_test_stops_only_its_owner_and_fails_at_its_time_limit(
     lab: Lab, start: Start, monkeypatch: pytest.MonkeyPatch
 ) -> None:

@@ -4,7 +4,6 @@ from __future__ import annotations
 
 import contextlib
 import itertools
-import os
 import subprocess
 from collections.abc import Iterator
 from functools import partial
@@ -18,9 +17,8 @@ from cluster.features.volumes import steps
 from cluster.features.volumes.node import exchange_files
 from cluster.features.volumes.node.pending_dumps import staged_dump
 from cluster.model.volume import PENDING_DUMP
+from tests.support.root_mark import needs_root
 from tests.unit.cluster.features.volumes.volume_nodes import FakeNode
-
-pytestmark = pytest.mark.skipif(os.geteuid() != 0, reason="needs root: it mounts a disk")
 
 
 class Death(Exception):
@@ -99,6 +97,7 @@ async def test_an_exchange_waits_for_a_container_that_started_after_its_preparat
     assert (found(node, "data"), found(node, "first")) == ({"new"}, {"former"})
 
 
+@needs_root
 @pytest.mark.parametrize("place", ["the engine's disk", "its own disk", "a directory of the host"])
 async def test_a_restore_and_its_undo_survive_death_at_each_change(
     tmp_path: Path, monkeypatch: pytest.MonkeyPatch, place: str

@@ -25,12 +25,11 @@ from cluster.features.volumes.node.confinement import closed_directory, closed_h
 from cluster.features.volumes.node.files import disk_usage
 from cluster.features.volumes.node.programs import pack, unpack
 from stack.engine_api.volume_archive import ArchiveWriter
+from tests.support.root_mark import needs_root
 from tests.support.volume_trees import digest, fill
 from tests.unit.cluster.features.volumes.rsync_pair import by_rsync
 
 MIB = 1024 * 1024
-
-pytestmark = pytest.mark.skipif(os.geteuid() != 0, reason="needs root: owners and devices")
 
 
 @pytest.fixture
@@ -78,6 +77,7 @@ async def archive(member: TarInfo, content: bytes = b"harm") -> AsyncIterator[by
     yield data + written.trailer()
 
 
+@needs_root
 @both_ways
 async def test_all_kinds_of_files_and_attributes_are_kept(volumes: tuple[Path, Path], copy) -> None:
     source, target = volumes
@@ -90,6 +90,7 @@ async def test_all_kinds_of_files_and_attributes_are_kept(volumes: tuple[Path, P
     assert disk_usage(target) < MIB, "holes stay holes"
 
 
+@needs_root
 async def test_a_second_pass_copies_only_changes_and_removes_deleted_files(
     volumes: tuple[Path, Path],
 ) -> None:
@@ -109,6 +110,7 @@ async def test_a_second_pass_copies_only_changes_and_removes_deleted_files(
     assert digest(source) == digest(target)
 
 
+@needs_root
 @pytest.mark.parametrize(
     ("change", "text"),
     [
@@ -136,6 +138,7 @@ async def test_damaged_data_is_rejected(
         await unpack(target, chunks())
 
 
+@needs_root
 def test_directories_are_exchanged(volumes: tuple[Path, Path]) -> None:
     source, target = volumes
     before = digest(source)
@@ -144,6 +147,7 @@ def test_directories_are_exchanged(volumes: tuple[Path, Path]) -> None:
     assert not list(source.iterdir())
 
 
+@needs_root
 async def test_an_archive_without_its_end_is_incomplete(tmp_path: Path) -> None:
     (tmp_path / "large").write_bytes(os.urandom(16 * MIB))
 
@@ -155,6 +159,7 @@ async def test_an_archive_without_its_end_is_incomplete(tmp_path: Path) -> None:
         await packed(tmp_path, is_quiet=False, meanwhile=kill)
 
 
+@needs_root
 async def test_an_archive_can_be_cancelled_at_any_time(tmp_path: Path) -> None:
     (tmp_path / "large").write_bytes(os.urandom(16 * MIB))
     with pytest.raises(TimeoutError):
@@ -163,6 +168,7 @@ async def test_an_archive_can_be_cancelled_at_any_time(tmp_path: Path) -> None:
     assert not running_tars()
 
 
+@needs_root
 async def test_a_second_archive_does_not_write_through_a_link_of_the_first(tmp_path: Path) -> None:
     beside, target = tmp_path / "beside", tmp_path / "target"
     beside.mkdir()
@@ -177,6 +183,7 @@ async def test_a_second_archive_does_not_write_through_a_link_of_the_first(tmp_p
     assert not list(beside.iterdir())
 
 
+@needs_root
 @pytest.mark.parametrize("is_writable", [False, True])
 def test_programs_see_nothing_of_the_host_but_its_programs(tmp_path: Path, is_writable) -> None:
     (tmp_path / "file").touch()
@@ -193,6 +200,7 @@ def test_programs_see_nothing_of_the_host_but_its_programs(tmp_path: Path, is_wr
     }
 
 
+@needs_root
 async def test_directories_can_swap_their_names_between_passes(tmp_path: Path) -> None:
     source, target = tmp_path / "source", tmp_path / "target"
     target.mkdir()
@@ -207,6 +215,7 @@ async def test_directories_can_swap_their_names_between_passes(tmp_path: Path) -
     assert digest(source) == digest(target)
 
 
+@needs_root
 async def test_rsync_finds_changes_within_a_second_and_by_content(volumes) -> None:
     source, target = volumes
     for text, mtime_ns, by_content in (("one", 1, False), ("two", 2, False), ("six", 2, True)):
@@ -216,6 +225,7 @@ async def test_rsync_finds_changes_within_a_second_and_by_content(volumes) -> No
         assert (target / "file").read_text() == text
 
 
+@needs_root
 async def test_nothing_outside_of_a_volume_is_packed_while_a_container_swaps_directories(
     tmp_path: Path,
 ) -> None:
@@ -229,6 +239,7 @@ async def test_nothing_outside_of_a_volume_is_packed_while_a_container_swaps_dir
     assert b"of the host" not in await packed(root, is_quiet=False, meanwhile=swap)
 
 
+@needs_root
 async def test_a_volume_can_be_read_while_a_container_swaps_directories(
     tmp_path: Path,
 ) -> None:
@@ -251,6 +262,7 @@ async def test_a_volume_can_be_read_while_a_container_swaps_directories(
         swapping.join()
 
 
+@needs_root
 async def test_a_filesystem_mounted_in_a_volume_is_an_error(volumes: tuple[Path, Path]) -> None:
     source, _ = volumes
     disk = source / "a disk"
@@ -263,6 +275,7 @@ async def test_a_filesystem_mounted_in_a_volume_is_an_error(volumes: tuple[Path,
         subprocess.run(("umount", disk), check=True)
 
 
+@needs_root
 @both_ways
 async def test_devices_that_give_access_to_the_host_are_not_copied(
     volumes: tuple[Path, Path], copy
@@ -276,6 +289,7 @@ async def test_devices_that_give_access_to_the_host_are_not_copied(
     assert digest(source) == digest(target)
 
 
+@needs_root
 def test_deeply_nested_directories_can_be_removed(tmp_path: Path) -> None:
     code = "import os\nfor _ in range(1100): os.mkdir('a'); os.chdir('a')"
     subprocess.run((sys.executable, "-c", code), cwd=tmp_path, check=True)
@@ -284,6 +298,7 @@ def test_deeply_nested_directories_can_be_removed(tmp_path: Path) -> None:
     assert not list(tmp_path.iterdir())
 
 
+@needs_root
 def test_no_way_leads_up_from_a_closed_directory_even_right_after_it_is_opened(
     tmp_path: Path,
 ) -> None:

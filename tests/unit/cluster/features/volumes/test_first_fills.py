@@ -37,11 +37,10 @@ from cluster.model.volume import NodeVolume
 from stack.deploy.volume_upload import archive_chunks, local_files
 from stack.engine_api.volume_archive import FIRST_FILL_LABEL
 from stack.engine_api.well_known import NAMESPACE_LABEL
+from tests.support.root_mark import needs_root
 from tests.unit.cluster.api.api_client import Client
 from tests.unit.cluster.features.volumes.token_requests import with_token
 from tests.unit.cluster.features.volumes.transfer_lab import Lab, running
-
-pytestmark = pytest.mark.skipif(os.geteuid() != 0, reason="needs root: files of other owners")
 
 NAME = "shop_dir-data"
 UNFINISHED = NodeVolume(name=NAME, labels={FIRST_FILL_LABEL: ""})
@@ -100,6 +99,7 @@ async def until_receiving(lab: Lab, job_id: str) -> None:
             await asyncio.sleep(0.005)
 
 
+@needs_root
 async def test_the_volume_goes_where_its_whole_group_can_run(lab: Lab, archive: bytes) -> None:
     group = service("db", NAME, "logs"), service("reader", "logs", on="b")
     before = lab.store.view()
@@ -135,6 +135,7 @@ async def test_what_cannot_work_is_refused_before_a_volume_is_made(lab: Lab) -> 
     assert "create" not in (*lab.a.actions, *lab.b.actions)
 
 
+@needs_root
 async def test_no_volume_is_filled_that_exists_or_may_exist(lab: Lab) -> None:
     lab.store.put(replace(lab.node("b"), volumes=(NodeVolume(name=NAME),)))
     assert await begin(lab) == ("", ""), "a user has made it"
@@ -150,6 +151,7 @@ async def test_no_volume_is_filled_that_exists_or_may_exist(lab: Lab) -> None:
         await begin(lab)
 
 
+@needs_root
 async def test_files_that_no_report_has_shown_are_not_replaced(lab: Lab, archive: bytes) -> None:
     lab.a.data(NAME).mkdir(parents=True)
     (lab.a.data(NAME) / "rows").write_text("written")
@@ -157,6 +159,7 @@ async def test_files_that_no_report_has_shown_are_not_replaced(lab: Lab, archive
     assert (lab.a.data(NAME) / "rows").read_text() == "written"
 
 
+@needs_root
 @pytest.mark.parametrize("node", ["a", "b"])
 async def test_the_next_deployment_takes_over_from_a_killed_client(
     lab: Lab, archive: bytes, node: str
@@ -175,6 +178,7 @@ async def test_the_next_deployment_takes_over_from_a_killed_client(
     assert homes_of(lab.store.view())[NAME].node_id == node
 
 
+@needs_root
 async def test_a_disk_that_runs_full_leaves_no_volume(lab: Lab, archive: bytes) -> None:
     disk, db = lab.b.engine.root, service("db", NAME, on="b")
     subprocess.run(("mount", "-t", "tmpfs", "-o", "size=100k", "disk", disk), check=True)
@@ -200,6 +204,7 @@ def token_named(name: str) -> DeployToken:
     return DeployToken(id=TokenId(name), meta=Meta(), name=name, digest="", stacks=("shop",))
 
 
+@needs_root
 async def test_a_token_fills_a_volume_and_reaches_no_job_of_others(
     lab: Lab, archive: bytes
 ) -> None:
@@ -217,6 +222,7 @@ async def test_a_token_fills_a_volume_and_reaches_no_job_of_others(
     assert (getattr(lab, node).data(NAME) / "rows").stat().st_size == 200_000
 
 
+@needs_root
 async def test_the_quota_of_a_token_counts_the_bytes_that_arrive_and_not_those_announced(
     lab: Lab, archive: bytes, monkeypatch: pytest.MonkeyPatch
 ) -> None:

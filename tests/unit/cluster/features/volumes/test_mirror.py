@@ -18,11 +18,10 @@ from cluster.features.volumes.node import mirror as volume_mirror
 from cluster.features.volumes.node.confinement import closed_directory
 from cluster.features.volumes.node.files import disk_usage
 from cluster.features.volumes.node.mirror import Mirror, Patch, apply_patches, can_clone
+from tests.support.root_mark import needs_root
 from tests.support.volume_trees import MIB, access_list, digest, fill
 from tests.unit.cluster.features.volumes.rsync_pair import by_rsync
 from tools.support.random_cases import seeds
-
-pytestmark = pytest.mark.skipif(os.geteuid() != 0, reason="needs root: owners and mounts")
 
 
 @pytest.fixture
@@ -86,6 +85,7 @@ def change(root: Path, rng: random.Random) -> None:
         rng.choice(actions)()
 
 
+@needs_root
 def test_a_mirror_has_all_kinds_of_files_and_attributes(root):
     fill(root)
     mirror = mirror_of(root)
@@ -98,6 +98,7 @@ def test_a_mirror_has_all_kinds_of_files_and_attributes(root):
         mirror.update(is_quiet=True)
 
 
+@needs_root
 @pytest.mark.slow
 @pytest.mark.usefixtures("trusting")
 @pytest.mark.parametrize("seed", seeds(4))
@@ -115,6 +116,7 @@ async def test_mirror_and_copy_follow_random_changes(root, seed):
         next_tick(root.parent)
 
 
+@needs_root
 def test_a_mirror_is_equal_after_changes_that_ran_during_its_updates(root):
     mirror, has_ended, rng = mirror_of(root), threading.Event(), random.Random(1)
 
@@ -135,6 +137,7 @@ def test_a_mirror_is_equal_after_changes_that_ran_during_its_updates(root):
     assert digest(mirror.files) == digest(root)
 
 
+@needs_root
 @pytest.mark.usefixtures("trusting")
 def test_only_changed_files_are_read_and_only_their_changed_blocks_travel(root):
     for name in ("changed", "same"):
@@ -153,6 +156,7 @@ def test_only_changed_files_are_read_and_only_their_changed_blocks_travel(root):
     assert [(offset, len(data)) for offset, data in found.blocks] == [(3 * MIB, 8192)]
 
 
+@needs_root
 async def test_a_large_file_that_was_renamed_does_not_travel_again(root):
     (root / "1").write_bytes(os.urandom(2 * MIB))
     mirror, far = mirror_of(root), root.with_name("far")
@@ -166,6 +170,7 @@ async def test_a_large_file_that_was_renamed_does_not_travel_again(root):
     assert digest(far) == digest(root)
 
 
+@needs_root
 @pytest.mark.usefixtures("trusting")
 def test_a_change_through_shared_memory_is_found(root):
     (root / "file").write_bytes(bytes(4096))
@@ -178,6 +183,7 @@ def test_a_change_through_shared_memory_is_found(root):
     assert (mirror.files / "file").read_bytes()[:3] == b"two"
 
 
+@needs_root
 def test_a_disk_that_is_mounted_as_the_volume_is_mirrored(root):
     (disk := root.with_name("disk")).mkdir()
     (disk / "file").write_text("text")
@@ -189,6 +195,7 @@ def test_a_disk_that_is_mounted_as_the_volume_is_mirrored(root):
     assert digest(mirror.files) == digest(disk)
 
 
+@needs_root
 @pytest.mark.slow
 @pytest.mark.skipif(not shutil.which("mkfs.xfs"), reason="needs xfsprogs")
 def test_files_are_cloned_where_the_file_system_can(tmp_path):
@@ -225,6 +232,7 @@ def test_patches_of_another_node_stay_in_their_directory(root, name, size):
     assert (beside / "file").read_text() == "of the host"
 
 
+@needs_root
 def test_a_users_file_in_a_sticky_directory_is_updated(root, monkeypatch):
     root.chmod(0o1777)
     (root / "file").write_text("old")

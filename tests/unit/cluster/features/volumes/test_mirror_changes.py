@@ -15,10 +15,9 @@ from cluster.features.volumes.node import extents, file_contents, files
 from cluster.features.volumes.node.blocks import joined
 from cluster.features.volumes.node.files import disk_usage
 from cluster.features.volumes.node.mirror import Mirror
+from tests.support.root_mark import needs_root
 from tests.support.volume_trees import MIB
 from tools.support.random_cases import seeds
-
-pytestmark = pytest.mark.skipif(os.geteuid() != 0, reason="needs root: mounts")
 
 PAGE = 8192
 on_xfs = pytest.mark.parametrize("disk", ["xfs"], indirect=True)
@@ -121,6 +120,7 @@ def check_changes(before, mirror):
     return after
 
 
+@needs_root
 @pytest.mark.slow
 @pytest.mark.parametrize("seed", seeds(2))
 def test_the_changes_cover_all_that_differs(root, seed):
@@ -137,6 +137,7 @@ def test_the_changes_cover_all_that_differs(root, seed):
         before = check_changes(before, mirror)
 
 
+@needs_root
 @pytest.mark.slow
 def test_changes_during_updates_are_found_by_the_quiet_one(root):
     rng = random.Random(1)
@@ -159,6 +160,7 @@ def test_changes_during_updates_are_found_by_the_quiet_one(root):
         before = check_changes(before, mirror)
 
 
+@needs_root
 def test_only_the_written_pages_are_named(root):
     write(root / "table", 0, os.urandom(4 * MIB))
     mirror = mirror_of(root)
@@ -172,6 +174,7 @@ def test_only_the_written_pages_are_named(root):
         assert mirror.take_changes() == {inode: [(page * PAGE, PAGE) for page in pages]}
 
 
+@needs_root
 @on_xfs
 def test_a_file_in_many_pieces_is_not_read(root, monkeypatch):
     def read_bytes():
@@ -192,6 +195,7 @@ def test_a_file_in_many_pieces_is_not_read(root, monkeypatch):
     assert (mirror.files / "table").read_bytes() == (root / "table").read_bytes()
 
 
+@needs_root
 @on_xfs
 def test_a_block_that_only_another_mirror_shares_is_a_change(root):
     write(root / "table", 0, os.urandom(2 * MIB))
@@ -202,6 +206,7 @@ def test_a_block_that_only_another_mirror_shares_is_a_change(root):
     assert (mirror.files / "table").read_bytes()[PAGE : PAGE + 3] == b"new"
 
 
+@needs_root
 @on_xfs
 def test_a_change_is_found_after_the_blocks_of_the_mirror_have_moved(root):
     write(root / "table", 0, os.urandom(2 * MIB))
@@ -213,6 +218,7 @@ def test_a_change_is_found_after_the_blocks_of_the_mirror_have_moved(root):
     assert (mirror.files / "table").read_bytes()[PAGE : PAGE + 3] == b"new"
 
 
+@needs_root
 @on_ext4
 def test_the_changes_of_a_failed_update_are_kept(root, monkeypatch):
     write(root / "table", 0, os.urandom(MIB))
@@ -228,6 +234,7 @@ def test_the_changes_of_a_failed_update_are_kept(root, monkeypatch):
     assert list(mirror.take_changes().values()) == [[(0, PAGE), (MIB - PAGE, PAGE)]]
 
 
+@needs_root
 @on_ext4
 def test_an_update_is_not_worth_repeating_if_it_has_mostly_compared(root, monkeypatch):
     monkeypatch.setattr("cluster.features.volumes.node.mirror.SLOW_READING_BYTES", MIB)
@@ -244,6 +251,7 @@ def test_an_update_is_not_worth_repeating_if_it_has_mostly_compared(root, monkey
     assert not mirror.has_mostly_compared, "the next update skips a file that is at rest"
 
 
+@needs_root
 @on_xfs
 def test_scattered_writes_take_only_their_own_room(root):
     write(root / "table", 0, os.urandom(16 * MIB))

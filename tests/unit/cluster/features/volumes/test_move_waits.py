@@ -17,11 +17,10 @@ from cluster.features.volumes.steps import ApplyPatches, SendPatches
 from cluster.model.ids import NodeId
 from cluster.model.volume import LINK_PORT
 from cluster.rpc.running_request import RunningRequest
+from tests.support.root_mark import needs_root
 from tests.support.volume_trees import MIB, digest
 from tests.unit.cluster.features.backups.backup_lab import Lab
 from tests.unit.cluster.features.volumes.volume_nodes import connected
-
-pytestmark = pytest.mark.skipif(os.geteuid() != 0, reason="needs root: owners and mounts")
 
 
 @pytest.fixture
@@ -32,6 +31,7 @@ async def lab(tmp_path: Path):
         yield lab
 
 
+@needs_root
 async def test_a_move_tries_a_failed_direct_link_only_once(lab: Lab, monkeypatch) -> None:
     attempts = []
     listen = direct_links.listen
@@ -73,6 +73,7 @@ async def test_only_a_limited_source_waits_for_the_leader_at_each_chunk(
     assert len(grants) == expected
 
 
+@needs_root
 @pytest.mark.parametrize(("is_quiet", "expected"), [(False, 3), (True, 0)])
 def test_a_mirror_is_synced_in_portions_only_while_the_service_runs(
     tmp_path: Path, monkeypatch, is_quiet, expected

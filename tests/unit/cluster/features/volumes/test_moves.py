@@ -30,6 +30,7 @@ from cluster.model.volume import (
     NodeVolume,
     VolumeHome,
 )
+from tests.support.root_mark import needs_root
 from tests.support.volume_trees import digest, fill
 from tests.unit.cluster.features.volumes.transfer_lab import Lab, is_left, lab
 from tools.support.builders import make_service, make_task
@@ -37,9 +38,8 @@ from tools.support.random_cases import slow_after
 
 __all__ = ["lab"]
 
-pytestmark = pytest.mark.skipif(os.geteuid() != 0, reason="needs root: files of other owners")
 
-
+@needs_root
 async def test_a_volume_is_moved_completely(lab: Lab) -> None:
     job = await lab.finished(lab.control.move("data", lab.node("b")))
     assert (job.error, job.steps[-1]) == ("", "moved to b")
@@ -48,6 +48,7 @@ async def test_a_volume_is_moved_completely(lab: Lab) -> None:
     await is_left(lab.a, "_data/file")
 
 
+@needs_root
 @pytest.mark.slow
 async def test_a_volume_can_move_back_over_its_old_copy_and_leftovers(lab: Lab) -> None:
     assert not (await lab.finished(lab.control.move("data", lab.node("b")))).error
@@ -69,6 +70,7 @@ async def test_data_written_at_the_target_during_a_move_is_not_overwritten(lab: 
     assert (lab.b.data() / "new").exists()
 
 
+@needs_root
 async def test_a_move_from_or_to_an_outdated_node_is_rejected(lab: Lab) -> None:
     for name, error in (
         ("a", "node a has an older release of stackd: finish the upgrade there before you work on"),
@@ -84,6 +86,7 @@ async def test_a_move_from_or_to_an_outdated_node_is_rejected(lab: Lab) -> None:
     assert not (await lab.finished(lab.control.move("data", lab.node("b")))).error
 
 
+@needs_root
 @pytest.mark.parametrize("action", slow_after(1, ["create", "patch", "stage", "digest", "place"]))
 async def test_a_failed_move_changes_nothing(lab: Lab, action: str) -> None:
     before = digest(lab.a.data())
@@ -100,6 +103,7 @@ async def test_a_failed_move_changes_nothing(lab: Lab, action: str) -> None:
     assert digest(lab.b.data()) == before
 
 
+@needs_root
 async def test_a_volume_in_use_by_a_plain_container_is_not_moved(lab: Lab) -> None:
     lab.a.engine.users = [{"Id": "1", "Names": ["/psql"], "Mounts": [{"Name": "data"}]}]
     job = await lab.finished(lab.control.move("data", lab.node("b")))
@@ -107,6 +111,7 @@ async def test_a_volume_in_use_by_a_plain_container_is_not_moved(lab: Lab) -> No
     assert lab.home.node_id == "a"
 
 
+@needs_root
 async def test_containers_that_never_started_or_are_going_keep_no_old_copy(lab: Lab) -> None:
     assert not (await lab.move()).error
     engine = lab.a.engine
@@ -119,6 +124,7 @@ async def test_containers_that_never_started_or_are_going_keep_no_old_copy(lab: 
     assert engine.remove.await_count == 2
 
 
+@needs_root
 async def test_a_filesystem_mounted_at_the_target_is_reported_before_the_transfer(lab: Lab) -> None:
     await lab.b.engine.create_volume("data", {})
     subprocess.run(("mount", "-t", "tmpfs", "disk", lab.b.data()), check=True)
@@ -154,6 +160,7 @@ async def test_absurd_sizes_of_a_node_end_only_the_move(lab: Lab) -> None:
     assert "node a sent an invalid response" in (await lab.move()).error
 
 
+@needs_root
 @pytest.mark.slow
 @pytest.mark.parametrize("is_mirrored", [True, False])
 async def test_what_changes_until_the_service_stops_arrives(lab: Lab, is_mirrored: bool) -> None:
@@ -182,6 +189,7 @@ async def test_what_changes_until_the_service_stops_arrives(lab: Lab, is_mirrore
     assert ("mirror" in lab.a.actions) == is_mirrored
 
 
+@needs_root
 @pytest.mark.slow
 async def test_a_transfer_that_differs_is_made_again(lab: Lab) -> None:
     def spoil(step: NodeStep) -> None:
@@ -193,6 +201,7 @@ async def test_a_transfer_that_differs_is_made_again(lab: Lab) -> None:
     assert digest(lab.a.data()) == digest(lab.b.data())
 
 
+@needs_root
 @pytest.mark.slow
 async def test_what_services_need_together_moves_together_with_one_stop(lab: Lab) -> None:
     for name in ("assets", "state", "apart"):
@@ -212,6 +221,7 @@ async def test_what_services_need_together_moves_together_with_one_stop(lab: Lab
     assert digest(lab.a.data("state")) == digest(lab.b.data("state"))
 
 
+@needs_root
 @pytest.mark.slow
 async def test_volumes_of_a_service_stay_together_when_a_move_fails_at_its_end(lab: Lab) -> None:
     lab.add_volume("state", lab.a)
@@ -226,6 +236,7 @@ async def test_volumes_of_a_service_stay_together_when_a_move_fails_at_its_end(l
     assert {(h.node_id, h.hold) for h in homes_of(lab.store.view()).values()} == {("a", None)}
 
 
+@needs_root
 async def test_a_move_ends_if_its_service_gets_a_volume_that_would_stay_behind(lab: Lab) -> None:
     lab.add_volume("state", lab.a)
     lab.b.before = lambda step: step.action == "stage" and lab.add_service("app", "data", "state")
@@ -244,6 +255,7 @@ async def test_a_volume_does_not_move_where_its_service_could_not_start(lab: Lab
     )
 
 
+@needs_root
 async def test_a_move_waits_for_nodes_to_find_a_new_leader(lab: Lab) -> None:
     lab.a.mark("unknown")
     asyncio.get_running_loop().call_later(0.1, lab.a.mark, "ready")

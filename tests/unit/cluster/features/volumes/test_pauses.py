@@ -19,14 +19,14 @@ from cluster.model.volume import (
     SaveOptions,
 )
 from stack.engine_api.volume_archive import split_archives
+from tests.support.root_mark import needs_root
 from tests.support.volume_trees import MIB
 from tests.unit.cluster.features.volumes.transfer_lab import Lab, is_left, lab
 
 __all__ = ["lab"]
 
-pytestmark = pytest.mark.skipif(os.geteuid() != 0, reason="needs root: files of other owners")
 
-
+@needs_root
 async def test_a_slow_reader_does_not_prolong_the_pause(lab: Lab) -> None:
     engine, paused = lab.a.engine, []
     engine.run("1", "2")
@@ -45,6 +45,7 @@ async def test_a_slow_reader_does_not_prolong_the_pause(lab: Lab) -> None:
     await is_left(lab.a, "_data/file")
 
 
+@needs_root
 @pytest.mark.parametrize("when", ["paused", "stopped"])
 async def test_several_volumes_are_saved_as_they_were_at_one_moment(lab: Lab, when: str) -> None:
     lab.add_volume("other", lab.a)
@@ -66,6 +67,7 @@ async def test_several_volumes_are_saved_as_they_were_at_one_moment(lab: Lab, wh
         await lab.save("data", "far")
 
 
+@needs_root
 async def test_a_pause_ends_at_its_limit(lab: Lab) -> None:
     (lab.a.data() / "large").write_bytes(os.urandom(40 * MIB))  # more than the buffers on the way
     lab.a.engine.run("1")
@@ -119,6 +121,7 @@ asyncio.run(pauses.run_paused(["data"], {600 if fate == signal.SIGKILL else 3}, 
     assert not engine.paused
 
 
+@needs_root
 async def test_a_pause_that_the_engine_carries_out_late_ends_too(lab: Lab) -> None:
     lab.a.engine.run("1")
     lab.a.engine.pause_takes_s = 1.0
@@ -127,6 +130,7 @@ async def test_a_pause_that_the_engine_carries_out_late_ends_too(lab: Lab) -> No
     assert lab.a.engine.calls[-2:] == ["pause 1", "unpause 1"]
 
 
+@needs_root
 @pytest.mark.slow
 async def test_backups_of_the_same_containers_pause_them_in_turn(lab: Lab) -> None:
     lab.a.engine.run("1")
@@ -147,6 +151,7 @@ async def test_a_backup_fails_if_a_container_could_write_during_the_pause(lab: L
     assert not lab.a.engine.paused
 
 
+@needs_root
 async def test_containers_resume_when_a_backup_is_cancelled_while_they_do(lab: Lab) -> None:
     engine = lab.a.engine
     engine.run("1", "2", "3")

@@ -1,7 +1,6 @@
 """A transfer that hangs does not keep a service stopped."""
 
 import asyncio
-import os
 import subprocess
 from functools import partial
 
@@ -13,13 +12,13 @@ from cluster.features.volumes.leader import transfers
 from cluster.features.volumes.leader.pipes import pipe
 from cluster.features.volumes.node import programs
 from cluster.features.volumes.node.confinement import Extras, closed_host
+from tests.support.root_mark import needs_root
 from tests.support.volume_trees import digest
 from tests.unit.cluster.features.volumes.rsync_pair import by_rsync
 from tests.unit.cluster.features.volumes.transfer_lab import lab
 
 __all__ = ["lab"]
 
-pytestmark = pytest.mark.skipif(os.geteuid() != 0, reason="needs root: mounts")
 
 LATE_POLL = """
 #define _GNU_SOURCE
@@ -44,6 +43,7 @@ int poll(struct pollfd *files, nfds_t count, int limit_ms) {
 """Lets a signal reach a forked child just before it polls, and lets no poll time out."""
 
 
+@needs_root
 @pytest.mark.slow
 async def test_rsync_ends_although_its_child_gets_the_last_signal_too_early(tmp_path, monkeypatch):
     library = tmp_path / "late.so"
@@ -77,6 +77,7 @@ def hang(lab, monkeypatch):
     return hang_in
 
 
+@needs_root
 @pytest.mark.slow
 @pytest.mark.parametrize("kind", [steps.Freeze, steps.Stage, steps.Digest, steps.PutInPlace])
 async def test_a_move_that_hangs_leaves_the_data_at_home_and_can_be_repeated(
@@ -94,6 +95,7 @@ async def test_a_move_that_hangs_leaves_the_data_at_home_and_can_be_repeated(
     assert digest(lab.b.data()) == before
 
 
+@needs_root
 async def test_a_save_that_hangs_lets_the_services_start(lab, hang):
     hang(steps.Freeze)
     with pytest.raises(Unavailable, match="after the services were stopped"):
@@ -101,6 +103,7 @@ async def test_a_save_that_hangs_lets_the_services_start(lab, hang):
     assert lab.home.hold is None
 
 
+@needs_root
 async def test_a_load_that_hangs_lets_the_services_start(lab, hang):
     archive = await lab.save()
     hang(steps.PrepareExchange)
@@ -110,6 +113,7 @@ async def test_a_load_that_hangs_lets_the_services_start(lab, hang):
     assert lab.home.hold is None
 
 
+@needs_root
 async def test_a_pipe_without_progress_ends(lab, hang):
     hang(steps.Stage)
     push = steps.Push(volume="data", transfer_id="t", is_final=True)

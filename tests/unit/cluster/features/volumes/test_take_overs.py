@@ -26,11 +26,10 @@ from cluster.store.formats import NEWEST_FORMAT
 from stack.engine_api.host_paths import DIRECTORY_LABEL
 from stack.engine_api.path_records import PathRecord
 from tests.compat.memory_node import MANAGER_ID
+from tests.support.root_mark import needs_root
 from tests.unit.cluster.api.api_client import Client
 from tests.unit.cluster.features.volumes.token_requests import with_token
 from tests.unit.cluster.features.volumes.transfer_lab import Lab, running
-
-pytestmark = pytest.mark.skipif(os.geteuid() != 0, reason="needs root: files of other owners")
 
 
 def describe(lab: Lab, name: str, *features: str) -> None:
@@ -157,6 +156,7 @@ async def test_a_take_over_whose_node_died_is_finished_by_repeating_it(
     assert names(directory) == {"rows"}
 
 
+@needs_root
 async def test_a_moved_directory_is_taken_over_at_its_new_place(lab: Lab, directory: Path) -> None:
     await take(lab, directory)
     copied = shutil.copytree(directory, directory.with_name("copied"))
@@ -182,6 +182,7 @@ async def test_no_task_and_no_backup_takes_a_missing_or_new_empty_directory_for_
         await lab.a.steps.root("new")
 
 
+@needs_root
 async def test_a_file_is_copied_again_for_the_first_task_and_never_afterwards(
     lab: Lab, directory: Path
 ) -> None:
@@ -198,6 +199,7 @@ async def test_a_file_is_copied_again_for_the_first_task_and_never_afterwards(
     assert volume_directory.source_of(copy.parent) == ""
 
 
+@needs_root
 @pytest.mark.parametrize("is_file", [False, True])
 async def test_loaded_data_ends_the_tie_to_a_directory_or_file(
     lab: Lab, directory: Path, *, is_file: bool

@@ -27,6 +27,7 @@ from cluster.model.volume import (
     SaveOptions,
     VolumeHold,
 )
+from tests.support.root_mark import needs_root
 from tests.support.volume_trees import MIB, digest
 from tests.unit.cluster.features.volumes.transfer_lab import Lab, is_left, lab, running
 from tests.unit.cluster.features.volumes.volume_nodes import FakeNode
@@ -34,9 +35,8 @@ from tools.support.builders import make_node
 
 __all__ = ["lab"]
 
-pytestmark = pytest.mark.skipif(os.geteuid() != 0, reason="needs root: files of other owners")
 
-
+@needs_root
 async def test_a_volume_has_only_one_transfer_in_progress(lab: Lab) -> None:
     job_id = lab.control.move("data", lab.node("b"))
     assert lab.control.move("data", lab.node("b")) == job_id, "who lost the first joins it"
@@ -48,6 +48,7 @@ async def test_a_volume_has_only_one_transfer_in_progress(lab: Lab) -> None:
     assert lab.control.move("data", lab.node("b")) != job_id
 
 
+@needs_root
 @pytest.mark.slow
 async def test_a_container_that_ended_on_a_full_disk_prevents_no_transfer(lab: Lab) -> None:
     lab.a.engine.run("1")
@@ -60,6 +61,7 @@ async def test_a_container_that_ended_on_a_full_disk_prevents_no_transfer(lab: L
     assert [call.args for call in removed.mock_calls] == [("1",), ("data",)]
 
 
+@needs_root
 async def test_a_saved_archive_can_be_loaded(lab: Lab) -> None:
     before = digest(lab.a.data())
     whole = await lab.save(when="stopped")
@@ -75,6 +77,7 @@ async def test_a_saved_archive_can_be_loaded(lab: Lab) -> None:
     assert digest(lab.a.data()) == before
 
 
+@needs_root
 @pytest.mark.parametrize("deed", ["move", "save"])
 async def test_a_hold_that_was_committed_late_ends(
     lab: Lab, deed: str, monkeypatch: pytest.MonkeyPatch
@@ -107,6 +110,7 @@ async def test_a_new_leader_ends_the_holds_of_its_predecessor(tmp_path: Path) ->
         assert lab.home.hold is None
 
 
+@needs_root
 @pytest.mark.slow
 @pytest.mark.parametrize("action", ["stage", "digest"])
 async def test_a_transfer_is_cleaned_up_when_its_leader_stops(tmp_path: Path, action: str) -> None:
@@ -147,6 +151,7 @@ async def test_an_upload_is_aborted_when_its_leader_stops(
     assert errors == ["the transfer has ended"]
 
 
+@needs_root
 async def test_repeated_chunks_of_an_upload_count_once_and_a_missing_one_ends_it(lab: Lab) -> None:
     before = digest(lab.a.data())
     whole = await lab.save(when="stopped")
@@ -165,6 +170,7 @@ async def test_repeated_chunks_of_an_upload_count_once_and_a_missing_one_ends_it
     assert digest(lab.a.data()) == before
 
 
+@needs_root
 async def test_a_transfer_is_aborted_when_its_client_stalls(
     lab: Lab, monkeypatch: pytest.MonkeyPatch
 ) -> None:
@@ -222,6 +228,7 @@ def small_disk(node: FakeNode, room_mib: int) -> Iterator[None]:
         subprocess.run(("umount", "--lazy", root), check=True)
 
 
+@needs_root
 async def test_a_volume_goes_only_where_it_fits(lab: Lab) -> None:
     with small_disk(lab.b, 2):
         job = await lab.move()
@@ -232,6 +239,7 @@ async def test_a_volume_goes_only_where_it_fits(lab: Lab) -> None:
         assert (job.steps, list(lab.b.engine.root.iterdir())) == ((), [])
 
 
+@needs_root
 @pytest.mark.slow
 async def test_a_transfer_that_outgrows_the_disk_ends_and_is_removed(lab: Lab) -> None:
     def grow(step: NodeStep) -> None:
@@ -252,6 +260,7 @@ async def test_a_transfer_that_outgrows_the_disk_ends_and_is_removed(lab: Lab) -
         await is_left(lab.b)
 
 
+@needs_root
 async def test_without_room_for_a_mirror_the_other_way_is_offered(lab: Lab) -> None:
     text = (
         "a mirror of data needs 3 MB on a, whose disk has room for 1[.0-9]* MB: .* use --no-mirror"

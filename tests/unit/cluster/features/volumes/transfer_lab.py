@@ -52,7 +52,8 @@ class Lab:
         self.b = FakeNode("b", directory, self.store)
         self.a.data().mkdir(parents=True)
         (self.a.data() / "file").write_bytes(os.urandom(3_000_000))
-        os.chown(self.a.data() / "file", 77, 88)
+        if os.geteuid() == 0:  # the tests that copy the file need root anyway
+            os.chown(self.a.data() / "file", 77, 88)
 
     async def order_line(self, node_id: NodeId) -> None:
         node = self.a if node_id == "a" else self.b
