@@ -15,6 +15,7 @@ from stack.translate.object_names import full_name, is_predefined, scoped
 from stack.translate.preparation import prepared
 from stack.translate.secrets_configs import object_request
 from stack.translate.service import service_spec
+from stack.translate.volume_policies import without_backups
 
 Declared = TypeVar("Declared", bound=DeclaredObject)
 
@@ -73,8 +74,10 @@ class StackSpec(msgspec.Struct, frozen=True):
     built_images: tuple[str, ...] = ()  # as in `Compose`
     disabled: tuple[str, ...] = ()  # full names of the services whose profiles are not enabled
     pre_deploy: tuple[str, ...] = ()  # full names of the jobs that run before the other services
+    no_backups: tuple[str, ...] = ()  # the volumes for which the files say ``backups: 0``
     keeps_disabled: bool = False  # a prune leaves those services, and what they use
     keeps_existing: bool = False  # services that exist are only started and scaled
+    recreated: frozenset[str] = frozenset()  # services that get new tasks even without a change
     first_fills: tuple[FirstFill, ...] = ()
     take_overs: tuple[TakeOver, ...] = ()
     path_table: PathTable | None = None  # None if the project or the managers have none
@@ -116,6 +119,7 @@ def stack_spec(compose: Compose, tree: Tree | None = None) -> StackSpec:
         pre_deploy=tuple(
             scoped(compose.name, one.name) for one in compose.services if one.pre_deploy
         ),
+        no_backups=without_backups(compose),
         former=compose.former,
         preview_lifetime_s=compose.preview_lifetime_s,
         tree=tree,
