@@ -27,7 +27,7 @@ _UNITS_NS: Final = {
     "d": 24 * 3600 * _SECOND_NS,
     "w": 7 * 24 * 3600 * _SECOND_NS,
 }
-_SHORT_PART: Final = rf"([0-9]+(?:\.[0-9]*)?|\.[0-9]+)({'|'.join(_UNITS_NS)})"
+_SHORT_PART: Final = rf"(?<![0-9])([0-9]+(?:\.[0-9]*)?|\.[0-9]+)({'|'.join(_UNITS_NS)})"
 _PART_IN_WORDS: Final = (
     r"([0-9]{1,9}(?:\.[0-9]{1,9})?) ?(s(?:ec(?:ond)?s?)?|m(?:in(?:ute)?s?)?|h(?:(?:ou)?rs?)?"
     r"|d(?:ays?)?|w(?:eeks?)?),? ?"
@@ -126,6 +126,6 @@ def short_form(text: str) -> str:
 
 def _for_api(text: str, seconds: Fraction | float) -> int:
     nanoseconds = seconds * _SECOND_NS
-    if not abs(nanoseconds) < _LIMIT_NS:  # also for nan
+    if not -_LIMIT_NS < nanoseconds < _LIMIT_NS:  # also for nan
         raise ValueError(f"invalid duration {text!r}: the maximum is 292 years")
     return int(nanoseconds)
