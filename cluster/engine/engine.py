@@ -28,6 +28,7 @@ from docker.utils import parse_repository_tag
 
 from cluster.engine.api_version import ApiVersion
 from cluster.engine.client import EngineClient, RunningEngine, lines_of
+from cluster.engine.disk_usage import read_usage, usage_path
 from cluster.engine.errors import EngineFailure, response_error
 from cluster.engine.exchange import upgraded_exchange
 from cluster.engine.log_reader import LogReader
@@ -428,10 +429,8 @@ class Engine:
 
     async def list_build_cache(self) -> list[Json]:
         """Return the entries of BuildKit's cache."""
-        usage = await self._request_about_cache("GET", "/system/df?type=build-cache")
-        return list(
-            usage.get("BuildCache") or (usage.get("BuildCacheUsage") or {}).get("Items") or ()
-        )
+        usage = await self._request_about_cache("GET", usage_path("build-cache"))
+        return read_usage(usage).build_cache
 
     async def remove_build_cache(self, entry_ids: Sequence[str]) -> set[str]:
         """Remove those of some entries that no build and no other entry uses; return their IDs."""
