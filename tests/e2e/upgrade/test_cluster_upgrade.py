@@ -17,9 +17,11 @@ from pathlib import Path
 
 import pytest
 
+from stack.version import source_version
 from tools.lab.cluster import wait_for
 from tools.lab.host import environment, in_parallel, run
 from tools.lab.lab import Lab
+from tools.lab.programs import tool
 from tools.lab.ssh_hosts import SshHosts
 from tools.support.packages import LAST_RELEASE, release_archive
 from tools.support.small_image import SMALL, busybox_archive
@@ -82,6 +84,7 @@ class Site:
 
     def __init__(self, hosts: SshHosts, release: str) -> None:
         self.hosts = hosts
+        self.release = release
         self.old, self.new = release_archive(release), release_archive()
 
     def set_up(self, unpacked: Path) -> None:
@@ -246,6 +249,37 @@ def test_an_upgrade_outlives_its_leader_stops_at_a_broken_node_and_then_goes_on(
     assert len(list((site.hosts.home / "backups").iterdir())) == 1
     assert "--log-level" in site.hosts.run(4, "systemctl cat stackd")
     assert site.upgrade(site.new).startswith("All nodes run")
+
+
+def test_the_client_of_the_last_release_redeploys_after_the_upgrade(site: Site) -> None:
+    hosts = site.hosts
+    file = hosts.home / "shop.yml"
+
+    def old_client(*arguments: str) -> str:
+        client = f"{tool(f'stackyard-{site.release}')}/.venv/bin/stack"
+        command = ("env", "-u", "PYTHONPATH", client, "-H", "ssh://root@h1", *arguments)
+        done = subprocess.run(
+            hosts.argv_on_laptop(*command),
+            stdin=subprocess.DEVNULL, capture_output=True, text=True, env=environment(), check=False,
+        )  # fmt: skip
+        assert done.returncode == 0, done.stdout + done.stderr
+        return done.stdout
+
+    deploy = ("deploy", "-c", str(file), "--resolve-image", "never", "--atomic", "shop")
+    assert len(site.having(site.new)) == len(HOSTS)
+    assert source_version() not in old_client("--version")
+    containers = [hosts.run(host, CONTAINERS) for host in HOSTS]
+    file.write_text(SHOP)
+    old_client(*deploy)
+    assert [hosts.run(host, CONTAINERS) for host in HOSTS] == containers
+
+    database = hosts.run(1, "stack service ps -q shop_db")
+    file.write_text(SHOP.replace("echo hello", "echo again"))
+    old_client(*deploy)
+    assert (
+        hosts.run(1, f"echo x | busybox nc -w 9 {hosts.lab.host(4).address} 8080") == "again\nx\n"
+    )
+    assert hosts.run(1, "stack service ps -q shop_db") == database
 
 
 @pytest.mark.variant(
