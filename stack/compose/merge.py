@@ -9,6 +9,7 @@ without merging.
 from collections.abc import Iterable
 
 from stack.compose.keys import ALL_GPUS, MAX_ITEMS, STEP, Key, Unique
+from stack.compose.top_level_keys import gives_way_to_defaults
 from stack.compose.tree import (
     EMPTY,
     OVERRIDE,
@@ -35,7 +36,7 @@ def merge_values(base: Node, override: Node, key: Key, path: str) -> Node:
         return override
     if is_null(override):
         return base
-    if is_null(base):
+    if is_null(base) or gives_way_to_defaults(base, override, path):
         return override
     match base, override:
         case Mapping(), Mapping():

@@ -27,6 +27,15 @@ _OVERRIDES = (
 OWN_OVERRIDE = "compose.stackyard.yaml"
 """``stack migrate`` writes it. It follows the default files, and Compose does not read it."""
 
+OWN_OVERRIDES = (
+    OWN_OVERRIDE, "compose.stackyard.yml",
+    "docker-compose.stackyard.yml", "docker-compose.stackyard.yaml",
+)  # fmt: skip
+"""All its names, of which the first that exists counts.
+
+Release 0.6.0 has passed over all but the first, so the others must not fail ``--strict``.
+"""
+
 
 class SourceFile(msgspec.Struct, frozen=True):
     """A compose file's name, as the user gave it, and its content."""
@@ -205,11 +214,12 @@ def read_source(
 
 def _unread_override(directory: str, names: tuple[str, ...]) -> list[Notice]:
     """Return a warning if the named files leave out the one that has the backups and domains."""
-    path = os.path.join(directory, OWN_OVERRIDE)
-    if not os.path.isfile(path) or OWN_OVERRIDE in map(os.path.basename, names):
+    path = _first_file(directory, OWN_OVERRIDES, lambda _: None)
+    name = os.path.basename(path)
+    if not path or name in map(os.path.basename, names):
         return []
     problem = "not read, so the stack does not get its backups and domains: add it with another -c"
-    return [Notice(Mark(path), problem)]
+    return [Notice(Mark(path), problem, harmless=name != OWN_OVERRIDE)]
 
 
 def _former(
@@ -240,7 +250,7 @@ def _default_names(start: str, warn: Callable[[Notice], None]) -> tuple[str, ...
         inside = "" if directory == os.getcwd() else directory  # for short names in messages
         if main := _first_file(inside, DEFAULT_NAMES, warn):
             override = _first_file(inside, _OVERRIDES, warn)
-            own = _first_file(inside, (OWN_OVERRIDE,), warn)
+            own = _first_file(inside, OWN_OVERRIDES, warn)
             return tuple(filter(None, (main, override, own)))
         above = os.path.dirname(directory)
         if above == directory:
@@ -256,7 +266,7 @@ def _first_file(directory: str, names: tuple[str, ...], warn: Callable[[Notice],
     for other in found[1:]:
         if not os.path.samefile(other, found[0]):  # a link serves older tools
             problem = f"not read, as {found[0]} comes first: remove one of them, or choose with -c"
-            warn(Notice(Mark(other), problem))
+            warn(Notice(Mark(other), problem, harmless=names == OWN_OVERRIDES))
     return found[0] if found else ""
 
 

@@ -1,14 +1,24 @@
-"""Tells the defaults in a top-level ``x-stack`` from a block that only defines YAML anchors.
+"""Tells the defaults in a top-level ``x-stack`` from a block that is the user's own.
 
 `resolve` calls this for each document, since the merged tree no longer shows where an anchor was
 defined. `volume_keys` reads the defaults.
 """
 
-from collections.abc import Callable
+import re
+from collections.abc import Callable, Iterator
 
 from stack.compose.keys import ROOT
-from stack.compose.own_keys import OTHER_WORDS, VOLUME_KEYS, meant_key, near_key
-from stack.compose.tree import Entry, Mapping, Node, Notice, Scalar, fail
+from stack.compose.own_keys import (
+    DEFAULT_KEYS,
+    OTHER_WORDS,
+    SERVICE_KEYS,
+    VOLUME_KEYS,
+    meant_key,
+    near_key,
+    usage,
+)
+from stack.compose.tree import Entry, Mapping, Mark, Node, Notice, Scalar, Sequence, fail, is_null
+from stack.engine_api.backup_policy import FORMER_KEYS
 
 
 def looks_like_defaults(node: Node | None) -> bool:
@@ -16,6 +26,20 @@ def looks_like_defaults(node: Node | None) -> bool:
     entries = node.entries if isinstance(node, Mapping) else {}
     scalars = (key for key, entry in entries.items() if isinstance(entry.value, Scalar))
     return any(near_key(key, VOLUME_KEYS) for key in scalars)
+
+
+def has_number_of_backups(root: Mapping) -> bool:
+    """Whether the stack's block has the key ``backups``, under either of its names."""
+    block = root.below("x-stack").below("volumes")
+    return any(block.text_at(key) for key in ("backups", FORMER_KEYS["backups"]))
+
+
+def gives_way_to_defaults(base: Node, override: Node, path: str) -> bool:
+    """Whether an earlier file has a value of the user's own where a later one has the defaults."""
+    if path == "x-stack":
+        return not isinstance(base, Mapping) and looks_like_defaults(override.get("volumes"))
+    is_block = path == "x-stack.volumes"
+    return is_block and looks_like_defaults(override) and not looks_like_defaults(base)
 
 
 def without_anchor_holders(tree: Mapping, warn: Callable[[Notice], None]) -> Mapping:
@@ -29,6 +53,9 @@ def without_anchor_holders(tree: Mapping, warn: Callable[[Notice], None]) -> Map
     for name, outer in list(tree.entries.items()):
         if not name.startswith("x-"):
             continue
+        if name == "x-stack":
+            for notice in _misshapen(outer):
+                warn(notice)
         is_holder = bool(meant_key(name, outer.value, ROOT))
         defaults = _defaults_in(name, outer, warn)
         if defaults is not None and is_holder:
@@ -63,6 +90,51 @@ def _defaults_in(name: str, outer: Entry, warn: Callable[[Notice], None]) -> Ent
             text = "x-stack.volumes: defines an anchor, so it gives no defaults to other volumes"
             warn(Notice(entry.key_mark, text, harmless=True))
     return None
+
+
+def _misshapen(block: Entry) -> Iterator[Notice]:
+    """Name our keys in a top-level ``x-stack`` that has a shape in which they are not read.
+
+    Earlier releases have deployed such files, so these warnings do not fail ``--strict``.
+    """
+    if _defines_anchor(block):
+        return
+    parts = {"x-stack": block}
+    if isinstance(block.value, Mapping):
+        entries = block.value.entries
+        names = (name for name in entries if near_key(name, ("volumes", "services", "defaults")))
+        parts = {f"x-stack.{name}": entries[name] for name in names}
+    for path, part in parts.items():
+        is_read = path == "x-stack.volumes" and looks_like_defaults(part.value)
+        if is_read or _defines_anchor(part):
+            continue
+        for key, mark in _own_keys_in(part.value):
+            way_out = usage(key)
+            if key in DEFAULT_KEYS:
+                way_out = f"x-stack: {{volumes: {{{key}: …}}}} for all volumes, or {way_out}"
+            text = f"{path}: {key} has no effect in this shape: write {way_out}"
+            yield Notice(mark, text, harmless=True)
+            break
+
+
+def _own_keys_in(node: Node) -> Iterator[tuple[str, Mark]]:
+    """Yield our keys at any depth, also in texts such as ``backups=1``, but not in anchors."""
+    if isinstance(node, Scalar):
+        key, *value = re.split("[=:]", node.text, maxsplit=1)
+        is_setting = bool(value) and "/" not in node.text  # unlike the mount backups:/data
+        if is_setting and key in VOLUME_KEYS:
+            yield key, node.mark
+    elif isinstance(node, Sequence):
+        for item in node.items:
+            yield from _own_keys_in(item)
+    else:
+        for key, entry in node.entries.items():
+            if _defines_anchor(entry):
+                continue
+            may_be_volume = isinstance(entry.value, Mapping) or is_null(entry.value)
+            if key in SERVICE_KEYS or (key in VOLUME_KEYS and not may_be_volume):
+                yield key, entry.key_mark
+            yield from _own_keys_in(entry.value)
 
 
 def _defines_anchor(entry: Entry) -> bool:

@@ -7,7 +7,7 @@ from typing import Final
 from msgspec.structs import replace
 
 from stack.compose.loader import Loaded, load
-from stack.compose.source import OWN_OVERRIDE, SourceFile
+from stack.compose.source import OWN_OVERRIDE, OWN_OVERRIDES, SourceFile
 from stack.engine.payloads import Json
 from stack.errors import StackError
 from stack.features.migrate.containers import PROJECT_LABEL, project_of, settings_of
@@ -52,7 +52,8 @@ class MigratedProject:
         mounted = [mount.source for container in containers for mount in container.mounts]
         labels = self.inspected[newest.id]["Config"]["Labels"]
         source, env_files = read_server_files(host, labels, mounted)
-        self.path = posixpath.join(source.directory, _file_name(record, shown))
+        paths = [posixpath.join(source.directory, name) for name in _file_names(record, shown)]
+        self.path = next((path for path in paths if source.read_file(path) is not None), paths[0])
         self.kept_text = source.read_file(self.path)
         files = tuple(file for file in source.files if file.name != self.path)
         self._host = host
@@ -83,10 +84,10 @@ class MigratedProject:
         self._host.run(_WRITE, self.path, text.decode())
 
 
-def _file_name(record: Record, shown: Sequence[Json]) -> str:
-    """Return the usual name, unless another project has the same directory."""
+def _file_names(record: Record, shown: Sequence[Json]) -> tuple[str, ...]:
+    """Return the usual names, unless another project has the same directory."""
     others = (one for one in shown if project_of(one) not in {"", record.project})
     directories = {one["Config"]["Labels"].get(f"{PROJECT_LABEL}.working_dir") for one in others}
     if record.directory in directories:
-        return OWN_OVERRIDE.replace(".yaml", f"-{record.project}.yaml")
-    return OWN_OVERRIDE
+        return (OWN_OVERRIDE.replace(".yaml", f"-{record.project}.yaml"),)
+    return OWN_OVERRIDES
