@@ -14,6 +14,7 @@ from msgspec.structs import replace
 from cluster.allocator.ports import Released, waiting_services, with_ports
 from cluster.commands.files import with_references
 from cluster.commands.lookup import find_service
+from cluster.commands.removal_warnings import removal_warnings
 from cluster.commands.service_names import name_from_id
 from cluster.commands.service_validation import check_references, validate_service_spec
 from cluster.commands.service_warnings import (
@@ -293,6 +294,8 @@ def _accepted(
         warnings = (*failure_warnings(spec), *unapplied, *warnings, *anonymous, *changed)
         warnings = (*warnings, *missing_volume_warnings(state, [spec]))
         warnings = (*warnings, *_skipped_backups(before, spec))
+        if former := before.service(service.id):
+            warnings = (*warnings, *removal_warnings([former], state))
     return Accepted(service_id=service.id, warnings=warnings)
 
 

@@ -345,6 +345,7 @@ class Compose(_Part, frozen=True, kw_only=True):
     configs: Mapping[str, FileObject] = {}
     secrets: Mapping[str, FileObject] = {}
     volume_defaults: BackupPolicy = BackupPolicy()  # from x-stack at the top level
+    declines_backups: bool = False  # those defaults say ``backups: 0``
     built_images: tuple[str, ...] = ()  # those of services with a `build`
     disabled: tuple[str, ...] = ()  # the services whose profiles are not enabled
     of_other_profiles: tuple[Service, ...] = ()  # those services, with nothing but their mounts

@@ -164,14 +164,14 @@ def apply_at_once(
 
 
 def named_services(wanted: StackSpec, *, prune: bool) -> Json:
-    """Return the members of a request that say which services stay, and whether as a preview.
+    """Return the members of a request that say what stays and ends, and whether in a preview.
 
     Services of disabled profiles stay too, unless the deployment prunes them.
     """
     names = [spec["Name"] for spec in wanted.services]
     if wanted.keeps_disabled or not prune:
         names += wanted.disabled
-    members: Json = {"Named": names, "Prune": prune}
+    members: Json = {"Named": names, "Prune": prune, "NoBackups": list(wanted.no_backups)}
     if wanted.preview_lifetime_s:
         members["Preview"] = preview_request(
             wanted.preview_lifetime_s, must_exist=wanted.has_preview_begun

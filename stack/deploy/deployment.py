@@ -59,7 +59,7 @@ from stack.deploy.proxy_delivery import specs_of, wait_for_routes
 from stack.deploy.removal import Removal
 from stack.deploy.rollout import follow_rollout
 from stack.deploy.stack_reader import adopt, read_stack, superseded_files
-from stack.deploy.trial import try_steps
+from stack.deploy.trial import pruning_warnings, try_steps
 from stack.deploy.volume_backups import back_up, noting_way_back_with_data, volumes_at_risk
 from stack.deploy.way_back import add_way_back
 from stack.engine.client import EngineClient
@@ -294,7 +294,8 @@ class Deployment:
         """
         applied = self._apply_each(found, exact=False)
         record_paths(self._client, self._described)
-        for warning in found.observed.other_volumes:
+        pruned = pruning_warnings(self._client, self._described, found.removals)
+        for warning in (*found.observed.other_volumes, *pruned):
             self._notify(WarningEvent(message=warning))
         was_undone = "rollback_completed" in map(update_state, found.observed.services.values())
         self._accept_rollback(lease_token, may_save=was_undone)  # the files ask for this state

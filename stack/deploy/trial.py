@@ -104,6 +104,19 @@ def foreseen(
     return [*refusals, *verdict.warnings, *lacks] if verdict.is_tried else []
 
 
+def pruning_warnings(
+    client: EngineClient, wanted: StackSpec, steps: Sequence[Step]
+) -> tuple[str, ...]:
+    """Return the managers' warnings about a plan that only removes, such as a lost domain."""
+    if not any(step.action == "remove" and step.kind == "service" for step in steps):
+        return ()
+    try:
+        answer = client.try_stack(wanted.name, named_services(wanted, prune=True))
+    except EngineError:  # the removal itself reports what stands in its way
+        return ()
+    return tuple(answer["Warnings"]) if answer is not None else ()
+
+
 def try_steps(
     client: EngineClient,
     wanted: StackSpec,
@@ -122,7 +135,7 @@ def try_steps(
     """
     changes = [step for step in steps if step.action in {"create", "update"}]
     if not changes:
-        return Verdict()
+        return Verdict(warnings=pruning_warnings(client, wanted, steps), is_tried=True)
     first = services_to_remove_first(changes, (one for one in steps if one.action == "remove"))
     request = {**deployment_request(changes, logins or {}), "Remove": sorted(first)}
     request |= named_services(wanted, prune=prune)

@@ -27,6 +27,9 @@ DEFAULTS_LABEL: Final = "com.stackyard.volume-defaults"
 OFFSITE_DECLINED: Final = '{"elsewhere":false}'
 """The label of a volume that gets no backups at all, and says ``offsite: false``."""
 
+ALL_VOLUMES: Final = "*"
+"""Among the ``NoBackups`` of a deployment: the stack's block itself says ``backups: 0``."""
+
 POLICY_LABELS: Final = frozenset({BACKUPS_LABEL, KEEP_LABEL, BEFORE_DEPLOY_LABEL})
 
 CAN_KEEP: Final = "CanKeep"

@@ -9,8 +9,9 @@ from collections.abc import Iterator
 import msgspec
 
 from stack.compose.types import Compose, Service, Volume
-from stack.engine_api.backup_policy import DEFAULTS_LABEL, BackupPolicy, with_defaults
+from stack.engine_api.backup_policy import ALL_VOLUMES, DEFAULTS_LABEL, BackupPolicy, with_defaults
 from stack.engine_api.well_known import SCRATCH, SHARED
+from stack.translate.object_names import full_name
 
 
 def policy_for(compose: Compose, service: Service, volume: Volume) -> BackupPolicy:
@@ -28,6 +29,17 @@ def defaults_label(compose: Compose, service: Service) -> dict[str, str]:
     if defaults == BackupPolicy() or service.deploy.mode != "replicated" or service.schedule:
         return {}
     return {DEFAULTS_LABEL: msgspec.json.encode(defaults).decode()}
+
+
+def without_backups(compose: Compose) -> tuple[str, ...]:
+    """Return the volumes for which the files say ``backups: 0``, which no label shows."""
+    if compose.declines_backups:
+        return (ALL_VOLUMES,)
+    return tuple(
+        full_name(compose.name, volume)
+        for volume in compose.volumes.values()
+        if "backups" in volume.policy_members and not volume.policy.backups
+    )
 
 
 def passed_over(compose: Compose) -> Iterator[tuple[str, str]]:

@@ -36,6 +36,7 @@ class _Deployment(SpecStruct, frozen=True, kw_only=True, gc=False):
     outgoing: tuple[str, ...] = ()
     named: tuple[str, ...] | None = None
     prune: bool = False
+    no_backups: tuple[str, ...] | None = None
     message: str = ""
     author: str = ""
     lease: str = ""
@@ -98,6 +99,7 @@ def decode_deployment(body: bytes, version: ApiVersion) -> Deployment:
         outgoing=wanted.outgoing,
         named=wanted.named,
         prunes=wanted.prune,
+        no_backups=None if wanted.no_backups is None else frozenset(wanted.no_backups),
         message=wanted.message,
         author=wanted.author,
         lease=wanted.lease,

@@ -22,6 +22,7 @@ from cluster.commands.deployments.unreported_rollbacks import acknowledge_rollba
 from cluster.commands.files import FileKind, FileSpec, files_of_kind, kind_of, with_references
 from cluster.commands.lookup import find_each, find_network, find_service
 from cluster.commands.networks import create_network
+from cluster.commands.removal_warnings import removal_warnings, removals_of_deployment
 from cluster.commands.removed_stacks import restore_archive
 from cluster.commands.secrets_configs import create_file
 from cluster.commands.service_validation import (
@@ -110,7 +111,8 @@ class Deployment(ObjectStruct, frozen=True, kw_only=True, gc=False):
 
     `named` lists all services in the compose files, also unchanged ones. Earlier clients do not
     send it. With `prunes`, a service that is not listed is removed first if another service takes
-    over its storage. With `preview`, a new stack is a preview (`previews`).
+    over its storage. With `preview`, a new stack is a preview (`previews`). `no_backups` has the
+    volumes for which the files say ``backups: 0`` (`ended_backups`).
     """
 
     networks: tuple[NetworkSpec, ...] = ()
@@ -121,6 +123,7 @@ class Deployment(ObjectStruct, frozen=True, kw_only=True, gc=False):
     outgoing: tuple[str, ...] = ()
     named: tuple[str, ...] | None = None
     prunes: bool = False
+    no_backups: frozenset[str] | None = None
     message: str = ""
     author: str = ""
     lease: str = ""
@@ -152,7 +155,7 @@ class Deployed(ObjectStruct, frozen=True, kw_only=True, gc=False):
     former_revision: int
     is_watched: bool = False
     warnings: tuple[str, ...] = ()
-    data_warnings: tuple[str, ...] = ()  # those about data that is left behind or has two writers
+    data_warnings: tuple[str, ...] = ()  # those for which --protect-data refuses
 
 
 Attempt = Callable[[str, str], AbstractContextManager[None]]
@@ -208,14 +211,10 @@ def deploy_stack(
     outgoing = {one.spec.name for one in later if one.id not in gone}
     adds = wanted.services or wanted.networks or wanted.secrets or wanted.configs
     is_change = bool(adds or surplus != _Surplus() or giving_way)
-    former = 0
+    former = _record_as_found(tx, name, new_id) if is_change else 0
     message = wanted.message
-    if is_change and has_services(tx.state, name):
-        _check_data_is_whole(tx.state, name)
-        # other clients may have changed the stack: a rollback returns to its present state
-        former = record_revision(tx, name, new_id, message="as it was found", author="")
-        if not message and _had_failed_before(tx, name, former, new_id):
-            message = AFTER_FAILURE.format(former)
+    if former and not message and _had_failed_before(tx, name, former, new_id):
+        message = AFTER_FAILURE.format(former)
     drop_services(tx, giving_way)
     made = create_objects(tx, name, wanted, new_id, attempt)
     ids: list[ServiceId] = []
@@ -232,13 +231,18 @@ def deploy_stack(
     for one in wanted.services:  # checked last, as the services may have swapped names
         with attempt("service", one.spec.name):
             tx.admit(one.spec, leaving)
+    pruned = {one.spec.name for one in unnamed} if wanted.prunes else set()
+    removed = removals_of_deployment(
+        services_of_stack(before, name), tx.state, leaving | pruned, wanted.no_backups
+    )
     names = (one.spec.name for one in wanted.services)
     data_warnings = (
+        *removed.about_data,
         *missing_volume_warnings(tx.state, _specs_of(tx.state, ids)),
         *map(_second_writer_warning, writers),
         *change_warnings(before, tx.state, names, None if wanted.named is None else unnamed),
     )
-    warnings += data_warnings
+    warnings += (*removed.texts, *data_warnings)
     warnings += encryption_warnings(filter(None, map(tx.state.network, made.networks)), tx.state)
     number = record_revision(tx, name, new_id, message=message, author=wanted.author)
     watched = _rollout(tx, name, wanted, former, made, surplus) if is_change else None
@@ -269,6 +273,17 @@ def _end_request(tx: Transaction, name: str, wanted: Deployment) -> None:
         acknowledge_rollbacks(tx, name)
     if wanted.ends_lease:
         release_lease(tx, name, wanted.lease)
+
+
+def _record_as_found(tx: Transaction, name: str, new_id: NewId) -> int:
+    """Record the state to which a rollback returns, and return its revision; 0 for a new stack.
+
+    Other clients may have changed the stack since its last revision.
+    """
+    if not has_services(tx.state, name):
+        return 0
+    _check_data_is_whole(tx.state, name)
+    return record_revision(tx, name, new_id, message="as it was found", author="")
 
 
 def _check_data_is_whole(state: ClusterState, name: str) -> None:
@@ -522,6 +537,7 @@ def restore_revision(
         warnings += service_warnings(tx.state, spec)
     warnings += missing_volume_warnings(tx.state, _specs_of(tx.state, ids))
     warnings += change_warnings(found, tx.state, wanted, unnamed_services(found, name, wanted))
+    warnings += removal_warnings(services_of_stack(found, name), tx.state)
     archive_if_empty(tx, name)
     reached = record_revision(tx, name, new_id, message=message, author=author)
     return Deployed(

@@ -68,6 +68,8 @@ async def shop(
 ) -> AsyncIterator[Shop]:
     async def engine(request: http.Request) -> http.Response:
         if request.path.endswith("/networks"):
+            if "label" in request.query.get("filters", ""):
+                return http.json_response([])
             return http.json_response([{"Name": "bridge", "Id": "b1", "Scope": "local"}])
         if request.path.endswith("/version"):
             return http.json_response({"ApiVersion": "1.50", "MinAPIVersion": "1.24"})
