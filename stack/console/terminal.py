@@ -42,6 +42,13 @@ def use_ansi(choice: str) -> None:
     _settings["ansi"] = choice
 
 
+def turn_colors_off() -> None:
+    """Print no more colours, even after ``--ansi always``; programs that are started follow."""
+    os.environ["NO_COLOR"] = "1"
+    if _settings["ansi"] == "always":
+        use_ansi("auto")
+
+
 def size() -> tuple[int, int]:
     """The columns and lines of the terminal at standard output, else 80 and 24; COLUMNS wins."""
     try:
