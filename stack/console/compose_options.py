@@ -1,12 +1,12 @@
 """Declares the options that several commands share with Docker Compose."""
 
-import os
 from typing import Final
 
 import click
 from click.core import ParameterSource
 
 from stack.console.duration_type import WholeSeconds
+from stack.console.terminal import turn_colors_off
 from stack.engine_api.rollout_rules import LONGEST_ROLLOUT_S
 from stack.engine_api.stop_timeouts import LONGEST_S
 from stack.errors import UsageError
@@ -50,7 +50,7 @@ pull_option = click.option(
 
 def _turn_colors_off(_ctx: object, _param: object, is_given: bool) -> None:  # noqa: FBT001
     if is_given:
-        os.environ["NO_COLOR"] = "1"
+        turn_colors_off()
 
 
 no_color_option = click.option(
