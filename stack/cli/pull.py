@@ -16,7 +16,7 @@ from stack.deploy.stack_reader import read_stack
 from stack.engine.client import EngineClient
 from stack.errors import EngineError, EngineUnreachable, StackError
 
-_POLICIES: dict[str, ResolveImage] = {"always": "always", "missing": "changed"}
+_POLICIES: dict[str, ResolveImage | None] = {"always": None, "missing": "changed"}
 
 
 @click.command()
@@ -43,13 +43,19 @@ def pull(
     ignore_pull_failures: bool,
     quiet: bool,
 ) -> None:
-    """Look up the project's newest images, and fail if one is missing. Nothing is changed."""
+    """Look up the project's newest images, and fail if one is missing. No service is changed.
+
+    The next deployment from this machine takes a new 'latest', even with pull_policy: missing.
+    """
     project = ProjectOptions(services=names, no_deps=not include_deps)
     loaded = load_project(as_deployed(project, "", lambda: client), "")
     wanted = stack_of(loaded, lambda: client, strict=False)
     pinning = StackPinning(ImageOptions(_POLICIES[policy], with_login, is_dry=True), client)
     try:
-        pinned = pinning.pinned(wanted, read_stack(client, wanted))
+        observed = read_stack(client, wanted)
+        if policy == "always":
+            pinning.note_pulls(wanted, observed)
+        pinned = pinning.pinned(wanted, observed)
     except StackError as error:
         is_of_cluster = isinstance(error, EngineError | EngineUnreachable)
         if is_of_cluster or not ignore_pull_failures:
@@ -62,4 +68,8 @@ def pull(
         say(f"{spec['Name']}: {image_of(spec)}", err=True)
     say("The nodes pull these images when 'stack up -d' deploys them.", err=True)
     if "missing" in policies_in(wanted).values():
-        say("With pull_policy: missing, 'stack up -d --pull always' takes a newer image.", err=True)
+        say(
+            "With pull_policy: missing, that holds only for the tag latest, and on this machine."
+            " 'stack up -d --pull always' takes any newer image.",
+            err=True,
+        )

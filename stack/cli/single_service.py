@@ -24,7 +24,7 @@ from stack.translate.stack_spec import StackSpec
 def request_from_files(client: EngineClient, service: ServiceOfFiles) -> Json:
     """Return the request that would deploy only this service, and deploy what it depends on."""
     project = as_deployed(_project_of_only(service), "", lambda: client)
-    images = ImageOptions("always", service.sends_login, is_for_run=True, pull=service.pull)
+    images = ImageOptions(None, service.sends_login, is_for_run=True, pull=service.pull)
     loaded = load_project(project, "")
     if service.builds_image:
         wanted = built_stack(client, project, "", images, is_dry=False, judge=lambda *_: None)

@@ -4,7 +4,8 @@
 """
 
 import os
-from collections.abc import Callable, Collection, Iterable, Mapping
+from collections.abc import Callable, Collection, Iterable, Mapping, Sequence
+from contextlib import suppress
 from functools import cache, partial
 
 import click
@@ -15,7 +16,7 @@ from stack.console.command_context import print_warnings
 from stack.console.option_groups import option_group
 from stack.console.project import report
 from stack.console.terminal import say
-from stack.deploy import image_digests
+from stack.deploy import image_digests, pulled_tags
 from stack.deploy.moved_tags import moved_tag_warning
 from stack.deploy.plan import ObservedStack
 from stack.deploy.pull_policy import SPARING, Pull, SparingLookup, policies_in
@@ -31,7 +32,7 @@ from stack.translate.stack_spec import StackSpec
 class ImageOptions(msgspec.Struct, frozen=True):
     """The values of the options."""
 
-    resolve: image_digests.ResolveImage
+    resolve: image_digests.ResolveImage | None  # None is "always", unless a pull_policy says less
     with_login: bool
     strict: bool = False  # an unreachable registry is an error
     is_dry: bool = False  # an image that is not built yet is no error
@@ -55,7 +56,7 @@ class ImageOptions(msgspec.Struct, frozen=True):
         stack = (spec.get("Labels") or {}).get(NAMESPACE_LABEL, "")
         lookup = image_digests.registry_lookup(client, stack)
         nothing = ObservedStack(services={}, network_ids={})
-        resolve = self.resolve if is_new else "never"
+        resolve = (self.resolve or "always") if is_new else "never"
         resolved = image_digests.resolve_images(
             [named], nothing, resolve, logins, lookup, image_digests.engine_lookup(client)
         )
@@ -90,6 +91,14 @@ class ImageOptions(msgspec.Struct, frozen=True):
 Supply = Callable[[Mapping[str, image_digests.Unbuilt]], Mapping[str, image_digests.Distribution]]
 
 
+class _Pinned(msgspec.Struct, frozen=True):
+    """A stack as its files describe it, its pinned services and steps, and what ran before."""
+
+    wanted: StackSpec
+    specs: Sequence[Json]
+    observed: ObservedStack
+
+
 class StackPinning:
     """Pins the images of one stack. It asks a registry once per image, and repeats no message."""
 
@@ -105,6 +114,8 @@ class StackPinning:
         self.refresh()
         self._pusher_of = image_digests.pusher_lookup(client)
         self._printed: set[str] = set()
+        self._pulls_of = cache(partial(pulled_tags.PulledTags, client))
+        self._last: _Pinned | None = None
 
     def refresh(self) -> None:
         """Clear the cached digests, as tags may have moved."""
@@ -127,21 +138,16 @@ class StackPinning:
 
             wanted = pin_images(wanted, self._supplied)
         built = image_digests.buildable_images(wanted)
-        steps = tuple(step for spec in wanted.services for step in step_specs(spec))
-        specs = (*wanted.services, *steps)
-        known = {**observed.services, **observed_steps(observed.services.values())}
-        with_steps = msgspec.structs.replace(observed, services=known)
-        if self._lookups is None:
-            self._lookups = self._new_lookups(wanted.name, built, with_steps)
-        lookups = self._lookups
-        policies = policies_in(wanted) if choice.pull == "policy" else {}
-        asking = (
-            one for one in specs if image_digests.needs_lookup(one, with_steps, choice.resolve)
-        )
+        specs = _services_and_steps(wanted)
+        with_steps = _with_steps(observed)
+        lookups = self._lookups_for(wanted, with_steps)
+        policies = self._policies(wanted, with_steps)
+        resolve = choice.resolve or "always"
+        asking = (one for one in specs if image_digests.needs_lookup(one, with_steps, resolve))
         resolved = image_digests.resolve_images(
             specs,
             with_steps,
-            choice.resolve,
+            resolve,
             choice.logins(specs),
             lookups.find if choice.pull in SPARING else lookups.anywhere,
             self._local,
@@ -172,7 +178,62 @@ class StackPinning:
             warning = moved_tag_warning(self._client, wanted, pinned, observed, self._pusher_of)
             print_warnings({warning} - {"", *self._printed})
             self._printed.add(warning)
+        self._last = _Pinned(wanted, resolved.services, with_steps)
         return pinned
+
+    def note_pulls(self, wanted: StackSpec, observed: ObservedStack) -> None:
+        """Look up each ``latest`` that a policy holds back, and let deployments take a new one."""
+        specs = _following_pulls(wanted)
+        if not specs:
+            return
+        observed = _with_steps(observed)
+        lookup = self._lookups_for(wanted, observed).anywhere
+        logins = self.logins(specs)
+        newest = {}
+        for spec in specs:
+            tag = pulled_tags.tag_of(spec)
+            result = lookup(image_digests.image_of(spec), logins.get(spec["Name"], ""))
+            if isinstance(result, image_digests.Distribution):
+                if not result.is_pushed:  # deployments take a pushed image in any case
+                    newest[tag] = result.digest
+            elif spec["Name"] in observed.services:  # `pinned` reports the others
+                print_warnings([f"image {tag} is kept, as its registry gave no digest ({result})"])
+        pulls = self._pulls_of(wanted.name)
+        try:
+            pulls.write(pulled_tags.after_pull(pulls.read(), newest, observed))
+        except OSError as error:
+            text = (
+                f"{pulls.path} cannot be written ({error.strerror}), so a deployment will not know"
+                " of this pull: 'stack up -d --pull always SERVICE' takes a newer image"
+            )
+            print_warnings([text])
+
+    def forget_deployed_pulls(self) -> None:
+        """Drop the notes of `note_pulls` that the stack of the last call of `pinned` has served."""
+        last = self._last
+        if last is None or last.wanted.keeps_existing or not _following_pulls(last.wanted):
+            return
+        pulls = self._pulls_of(last.wanted.name)
+        with suppress(OSError):  # a note that stays is not for the images that run now
+            pulls.write(pulled_tags.after_deployment(pulls.read(), last.specs, last.observed))
+
+    def _policies(self, wanted: StackSpec, observed: ObservedStack) -> dict[str, str]:
+        """Return each ``pull_policy`` that neither an option nor ``stack pull`` has overruled."""
+        if self._choice.pull != "policy":
+            return {}
+        policies = policies_in(wanted)
+        if self._choice.resolve == "always":  # with "never", no node would fetch a newer image
+            return {name: policy for name, policy in policies.items() if policy == "never"}
+        for spec in _following_pulls(wanted):
+            if pulled_tags.is_pulled(spec, self._pulls_of(wanted.name).read(), observed):
+                del policies[spec["Name"]]
+        return policies
+
+    def _lookups_for(self, wanted: StackSpec, observed: ObservedStack) -> SparingLookup:
+        if self._lookups is None:
+            built = image_digests.buildable_images(wanted)
+            self._lookups = self._new_lookups(wanted.name, built, observed)
+        return self._lookups
 
     def _new_lookups(
         self, stack: str, built: Collection[str], observed: ObservedStack
@@ -197,6 +258,22 @@ class StackPinning:
                 say(f"{one.text}: stack deploy builds and pushes it", err=True)
 
 
+def _services_and_steps(wanted: StackSpec) -> tuple[Json, ...]:
+    steps = (step for spec in wanted.services for step in step_specs(spec))
+    return (*wanted.services, *steps)
+
+
+def _with_steps(observed: ObservedStack) -> ObservedStack:
+    known = {**observed.services, **observed_steps(observed.services.values())}
+    return msgspec.structs.replace(observed, services=known)
+
+
+def _following_pulls(wanted: StackSpec) -> list[Json]:
+    policies = policies_in(wanted)
+    specs = _services_and_steps(wanted)
+    return [spec for spec in specs if pulled_tags.follows_pulls(spec, policies)]
+
+
 login_option = click.option(
     "--with-registry-auth",
     "with_login",
@@ -208,10 +285,9 @@ IMAGE_OPTIONS = (
         "--resolve-image",
         "resolve",
         type=click.Choice(("always", "changed", "never")),
-        default="always",
-        show_default=True,
         help="Pin images to their registry digests: always, only new and changed images, or "
-        "never. Fails if a new image has no digest, unless the manager has the image locally.",
+        "never. Fails if a new image has no digest, unless the manager has the image locally. "
+        "Default: always, unless a service's pull_policy says otherwise.",
     ),
     login_option,
 )

@@ -21,6 +21,7 @@ from stack.deploy.image_digests import (
 from stack.deploy.plan import ObservedStack
 from stack.deploy.step_images import step_specs
 from stack.engine.payloads import Json, Service
+from stack.engine_api.durations import duration_s
 from stack.engine_api.timestamps import unix_time
 from stack.errors import EngineError, StackError
 from stack.translate.object_names import full_image
@@ -32,7 +33,6 @@ SPARING: Final[tuple[Pull, ...]] = ("missing", "never")
 """The policies that prefer an image that the cluster has to the newest one of the registry."""
 
 _NAMED_PERIODS: Final = {"daily": "every_1d", "weekly": "every_1w"}
-_UNITS_S: Final = {"w": 7 * 86400, "d": 86400, "h": 3600, "m": 60, "s": 1}
 
 
 class SparingLookup(NamedTuple):
@@ -122,8 +122,9 @@ def _runs(service: Service, image: str) -> bool:
 
 def _is_fresh(service: Service | None, policy: str, now_s: Callable[[], float]) -> bool:
     """Whether a policy such as ``daily`` has a period, and the service was updated in this one."""
-    parts = re.findall(r"([0-9]{1,9})([wdhms])", _NAMED_PERIODS.get(policy, policy))
-    period_s = sum(int(number) * _UNITS_S[unit] for number, unit in parts)
+    # Compose's pattern for the key lets other text stand beside the parts of the period.
+    parts = re.findall("[0-9]{1,9}[wdhms]", _NAMED_PERIODS.get(policy, policy))
+    period_s = sum(int(duration_s(part)) for part in parts)
     if service is None or not period_s:
         return False
     return unix_time(service["UpdatedAt"]) // period_s >= now_s() // period_s
