@@ -13,8 +13,10 @@ import click
 import msgspec
 
 from stack.deploy.events import AnyEvent, WarningEvent
+from stack.deploy.plan import Step, only_restarted
 from stack.deploy.poller import Poller
 from stack.deploy.service_stops import stop_services
+from stack.deploy.stack_reader import read_stack
 from stack.deploy.task_status import has_ended
 from stack.engine.client import EngineClient
 from stack.engine.payloads import Json, Service, Task
@@ -142,6 +144,17 @@ def remove_anonymous(
             client.request("DELETE", path, {"node": one["NodeID"]})
         if has_data(one):
             report(f"discarded the data in {described(one)}")
+
+
+def check_recreated(
+    client: EngineClient, wanted: StackSpec, steps: Iterable[Step], *, renew: bool
+) -> None:
+    """Apply `check_kept` to the unchanged services that a deployment recreates without -V."""
+    if renew or not wanted.recreated:
+        return
+    observed = read_stack(client, wanted)
+    names = wanted.recreated.intersection(only_restarted(steps, observed.names))
+    check_kept(client, [service for name, service in observed.services.items() if name in names])
 
 
 def check_kept(client: EngineClient, services: Iterable[Service]) -> None:

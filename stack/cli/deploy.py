@@ -11,7 +11,7 @@ import click
 from msgspec.structs import replace
 
 from stack.check.refusals import misnamed_images
-from stack.cli.anonymous_data import Renewal, renew_option
+from stack.cli.anonymous_data import Renewal, check_recreated, renew_option
 from stack.cli.deployable import apply_rules, deployable, stack_with_secrets
 from stack.cli.preflight import Preflight
 from stack.compose.path_choices import PathChoices
@@ -160,7 +160,7 @@ _path_options = option_group(
     "protects_data",
     is_flag=True,
     help="Fail if a service would start without its data, or write to data that another "
-    "container writes to.",
+    "container writes to, or if backups would end although the files do not say so.",
 )
 @repeated_option("--ignore RULE", "Silence a rule of stack check. Repeatable.", "ignored")
 @click.pass_context
@@ -259,6 +259,7 @@ def deploy(  # noqa: PLR0913, PLR0915 (one for each group of options)
 
         def foresee(steps: Sequence[Step]) -> None:
             preflight.before_changes(client, wanted, steps)
+            check_recreated(client, wanted, steps, renew=renew)
             if wanted.created_paths:
                 from stack.cli.project_paths import create_paths
 
@@ -272,10 +273,11 @@ def deploy(  # noqa: PLR0913, PLR0915 (one for each group of options)
             check = functools.partial(before_build, client, wanted)
             return supply_images(client, loaded, lacking, check)
 
+        pinning = StackPinning(
+            replace(images, strict=project.strict), client, supply if images.may_build else None
+        )
         choices = DeployOptions(
-            images=StackPinning(
-                replace(images, strict=project.strict), client, supply if images.may_build else None
-            ),
+            images=pinning,
             waiting=waiting,
             plan=plan,
             stack=stack_options,
@@ -291,6 +293,7 @@ def deploy(  # noqa: PLR0913, PLR0915 (one for each group of options)
             choices = replace(choices, store=functools.partial(store_images, client))
         wanted = _begin_preview(kept, client, wanted, data_from)
         Deployment(client, wanted, preflight.show, choices, output.poller()).run()
+        pinning.forget_deployed_pulls()
         _show_addresses(client, wanted, output)
         _show_expiry(kept, client, wanted, output)
         _show_withheld(wanted, output)

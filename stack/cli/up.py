@@ -8,10 +8,11 @@ from contextlib import ExitStack
 from typing import Any, NamedTuple
 
 import click
+from msgspec.structs import replace
 
 from stack.cli.attached_up import Attachment, ExitReport, ExitWatch, attachment_options, follow_logs
 from stack.cli.deploy import DEPLOYMENT_SECTIONS, deploy
-from stack.cli.lifecycle import restart, services_argument, stop
+from stack.cli.lifecycle import services_argument, stop
 from stack.cli.up_choices import UpChoices, choice_options, without_waiting
 from stack.console.command_context import api_client
 from stack.console.compose_options import (
@@ -23,15 +24,8 @@ from stack.console.compose_options import (
     with_time_to_stop,
 )
 from stack.console.option_groups import default_flag, option_group
-from stack.console.terminal import show_progress
 from stack.deploy.converge import list_ended
-from stack.deploy.lease import StackLease, author
-from stack.deploy.poller import Poller
-from stack.deploy.service_stops import change_service
 from stack.deploy.stop_timeouts import stopping_within
-from stack.deploy.stopping import restart_spec
-from stack.engine.client import EngineClient
-from stack.engine.payloads import Json
 from stack.errors import UsageError
 from stack.help_layout import SectionedCommand
 from stack.translate.object_names import scoped, stack_label
@@ -48,12 +42,12 @@ class _Recreation(NamedTuple):
     force_recreate: bool
     always_recreate_deps: bool
 
-    def forced(self, wanted: StackSpec, named: Sequence[str]) -> list[str]:
-        """Return their full names; the services that are not `named` are dependencies."""
-        forced = list(named) if self.force_recreate else []
+    def applied_to(self, wanted: StackSpec, named: Sequence[str]) -> StackSpec:
+        """Return a stack that recreates them; services that are not `named` are dependencies."""
+        recreated = set(named) if self.force_recreate else set()
         if self.always_recreate_deps:
-            forced += (spec["Name"] for spec in wanted.services if spec["Name"] not in named)
-        return forced
+            recreated.update(spec["Name"] for spec in wanted.services if spec["Name"] not in named)
+        return replace(wanted, recreated=frozenset(recreated))
 
 
 _recreation_options = option_group(
@@ -124,9 +118,7 @@ def up(
         options["timeout_s"] = timeout_of_wait(wait_timeout_s, options["stable_s"])
     options["prune"] = options["prune"] or choices.remove_orphans
     client = api_client(ctx)
-    former_templates = {
-        one["Spec"]["Name"]: one["Spec"]["TaskTemplate"] for one in client.services()
-    }
+    deployed = {service["Spec"]["Name"] for service in client.services()}
     since = str(client.now_s() - 1)  # a little earlier, so that no first line is missed
     earlier: set[str] = set()
     with ExitStack() as until_deployed:
@@ -134,8 +126,9 @@ def up(
         def adapt(described: StackSpec) -> StackSpec:
             """Apply the options that need the loaded project, before anything is changed."""
             adapted = choices.applied_to(described)
+            adapted = recreation.applied_to(adapted, _named(adapted, options["names"]))
             if options["no_deps"]:
-                adapted = without_waiting(adapted, deployed=former_templates)
+                adapted = without_waiting(adapted, deployed)
             attachment.check(adapted)
             if not detach:
                 earlier.update(list_ended(client, adapted.name))
@@ -146,16 +139,9 @@ def up(
 
         # A container that is expected to exit must not count as a failed deployment.
         wanted = ctx.invoke(deploy, adapt=adapt, is_detached=attachment.aborts, **options)
-        if options["dry_run"]:
-            return 0
-        names = [scoped(wanted.name, one) for one in options["names"]]
-        names = names or [one["Name"] for one in wanted.services]
-        forced = recreation.forced(wanted, names)
-        if unchanged := _unchanged(client, forced, former_templates):
-            with _locked(client, wanted.name, options["wait_s"]):
-                _restart(ctx, unchanged, options["timeout_s"], is_detached=attachment.aborts)
-    if detach:
+    if detach or options["dry_run"]:
         return 0
+    names = _named(wanted, options["names"])
     shown = attachment.shown(wanted, names)
     if attachment.aborts:
         watch = ExitWatch(client, wanted, attachment, earlier, options["timeout_s"])
@@ -172,6 +158,12 @@ def up(
         ctx.invoke(stop, names=names, stop_s=stop_s)
         raise
     return 0
+
+
+def _named(wanted: StackSpec, short_names: Sequence[str]) -> list[str]:
+    """Return the full names of the services on the command line, or else of all."""
+    names = [scoped(wanted.name, name) for name in short_names]
+    return names or [spec["Name"] for spec in wanted.services]
 
 
 def _check_exclusions(
@@ -194,7 +186,7 @@ def _check_exclusions(
             " --always-recreate-deps, -V, --overwrite, --use-directory, --use-volume,"
             " --convert-mounts"
         )
-    if options["pull"] == "always" and options["resolve"] != "always":
+    if options["pull"] == "always" and options["resolve"] not in (None, "always"):
         raise UsageError(
             f"--pull always and --resolve-image {options['resolve']} exclude each other"
         )
@@ -205,30 +197,3 @@ def _check_exclusions(
         )
     if detach and (attachment.attach or attachment.attach_dependencies):
         raise UsageError("--attach and --attach-dependencies follow logs: leave out -d and --wait")
-
-
-def _unchanged(
-    client: EngineClient, names: Sequence[str], former_templates: Mapping[str, Json]
-) -> list[str]:
-    """Return the services for which the deployment has made no new tasks."""
-    return [
-        name
-        for name in names
-        if client.service(name)["Spec"]["TaskTemplate"] == former_templates.get(name)
-    ]
-
-
-def _locked(client: EngineClient, stack: str, wait_s: float) -> StackLease:
-    """Wait for the stack's lock, which a deployment without changes has not done."""
-    return StackLease.acquire(
-        client, stack, author(), wait_s=wait_s, poller=Poller(), report=show_progress
-    )
-
-
-def _restart(ctx: click.Context, names: list[str], timeout_s: float, *, is_detached: bool) -> None:
-    if not is_detached:
-        ctx.invoke(restart, names=names, timeout_s=timeout_s, stable_s=0)
-        return
-    client = api_client(ctx)
-    for name in names:
-        change_service(client, name, restart_spec)

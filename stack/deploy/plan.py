@@ -6,7 +6,7 @@ Equal states give equal plans.  `stack_reader` reads the state, `apply` sends th
 import json
 import re
 from collections.abc import Iterable, Iterator, Mapping
-from typing import Any, NamedTuple
+from typing import Any, NamedTuple, cast
 
 import msgspec
 
@@ -104,6 +104,8 @@ def make_plan(wanted: StackSpec, observed: ObservedStack, *, prune: bool) -> lis
         current = observed.services.get(spec["Name"])
         if wanted.keeps_existing and current is not None:
             steps.append(_start_step(current, spec["Mode"], names))
+        elif spec["Name"] in wanted.recreated and current is not None:
+            steps.append(_forced_step(current, spec))
         else:
             steps.append(_service_step(spec, observed, names))
     if wanted.keeps_existing:  # new versions of files are only for the services that are created
@@ -124,6 +126,24 @@ def _start_step(current: Service, mode: Json, names: Mapping[str, str]) -> Step:
     if comparable(current["Spec"], names) == comparable(spec, names):
         return Step("keep", "service", spec["Name"], current=current)
     return Step("update", "service", spec["Name"], spec, current)
+
+
+def _forced_step(current: Service, spec: Json) -> Step:
+    """Return the step that updates a service and replaces its tasks, whatever has changed."""
+    spec = updated_spec(current, spec)
+    spec["TaskTemplate"]["ForceUpdate"] += 1
+    return Step("update", "service", spec["Name"], spec, current)
+
+
+def only_restarted(steps: Iterable[Step], names: Mapping[str, str]) -> Iterator[str]:
+    """Yield the services whose steps do nothing but force an update."""
+    for step in steps:
+        if (step.kind, step.action) != ("service", "update"):
+            continue
+        running = step.current["Spec"]
+        unforced = updated_spec(cast("Service", step.current), step.request)
+        if comparable(running, names) == comparable(unforced, names):
+            yield step.name
 
 
 def _kept_names(wanted: StackSpec, observed: ObservedStack) -> Mapping[str, set[str]]:
