@@ -21,6 +21,7 @@ import subprocess
 import sys
 import time
 from collections.abc import Mapping, Sequence
+from pathlib import Path
 from typing import NoReturn
 
 from stack.version import package_version
@@ -32,12 +33,13 @@ MOST_REQUEST_BYTES = 100_000
 class WarmCommands:
     """The process from which commands are forked, until it is closed; threads may share it."""
 
-    def __init__(self) -> None:
+    def __init__(self, launcher: Sequence[str] = ()) -> None:
+        """`launcher` is a command that becomes the process, such as ``nsenter --net=…``."""
         self._variables = _lasting(environment())
         self._requests, theirs = socket.socketpair(type=socket.SOCK_SEQPACKET)
         with theirs:
             self._server = subprocess.Popen(
-                [sys.executable, "-m", "tools.lab.warm_commands", str(theirs.fileno())],
+                [*launcher, sys.executable, "-m", "tools.lab.warm_commands", str(theirs.fileno())],
                 cwd=ROOT,
                 env=self._variables,
                 stdin=subprocess.PIPE,  # Python sets up its streams for the kind that they are now
@@ -54,19 +56,28 @@ class WarmCommands:
 
     def can_run(self, command: Sequence[str], variables: Mapping[str, str]) -> bool:
         """Whether a fork would run the command as a new process with these variables does."""
-        fits = len(json.dumps(command)) < MOST_REQUEST_BYTES
+        fits = len(json.dumps([command, str(ROOT), {}])) < MOST_REQUEST_BYTES
         return fits and _lasting(variables) == self._variables
 
-    def run(self, command: Sequence[str], timeout_s: float) -> subprocess.CompletedProcess[str]:
+    def run(
+        self,
+        command: Sequence[str],
+        timeout_s: float,
+        directory: Path = ROOT,
+        variables: Mapping[str, str] = {},
+    ) -> subprocess.CompletedProcess[str]:
         """Run a command line of `stack` with empty input, as `subprocess.run` does.
+
+        The `variables` are added to its environment after the modules have been imported.
 
         Raises:
             subprocess.TimeoutExpired: it took too long, and was killed.
             LabError: the process that imports the modules has ended.
         """
+        request = json.dumps([command, str(directory), variables])
         readers, writers = zip(*(os.pipe() for _ in range(3)), strict=True)
         with contextlib.suppress(ConnectionError):  # it has ended, and gives no answer
-            socket.send_fds(self._requests, [json.dumps(command).encode()], writers)
+            socket.send_fds(self._requests, [request.encode()], writers)
         for writer in writers:
             os.close(writer)
         received = {reader: bytearray() for reader in readers}
@@ -123,7 +134,10 @@ def _serve(requests: socket.socket) -> None:
             sys.exit()
         if not os.fork():
             requests.close()
-            _become_command(json.loads(request), *pipes)
+            command, directory, variables = json.loads(request)
+            _become_command(command, *pipes)
+            os.chdir(directory)
+            os.environ.update(variables)
             return
         for pipe in pipes:
             os.close(pipe)
