@@ -122,6 +122,8 @@ def pass_on(session: pytest.Session, event: dict[str, Any] | pytest.TestReport) 
     config = session.config
     if isinstance(event, dict):
         event = hook.pytest_report_from_serializable(config=config, data=event)
+        if isinstance(event.longrepr, list):  # the place and reason of a skip; JSON has no tuples
+            event.longrepr = tuple(event.longrepr)
     hook.pytest_runtest_logreport(report=event)
     if session.shouldfail:
         raise session.Failed(session.shouldfail)

@@ -66,8 +66,9 @@ def run(directory: Path, *options: str) -> tuple[int, str]:
 def test_tests_and_failures_are_counted(tmp_path: Path) -> None:
     (tmp_path / "test_good.py").write_text(GOOD)
     (tmp_path / "test_bad.py").write_text(BAD)
-    code, said = run(tmp_path)
+    code, said = run(tmp_path, "-rs")
     assert code == 1
+    assert re.search(r"SKIPPED .*: not here", said)
     assert re.search(r"1 failed, 40 passed, 1 skipped", said)
     assert "assert 1 == 2" in said
     assert "seen" in said
