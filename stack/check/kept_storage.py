@@ -83,7 +83,7 @@ def _of_mounts(
     delivered = _delivered_volumes(services)
     waited_for: set[Storage] = set()
     for part, use in uses:
-        mount = _mount_of(part, use)
+        mount = part.mount_at(use.mount.target)
         if use.is_of_step or mount is None:
             continue
         is_only_copy = _is_only_copy(use)
@@ -138,7 +138,7 @@ def _of_staying(
 
 def _keeps_on_node(service: ServicePart, use: Use, delivered: Collection[str]) -> bool:
     """Whether a mount keeps all tasks of a service on one node; files of the project do not."""
-    mount = _mount_of(service, use)
+    mount = service.mount_at(use.mount.target)
     if mount is None or not use.is_binding or use.is_of_slot or use.storage.kind == "temporary":
         return False
     is_of_project = mount.text("type") == "bind" and use.storage.kind != "path"
@@ -177,11 +177,6 @@ def _is_data(use: Use, *, has_files: bool) -> bool:
     if any(is_within(target, one) for one in _DATA_DIRECTORIES):
         return True
     return not has_files and not any(is_within(target, one) for one in _SETUP_DIRECTORIES)
-
-
-def _mount_of(service: ServicePart, use: Use) -> Section | None:
-    mounts = service.items("volumes")
-    return next((one for one in mounts if one.text("target") == use.mount.target), None)
 
 
 def _not_shared(service: ServicePart, mount: Section, use: Use) -> Finding:

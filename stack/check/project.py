@@ -94,6 +94,13 @@ class ServicePart(Section):
         super().__init__(node, place)
         self.name = name
         self.deploy = self.below("deploy")
+        self._mounts: dict[str, Section] = {}
+        for mount in self.items("volumes"):
+            self._mounts.setdefault(mount.text("target"), mount)
+
+    def mount_at(self, target: str) -> Section | None:
+        """The first mount with this target; None if there is none."""
+        return self._mounts.get(target)
 
     @property
     def is_global(self) -> bool:
