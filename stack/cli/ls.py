@@ -10,6 +10,7 @@ from stack.cli.container_states import (
     STATES,
     checked_states,
     compose_fields,
+    running_or_finished,
     services_in,
     tasks_in,
     wants_compose_fields,
@@ -226,7 +227,8 @@ def ps(
         )
         return
     if named and listing.quiet and not (states or with_stopped or "desired-state" in wanted):
-        states = ("running",)  # as scripts for Compose expect of `ps -q SERVICE`
+        show_tasks(client, running_or_finished(named, tasks), listing)
+        return
     if states:
         show_tasks(client, tasks_in(states, tasks), listing)
         return
