@@ -104,7 +104,7 @@ def test_runs_steps_and_long_lines_are_kept_and_other_drivers_are_left_alone(
     done = cluster.stack(*project, "logs", "--grep", "once", "web")
     assert done.stdout.startswith("kinds_web-run-")
     assert " exited with code 4 at " in done.stderr
-    wait_for("the attached run to go", lambda: not found(cluster, "attached", "kinds"))
+    assert found(cluster, "attached", "--raw", "kinds") == ["attached"]
     assert cluster.stack("logs", "--raw", "--tail", "2", "kinds").stdout == f"{whole}\n"
     assert not cluster.stack("logs", "--until", "1h", "kinds").stdout
     cluster.stack("logs", "kinds_nothing", code=1)

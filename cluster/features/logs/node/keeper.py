@@ -27,7 +27,7 @@ from cluster.model.task import Task
 from cluster.model.units import SECOND_NS, Timestamp
 from cluster.runtime.log import log
 from cluster.runtime.task_group import wait_at_most
-from stack.engine_api.well_known import ATTACHED, RUN_LABEL, TASK_ID_LABEL
+from stack.engine_api.well_known import TASK_ID_LABEL
 
 KEEP_TIMEOUT_S: Final = 5.0
 """A removal waits at most so long for the disk."""
@@ -100,8 +100,7 @@ class LogKeeper:
         try:
             inspected = await self._node.engine.inspect(container)
             labels = inspected["Config"].get("Labels") or {}
-            is_attached = labels.get(RUN_LABEL) == ATTACHED  # its client has got the output
-            if self.is_of_task(labels) and not is_attached and has_json_log(inspected):
+            if self.is_of_task(labels) and has_json_log(inspected):
                 await self._keep(inspected)
         except NotFound:
             return
