@@ -11,12 +11,12 @@ import msgspec
 
 from cluster.model.ids import NodeId
 from cluster.model.spec_struct import ObjectStruct
+from stack.engine_api import well_known
 
 FEATURE: Final = "recovery"
 """What a node reports if it keeps to leases, restores backups, and sets volumes aside."""
 
-ASIDE_LABEL: Final = "com.stackyard.aside"
-"""Of a volume that was set aside; the value is its former name."""
+ASIDE_LABEL: Final = well_known.ASIDE_LABEL
 
 
 LEASE_VOLUMES: Final = 5000

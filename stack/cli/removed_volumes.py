@@ -19,6 +19,7 @@ from stack.engine.payloads import Json
 from stack.engine_api.anonymous_volumes import SERVICE_LABEL
 from stack.engine_api.well_known import NAMESPACE_LABEL
 from stack.errors import StackError, UsageError
+from stack.features.volumes.aside_notes import former_name, note_asides
 from stack.features.volumes.commands import remove_volumes
 from stack.translate.object_names import full_name, scoped, stack_label
 
@@ -30,6 +31,7 @@ class ChosenVolumes(NamedTuple):
     services: Collection[str] = ()
     declared: Sequence[Json] = ()
     anonymous: Sequence[Json] = ()
+    asides: Sequence[Json] = ()  # these have former data of the volumes, and are only named
 
     def confirm(self, removed: str, *, yes: bool) -> bool:
         """Ask before data is removed along with a stack or services; return whether there is any.
@@ -51,6 +53,7 @@ class ChosenVolumes(NamedTuple):
         if self.stack:
             remove_anonymous(client, _anonymous_volumes(client, self.stack, self.services), say)
             remove_volumes(client, list(self.declared))
+            note_asides(self.asides)
 
 
 NO_VOLUMES: Final = ChosenVolumes()
@@ -68,7 +71,23 @@ def chosen_volumes(
     anonymous = _anonymous_volumes(client, stack, services)
     _check_allowed(declared)
     check_reachable(anonymous)
-    return ChosenVolumes(stack, services, declared, anonymous)
+    removed = {volume["Name"] for volume in (*declared, *anonymous)}
+    asides = _asides(client, stack, removed, is_whole_stack=not services)
+    return ChosenVolumes(stack, services, declared, anonymous, asides)
+
+
+def _asides(
+    client: EngineClient, stack: str, removed: Collection[str], *, is_whole_stack: bool
+) -> list[Json]:
+    """Return what was set aside from the `removed` volumes, or from any that the stack has had."""
+    if not (removed or is_whole_stack):
+        return []
+    asides = []
+    for volume in filter(former_name, client.volumes()["Volumes"]):
+        is_of_stack = volume["Labels"].get(NAMESPACE_LABEL) == stack
+        if former_name(volume) in removed or (is_whole_stack and is_of_stack):
+            asides.append(volume)
+    return asides
 
 
 def _anonymous_volumes(client: EngineClient, stack: str, services: Collection[str]) -> list[Json]:

@@ -43,6 +43,12 @@ RUN_LABEL: Final = "com.stackyard.run"
 ATTACHED: Final = "attached"
 DETACHED: Final = "detached"
 
+ASIDE_LABEL: Final = "com.stackyard.aside"
+"""Of a volume that was set aside; the value is its former name."""
+
+KEPT_UNTIL_LABEL: Final = "com.stackyard.aside.until"
+"""On a volume that a restore has set aside: when it is deleted, in seconds since 1970."""
+
 CONTENT_LABEL: Final = "com.stackyard.content"
 """On a secret or config of a stack: the digest of its content, which identifies the version."""
 

@@ -26,6 +26,7 @@ from stack.engine_api.spare_volumes import Listed, unused_volumes
 from stack.errors import NotFound, StackError, UsageError
 from stack.features.backups.commands import remove_backups
 from stack.features.backups.output import add_backups, backup_warnings, size_text, verified_text
+from stack.features.volumes.aside_notes import note_asides
 from stack.features.volumes.transfers import is_path, load, move, save
 
 _COLUMNS = table_columns("Name=VOLUME NAME", "Driver", "Node", "State", "Services")
@@ -211,11 +212,13 @@ def prune(client: EngineClient, *, everything: bool, yes: bool) -> None:
     those with 'stack volume rm'.
     """
     by_reason: defaultdict[str, list[Listed]] = defaultdict(list)
-    for one, reason in unused_volumes(client.volumes()["Volumes"]):
+    volumes = client.volumes()["Volumes"]
+    for one, reason in unused_volumes(volumes):
         if everything or one["Use"] == "copy":
             by_reason[reason].append(one)
     found = by_reason.pop("", [])  # those for which there is no reason to keep them
     print_warnings(f"{_listed(kept)} not removed: {why}" for why, kept in by_reason.items())
+    note_asides(volumes)
     if not found:
         say("nothing to remove")
         return
