@@ -31,6 +31,9 @@ _IS_REMOTE = "stack.has_remote_token"
 _IS_PERSONAL = "stack.has_personal_token"
 """The key that says whether that token is the one which ``stack team login`` has stored."""
 
+_HAS_NOTED_CONTEXT = "stack.has_noted_context"
+"""The key that keeps a command with several clients from repeating its note about the context."""
+
 _CLIENT = "stack.client"
 """The key in click's `meta` for the client that `api_client` has returned last."""
 
@@ -116,8 +119,26 @@ def new_client(ctx: click.Context) -> EngineClient:
     if follows and not ctx.resilient_parsing:  # a completion has no time for a second manager
         from stack.console.remembered_manager import FollowingClient
 
+        if ctx.meta[_IS_PERSONAL] or not ctx.meta[_IS_REMOTE]:
+            _note_ignored_context(ctx, client.endpoint.url)
         return FollowingClient(client.endpoint)
     return client
+
+
+def _note_ignored_context(ctx: click.Context, url: str) -> None:
+    """Name the remembered cluster once, if ``docker context use`` may have meant to leave it."""
+    from stack.engine.own_cluster import later_context  # as in `new_client`
+
+    context = later_context(os.environ)
+    if not context or ctx.meta.get(_HAS_NOTED_CONTEXT):
+        return
+    ctx.meta[_HAS_NOTED_CONTEXT] = True
+    choice = "stack team login" if ctx.meta[_IS_PERSONAL] else f"stack cluster use {url}"
+    note = (
+        f"this goes to the saved cluster, {url}, although Docker's context has changed: begin with"
+        f" 'stack --context {context}' for that context, or run '{choice}' to end this note"
+    )
+    say(f"note: {one_line(note)}", err=True)
 
 
 def given_host(ctx: click.Context) -> str | None:

@@ -24,6 +24,7 @@ from stack.engine.own_cluster import (
     cluster_file,
     known_managers,
     remember_cluster,
+    saved_context,
 )
 from stack.engine.payloads import Node
 from stack.errors import EngineError, EngineUnreachable, StackError, Unavailable, UsageError
@@ -145,7 +146,11 @@ class FollowingClient(EngineClient):
         with suppress(UsageError):  # the file may be read-only
             if managers != before and known_managers(os.environ) == before:
                 remember_cluster(
-                    managers.last_used, os.environ, managers.by_id, token=managers.token
+                    managers.last_used,
+                    os.environ,
+                    managers.by_id,
+                    token=managers.token,
+                    context=saved_context(os.environ),
                 )
 
 

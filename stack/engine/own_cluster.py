@@ -1,7 +1,7 @@
 """Remembers the cluster that ``stack node add`` has set up, for the commands that follow.
 
 This is not a Docker context, so ``docker`` keeps using its own engine. The file records which
-context was current when it was written. If ``docker context use`` has chosen another one since,
+context was current when it was chosen. If ``docker context use`` has selected another one since,
 that context takes precedence, unless it is a local engine's: Docker Desktop and Colima switch
 between such contexts whenever they start or stop.
 
@@ -74,10 +74,31 @@ def known_managers(
         raise UsageError(f"{path}: cannot be read: remove it, or name a manager with -H") from None
 
 
+def saved_context(environment: Mapping[str, str]) -> str:
+    """Return the context that was current when the cluster was chosen; "" if that is not known."""
+    try:
+        return str(json.loads(Path(cluster_file(environment)).read_bytes())["context"])
+    except (OSError, ValueError, TypeError, KeyError):  # `known_managers` reports a damaged file
+        return ""
+
+
+def later_context(environment: Mapping[str, str]) -> str:
+    """Return the current context if it was selected after the cluster was chosen; else ""."""
+    name = _context(environment)
+    return "" if saved_context(environment) in ("", name) else name
+
+
 def remember_cluster(
-    url: str, environment: Mapping[str, str], managers: Mapping[str, str] = {}, *, token: str = ""
+    url: str,
+    environment: Mapping[str, str],
+    managers: Mapping[str, str] = {},
+    *,
+    token: str = "",
+    context: str = "",
 ) -> None:
     """Remember what `known_managers` returns; "" forgets the cluster.
+
+    `context` becomes the `saved_context`, and defaults to the current one.
 
     Raises:
         UsageError: the file cannot be written.
@@ -88,7 +109,7 @@ def remember_cluster(
             path.unlink(missing_ok=True)
             return
         path.parent.mkdir(mode=0o700, parents=True, exist_ok=True)
-        content = {"host": url, "context": _context(environment), "managers": managers}
+        content = {"host": url, "context": context or _context(environment), "managers": managers}
         if token:
             content["token"] = token
         fresh = path.with_suffix(f".{os.urandom(_SUFFIX_BYTES).hex()}")
@@ -101,10 +122,10 @@ def remember_cluster(
         ) from None
 
 
-def _has_chosen_server(saved_context: str, environment: Mapping[str, str]) -> bool:
+def _has_chosen_server(saved: str, environment: Mapping[str, str]) -> bool:
     """Whether the current context is a later choice than the saved one, and no local engine's."""
     name = _context(environment)
-    if name in (saved_context, DEFAULT):
+    if name in (saved, DEFAULT):
         return False
     try:
         host = read_context(name, environment).host

@@ -12,6 +12,8 @@ from collections.abc import Iterator
 
 import pytest
 
+from stack.engine.own_cluster import remember_cluster
+from tests.support.docker_contexts import use_context, write_context
 from tools.lab.cluster import wait_for
 from tools.lab.host import ROOT
 from tools.lab.lab import Lab
@@ -39,6 +41,7 @@ volumes:
   data:
     x-stack: {{backups: 1, verify: false}}
 """
+FORMER_CLUSTER = "ssh://root@h4"
 
 
 class Site:
@@ -57,6 +60,11 @@ class Site:
 
     def add(self, *arguments: str, code: int = 0) -> str:
         return self.stack("node", "add", self._package, *arguments, code=code)
+
+    def found_beside_saved_cluster(self, *hosts: str) -> None:
+        """Create the cluster as a script without --yes does on a laptop that has had another."""
+        remember_cluster(FORMER_CLUSTER, {"HOME": str(self.hosts.home)})
+        self.stack("--context", "default", "node", "add", self._package, *hosts)
 
     def boot_with_image(self, host: int) -> None:
         self.hosts.boot(self.lab.host(host))
@@ -83,7 +91,7 @@ def site() -> Iterator[Site]:
         made.hosts.install(2, "ufw")
         made.hosts.run(2, "ufw logging off; ufw allow 22/tcp; ufw --force enable")
         made.boot_with_image(1)
-        made.add("root@h1", "root@h2", "root@h3")
+        made.found_beside_saved_cluster("root@h1", "root@h2", "root@h3")
         made.stack("node", "update", "--label-add", "disk=ssd", "h1")
         file = made.hosts.home / "shop.yml"
         file.write_text(SHOP)
@@ -92,6 +100,20 @@ def site() -> Iterator[Site]:
         made.stack("node", "update", "--label-add", "disk=ssd", "h3")  # which keeps the backups
         made.stack("backup", "run", "shop_data")
         yield made
+
+
+@pytest.mark.variant(
+    of="test_a_script_goes_on_to_a_second_cluster_and_the_former_addresses_are_kept"
+)
+def test_a_second_cluster_is_saved_and_the_address_of_the_first_is_kept(site: Site) -> None:
+    settings = site.hosts.home / ".docker"
+    assert json.loads((settings / "stackyard.json").read_text())["host"] == "ssh://root@h1"
+    assert (settings / "stackyard-former.txt").read_text().split() == [FORMER_CLUSTER]
+    use_context(settings, "local")
+    write_context(settings, "local", {"Host": "unix:///run/none.sock"})
+    assert "'stack cluster use ssh://root@h1'" in site.stack("ls")
+    site.stack("cluster", "use", "ssh://root@h1")
+    assert "saved cluster" not in site.stack("ls")
 
 
 @pytest.mark.variant(of="test_the_new_node_gets_labels_and_data_after_the_age_was_shown")

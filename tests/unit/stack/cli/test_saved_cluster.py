@@ -1,4 +1,4 @@
-"""No command replaces the saved cluster unasked."""
+"""No command loses the saved cluster, or replaces it in silence."""
 
 import os
 from pathlib import Path
@@ -43,15 +43,28 @@ def test_a_context_that_hides_it_founds_no_cluster_and_errors_name_it(
     assert f"returns to the saved cluster, {SAVED}" in capsys.readouterr().err
 
 
-@pytest.mark.parametrize(
-    ("words", "said"),
-    [("root@h4", f"would replace {SAVED}"), ("--yes root@h4", GOES_ON), ("root@h1", GOES_ON)],
-)
-def test_a_script_needs_yes_for_a_second_cluster(
-    capsys: pytest.CaptureFixture[str], words: str, said: str
+@pytest.mark.parametrize("words", ["root@h4", "--yes root@h4"])
+def test_a_script_goes_on_to_a_second_cluster_and_the_former_addresses_are_kept(
+    tmp_path: Path, capsys: pytest.CaptureFixture[str], words: str
 ) -> None:
-    assert run(["--context", "default", *ADD, *words.split()]) == 2
-    assert said in capsys.readouterr().err
+    former = tmp_path / "stackyard-former.txt"
+    former.write_text("ssh://root@older\n")
+    remember_cluster(SAVED, os.environ, {"1": SAVED, "2": "ssh://root@h2", "3": ""})
+    for _ in range(2):
+        run(["--context", "default", *ADD, *words.split()])
+        said = capsys.readouterr().err
+        assert GOES_ON in said
+        assert f"'stack cluster use {SAVED}' returns to it" in said
+    assert former.read_text() == f"ssh://root@older\n{SAVED} ssh://root@h2\n"
+
+
+def test_a_personal_token_is_not_copied_to_the_former_addresses(
+    tmp_path: Path, capsys: pytest.CaptureFixture[str]
+) -> None:
+    remember_cluster("tcp://h1:2372", os.environ, token=f"stk_a_b.{'0' * 64}@h1")
+    run(["--context", "default", *ADD, "root@h4"])
+    assert "'stack team login'" in capsys.readouterr().err
+    assert (tmp_path / "stackyard-former.txt").read_text() == "tcp://h1:2372\n"
 
 
 @pytest.mark.parametrize(("agrees", "said"), [(False, "nothing was changed"), (True, GOES_ON)])
@@ -83,21 +96,20 @@ def fake_server(monkeypatch: pytest.MonkeyPatch, *, is_manager: bool) -> None:
 
 
 @pytest.mark.parametrize("is_manager", [False, True])
-@pytest.mark.parametrize(
-    ("words", "said"),
-    [("root@h4", f"would replace {SAVED}"), ("--yes root@h4", GOES_ON), ("root@h1", GOES_ON)],
-)
-def test_a_migration_needs_yes_to_found_or_adopt_a_second_cluster(
+@pytest.mark.parametrize(("host", "is_other"), [("root@h4", True), ("root@h1", False)])
+def test_a_migration_that_founds_or_adopts_a_second_cluster_keeps_the_former_address(
     monkeypatch: pytest.MonkeyPatch,
     capsys: pytest.CaptureFixture[str],
-    words: str,
-    said: str,
+    tmp_path: Path,
+    host: str,
+    is_other: bool,
     is_manager: bool,
 ) -> None:
     fake_server(monkeypatch, is_manager=is_manager)
     command = ["--context", "default", "migrate", "--package", "/missing"]
-    assert run([*command, *words.split(), "shop"]) == 2
-    assert said in capsys.readouterr().err
+    assert run([*command, host, "shop"]) == 2
+    assert GOES_ON in capsys.readouterr().err
+    assert (tmp_path / "stackyard-former.txt").exists() == is_other
 
 
 @pytest.mark.parametrize(("host", "is_replaced"), [("root@h4", False), ("root@h1", True)])
