@@ -264,9 +264,12 @@ def leave(ctx: click.Context, *, force: bool, yes: bool) -> None:
     """
     client = _connect_to_node(ctx)
     swarm: Json = {}
-    if force:  # without it, a manager refuses to leave
+    try:
         swarm = client.info().get("Swarm") or {}
-    is_last = swarm.get("ControlAvailable") and swarm.get("Managers") == 1
+    except StackError:
+        if force:  # without it a manager refuses to leave, and only the advice needs the answer
+            raise
+    is_last = force and swarm.get("ControlAvailable") and swarm.get("Managers") == 1
     if is_last:
         confirm(
             "This is the last manager: the cluster ends, and its services stop on all nodes that "
@@ -278,7 +281,8 @@ def leave(ctx: click.Context, *, force: bool, yes: bool) -> None:
     if kept:
         _print_restore_steps(kept, is_alone=swarm.get("Managers") == 1)
     elif not is_last:
-        say("'stack node ls' still lists it: 'stack node rm NAME' on a manager removes it.")
+        node = swarm.get("NodeID") or "NAME"
+        say(f"'stack node ls' still lists it: 'stack node rm {node}' on a manager removes it.")
 
 
 def _print_restore_steps(kept: Json, *, is_alone: bool) -> None:

@@ -115,7 +115,8 @@ def check_linked_files(loaded: Loaded, client: EngineClient) -> None:
     disk = ProjectDisk(loaded.directory, loaded.root.mark.file)
     for file in loaded.named_files:
         if link := disk.untrusted_link(file.path, apart):
-            way_out = "if the link is yours, name its target instead"
+            target = one_line(os.path.realpath(file.path))
+            way_out = f"if the link is yours, name its target instead, {target}"
             raise fail(file.mark, file.key, f"{link} {UNTRUSTED_LINK}: {way_out}")
 
 

@@ -166,7 +166,7 @@ class Connection:
             EngineError: the server returned an error; see `stack.errors` for the subclasses.
             EngineUnreachable: there was no response.
         """
-        path += _query_string(query)
+        path = _target(path, query)
         version = "" if newest else self._version()
         try:
             return self._exchange(method, version + path, body, headers)
@@ -194,7 +194,7 @@ class Connection:
             EngineUnreachable: there was no response, or it was interrupted.
         """
         version = self._version()
-        target = path + _query_string(query)
+        target = _target(path, query)
         all_headers, _ = self._encoded(method, None, headers)
         try:
             with open_socket(self.endpoint) as opened:
@@ -232,7 +232,7 @@ class Connection:
             headers.update({"Connection": "Upgrade", "Upgrade": upgrade})
         if chunks is not None:
             headers.update({"Content-Type": "application/x-tar", "Transfer-Encoding": "chunked"})
-        target = f"{self._version()}{path}{_query_string(query)}"
+        target = f"{self._version()}{_target(path, query)}"
         try:
             stream = open_stream(self.endpoint)
             response = exchange(stream, method, target, headers, payload, chunks)
@@ -352,6 +352,21 @@ def _unix_time(date: str) -> float:
     _weekday, day, month, year, clock, _zone = date.split()
     month_number = _MONTHS.index(month) + 1
     return datetime.fromisoformat(f"{year}-{month_number:02}-{day}T{clock}Z").timestamp()
+
+
+def _target(path: str, query: Mapping[str, object] | None) -> str:
+    """Return a path with its query.
+
+    Raises:
+        NotFound: a name in the path is empty. The server would take that for another route, or for
+            one that only a newer release has.
+    """
+    if "" in path.partition("?")[0].split("/")[1:]:
+        raise NotFound(
+            HTTPStatus.NOT_FOUND,
+            "a name is empty: check the command's arguments for a variable that is not set",
+        )
+    return path + _query_string(query)
 
 
 def _query_string(query: Mapping[str, object] | None) -> str:

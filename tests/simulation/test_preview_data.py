@@ -118,6 +118,7 @@ def test_a_source_without_any_backup_is_refused(shop: Shop) -> None:
     shop.deploy("bare", rows={})
     said = shop.deploy("--preview --data-from bare pr", code=1, rows={})
     assert "stack bare has no backup on a node" in said
+    assert "`stack backup run bare_rows`" in said
     assert shop.cluster.state.service_by_name("pr_db") is None
 
 

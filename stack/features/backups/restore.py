@@ -17,6 +17,7 @@ from stack.console.terminal import say
 from stack.console.volume_jobs import follow_job
 from stack.engine.client import EngineClient
 from stack.engine.payloads import Json
+from stack.engine_api.well_known import NAMESPACE_LABEL
 from stack.errors import StackError, UsageError
 from stack.features.backups.offsite import slow_request
 from stack.features.backups.options import id_option, volumes_argument
@@ -173,8 +174,28 @@ def restore(
     with if_unsupported(too_old):
         job = slow_request(client, "POST", request.begin_path, query)
     follow_job(client, choice.target or ", ".join(names), job["ID"])
-    stack = names[0] if choice.is_stack else "STACK"
-    say(f"Services that use the data may still be starting: see 'stack status {stack}'.")
+    if choice.is_stack:
+        commands = [f"stack status {names[0]}"]
+    else:
+        commands = _status_commands(client, plan["Volumes"])
+    if commands:
+        listed = " and ".join(f"'{command}'" for command in commands)
+        say(f"Services that use the data may still be starting: see {listed}.")
+
+
+def _status_commands(client: EngineClient, names: Sequence[str]) -> list[str]:
+    """Return the commands that show the state of the services with these volumes."""
+    try:
+        volumes = (volume for volume in client.volumes()["Volumes"] if volume["Name"] in names)
+        users = {name for volume in volumes for name in volume["Services"]}
+        specs = [client.service(name)["Spec"] for name in users]
+    except StackError:  # the restore has succeeded all the same
+        return ["stack service ls"]
+    commands = set()
+    for spec in specs:
+        stack = (spec.get("Labels") or {}).get(NAMESPACE_LABEL)
+        commands.add(f"stack status {stack}" if stack else f"stack service ps {spec['Name']}")
+    return sorted(commands)
 
 
 def _is_id_of_snapshot(client: EngineClient, choice: _Choice) -> bool:

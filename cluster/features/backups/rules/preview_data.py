@@ -144,10 +144,11 @@ def plan_data(state: ClusterState, wanted: WantedData, now: Timestamp, new_id: N
         else:
             copies.append(Copy(part, chosen[part.source]))
     if not copies:
+        volume = min((part.source for part in parts if part.source), default="VOLUME")
         raise FailedPrecondition(
             f"--data-from: stack {wanted.source} has no backup on a node for any volume of"
             f" {wanted.preview}",
-            "deploy it with `backups: 1` in x-stack, and run `stack backup run VOLUME`",
+            f"deploy it with `backups: 1` in x-stack, and run `stack backup run {volume}`",
         )
     for copy in copies:
         _check_target(state, wanted.preview, copy)

@@ -452,7 +452,7 @@ def test_a_cluster_is_initialized_joined_and_left(cli: Cli) -> None:
     cli("cluster", "leave", code=1)
     assert cli("cluster", "leave", "--force") == "This node left the cluster.\n"
     cli.engine.managers = 3
-    assert "'stack node rm NAME' on a manager" in cli("cluster", "leave", "--force")
+    assert "'stack node rm node1' on a manager" in cli("cluster", "leave", "--force")
     cli.engine.managers = 1
     directory = "/var/lib/stackyard/former/2026-12-21T153005Z"
     cli.engine.kept = {"Kept": {"Folder": directory, "Until": "2026-12-28T15:30:05Z"}}
