@@ -248,7 +248,7 @@ def _own_names(zone: Zone, task: network_view.TaskEndpoint) -> _Names:
 
 def _zone(network: network_view.NetworkView, own_index: int) -> Zone:
     suffix = b"." + network.name.lower().encode()
-    reverse = {}
+    reverse: dict[bytes, bytes] = {}
     for family in network_view.by_family(network):
         reverse |= {_packed(s.vip): s.name.encode() + suffix for s in family.services if s.vip}
         reverse |= {_packed(task.address): task.name.encode() + suffix for task in family.tasks}

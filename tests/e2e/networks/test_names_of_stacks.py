@@ -11,7 +11,7 @@ from tests.e2e.networks.name_lookups import eventually
 from tools.lab.cluster import Cluster, Container
 from tools.support.small_image import SMALL, import_small
 
-pytestmark = pytest.mark.parametrize("host", [1, 2])  # their engines differ
+ON_BOTH_ENGINES = pytest.mark.parametrize("host", [1, 2])
 
 ASK = """
 for name; do
@@ -32,9 +32,9 @@ def server(host: int, who: str, **keys: Any) -> dict[str, Any]:
     }
 
 
-def deploy(cluster: Cluster, stack: str, **file: Any) -> None:
+def deploy(cluster: Cluster, *arguments: str, **file: Any) -> None:
     path = cluster.compose_file(file)
-    cluster.stack("deploy", "--stable", "0", "--resolve-image", "never", "-c", path, stack)
+    cluster.stack("deploy", "--stable", "0", "--resolve-image", "never", "-c", path, *arguments)
 
 
 def who_answers(cluster: Cluster, client: Container, *names: str) -> list[str]:
@@ -46,6 +46,7 @@ def ingress_parts(cluster: Cluster, host: int) -> list[str]:
     return [network["Name"] for network in networks if network["Name"].startswith("ingress.")]
 
 
+@ON_BOTH_ENGINES
 def test_no_name_resolves_through_ingress(cluster: Cluster, host: int) -> None:
     import_small(cluster.lab, host)
 
@@ -74,6 +75,50 @@ def test_no_name_resolves_through_ingress(cluster: Cluster, host: int) -> None:
     eventually("the tasks' networks", [], partial(ingress_parts, cluster, host))
 
 
+def test_a_host_name_that_a_preview_inherits_with_its_data_stays_apart(cluster: Cluster) -> None:
+    import_small(cluster.lab, 2)
+
+    def file(stack: str) -> dict[str, Any]:
+        services = {
+            "web": server(2, stack, ports=["8090:80"]),
+            "db": server(2, f"{stack}-db", volumes=["data:/tmp"]),
+        }
+        return {"services": services, "volumes": {"data": {"x-stack": {"backups": 1}}}}
+
+    deploy(cluster, "live", **file("live"))
+    cluster.stack("backup", "run", "live_data")
+    deploy(cluster, "pr", "--preview", "--data-from", "live", **file("pr"))
+    try:
+        databases = [*cluster.containers("live_db"), *cluster.containers("pr_db")]
+        [name] = {cluster.inspect(one)["Config"]["Hostname"] for one in databases}
+        for stack in ("live", "pr"):
+            [web] = cluster.wait_running(f"{stack}_web", 1)
+            assert who_answers(cluster, web, name) == [f"{stack}-db"]
+    finally:
+        cluster.stack("rm", "--preview", "pr")
+
+
+def test_the_network_of_a_task_that_was_removed_meanwhile_is_swept(cluster: Cluster) -> None:
+    import_small(cluster.lab, 2)
+    cluster.deploy("live", {"web": server(2, "live", ports=["8090:80"])})
+    [used] = ingress_parts(cluster, 2)
+    request = cluster.lab.engine(2, "GET", f"/networks/{used}")
+    left = {
+        "Name": "ingress.gone",
+        "Driver": request["Driver"],
+        "IPAM": {"Driver": "null"},
+        "Options": request["Options"],
+        "Labels": {**request["Labels"], "com.docker.swarm.task.id": "gone"},
+    }
+    with cluster.long_heartbeats(), cluster.unchanged("live_web"):
+        cluster.lab.kill_stackd(2)
+        cluster.lab.engine(2, "POST", "/networks/create", left)
+        cluster.lab.start_stackd(2)
+        eventually("the sweep", [used], partial(ingress_parts, cluster, 2))
+    assert cluster.http(3, 8090, "/who").strip() == "live"
+
+
+@ON_BOTH_ENGINES
 def test_names_prefer_the_own_stack_in_shared_networks(cluster: Cluster, host: int) -> None:
     import_small(cluster.lab, host, 3)
     cluster.api("POST", "/networks/create", {"Name": "common", "Driver": "overlay"})

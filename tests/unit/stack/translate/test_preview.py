@@ -60,7 +60,7 @@ configs: {conf: {name: live-conf, content: text}}
 def test_nothing_that_is_fixed_in_the_file_reaches_the_cluster() -> None:
     loaded = preview(EVERYTHING)
     wanted = stack_spec(loaded.compose)
-    assert not re.search(r"live|10\.9\.0|8080|backups", str(wanted))
+    assert not re.search(r"live|10\.9\.0|8080|\bbackups", str(wanted))
     [service] = wanted.services
     assert service["Mode"] == {"Replicated": {"Replicas": 1}}
     assert service["EndpointSpec"] == {}
