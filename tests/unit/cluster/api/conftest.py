@@ -66,7 +66,8 @@ async def with_engine(
             plain = [{"Id": number, "Labels": None} for number in "abc"]
             return web.json_response([{"Id": request.raw_path}, task, *plain])
         if request.path.endswith("/networks"):
-            stand_in = {"Name": "front", "Driver": DRIVER_NAME, "Options": {NETWORK_OPTION: "f"}}
+            options = {NETWORK_OPTION: "f" * 25}
+            stand_in = {"Name": "front", "Driver": DRIVER_NAME, "Options": options}
             if "dangling" in request.query.get("filters", ""):
                 made = {"Created": "1970-01-01T00:00:01.123456789+00:00", "Labels": {"a": "b"}}
                 names = ("old", "docker_gwbridge")
