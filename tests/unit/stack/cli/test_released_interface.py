@@ -1,6 +1,6 @@
-"""The commands and options of the last release are still accepted, whether help lists them or not.
+"""The commands and options of all releases are still accepted, whether help lists them or not.
 
-`released_interface.json` has them as that release's help showed them.
+`released_interface.json` has them as the help of those releases showed them.
 """
 
 from __future__ import annotations
@@ -20,7 +20,7 @@ from tests.unit.stack.cli.command_line import Cli
 
 PROGRAMS = {"stack": stack, "stackd": stackd, "stack-netd": netd}
 RELEASED = json.loads(Path(__file__).with_name("released_interface.json").read_text())
-# The help of these two could not be shown in that release.
+# The help of these two could not be shown in the release that had these names.
 RELEASED["stack volume restore"] = ["--generation", "--node", "--yes", "-y"]
 RELEASED["stack service run"] = ["--detach", "-d"]
 
