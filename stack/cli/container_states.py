@@ -8,7 +8,6 @@ import re
 from collections.abc import Collection, Iterable, Iterator
 from typing import Final
 
-from stack.deploy.schedule_status import is_scheduled
 from stack.deploy.stopping import is_stopped
 from stack.deploy.task_status import has_ended
 from stack.engine.payloads import Service, Task
@@ -35,21 +34,6 @@ def checked_states(states: Collection[str]) -> Collection[str]:
 def tasks_in(states: Collection[str], tasks: Iterable[Task]) -> list[Task]:
     """Return the tasks that have one of the states and have not been replaced."""
     return [task for task, state in _with_states(tasks) if state in states]
-
-
-def running_or_finished(services: Iterable[Service], tasks: Iterable[Task]) -> list[Task]:
-    """Return the tasks for ``ps -q SERVICE``.
-
-    Scripts for Compose expect only what runs. Other scripts ask for the task of a job after its
-    end, so a service that runs once has its last tasks listed when nothing of it is left to run.
-    """
-    present = list(_with_states(tasks))
-    chosen = [task for task, state in present if state == "running"]
-    for service in {service["ID"]: service for service in services}.values():
-        own = [task for task, _ in present if task["ServiceID"] == service["ID"]]
-        if all(map(has_ended, own)):
-            chosen += (task for task in own if task["Status"]["State"] in _final_states(service))
-    return chosen
 
 
 def wants_compose_fields(form: str) -> bool:
@@ -84,18 +68,6 @@ def services_in(
         for service in services
         if service["ID"] in ids or ("exited" in states and is_stopped(service["Spec"]))
     ]
-
-
-def _final_states(service: Service) -> Collection[str]:
-    """Return the states in which a task has ended by itself, and its service starts no other."""
-    spec = service["Spec"]
-    if is_scheduled(service) or is_stopped(spec):
-        return ()
-    is_job = not {"ReplicatedJob", "GlobalJob"}.isdisjoint(spec.get("Mode") or {})
-    condition = (spec["TaskTemplate"].get("RestartPolicy") or {}).get("Condition")
-    if is_job or condition == "none":
-        return ("complete", "failed")
-    return ("complete",) if condition == "on-failure" else ()
 
 
 def _with_states(tasks: Iterable[Task]) -> Iterator[tuple[Task, str]]:

@@ -10,7 +10,6 @@ from stack.cli.container_states import (
     STATES,
     checked_states,
     compose_fields,
-    running_or_finished,
     services_in,
     tasks_in,
     wants_compose_fields,
@@ -227,8 +226,7 @@ def ps(
         )
         return
     if named and listing.quiet and not (states or with_stopped or "desired-state" in wanted):
-        show_tasks(client, running_or_finished(named, tasks), listing)
-        return
+        states = ("running",)  # as scripts for Compose expect of `ps -q SERVICE`
     if states:
         show_tasks(client, tasks_in(states, tasks), listing)
         return

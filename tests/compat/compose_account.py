@@ -29,8 +29,7 @@ OWN_MEANING = {
     + " Templates also have `.Service`, `.Project`, `.State`, `.Health` and `.ExitCode`; a running"
     " task without a check is `healthy`.",
     "ps --no-trunc": "Does not shorten columns to fit the terminal. IDs stay short.",
-    "ps --quiet": "Prints the IDs of tasks, not of containers; of named services, only those that run,"
-    " or the last one of a service that runs once.",
+    "ps --quiet": "Prints the IDs of tasks, not of containers; of named services, only those that run.",
     "pull": "Only looks the images up. The nodes pull them when they are deployed.",
     "restart --timeout": _WAITS,
     "rm": "Given a stack, removes that stack. Without a name, it needs `-f`, `-s` or `-v`.",

@@ -174,14 +174,14 @@ def test_up_ends_with_the_exit_code_of_a_service(stack: Script) -> None:
     stack(f"-p tests -f tests.yaml up {OFFLINE} --exit-code-from app", 6)
 
 
-def test_ps_prints_the_last_task_of_a_job_that_has_ended(stack: Script) -> None:
+def test_ps_prints_a_job_that_has_ended_only_with_all(stack: Script) -> None:
     text = f"services: {{job: {{{PLAIN}, command: 'echo $RELEASE', restart: 'no'}}}}"
     (stack.directory / "compose.yaml").write_text(text)
     stack(f"deploy {QUICK}", RELEASE="one")
     wait_for("the job", lambda: stack.cluster.tasks("shop_job")[-1].state == "complete")
-    [task] = stack("ps -q job").lines
+    [task] = stack("ps -q --all job").lines
     assert stack(f"logs --raw {task}").lines == ["one"]
-    assert stack("ps -q --status running job").lines == []
+    assert stack("ps -q job").lines == []
 
 
 def test_lists_have_their_members_and_logs_their_streams(stack: Script) -> None:
