@@ -87,6 +87,8 @@ def remember_paths(tx: Transaction, service: Service, then: ServiceSpec | None =
 def observe(tx: Transaction, task: Task, status: TaskStatus) -> None:
     """Store the status that a node reports of a task, and confirm or take back its claims."""
     observed = task.observed(status)
+    if (status.failed_check is None) != (task.status.failed_check is None):
+        observed = replace(observed, health_changed_at=tx.now)
     tx.update(observed)
     if status.state.is_terminal:
         remember_host_name(tx, observed)

@@ -24,6 +24,7 @@ class ObservedContainer(ObjectStruct, frozen=True, kw_only=True, gc=False):
     health: Health = "none"  # without a health check
     has_start_period: bool = False  # of its health check, from the spec or from the image
     has_volume: bool = False  # it writes to a volume, or its image declares one
+    has_data: bool = False  # it has such a volume, or writes to a path of its host
     pid: int = 0  # of its first process, 0 unless it runs
     exit_code: int | None = None
     cause: str = ""  # why it ended, beyond the exit code

@@ -129,7 +129,8 @@ class Preview(ObjectStruct, frozen=True, kw_only=True, gc=False):
 class Stack(ObjectStruct, frozen=True, kw_only=True, gc=False, tag="stack", tag_field="kind"):
     """The present state of a stack; `revision` is the number of the newest one, 0 for none.
 
-    Writers: the API's commands; `rollout` also the reconciler of rollouts.
+    Writers: the API's commands; `rollout` also the reconciler of rollouts; `answered` only
+    `cluster.orchestrator.answered_domains`.
     """
 
     id: StackId
@@ -140,6 +141,7 @@ class Stack(ObjectStruct, frozen=True, kw_only=True, gc=False, tag="stack", tag_
     rollout: Rollout | None = None  # the last atomic deployment
     data_rollback: DataRollback | None = None
     preview: Preview | None = None
+    answered: tuple[str, ...] = ()  # the addresses of its domains that a task has ever served
 
 
 class ServiceLogin(ObjectStruct, frozen=True, kw_only=True, gc=False):

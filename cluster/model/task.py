@@ -52,6 +52,21 @@ class UnsafeDatabase(ObjectStruct, frozen=True, kw_only=True, gc=False):
         return f"{self.problem}: {self.remedy}"
 
 
+class FailedCheck(ObjectStruct, frozen=True, kw_only=True, gc=False):
+    """Says that a container is unhealthy, and that its node leaves it running."""
+
+    lead_ns: int = 0  # from the start of the first failed check until this report
+    has_data: bool = False  # the container writes to storage that outlives it
+
+
+class Checks(ObjectStruct, frozen=True, kw_only=True, gc=False):
+    """Tells a node how to check a task of a compose file; see `cluster.dispatcher.task_checks`."""
+
+    ports: tuple[int, ...] = ()  # to which the service's domains lead
+    awaited_ports: tuple[int, ...] = ()  # the task is starting until these are open
+    may_recover: bool = False  # the leader decides whether it is replaced when it turns unhealthy
+
+
 class TaskStatus(ObjectStruct, frozen=True, kw_only=True, gc=False):
     """The last observed status of a task; `task_state.TRANSITIONS` names the writers."""
 
@@ -69,6 +84,16 @@ class TaskStatus(ObjectStruct, frozen=True, kw_only=True, gc=False):
     hooks_done: int = 0  # of `Task.steps` and then `post_start`, those that have succeeded
     warnings: tuple[str, ...] = ()  # of its node, such as an edited file that was not applied
     unsafe_databases: tuple[UnsafeDatabase, ...] = ()  # while its container runs
+    failed_check: FailedCheck | None = None  # `error` has the check's output
+    open_ports: tuple[int, ...] = ()  # those of `Checks.ports` that accept connections
+    closed_ports: tuple[int, ...] = ()  # those that do not; `error` says why
+    port_wait_ns: int = 0  # how long it had waited only for its ports, if it has ended meanwhile
+
+    @property
+    def awaits_ports(self) -> bool:
+        """Whether the task is starting only because the port of a domain is closed."""
+        is_starting = self.state is TaskState.STARTING
+        return is_starting and bool(self.closed_ports) and self.failed_check is None
 
 
 class Stay(ObjectStruct, frozen=True, kw_only=True, gc=False):
@@ -116,10 +141,11 @@ class Task(ObjectStruct, frozen=True, kw_only=True, gc=False, tag="task", tag_fi
 
     Writers: `desired_state`, `start_after` the orchestrator; `node_id` the scheduler (the
     orchestrator for global services); `assigned_generic_resources` the scheduler; `is_moving` the
-    rebalancer; `is_restarted`, `stay` and `stop_timeout` the API; `status` and `running_since` as
-    in `task_state.TRANSITIONS`; `networks` the allocator, once, and `default_log_driver` with it;
-    the rest is fixed when the task is made. The scheduler also shuts down former writers of
-    storage, and `anonymous_targets` follow those of the service.
+    rebalancer; `is_restarted` the API and `unhealthy_tasks`; `stay` and `stop_timeout` the API;
+    `status`, `running_since` and `health_changed_at` as in `task_state.TRANSITIONS`; `networks` the
+    allocator, once, and `default_log_driver` with it; the rest is fixed when the task is made. The
+    scheduler also shuts down former writers of storage, and `anonymous_targets` follow those of the
+    service.
     """
 
     id: TaskId
@@ -140,7 +166,7 @@ class Task(ObjectStruct, frozen=True, kw_only=True, gc=False, tag="task", tag_fi
     mode: ModeName = "replicated"  # of its service; it never changes
     job_iteration: int = 0  # Service.job_iteration this task was made for
     is_moving: bool = False  # the rebalancer is replacing it
-    is_restarted: bool = False  # a user wants a new task in its place
+    is_restarted: bool = False  # a user wants a new task in its place, or it stays unhealthy
     assigned_generic_resources: tuple[GenericResource, ...] = ()  # of its node
     networks: tuple[NetworkAttachment, ...] = ()  # its addresses, released when it ends
     default_log_driver: Driver | None = None  # of the cluster, if its spec has none
@@ -150,6 +176,9 @@ class Task(ObjectStruct, frozen=True, kw_only=True, gc=False, tag="task", tag_fi
     anonymous_targets: tuple[str, ...] = ()  # where its slot has data in anonymous volumes
     stop_timeout: StopTimeout | None = None
     naming: Naming | None = None  # only in a task that is sent to its node
+    checks: Checks | None = None  # the same; without them, the node acts as in Docker Swarm
+    is_proven: bool = False  # it follows a task of the same spec that has run: it is no new release
+    health_changed_at: Timestamp = Timestamp(0)  # when `status.failed_check` came or went
 
     @property
     def is_of_job(self) -> bool:
@@ -183,9 +212,20 @@ class Task(ObjectStruct, frozen=True, kw_only=True, gc=False, tag="task", tag_fi
 
     @property
     def is_serving(self) -> bool:
-        """Whether it may get connections: it is running, healthy and not being stopped."""
+        """Whether it may get connections: it is running, and not being stopped."""
         is_running = self.status.state is TaskState.RUNNING
         return is_running and self.is_wanted and not self.status.is_unhealthy
+
+    @property
+    def is_healthy(self) -> bool:
+        """Whether it is serving, passes its health check, and answers on its domains' ports."""
+        status = self.status
+        return self.is_serving and status.failed_check is None and not status.closed_ports
+
+    def answers_on(self, port: int) -> bool:
+        """Whether it is serving, passes its health check, and that port is not known as closed."""
+        status = self.status
+        return self.is_serving and status.failed_check is None and port not in status.closed_ports
 
     @property
     def is_active(self) -> bool:

@@ -102,15 +102,23 @@ PASSED_OVER: Final = frozenset(
         "Service.host_names",  # the replica's data and its next task have the name too
         "Service.nodes_with_paths",  # as `follows_storage`
         "Service.shares_paths",  # the same
+        "Stack.answered",  # it is noted again from the tasks that run
         "Task.anonymous_targets",
+        "Task.checks",  # managers never store it
+        "Task.health_changed_at",  # under an older leader, nodes stop unhealthy tasks themselves
+        "Task.is_proven",  # the same
         "Task.naming",  # managers never store it
         "Task.one_off",  # without it, the task is stopped like that of a removed service
         "Task.stay",  # without it, a task of a removed service is stopped at once
         "Task.stop_timeout",  # it is refused while a manager would drop it
         "TaskStatus.awaits_dump",
         "TaskStatus.awaits_health",
+        "TaskStatus.closed_ports",
+        "TaskStatus.failed_check",
         "TaskStatus.head_start_ns",
         "TaskStatus.is_unconfirmed",
+        "TaskStatus.open_ports",
+        "TaskStatus.port_wait_ns",
         "TaskStatus.unsafe_databases",
         "TaskStatus.warnings",
         "UpdateStatus.unreported_error",  # without it, the doctor does not warn of the rollback

@@ -45,6 +45,9 @@ class Phrase:
 NOT_HEALTHY_YET: Final = Phrase("not healthy yet: ", released.NOT_HEALTHY_YET)
 """Begins the error of a task that is starting, before the output of its last failed check."""
 
+PORT_CLOSED: Final = Phrase("accepts no connections on port ", ())
+"""Begins the error of a task that its domain does not reach, before the port's number."""
+
 STEP_IS_RUNNING: Final = Phrase(" is running", released.STEP_IS_RUNNING)
 """Ends the error of a task that only waits for one of its hooks, after the hook's name."""
 
