@@ -46,7 +46,6 @@ from cluster.network.engine_listing import (
 from cluster.network.firewall.fallback_rules import FallbackRules
 from cluster.network.firewall.firewall_bypass import bypassed_firewalls
 from cluster.network.http_socket import Request, Response, serving
-from cluster.network.kernel.netlink_socket import NETLINK_NETFILTER
 from cluster.network.kernel.nftables import CHANGES_GROUP, RulesError
 from cluster.network.names.dns_server import DnsServer
 from cluster.network.names.engine_outage import answer_without_engine
@@ -56,6 +55,7 @@ from cluster.network.probe import try_peers
 from cluster.runtime.log import log
 from cluster.runtime.loop_watch import LoopWatch
 from cluster.runtime.task_group import TaskGroup, results_of, wait_at_most
+from cluster.system.netlink_socket import NETLINK_NETFILTER
 
 T = TypeVar("T")
 

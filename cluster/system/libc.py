@@ -6,6 +6,8 @@ for systems that are older than these calls. A call that fails raises `OSError`.
 
 import ctypes
 import os
+from collections.abc import Iterator
+from contextlib import contextmanager
 from pathlib import Path
 from typing import Final
 
@@ -55,6 +57,18 @@ def unshare(flags: int) -> None:
 def setns(namespace: int, kind: int) -> None:
     """Move the calling thread into an opened namespace."""
     _checked(_library.setns(namespace, kind))
+
+
+@contextmanager
+def in_network_namespace(path: Path) -> Iterator[None]:
+    """Run the context with the calling thread in the network namespace of a file."""
+    with Path("/proc/thread-self/ns/net").open("rb", buffering=0) as back:
+        with path.open("rb", buffering=0) as target:
+            setns(target.fileno(), CLONE_NEWNET)
+        try:
+            yield
+        finally:
+            setns(back.fileno(), CLONE_NEWNET)
 
 
 def mount(

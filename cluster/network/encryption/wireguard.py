@@ -24,7 +24,7 @@ from cluster.model.encryption import GET_WIREGUARD, KERNEL, KEY_BYTES, NO_WIREGU
 from cluster.network.encryption.underlay_plan import Peer
 from cluster.network.kernel import namespaces
 from cluster.network.kernel.netlink import Netlink
-from cluster.network.kernel.netlink_socket import (
+from cluster.system.netlink_socket import (
     NESTED,
     NetlinkSocket,
     attribute,

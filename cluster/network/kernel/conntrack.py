@@ -17,7 +17,7 @@ from pathlib import Path
 import msgspec
 
 from cluster.network.kernel.namespaces import inside
-from cluster.network.kernel.netlink_socket import (
+from cluster.system.netlink_socket import (
     NESTED,
     NETLINK_NETFILTER,
     NetlinkSocket,

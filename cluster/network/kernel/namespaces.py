@@ -82,13 +82,8 @@ def inside(name: str) -> Iterator[None]:
     if not name:
         yield
         return
-    with Path("/proc/thread-self/ns/net").open("rb", buffering=0) as back:
-        with (NAMESPACES / name).open("rb", buffering=0) as target:
-            libc.setns(target.fileno(), libc.CLONE_NEWNET)
-        try:
-            yield
-        finally:
-            libc.setns(back.fileno(), libc.CLONE_NEWNET)
+    with libc.in_network_namespace(NAMESPACES / name):
+        yield
 
 
 def write_sysctls(name: str, values: dict[tuple[str, ...], int]) -> None:

@@ -20,14 +20,6 @@ import msgspec
 
 from cluster.network.device_names import TUNNEL
 from cluster.network.kernel import namespaces
-from cluster.network.kernel.netlink_socket import (
-    CREATE,
-    EXCLUSIVE,
-    REPLACE,
-    NetlinkSocket,
-    attribute,
-    attributes,
-)
 from cluster.network.overlay_plan import (
     RETURN_TABLE_BASE,
     Address,
@@ -38,6 +30,14 @@ from cluster.network.overlay_plan import (
     Setting,
     Tunnel,
     TunnelEntry,
+)
+from cluster.system.netlink_socket import (
+    CREATE,
+    EXCLUSIVE,
+    REPLACE,
+    NetlinkSocket,
+    attribute,
+    attributes,
 )
 
 RULE_PRIORITY: Final = 10_000

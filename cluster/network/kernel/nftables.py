@@ -18,7 +18,7 @@ from typing import Any, Final
 
 from cluster.errors import FailedPrecondition
 from cluster.network.kernel.namespaces import identity, inside
-from cluster.network.kernel.netlink_socket import (
+from cluster.system.netlink_socket import (
     NETLINK_NETFILTER,
     NetlinkSocket,
     attribute,

@@ -31,11 +31,11 @@ import msgspec
 
 from cluster.network.device_names import UPLINK_INSIDE_ADDRESS
 from cluster.network.kernel import namespaces
-from cluster.network.kernel.netlink_socket import NETLINK_NETFILTER, NetlinkSocket
 from cluster.network.kernel.nftables import has_table
 from cluster.network.ports.port_guard_rules import GUARD_TABLE
 from cluster.network.shares import OverShareError, Shares
 from cluster.runtime.log import log
+from cluster.system.netlink_socket import NETLINK_NETFILTER, NetlinkSocket
 from cluster.system.open_files import is_reserved
 
 MAX_CONNECTIONS: Final = 8192

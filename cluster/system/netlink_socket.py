@@ -1,6 +1,6 @@
 """Sends requests to the kernel through netlink(7), and reads its responses.
 
-`netlink` speaks rtnetlink with it, `conntrack` and `nftables` nfnetlink.
+`cluster.network.kernel` speaks rtnetlink and nfnetlink with it, and the executor sock_diag.
 """
 
 import os
