@@ -11,8 +11,8 @@ from typing import Protocol
 from cluster.model.hooks import HookResult
 from cluster.model.ids import TaskId
 from cluster.model.logs import LogLine, LogOptions
-from cluster.model.observed_container import ObservedContainer
-from cluster.model.task import Task, UnsafeDatabase
+from cluster.model.observed_container import ObservedContainer, PortState
+from cluster.model.task import Checks, Task, UnsafeDatabase
 from stack.engine_api.extensions import Hook
 
 
@@ -89,6 +89,12 @@ class TaskController(Protocol):
 
     async def check_output(self) -> str:
         """Return the last lines of the health check that failed last, "" if there are none."""
+
+    async def failing_s(self) -> float:
+        """Return for how long the health check has been failing, 0 if that is not known."""
+
+    async def port_states(self, checks: Checks) -> list[PortState]:
+        """Return whether the domains' ports accept connections, as far as that can be known."""
 
     async def passes_early(self) -> bool:
         """Repeat the health check until it passes. False means: wait for the engine's checks."""

@@ -38,7 +38,7 @@ class Step(enum.Enum):
     START = "start"
     POST_START = "post_start"  # run the hooks
     AWAIT_HEALTH = "await health"  # it runs: wait for its health check
-    REPORT_RUNNING = "report running"
+    REPORT_RUNNING = "report running"  # once the ports of its domains are open
     WATCH = "watch"  # wait until the container changes
     REPORT_END = "report end"  # the container ended: complete or failed
     STOP = "stop"  # stop signal, grace period, kill
@@ -93,6 +93,7 @@ def next_step(
     *,
     has_hooks: bool = False,
     has_time: bool = False,
+    is_spared: bool = False,
 ) -> Step:
     """Look up what to do for a task.
 
@@ -102,10 +103,13 @@ def next_step(
         container: the task's container, None if there is none.
         has_hooks: whether `post_start` hooks have not run yet; the task is running after them.
         has_time: whether failed health checks do not count yet; see `first_start`.
+        is_spared: whether an unhealthy container is left running; see `task_health`.
     """
     step = TABLE[_observed_state(state), _desired_state(desired), _container_state(container)]
     if has_time and step is Step.STOP_UNHEALTHY:
         step = Step.AWAIT_HEALTH
+    if is_spared and step is Step.STOP_UNHEALTHY:
+        step = Step.WATCH if state is TaskState.RUNNING else Step.AWAIT_HEALTH
     return Step.POST_START if has_hooks and step in _AFTER_START else step
 
 

@@ -15,6 +15,13 @@ import msgspec
 
 from cluster.agent.executor import Executor
 from cluster.agent.first_start import FIRST_LOOK_S, pause_s, starting_s, time_left_s, with_advice
+from cluster.agent.task_health import (
+    is_spared,
+    must_await,
+    ports_pause_s,
+    with_failed_check,
+    with_ports,
+)
 from cluster.agent.task_hooks import TaskHooks, has_post_start
 from cluster.agent.task_machine import (
     Report,
@@ -27,9 +34,10 @@ from cluster.agent.task_machine import (
 )
 from cluster.errors import ClusterError, Unavailable
 from cluster.model.ids import TaskId
-from cluster.model.observed_container import completion_message
-from cluster.model.task import ContainerStatus, Task, TaskStatus
+from cluster.model.observed_container import PortState, completion_message
+from cluster.model.task import ContainerStatus, FailedCheck, Task, TaskStatus
 from cluster.model.task_state import TaskState
+from cluster.model.units import SECOND_NS, Timestamp
 from cluster.runtime.clock import Clock
 from cluster.runtime.log import log
 from cluster.runtime.task_group import TaskGroup, run_beside, wait_at_most
@@ -83,6 +91,8 @@ class TaskRunner:
         self._check_start = check_start
         self._is_dismissed = False
         self._logged_error = ""
+        self._ports: list[PortState] = []  # of its domains, at the last look
+        self._awaits_ports_since: Timestamp | None = None
         self._wake = asyncio.Event()
         self.ended = asyncio.Event()  # set when `run` returns
         self._attempt: asyncio.Task[ClusterError | None] | None = None  # of a step that takes long
@@ -168,8 +178,12 @@ class TaskRunner:
             self.task.desired_state,
             self._controller.container,
             has_hooks=has_post_start(self.task, self.status.hooks_done),
-            has_time=time_left_s(self.status, self._controller.container, self._clock.now()) > 0,
+            has_time=self._has_time(),
+            is_spared=is_spared(self.task, self.status, self._controller.container),
         )
+
+    def _has_time(self) -> bool:
+        return time_left_s(self.status, self._controller.container, self._clock.now()) > 0
 
     async def _take(self, step: Step) -> None:
         """Take one step, or wait if that is the step, and report what follows from it."""
@@ -187,11 +201,17 @@ class TaskRunner:
             self._report_reachable()
             await run_beside(self._await_health(), self._check_early())
             return
+        if step in {Step.REPORT_RUNNING, Step.WATCH}:
+            await self._report_health()
+        if step is Step.REPORT_RUNNING and await self._awaits_ports():
+            await wait_at_most(ports_pause_s(self.status, self._clock.now()), self._wake.wait())
+            return
         if step is Step.REPORT_RUNNING and await self._controller.is_initialising():
             await asyncio.sleep(RETRY_PAUSE_S)
             return
-        if step is Step.WATCH and await self._look_at_databases():
-            await wait_at_most(DATABASES_PAUSE_S, self._wake.wait())
+        if step is Step.WATCH:
+            pause = DATABASES_PAUSE_S if await self._look_at_databases() else None
+            await run_beside(wait_at_most(pause, self._wake.wait()), self._watch_ports())
             return
         if is_waiting(step):
             await self._wake.wait()
@@ -231,9 +251,11 @@ class TaskRunner:
         """Report why a slow start is not healthy yet, until another step is due."""
         while self._next_step() is Step.AWAIT_HEALTH:
             self._wake.clear()
+            await self._report_health()
             status = self.status  # an early check may pass meanwhile
             is_slow = starting_s(status, self._clock.now()) >= FIRST_LOOK_S
-            if is_slow and status.state is TaskState.STARTING:
+            is_explained = status.failed_check is not None or status.awaits_ports
+            if is_slow and status.state is TaskState.STARTING and not is_explained:
                 output = await self._controller.check_output()
                 text = f"{NOT_HEALTHY_YET}{output}"
                 if output and text != status.error and self.status is status:
@@ -245,11 +267,53 @@ class TaskRunner:
         """Report the task as running if its check passes before the engine has noticed."""
         passes = self.status.state is TaskState.STARTING and await self._controller.passes_early()
         if passes:
+            while await self._awaits_ports():  # noqa: ASYNC110 - the kernel has no event for it
+                await asyncio.sleep(ports_pause_s(self.status, self._clock.now()))
             await self._controller.look_at_ports()
         if passes and self._next_step() is Step.AWAIT_HEALTH:
             self.status = msgspec.structs.replace(self.status, is_unconfirmed=True)
             self._report(Report(TaskState.RUNNING, "started", ""))
             self._wake.set()
+
+    async def _report_health(self) -> None:
+        """Report that a container that is left running has turned unhealthy, or has recovered."""
+        container = self._controller.container
+        if container is None or container.health != "unhealthy" or self._has_time():
+            if self.status.failed_check is not None:
+                self._amend(failed_check=None, error="")
+        elif self.status.failed_check is None:
+            lead_ns = round(await self._controller.failing_s() * SECOND_NS)
+            output = await self._controller.check_output()
+            failed = FailedCheck(lead_ns=lead_ns, has_data=container.has_data)
+            log.info("task unhealthy", task=self.task.id)
+            self._change(with_failed_check(self.task, self.status, failed, output))
+
+    async def _awaits_ports(self) -> bool:
+        """Look whether the task has to wait for the port of a domain, and report that."""
+        await self._look_at_domain_ports()
+        if not must_await(self.task, self._ports):
+            return False
+        self._awaits_ports_since = self._awaits_ports_since or self._clock.now()
+        self._report(Report(TaskState.STARTING, TaskState.STARTING.spelled, ""))
+        self._report_reachable()
+        self._change(with_ports(self.status, self._ports, self._clock.now()))
+        return True
+
+    async def _watch_ports(self) -> None:
+        """Report when the port of a domain opens or closes, until cancelled."""
+        while True:
+            await self._look_at_domain_ports()
+            self._change(with_ports(self.status, self._ports, self._clock.now()))
+            if self.task.checks is None or not self.task.checks.ports:
+                return
+            await asyncio.sleep(ports_pause_s(self.status, self._clock.now()))
+
+    async def _look_at_domain_ports(self) -> None:
+        checks = self.task.checks
+        if checks is not None and checks.ports:
+            self._ports = await self._controller.port_states(checks)
+        else:
+            self._ports = []
 
     async def _look_at_databases(self) -> bool:
         """Report the SQLite files whose logs are not kept; return whether to look again later."""
@@ -373,6 +437,12 @@ class TaskRunner:
         self.status = msgspec.structs.replace(self.status, **members)
         self._on_status(self.task.id, self.status)
 
+    def _change(self, status: TaskStatus) -> None:
+        """Report another status within the same state, if it differs."""
+        if status != self.status:
+            self.status = status
+            self._on_status(self.task.id, status)
+
     def _report(self, report: Report, output: str = "") -> None:
         """Report a later state; the `output` of a health check stays out of this node's log."""
         if report.state <= self.status.state:
@@ -386,11 +456,15 @@ class TaskRunner:
         if observed is not None and observed.phase in {"running", "ended"}:
             hooks_done = max(hooks_done, len(self.task.steps))  # a status may have been lost
         warnings = self._controller.warnings if report.state >= TaskState.RUNNING else ()
+        error = f"{report.error}: {output}" if output else report.error
+        was_at_fault = self.status.failed_check is not None or self.status.awaits_ports
+        if report.state is TaskState.SHUTDOWN and was_at_fault:
+            error = self.status.error
         self.status = TaskStatus(
             state=report.state,
             timestamp=self._clock.now(),
             message=self.status.message if report.message is None else report.message,
-            error=f"{report.error}: {output}" if output else report.error,
+            error=error,
             container=self._container_status(),
             ports=tuple(observed.ports) if observed is not None and has_ports else (),
             is_unconfirmed=self.status.is_unconfirmed,
@@ -398,10 +472,18 @@ class TaskRunner:
             hooks_done=hooks_done,
             warnings=tuple(warnings) or self.status.warnings,
             unsafe_databases=() if report.state.is_terminal else self.status.unsafe_databases,
+            port_wait_ns=self._port_wait_ns() if report.state.is_terminal else 0,
         )
+        if report.state is TaskState.RUNNING:
+            self.status = with_ports(self.status, self._ports, self._clock.now())
         if report.error:
             log.info("task failed", task=self.task.id, error=report.error)
         self._on_status(self.task.id, self.status)
+
+    def _port_wait_ns(self) -> int:
+        if not self.status.awaits_ports:
+            return 0
+        return self._clock.now() - (self._awaits_ports_since or self.status.timestamp)
 
     def _container_status(self) -> ContainerStatus | None:
         observed = self._controller.container

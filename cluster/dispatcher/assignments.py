@@ -14,6 +14,7 @@ from typing import Final, Generic, TypeVar
 import msgspec
 from msgspec.structs import replace
 
+from cluster.dispatcher.task_checks import checks_of
 from cluster.locality.host_names import naming_of
 from cluster.model.ids import ConfigId, NodeId, SecretId, ServiceId, TaskId
 from cluster.model.meta import Meta
@@ -60,7 +61,7 @@ class Assignments:
         self.view_revision = 0  # of the view that was sent last, 0 if none was
 
     def note_change(self, task_id: TaskId, state: ClusterState) -> None:
-        """Note that a task of the node, or the login of its service, has changed in `state`."""
+        """Note that a task of the node, or its login or checks, have changed in `state`."""
         if task_id in self._tasks or task_id in state.tasks:
             self._changed.add(task_id)
         else:  # it came and went: nothing piles up for a node that does not read
@@ -146,6 +147,7 @@ class Assignments:
             sent = self._tasks.pop(task_id, None)
             task = state.task(task_id)
             if task and task.node_id == self._node_id and task.status.state >= TaskState.ASSIGNED:
+                task = _with_checks(state, task, sent)
                 self._tasks[task_id] = task
                 if _has_changed(sent, task):
                     tasks.append(_for_node(state, task))
@@ -217,6 +219,15 @@ def _first_tasks(tasks: list[Task]) -> set[TaskId]:
     return {task.id for task in tasks} - {task_id for _, task_id in sizes[fitting:]}
 
 
+def _with_checks(state: ClusterState, task: Task, sent: Task | None) -> Task:
+    """Return a task with its checks; one that has ended is not sent again for their sake."""
+    if task.status.state.is_terminal:
+        checks = sent.checks if sent is not None else None
+    else:
+        checks = checks_of(state, task)
+    return task if checks is None else replace(task, checks=checks)
+
+
 def _for_node(state: ClusterState, task: Task) -> Task:
     """Return a task as its node gets it.
 
@@ -265,7 +276,7 @@ def _is_alive(task: Task) -> bool:
 
 
 def _has_changed(sent: Task | None, task: Task) -> bool:
-    if sent is None:
+    if sent is None or sent.checks != task.checks:
         return True
     if sent.meta.version == task.meta.version:
         return False
@@ -275,4 +286,7 @@ def _has_changed(sent: Task | None, task: Task) -> bool:
 
 
 def _without_reports(task: Task) -> Task:
-    return replace(task, meta=_NO_META, status=_NO_STATUS, running_since=Timestamp(0))
+    never = Timestamp(0)
+    return replace(
+        task, meta=_NO_META, status=_NO_STATUS, running_since=never, health_changed_at=never
+    )

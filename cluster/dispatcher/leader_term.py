@@ -48,9 +48,11 @@ from cluster.rpc.messages import (
 from cluster.runtime.clock import Clock
 from cluster.runtime.log import log
 from cluster.store.change import Change, Deleted
+from cluster.store.deployed_services import changed_owners
 from cluster.store.encryption import with_own_key
 from cluster.store.state import ClusterState
 from cluster.store.transaction import ClusterStore, Committed, Subscription, Transaction
+from stack.engine_api.extensions import routes_of
 
 _POLL_INTERVAL_S: Final = 1.0
 _SHORTEST_DELAY_S: Final = 0.2
@@ -337,6 +339,8 @@ class LeaderTerm:
             self._with_old_peers |= affected.later
             self._peers_changed.set()
         self._draining.apply(committed.changes, committed.state)
+        for adopted in filter(None, map(state.service_by_name, changed_owners(before, state))):
+            self._note_tasks(state.tasks_of_service(adopted.id), state)
         for change in committed.changes:
             match change.item:
                 case Task() as task:
@@ -344,7 +348,8 @@ class LeaderTerm:
                 case Service() as service:
                     # A stream may have read any of the states since `before`.
                     former = before.service(service.id) or service
-                    if former.registry_auth or service.registry_auth:
+                    has_domains = routes_of(former.spec.labels) or routes_of(service.spec.labels)
+                    if former.registry_auth or service.registry_auth or has_domains:
                         self._note_tasks(state.tasks_of_service(service.id), state)
                 case Node() as node:
                     self._apply_node(change, node)

@@ -31,6 +31,8 @@ from stack.engine_api.extensions import port_settings_of
 _CLAIM_ORDER: Final = ("starting", "draining", "serving")
 """Of the tasks that have the same address, the one whose state comes last here owns it."""
 
+_FAULTS_OF_CLOSED_PORT: Final = 2  # a failed check is one
+
 
 def task_endpoints(state: ClusterState, task: Task) -> dict[NetworkId, TaskEndpoint | None]:
     """Return a task's endpoint in each of its networks, None while it cannot be reached there."""
@@ -164,7 +166,26 @@ def _endpoint(
         state=shown,
         has_resolvers=_has_resolvers(task),
         is_of_preview=is_preview(state, stack_of(task.service_labels)),
+        is_fallback=shown == "starting" and _is_better_than_nothing(task),
+        faults=_faults(task) if shown == "serving" else 0,
     )
+
+
+def _is_better_than_nothing(task: Task) -> bool:
+    """Whether a starting task gets visitors while no task of its service is serving.
+
+    They wait during an ordinary start. They do not wait for the port of another domain, nor for a
+    check that fails in a release that has worked before.
+    """
+    status = task.status
+    is_failing = task.is_proven and bool(status.error)
+    return task.is_wanted and status.awaits_health and (status.awaits_ports or is_failing)
+
+
+def _faults(task: Task) -> int:
+    """Weigh what is wrong with a task: one that fails its check may still answer many requests."""
+    faults = len(task.status.closed_ports) * _FAULTS_OF_CLOSED_PORT
+    return faults if task.status.failed_check is None else faults + 1
 
 
 def _standing_in(

@@ -60,7 +60,7 @@ from cluster.executor.mounts.mounted_files import TaskSource, mounted_files
 from cluster.executor.mounts.read_only_paths import give_private_files, write_files
 from cluster.executor.mounts.task_files import TaskFiles
 from cluster.executor.mounts.volume_fills import VolumeFills
-from cluster.executor.observed_container import failed_check, without_secrets
+from cluster.executor.observed_container import failed_check, failing_s, without_secrets
 from cluster.executor.payloads.create_payload import (
     CLUSTER_LABEL,
     HAS_SUBPATHS,
@@ -75,6 +75,7 @@ from cluster.executor.payloads.node_policy import check_policy
 from cluster.executor.payloads.preview_payload import with_preview_address
 from cluster.executor.payloads.reserved_names import with_reserved_names
 from cluster.executor.payloads.template_context import TemplateContext
+from cluster.executor.ports.domain_ports import DomainPorts
 from cluster.executor.slots.slot_volumes import SlotVolumes
 from cluster.executor.sqlite.mounted_databases import MountedDatabases
 from cluster.executor.task_computations import TaskComputations
@@ -86,11 +87,11 @@ from cluster.model.ids import ClusterId, SecretId
 from cluster.model.ipv6 import named_by
 from cluster.model.network_view import SHORT_ID
 from cluster.model.node import NodeDescription
-from cluster.model.observed_container import ObservedContainer
+from cluster.model.observed_container import ObservedContainer, PortState
 from cluster.model.port_guard import ContainerGuards
 from cluster.model.registry_login import RegistryAuth
 from cluster.model.stack import stack_of
-from cluster.model.task import StopTimeout, Task, UnsafeDatabase
+from cluster.model.task import Checks, StopTimeout, Task, UnsafeDatabase
 from cluster.model.units import SECOND_NS
 from cluster.runtime.extension_point import ExtensionPoint
 from cluster.runtime.log import log
@@ -160,6 +161,7 @@ class ContainerController:
         self._steps: dict[int, ContainerController] = {}
         self._stop_timeout = task.stop_timeout
         self._grace_limit: asyncio.Timeout | None = None  # while the container has time to stop
+        self._domain_ports = DomainPorts(task, node.engine, node.networks)
         self._may_have_databases = True
         self._checks_early = False  # needs a look at the storage before the container starts
         # Whether the container may have the slot's newest data in the engine's anonymous volumes.
@@ -389,6 +391,15 @@ class ContainerController:
             return ""
         variables = inspected["Config"].get("Env") or ()
         return first_and_last_lines(without_secrets(failed_check(inspected), variables, secrets))
+
+    async def failing_s(self) -> float:
+        with contextlib.suppress(ClusterError):
+            return failing_s(await self._engine.inspect(self._id()))
+        return 0
+
+    async def port_states(self, checks: Checks) -> list[PortState]:
+        container = self.container
+        return [] if container is None else await self._domain_ports.states(container, checks)
 
     async def passes_early(self) -> bool:
         check = self.task.spec.container.health_check

@@ -1,6 +1,8 @@
 """Reads the state of a container from the engine's responses; `container_monitor` keeps it."""
 
 from collections.abc import Iterable
+from datetime import datetime
+from itertools import takewhile
 from typing import Any, get_args
 
 from cluster.model.endpoint import PortConfig, Protocol
@@ -38,13 +40,16 @@ def inspected_container(response: dict[str, Any]) -> ObservedContainer:
     exit_code = int(state.get("ExitCode") or 0)
     cause = OUT_OF_MEMORY if state.get("OOMKilled") else str(state.get("Error") or "")
     has_code = has_ended or (phase == "created" and exit_code != 0)
+    writable = [mount for mount in mounts if mount.get("RW")]
+    kinds = {mount.get("Type") for mount in writable if not _is_socket(mount)}
+    has_volume = bool(config.get("Volumes")) or "volume" in kinds
     return ObservedContainer(
         container_id=response["Id"],
         phase=phase,
         health=_HEALTH.get(health, "none"),
         has_start_period=bool((config.get("Healthcheck") or {}).get("StartPeriod")),
-        has_volume=bool(config.get("Volumes"))
-        or any(one.get("Type") == "volume" and one.get("RW") for one in mounts),
+        has_volume=has_volume,
+        has_data=has_volume or "bind" in kinds,
         pid=state.get("Pid") or 0,
         exit_code=exit_code if has_code else None,
         cause=cause if has_ended else "",
@@ -52,6 +57,10 @@ def inspected_container(response: dict[str, Any]) -> ObservedContainer:
         stop_signal=config.get("StopSignal") or "",
         hostname=config.get("Hostname") or "",
     )
+
+
+def _is_socket(mount: dict[str, Any]) -> bool:
+    return mount.get("Type") == "bind" and str(mount.get("Source")).endswith(".sock")
 
 
 def _health(response: dict[str, Any]) -> str:
@@ -76,6 +85,17 @@ def failed_check(response: dict[str, Any]) -> str:
     if not output:
         return f"the check {EXITED_WITH} {code}, without output"
     return f"the check {EXITED_WITH} {code}: {output}" if code in _CANNOT_RUN else output
+
+
+def failing_s(response: dict[str, Any]) -> float:
+    """Return the time from the start of the first failed check in a row to the end of the last."""
+    checks = (response["State"].get("Health") or {}).get("Log") or ()
+    failed = list(takewhile(lambda check: check.get("ExitCode"), reversed(checks)))
+    if not failed:
+        return 0
+    began = datetime.fromisoformat(failed[-1]["Start"])
+    ended = datetime.fromisoformat(failed[0]["End"])
+    return max(0, (ended - began).total_seconds())
 
 
 def without_secrets(output: str, variables: Iterable[str], contents: Iterable[bytes]) -> str:

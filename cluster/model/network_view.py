@@ -98,7 +98,8 @@ class TaskEndpoint(ObjectStruct, frozen=True, kw_only=True, gc=False):
     and in the ingress network for the tasks that have one.
 
     With `is_named_early`, a starting task has its own names unless a serving one has them. With
-    `is_fallback`, it gets the connections to its service while no task is serving.
+    `is_fallback`, it gets the connections to its service while no task is serving. Of the
+    serving tasks, those with the fewest `faults` get them.
     """
 
     task_id: TaskId
@@ -115,6 +116,7 @@ class TaskEndpoint(ObjectStruct, frozen=True, kw_only=True, gc=False):
     is_fallback: bool = False
     finds_itself: SelfLookup = "never"
     is_of_preview: bool = False
+    faults: int = 0
 
 
 class ServiceEndpoint(ObjectStruct, frozen=True, kw_only=True, gc=False):
@@ -166,14 +168,15 @@ class NetworkView(ObjectStruct, frozen=True, kw_only=True, gc=False):
 
 def backends_in(network: NetworkView) -> dict[str, list[str]]:
     """Return the addresses of the tasks that get new connections, by service ID."""
-    serving: dict[str, list[str]] = {}
+    by_faults: dict[str, dict[int, list[str]]] = {}
     starting: dict[str, list[str]] = {}
     for task in network.tasks:
         if task.state == "serving" and task.service_id:
-            serving.setdefault(task.service_id, []).append(task.address)
+            of_service = by_faults.setdefault(task.service_id, {})
+            of_service.setdefault(task.faults, []).append(task.address)
         elif task.is_fallback:
             starting.setdefault(task.service_id, []).append(task.address)
-    return starting | serving
+    return starting | {service: tasks[min(tasks)] for service, tasks in by_faults.items()}
 
 
 def as_ipv6(network: NetworkView) -> NetworkView:

@@ -100,7 +100,7 @@ def only_adds_backends(old: NodeView, change: ViewChange) -> bool:
     return replace(change, networks=()) == ViewChange(header=header, ingress=ingress) and all(
         part.network.id in known
         and not (part.network.services or part.removed_services or part.removed_tasks)
-        and all(task.state == "serving" for task in part.network.tasks)
+        and all(task.state == "serving" and not task.faults for task in part.network.tasks)
         for part in change.networks
     )
 

@@ -41,6 +41,14 @@ def completion_message(container: ObservedContainer, service_labels: Labels) -> 
     return COMPLETED_FOR_GOOD if MAY_COMPLETE_LABEL in (service_labels or {}) else "finished"
 
 
+class PortState(NamedTuple):
+    """Whether a container accepts connections on a port, and what is known of the reason if not."""
+
+    port: int
+    is_open: bool
+    reason: str = ""
+
+
 class RunningContainer(NamedTuple):
     """A task's container, and the ID of its first process."""
 

@@ -195,9 +195,11 @@ def _is_met(service: Service, tasks: list[Task], condition: Condition) -> bool:
         return True
     match condition:
         case "service_started":
-            return bool(running or complete) or any(t.running_since for t in tasks)
+            has_started = any(t.running_since or t.status.awaits_ports for t in tasks)
+            return bool(running or complete) or has_started
         case "service_healthy":
-            return 0 < wanted <= len(running) and not is_in_progress(service.update_status)
+            healthy = {t.place for t in tasks if t.is_serving and t.status.failed_check is None}
+            return 0 < wanted <= len(healthy) and not is_in_progress(service.update_status)
         case "service_completed_successfully":
             return 0 < wanted <= len(complete)
 

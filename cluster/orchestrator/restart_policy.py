@@ -1,6 +1,6 @@
 """Decides whether a task that ended is replaced, and when its replacement may start.
 
-The policy is Docker Swarm's: condition, delay, attempts, window. Three things differ:
+The policy is Docker Swarm's: condition, delay, attempts, window. Four things differ:
 
 * A task that was lost through no fault of its own (its node is down, removed, drained or no longer
   suitable, or its engine has stopped) is replaced without delay, and does not count as an attempt.
@@ -8,6 +8,8 @@ The policy is Docker Swarm's: condition, delay, attempts, window. Three things d
   further one twice as long as the one before, up to a minute or the policy's delay, whichever is
   longer. A failure is consecutive if the task ran for less than half a minute after its earliest
   start. A task that completes, or ran for longer, resets the count.
+* In a compose file that names no delay, a task that has run for a while is replaced at once, as its
+  container would be restarted under Compose.
 * A service without a policy may have `MAY_COMPLETE_LABEL`. Its task is not replaced if the node has
   seen the container exit with 0 by itself, and reports that with `COMPLETED_FOR_GOOD`.
 
@@ -31,6 +33,9 @@ from stack.engine_api.rollout_rules import (
 
 STABLE_NS = 30 * SECOND_NS
 """A task that ran for this long resets the count of consecutive failures."""
+
+STARTED_WELL_NS = 10 * SECOND_NS
+"""The Docker Engine restarts a container at once if it has run for this long."""
 
 FAILURES_BEFORE_BACKOFF = 2
 """A failure after this many consecutive ones still waits for the policy's delay only."""
@@ -56,7 +61,7 @@ RESTART_NOW = RestartDecision()
 
 
 def restart_after_end(
-    task: Task, slot_tasks: Iterable[Task], now: Timestamp
+    task: Task, slot_tasks: Iterable[Task], now: Timestamp, *, is_of_compose: bool = False
 ) -> RestartDecision | None:
     """Decide on the replacement of a task that ended by itself; None for no replacement.
 
@@ -68,7 +73,12 @@ def restart_after_end(
         return None
     failures = 0
     wait_ns = DEFAULT_RESTART_DELAY_NS if policy.delay is None else policy.delay
-    is_short = _ran_for_ns(task, task.status.timestamp) < STABLE_NS
+    ran_ns = _ran_for_ns(task, task.status.timestamp)
+    is_short = ran_ns < STABLE_NS
+    has_worked = bool(task.running_since) and ran_ns >= STARTED_WELL_NS and not task.is_of_job
+    is_looping = is_short and task.restarts > 0
+    if is_of_compose and policy.delay is None and has_worked and not is_looping:
+        wait_ns = 0
     if task.status.state is not TaskState.COMPLETE and is_short:
         wait_ns = backoff_ns(wait_ns, task.restarts)
         failures = task.restarts + 1

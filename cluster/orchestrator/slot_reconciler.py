@@ -1,9 +1,9 @@
 """Replaces the tasks of one slot: of one replica, or of a global service on one node.
 
 A slot has a current task, and while that is being replaced also an old one, which still serves but
-must go: its spec is outdated, its node is drained, tasks are being rebalanced, or a user restarts
-it. The replacement is always made in the same way, whether after an end, the loss of a node, a
-drain or an update:
+must go: its spec is outdated, its node is drained, tasks are being rebalanced, a user restarts it,
+or it stays unhealthy. The replacement is always made in the same way, whether after an end, the
+loss of a node, a drain or an update:
 
     no task, or it has ended      create the replacement and prepare it (desired READY) during the
                                   restart delay; then let it run (desired RUNNING)
@@ -25,6 +25,8 @@ if the node returns first. `rolling_update` decides when an outdated task that r
 
 from collections.abc import Iterable
 
+from msgspec.structs import replace
+
 from cluster.locality.anonymous import has_written
 from cluster.locality.task_places import TaskPlaces
 from cluster.model.hooks import PRE_STOP_TIMEOUT_NS, extensions_of
@@ -40,6 +42,7 @@ from cluster.orchestrator.pre_start import is_first_task, steps_of_next_task
 from cluster.orchestrator.slots import Slot, SlotKey
 from cluster.orchestrator.update_failures import is_paused, policy_in_force
 from cluster.runtime.lazy_property import lazy_property
+from cluster.store.deployed_services import is_deployed_by_stack
 from cluster.store.state import ClusterState
 
 STOP_TIMEOUT_NS = 60 * SECOND_NS
@@ -265,7 +268,9 @@ class SlotReconciler:
         if latest is None or self.is_outdated(latest):
             return restart_policy.RESTART_NOW
         if restart_policy.ended_by_itself(latest):
-            return restart_policy.restart_after_end(latest, slot.stored, self.now)
+            return restart_policy.restart_after_end(
+                latest, slot.stored, self.now, is_of_compose=self._is_of_compose
+            )
         decision = restart_policy.restart_after_loss(latest, self.now)
         if decision is None and self._was_cancelled(latest):
             return restart_policy.RESTART_NOW
@@ -285,20 +290,30 @@ class SlotReconciler:
         waits = decision.start_after > self.now
         is_due = not waits and not self.only_prepares
         may_run = is_due and (self.is_start_first(slot) or self.have_ended(slot))
-        slot.add(
-            new_task(
-                self.service,
-                slot.key,
-                self.new_id(),
-                desired_state=self._goal if may_run else TaskState.READY,
-                start_after=decision.start_after if waits else _AT_ONCE,
-                restarts=decision.restarts,
-                now=self.now,
-                steps=self._steps,
-            )
+        task = new_task(
+            self.service,
+            slot.key,
+            self.new_id(),
+            desired_state=self._goal if may_run else TaskState.READY,
+            start_after=decision.start_after if waits else _AT_ONCE,
+            restarts=decision.restarts,
+            now=self.now,
+            steps=self._steps,
         )
+        slot.add(replace(task, is_proven=self._has_proven_spec(slot)))
         if waits:
             self.wake_times.append(decision.start_after)
+
+    def _has_proven_spec(self, slot: Slot) -> bool:
+        """Whether the slot's next task repeats a release of a compose file that has run there."""
+        latest = slot.latest
+        if latest is None or self.is_outdated(latest) or not self._is_of_compose:
+            return False
+        return latest.is_proven or bool(latest.running_since)
+
+    @lazy_property
+    def _is_of_compose(self) -> bool:
+        return is_deployed_by_stack(self.state, self.service.spec.name, self.service.spec.labels)
 
     @lazy_property
     def _steps(self) -> tuple[int, ...]:
@@ -322,7 +337,10 @@ class SlotReconciler:
         if state is TaskState.RUNNING or old.status.state is not TaskState.RUNNING:
             return True
         is_start_first = self.is_start_first(slot)
-        if self.is_on_drained_node(old) and state is TaskState.PENDING and replacement.status.error:
+        finds_no_node = state is TaskState.PENDING and bool(replacement.status.error)
+        if finds_no_node and old.is_restarted and old.status.failed_check is not None:
+            return True  # the unhealthy task may hold the only place
+        if finds_no_node and self.is_on_drained_node(old):
             # all tasks that storage keeps on the node stop, whatever their order
             must_stop = not is_start_first or bool(self._places.needs_of(old))
             return must_stop and self._have_dependents_left(old, replacement)

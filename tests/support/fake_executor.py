@@ -12,7 +12,8 @@ from cluster.model.endpoint import PortConfig
 from cluster.model.ids import TaskId
 from cluster.model.logs import LogLine, LogOptions
 from cluster.model.node import NodeDescription
-from cluster.model.task import Task
+from cluster.model.observed_container import PortState
+from cluster.model.task import Checks, Task
 from stack.engine_api.extensions import Hook
 
 Phase = Literal["created", "running", "ended", "removed"]
@@ -34,6 +35,7 @@ class FakeContainer:
     is_stopped: bool = False
     has_start_period: bool = False
     has_volume: bool = False
+    has_data: bool = False
 
 
 class FakeExecutor:
@@ -44,6 +46,7 @@ class FakeExecutor:
         self.containers: dict[TaskId, FakeContainer] = {}
         self.calls: list[tuple[str, TaskId]] = []
         self.is_away = False
+        self.open_ports: set[int] = set()
         self.prepare_errors: dict[TaskId, ClusterError] = {}
         self.start_errors: dict[TaskId, ClusterError] = {}
         self.pulls: dict[TaskId, asyncio.Event] = {}  # prepare waits until it is set
@@ -185,6 +188,12 @@ class FakeController:
 
     async def unsafe_databases(self) -> None:
         return None
+
+    async def failing_s(self) -> float:
+        return 0
+
+    async def port_states(self, checks: Checks) -> list[PortState]:
+        return [PortState(port, port in self._executor.open_ports) for port in checks.ports]
 
     async def look_at_ports(self) -> None:
         pass

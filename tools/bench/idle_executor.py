@@ -19,10 +19,10 @@ from cluster.model.node import (
     EnginePlugin,
     NodeDescription,
 )
-from cluster.model.observed_container import ObservedContainer
+from cluster.model.observed_container import ObservedContainer, PortState
 from cluster.model.placement import Platform
 from cluster.model.resources import Resources
-from cluster.model.task import Task
+from cluster.model.task import Checks, Task
 from cluster.model.usage import FEATURE
 from stack.engine_api.extensions import Hook
 from stack.version import VERSION
@@ -113,6 +113,12 @@ class IdleController:
 
     async def unsafe_databases(self) -> None:
         return None
+
+    async def failing_s(self) -> float:
+        return 0
+
+    async def port_states(self, checks: Checks) -> list[PortState]:
+        return [PortState(port, is_open=True) for port in checks.ports]
 
     async def look_at_ports(self) -> None:
         pass

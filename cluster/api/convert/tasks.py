@@ -38,9 +38,9 @@ def task_json(task: Task, state: ClusterState, *, with_swap: bool = False) -> di
     shown |= kept(Slot=task.slot, NodeID=task.node_id)
     shown |= kept(RemovedNodeName=_name_of_removed_node(task, state))
     shown["Status"] = _status(_with_container(task.status))
-    if task.status.failed_check is not None:
+    if failed := task.status.failed_check:
         shown["Status"]["UnhealthySince"] = rfc3339(task.health_changed_at)
-        shown["Status"] |= kept(HasData=task.status.failed_check.has_data)
+        shown["Status"] |= kept(HasData=failed.has_data, UnhealthyAfter=failed.lead_ns)
     shown["DesiredState"] = task.desired_state.spelled
     shown |= kept(GenericResources=msgspec.to_builtins(task.assigned_generic_resources))
     attachments = []
@@ -116,6 +116,7 @@ def _status(status: TaskStatus) -> dict[str, Any]:
     warnings = [*status.warnings, *map(str, status.unsafe_databases)]
     shown |= kept(Message=status.message, Err=status.error, Warnings=warnings)
     shown |= kept(OpenPorts=list(status.open_ports), ClosedPorts=list(status.closed_ports))
+    shown |= kept(PortWait=status.port_wait_ns)
     if status.container is not None:
         shown["ContainerStatus"] = {
             "ContainerID": status.container.container_id,

@@ -10,11 +10,13 @@ from cluster.commands.removed_stacks import RemovedStacks
 from cluster.control.controller import Reconciler
 from cluster.errors import NotLeader
 from cluster.features.interface import Feature
+from cluster.orchestrator.answered_domains import AnsweredDomains
 from cluster.orchestrator.constraint_enforcer import ConstraintEnforcer
 from cluster.orchestrator.global_services import GlobalServices
 from cluster.orchestrator.jobs import Jobs
 from cluster.orchestrator.replicated_services import ReplicatedServices
 from cluster.orchestrator.task_reaper import TaskReaper
+from cluster.orchestrator.unhealthy_tasks import UnhealthyTasks
 from cluster.replication.replicated_store import ReplicatedStore
 from cluster.runtime.log import log
 from cluster.runtime.task_group import TaskGroup
@@ -55,6 +57,8 @@ def all_reconcilers(features: Sequence[Feature] = ()) -> tuple[Reconciler, ...]:
         Jobs(),
         *(make() for feature in features for make in feature.reconcilers),
         ConstraintEnforcer(),
+        UnhealthyTasks(),
+        AnsweredDomains(),
         Allocator(),
         Scheduler([feature.offer for feature in features]),
         Rebalancer(),

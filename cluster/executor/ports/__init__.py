@@ -1,0 +1,1 @@
+"""Finds out whether a container accepts connections on the ports of its domains."""

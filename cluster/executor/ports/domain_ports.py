@@ -1,0 +1,61 @@
+"""Runs `port_check` on the container of a task, and leaves out the results that are uncertain."""
+
+import asyncio
+import contextlib
+import time
+from ipaddress import IPv4Interface
+
+from cluster.engine.engine import Engine
+from cluster.errors import ClusterError
+from cluster.executor.engine_networks import NetworkSource
+from cluster.executor.ports.port_check import PortCheck, may_hide_listeners
+from cluster.model.observed_container import ObservedContainer, PortState
+from cluster.model.task import Checks, Task
+
+
+class DomainPorts:
+    """The ports of one task's domains."""
+
+    def __init__(self, task: Task, engine: Engine, networks: NetworkSource) -> None:
+        self._task = task
+        self._engine = engine
+        self._networks = networks
+        self._check: PortCheck | None = None
+        self._may_hide_listeners: bool | None = None  # known once a port was closed
+
+    async def states(self, container: ObservedContainer, checks: Checks) -> list[PortState]:
+        """Return the states of the ports, as far as they can be known."""
+        self._check = self._check or await self._new_check()
+        if self._check is None:
+            return []
+        pid = container.pid
+        try:
+            states = await asyncio.to_thread(self._check.look, pid, checks.ports, time.monotonic())
+        except OSError as error:
+            if error.filename is None:  # the kernel cannot list sockets
+                return []
+            return [PortState(port, is_open=False) for port in checks.ports]  # it has just ended
+        # A domain that has answered before has shown that its listener can be seen.
+        certain = [state for state in states if state.is_open or state.port in checks.awaited_ports]
+        if certain != states and await self._may_hide(container):
+            return certain
+        return states
+
+    async def _new_check(self) -> PortCheck | None:
+        """Return a check of the address at which visitors arrive; None if the task has none."""
+        for attachment in self._task.networks:
+            if self._networks.network(attachment.network_id) is None:  # the daemon has restarted
+                with contextlib.suppress(ClusterError):
+                    await self._networks.wait_task_networks(self._task)
+            if self._networks.is_ingress(attachment.network_id):
+                return PortCheck(IPv4Interface(attachment.address).ip)
+        return None
+
+    async def _may_hide(self, container: ObservedContainer) -> bool:
+        if self._may_hide_listeners is None:
+            try:
+                inspected = await self._engine.inspect(container.container_id)
+            except ClusterError:
+                return False
+            self._may_hide_listeners = may_hide_listeners(inspected)
+        return self._may_hide_listeners
