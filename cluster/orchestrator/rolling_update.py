@@ -11,6 +11,10 @@ A slot whose new task fails and is restarted stays in flight, so the update does
 the next one, unless the policy ignores the failure; `update_failures` applies the failure action. A
 slot does not block the update if its new task finds no node and no other task runs there.
 
+A running task is faulty if it is unhealthy, or if the port of a domain that has answered before is
+closed. A new task that is faulty keeps its slot in flight. Old ones are replaced first, so that the
+working tasks serve for as long as possible.
+
 The last old task waits until a new one has run for `TRIAL_NS`. Without a delay, a version that ends
 right after its start would otherwise replace all tasks before its first failure is known. With the
 order start-first, the replacement of that task starts meanwhile.
@@ -28,6 +32,7 @@ from cluster.orchestrator import update_failures
 from cluster.orchestrator.slot_reconciler import SlotReconciler
 from cluster.orchestrator.slots import TASK_WRITES, Slot, plan_of
 from cluster.store.change import ChangePlan
+from cluster.store.service_domains import domains_of
 from stack.engine_api.docker_phrases import ROLLBACK_COMPLETED, UPDATE_COMPLETED
 
 TRIAL_NS = 2 * SECOND_NS
@@ -53,6 +58,8 @@ class RollingUpdate:
         self._config = update_failures.policy_in_force(service)
         self._reconciler = reconciler
         self._now = now
+        domains = domains_of(reconciler.state, service)
+        self._needed_ports = {domain.port for domain in domains if domain.has_answered}
 
     def begin(self, outdated_slots: int) -> Service:
         """Return the service with an update under way, before any task is replaced."""
@@ -75,6 +82,7 @@ class RollingUpdate:
             may_finish: False while slots may be missing, so that an update cannot be complete.
         """
         outdated_slots = sum(map(self._reconciler.is_all_outdated, slots))
+        slots = sorted(slots, key=lambda slot: not self._has_faulty_old_task(slot))
         spared = self._spared_slot(slots)
         for slot in slots:
             self._reconciler.reconcile(slot, keeps_old=slot is spared)
@@ -134,6 +142,13 @@ class RollingUpdate:
         if any(str(slot.key) in failed_at for slot in due):  # such a slot may not be in flight
             return self._advance(status, slots, kept, may_finish=may_finish)
         return status
+
+    def _has_faulty_old_task(self, slot: Slot) -> bool:
+        return any(map(self._reconciler.is_outdated, filter(self._is_faulty, slot.active)))
+
+    def _is_faulty(self, task: Task) -> bool:
+        is_silent = not self._needed_ports.isdisjoint(task.status.closed_ports)
+        return is_silent or task.status.failed_check is not None
 
     def _spared_slot(self, slots: Sequence[Slot]) -> Slot | None:
         """Return the last slot with an old task, if that must outlast the start of a new one."""
@@ -207,15 +222,17 @@ class RollingUpdate:
         return False
 
     def _settled_task(self, slot: Slot) -> Task | None:
-        """Return the slot's current task if it runs, or a new one that has succeeded."""
+        """Return the slot's current task if it works, or a new one that has succeeded."""
         current = self._reconciler.current_task(slot)
         if current is not None and current.status.state is TaskState.RUNNING:
-            return current
+            return None if self._is_faulty(current) else current
         return next((task for task in slot.tasks if self._has_succeeded(task)), None)
 
     def _has_succeeded(self, task: Task) -> bool:
         status = task.status
         if task.spec_version != self._service.spec_version:
+            return False
+        if task.is_restarted and status.error:  # it was replaced because it was faulty
             return False
         if update_failures.ended_for_good(task):
             return True

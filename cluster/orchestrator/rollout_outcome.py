@@ -4,6 +4,7 @@ The rules are in `stack.engine_api.rollout_rules`; `cluster.commands.deployments
 out what follows. Only stored objects are read, so that a new leader decides the same.
 """
 
+import math
 from collections.abc import Iterable
 
 from cluster.model.ids import TaskId
@@ -15,12 +16,20 @@ from cluster.model.units import SECOND_NS, Timestamp, after
 from cluster.orchestrator.dependencies import unmet_dependencies
 from cluster.orchestrator.outdated_tasks import present_tasks
 from cluster.orchestrator.scheduled_services import is_scheduled
-from cluster.orchestrator.update_failures import failed_after_early_check, is_in_progress, is_paused
+from cluster.orchestrator.update_failures import (
+    failed_after_early_check,
+    failed_at,
+    is_in_progress,
+    is_paused,
+    policy_in_force,
+)
+from cluster.store.service_domains import domains_of
 from cluster.store.state import ClusterState
 from stack.engine_api.rollout_rules import (
     BRIEF_RUN_S,
     NOT_COMPLETED,
     UNPLACED_S,
+    CheckFacts,
     Failure,
     ServiceFacts,
     TaskFacts,
@@ -28,6 +37,8 @@ from stack.engine_api.rollout_rules import (
     ended_places,
     find_failure,
     find_restart_loop,
+    find_unhealthy,
+    recovery_deadlines,
     required_steady_s,
     time_out,
 )
@@ -61,13 +72,16 @@ def evaluate_rollout(state: ClusterState, stack: str, rollout: Rollout, now: Tim
     ]
     awaited = awaited_services(service.spec.labels for service in mine)
     services = [
-        service_facts(state, service, rollout, now)._replace(
+        _judged_facts(state, service, rollout, now)._replace(
             is_awaited=service.spec.name in awaited
         )
         for service in sorted(mine, key=lambda service: service.spec.name)
     ]
+    began_s = rollout.began_at / SECOND_NS
     for service in services:
         if (failure := find_failure(service, is_atomic=True)) is not None:
+            return failure
+        if (failure := find_unhealthy(service, began_s, now / SECOND_NS)) is not None:
             return failure
     if loop := find_restart_loop(services):
         _, failure = loop
@@ -80,13 +94,20 @@ def evaluate_rollout(state: ClusterState, stack: str, rollout: Rollout, now: Tim
         return Succeeded() if now >= steady_at else Undecided(steady_since=since, wake_at=steady_at)
     deadline = after(rollout.began_at, rollout.timeout_ns)
     if now >= deadline:
-        return time_out(left, rollout.timeout_ns / SECOND_NS, map(_progress_line, left))
+        lines = map(_progress_line, left)
+        is_undone = rollout.state != "going back"
+        return time_out(left, rollout.timeout_ns / SECOND_NS, lines, is_atomic=is_undone)
     unplaced = [
         after(_unplaced_since(state, service, rollout), round(UNPLACED_S * SECOND_NS))
         for service in left
         if service.is_unplaced
     ]
-    wake_at = min(at for at in (deadline, *unplaced) if at > now)
+    recoveries = [
+        Timestamp(math.ceil(deadline_s) * SECOND_NS)
+        for service in left
+        for deadline_s in recovery_deadlines(service, began_s).values()
+    ]
+    wake_at = min(at for at in (deadline, *unplaced, *recoveries) if at > now)
     return Undecided(steady_since=since, wake_at=wake_at)
 
 
@@ -98,15 +119,24 @@ def late_failure(
     That concerns tasks that had passed only an early health check, which the agent runs before the
     engine's first one is due.
     """
-    is_in_doubt = any(
-        rollout.began_at <= task.meta.created_at <= rollout.steady_since < task.status.timestamp
-        and now < after(task.status.timestamp, rollout.timeout_ns)
-        and failed_after_early_check(service, task)
+    failed = [
+        task
         for task in state.tasks_of_service(service.id)
-    )
-    if not is_in_doubt:
+        if rollout.began_at <= task.meta.created_at <= rollout.steady_since < failed_at(task)
+        and now < after(failed_at(task), rollout.timeout_ns)
+        and failed_after_early_check(service, task)
+    ]
+    if not failed:
         return None
-    return find_failure(service_facts(state, service, rollout, now), is_atomic=True)
+    facts = service_facts(state, service, rollout, now).without_new_domains()
+    if (failure := find_failure(facts, is_atomic=True)) is not None:
+        return failure
+    # A new service has no update that could fail, and its unhealthy tasks do not crash.
+    unhealthy = [task for task in failed if task.status.failed_check is not None]
+    if len(unhealthy) <= policy_in_force(service).max_failure_ratio * (facts.wanted or 0):
+        return None
+    reason = f"{facts.name}: a new task has turned unhealthy: {unhealthy[-1].status.error}"
+    return Failure(kind="failed", reason=reason, task_id=unhealthy[-1].id)
 
 
 def has_failed(state: ClusterState, services: Iterable[Service]) -> bool:
@@ -122,11 +152,13 @@ def has_failed(state: ClusterState, services: Iterable[Service]) -> bool:
         if is_paused(service.update_status):
             return True
         facts = service_facts(state, service, ever, Timestamp(0))._replace(update="")
+        facts = facts.without_new_domains()
         placed = {
             task.place for task in present_tasks(state, service) if task.node_id and task.slot
         }
         has_lost_node |= any(task.place in placed for task in facts.unplaced)
-        is_failing |= bool(facts.failed or facts.hopeless or facts.unplaced) and not facts.is_done
+        has_trouble = facts.failed or facts.hopeless or facts.unplaced or facts.faulty
+        is_failing |= bool(has_trouble) and not facts.is_done
     return is_failing and not has_lost_node
 
 
@@ -155,6 +187,10 @@ def service_facts(
                 is_new=task.status.timestamp >= rollout.began_at,
                 since_s=task.status.timestamp / SECOND_NS,
                 is_brief=_is_brief(task),
+                failed_check=_failed_check(task),
+                open_ports=task.status.open_ports,
+                closed_ports=task.status.closed_ports,
+                never_listened=task.status.port_wait_ns > 0,
             )
             for task in known
         ),
@@ -166,6 +202,7 @@ def service_facts(
         update=update,
         update_message=message,
         waits=bool(unmet_dependencies(state, service)),
+        domains=domains_of(state, service),
     )
     if service.spec.mode_name == "global":
         ended = ended_places(facts.tasks, facts.restart)
@@ -176,6 +213,29 @@ def service_facts(
         return facts
     since = _unplaced_since(state, facts, rollout)
     return facts._replace(unplaced_s=(now - since) / SECOND_NS)
+
+
+def _judged_facts(
+    state: ClusterState, service: Service, rollout: Rollout, now: Timestamp
+) -> ServiceFacts:
+    """Describe a service; a domain that has never answered counts only if the service is released.
+
+    Otherwise such a domain would fail the release of every other service, and every way back.
+    """
+    facts = service_facts(state, service, rollout, now)
+    is_released = rollout.state == "under way" and service.meta.updated_at >= rollout.began_at
+    return facts if is_released else facts.without_new_domains()
+
+
+def _failed_check(task: Task) -> CheckFacts | None:
+    check = task.status.failed_check
+    if check is None:
+        return None
+    return CheckFacts(
+        since_s=task.health_changed_at / SECOND_NS,
+        lead_s=check.lead_ns / SECOND_NS,
+        has_data=check.has_data,
+    )
 
 
 def _is_brief(task: Task) -> bool:
@@ -219,7 +279,8 @@ def _progress_line(service: ServiceFacts) -> str:
     if service.is_up:
         return f"{counts}: {NOT_COMPLETED}"
     starting = [task for task in service.tasks if task.state == "starting" and task.error]
-    errors = [task.error for task in (*starting, *service.failed, *service.unplaced)]
+    culprits = (*starting, *service.faulty, *service.failed, *service.unplaced)
+    errors = [service.error_of(task) for task in culprits]
     return f"{counts}: {errors[-1]}" if any(errors) else counts
 
 

@@ -1,10 +1,10 @@
 """Detects failures of a rolling update and applies its failure action.
 
-A slot fails when a task of the current spec ends on its own before it has run for the monitor
-period, or never runs, as when its image cannot be pulled. Unlike in Docker Swarm, a task that
-completed has not failed if its restart policy does not replace it. A slot counts once in an update,
-however often its task is restarted. When the failed slots exceed the maximum ratio of the outdated
-ones, the failure action applies:
+A slot fails when a task of the current spec ends on its own or turns unhealthy before it has run
+for the monitor period, or never runs, as when its image cannot be pulled. Unlike in Docker Swarm, a
+task that completed has not failed if its restart policy does not replace it. A slot counts once in
+an update, however often its task is restarted. When the failed slots exceed the maximum ratio of
+the outdated ones, the failure action applies:
 
     pause       no further tasks are replaced until the spec changes
     rollback    the service gets its previous spec back, and its slots follow with the rollback
@@ -15,6 +15,9 @@ ones, the failure action applies:
 An early health check is one that the agent runs before the engine's first is due. A task that has
 passed such a check is monitored from when the engine's check passes. The update does not wait for
 that, so it can still fail after it has completed.
+
+A task may outlast the monitor period while it waits for the port of a domain, and then end, as when
+its database is late. Its slot fails with the third such end, or if the task gets no successor.
 
 Everything is read from the service and its tasks. States and messages are Docker Swarm's.
 """
@@ -37,7 +40,7 @@ from cluster.model.service import (
 from cluster.model.task import Task
 from cluster.model.task_state import TaskState
 from cluster.model.units import SECOND_NS, DurationNs, Timestamp, after
-from cluster.orchestrator.restart_policy import ended_by_itself, policy_of
+from cluster.orchestrator.restart_policy import ended_by_itself, policy_of, restart_after_end
 from cluster.orchestrator.slots import Slot
 from cluster.store.state import ClusterState
 from cluster.store.transaction import Transaction
@@ -47,6 +50,7 @@ from stack.engine_api.docker_phrases import (
     UPDATE_PAUSED,
     UPDATE_ROLLED_BACK,
 )
+from stack.engine_api.rollout_rules import MOST_CRASHES
 from stack.engine_api.well_known import PREDEFINED_NETWORKS
 
 _REMOVED = "of the previous spec was removed"
@@ -104,7 +108,7 @@ def with_failure_action(
     config = policy_in_force(service)
     failed = status.failed_slots
     for task in failures:
-        failed += (FailedSlot(place=str(task.place), at=task.status.timestamp),)
+        failed += (FailedSlot(place=str(task.place), at=failed_at(task)),)
         is_too_much = len(failed) / max(status.outdated_slots, 1) > config.max_failure_ratio
         if is_too_much and config.failure_action != "continue":
             status = replace(status, completed_at=Timestamp(0))
@@ -127,6 +131,11 @@ def failed_after_early_check(service: Service, task: Task) -> bool:
     return was_early and _failed_while_monitored(task, monitor_ns(policy_in_force(service)))
 
 
+def failed_at(task: Task) -> Timestamp:
+    """Return when a task turned unhealthy, or else when it ended."""
+    return task.health_changed_at if task.status.failed_check else task.status.timestamp
+
+
 def _new_failures(service: Service, status: UpdateStatus, slots: Iterable[Slot]) -> list[Task]:
     """Return the first failed task of each slot without earlier failures."""
     known = {slot.place for slot in status.failed_slots}
@@ -135,11 +144,20 @@ def _new_failures(service: Service, status: UpdateStatus, slots: Iterable[Slot])
     for slot in slots:
         if str(slot.key) in known:
             continue
-        for task in slot.tasks:
-            if _is_of_update(task, service, status) and _failed_while_monitored(task, longest_ns):
-                found.append(task)
-                break
+        tasks = [task for task in slot.tasks if _is_of_update(task, service, status)]
+        failed = [task for task in tasks if _failed_while_monitored(task, longest_ns)]
+        found += failed[:1] or _failed_to_listen(tasks)
     return found
+
+
+def _failed_to_listen(tasks: list[Task]) -> list[Task]:
+    """Return a slot's last task that ended before it listened, if no other is to be waited for."""
+    ended = [task for task in tasks if task.status.port_wait_ns and ended_by_itself(task)]
+    if not ended:
+        return []
+    last = ended[-1]
+    has_successor = restart_after_end(last, tasks, last.status.timestamp) is not None
+    return [] if has_successor and len(ended) < MOST_CRASHES else [last]
 
 
 def _is_of_update(task: Task, service: Service, status: UpdateStatus) -> bool:
@@ -157,10 +175,15 @@ def ended_for_good(task: Task) -> bool:
 
 
 def _failed_while_monitored(task: Task, longest_ns: DurationNs) -> bool:
-    if not ended_by_itself(task) or ended_for_good(task):
+    status = task.status
+    has_crashed = ended_by_itself(task) and not ended_for_good(task)
+    if not has_crashed and status.failed_check is None:
         return False
-    until = after(task.running_since, task.status.head_start_ns + longest_ns)
-    return not task.running_since or task.status.is_unconfirmed or task.status.timestamp <= until
+    if status.is_unconfirmed:
+        return True
+    if not task.running_since:
+        return status.port_wait_ns <= status.head_start_ns + longest_ns
+    return failed_at(task) <= after(task.running_since, status.head_start_ns + longest_ns)
 
 
 def _paused_or_rolled_back(

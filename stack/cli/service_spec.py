@@ -22,6 +22,7 @@ from stack.console.output.deploy_output import Output, output_of
 from stack.console.service_names import find_service
 from stack.console.terminal import say
 from stack.deploy.converge import converge, list_ended
+from stack.deploy.domain_rollback import roll_back_silent_services
 from stack.deploy.events import AnyEvent, ObjectEvent, ServiceEvent
 from stack.deploy.image_digests import image_of
 from stack.deploy.image_pulls import pull_job_image
@@ -85,6 +86,13 @@ class _Waiting(msgspec.Struct, frozen=True):
             converge(client, "", [service_id], seen, WaitOptions(self.timeout_s, stable_s=0), show)
             specs = specs_of([client.service(service_id)])
             wait_for_routes(client, specs, self.timeout_s, Poller(), show)
+
+    def roll_back_if_silent(
+        self, client: EngineClient, service_id: str, error: NotConverged
+    ) -> None:
+        """Apply the service's failure action if its domain has not answered in time."""
+        show = _show_failures if self.quiet else output_of().show
+        roll_back_silent_services(client, error, [service_id], self.timeout_s, show, Poller())
 
 
 _waiting = option_group(
@@ -349,6 +357,8 @@ def _apply(
     try:
         waiting.wait(client, found["ID"], seen)
     except NotConverged as error:
+        if new_spec is not None and _can_roll_back(client, found, error):
+            waiting.roll_back_if_silent(client, found["ID"], error)
         stack = (found["Spec"].get("Labels") or {}).get(NAMESPACE_LABEL)
         if new_spec is not None and _can_roll_back(client, found, error):
             error.add_note(service_rollback(found["Spec"]["Name"]))

@@ -10,6 +10,7 @@ from itertools import filterfalse
 from typing import Final
 
 from stack.deploy.events import ServiceEvent, WarningEvent
+from stack.deploy.new_domains import NewDomainWait, new_domain_warnings
 from stack.deploy.options import WaitOptions
 from stack.deploy.poller import Poller
 from stack.deploy.progress import Progress, progress_of, update_id, update_state
@@ -63,24 +64,30 @@ def converge(
 
     All services must run for `stable_s` seconds, and for at least five seconds if a task has
     failed. If it failed before this call, the time for which they have run before the call counts
-    too. At the end it warns of the services of a stack that may be jobs and still run.
+    too. At the end it warns of the services of a stack that may be jobs and still run, and of
+    domains that have never answered; see `new_domains`.
 
     Raises:
-        NotConverged: a task was rejected, failed again and again, or an update was paused.
+        NotConverged: a task was rejected, kept failing or stayed unhealthy, or an update paused.
         RolledBack: the cluster has rolled an update back.
         Unschedulable: a task found no node for some seconds.
         TimedOut: `timeout_s` has passed.
     """
-    watch = _Watch(notify, waiting.stable_s)
+    watch = _Watch(notify, waiting, poller.now())
     timeout_s = waiting.timeout_s
     services: list[Progress] = []
 
     def look() -> bool:
         nonlocal services
         services = read_progress(client, stack, seen, service_ids)
+        if any(service.facts.update in rollout_rules.PAUSED for service in services):
+            # The tasks were listed first, perhaps before the one to blame had its error.
+            services = read_progress(client, stack, seen, service_ids)
         return watch.judge(services, poller.now(), client.now_s)
 
     poller.wait_until(look, lambda: watch.time_out(timeout_s), timeout_s)
+    for warning in new_domain_warnings(services):
+        notify(warning)
     if stack:
         for warning in unawaited_job_warnings(services, client.now_s):
             notify(warning)
@@ -173,9 +180,12 @@ def _by_service(tasks: list[Task]) -> defaultdict[str, list[Task]]:
 class _Watch:
     """Applies the rules to each poll, and remembers since when their conditions hold."""
 
-    def __init__(self, notify: Notify, stable_s: float) -> None:
+    def __init__(self, notify: Notify, waiting: WaitOptions, now: float) -> None:
         self._notify = notify
-        self._stable_s = stable_s
+        self._stable_s = waiting.stable_s
+        self._timeout_s = waiting.timeout_s
+        self._began = now
+        self._new_domains = NewDomainWait()
         self._events: Notified = {}
         self._unplaced_since: dict[str, float] = {}
         self._failed: list[str] = []
@@ -190,9 +200,11 @@ class _Watch:
         Raises:
             NotConverged: it has failed.
         """
+        awaited = [self._with_awaited_domains(one, now, server_time_s) for one in services]
+        notify_changes(awaited, self._events, self._notify)
+        is_done = all(service.facts.is_done for service in awaited)
+        services = [service.without_new_domains() for service in services]
         self._last = services
-        notify_changes(services, self._events, self._notify)
-        is_done = all(service.facts.is_done for service in services)
         if not all(service.facts.is_filled for service in services):
             self._steady_since = None
         elif self._is_steady(services, now, server_time_s) and is_done:
@@ -202,6 +214,8 @@ class _Watch:
                 failure := rollout_rules.find_failure(self._with_unplaced_time(service.facts, now))
             ) is not None:
                 raise _error(service, failure)
+            if service.facts.unhealthy:
+                self._check_recovery(service, now, server_time_s())
         if loop := rollout_rules.find_restart_loop([service.facts for service in services]):
             looping, failure = loop
             raise _error(next(one for one in services if one.name == looping.name), failure)
@@ -215,6 +229,23 @@ class _Watch:
         kind = Unschedulable if left and failure.kind == "unschedulable" else TimedOut
         newest_culprits = tuple(task for service in left for task in service.culprits[-1:])
         return kind(failure.reason, newest_culprits)
+
+    def _with_awaited_domains(
+        self, service: Progress, now: float, server_time_s: Callable[[], float]
+    ) -> Progress:
+        """Return a service's progress, without its new domains once their short wait is over."""
+        if not service.facts.silent:
+            return service
+        has_time = now - self._began < self._timeout_s
+        if has_time and self._new_domains.is_waiting(service, server_time_s()):
+            return service
+        return service.without_new_domains()
+
+    def _check_recovery(self, service: Progress, now: float, server_time_s: float) -> None:
+        """Raise `NotConverged` if an unhealthy task has had its time to recover."""
+        began_s = server_time_s - (now - self._began) - _CLOCK_RESOLUTION_S
+        if failure := rollout_rules.find_unhealthy(service.facts, began_s, server_time_s):
+            raise _error(service, failure)
 
     def _with_unplaced_time(
         self, service: rollout_rules.ServiceFacts, now: float

@@ -13,7 +13,8 @@ Docker Swarm, gets one request per object; if one fails, the earlier ones stay a
 
 With `atomic` the managers watch the deployment and roll all services back if one fails, whether or
 not this process lives to see it.  Without it the client judges by the same rules
-(`stack.engine_api.rollout_rules`) and leaves a failed deployment as it is.
+(`stack.engine_api.rollout_rules`) and leaves a failed deployment as it is, except for what
+`domain_rollback` undoes.
 
 Volumes with ``before_deploy`` are backed up under the lease, before anything is changed.
 
@@ -33,6 +34,7 @@ import msgspec
 from stack.deploy.apply import Applied, apply, apply_at_once, named_services
 from stack.deploy.converge import converge, list_ended
 from stack.deploy.deployment_status import pending_rollout
+from stack.deploy.domain_rollback import roll_back_silent_services
 from stack.deploy.events import AnyEvent, WarningEvent
 from stack.deploy.failure_details import failure_events
 from stack.deploy.image_pulls import pull_job_images, pull_new_images
@@ -490,6 +492,14 @@ class Deployment:
         except NotConverged as error:
             for event in failure_events(self._client, error.failed):
                 self._notify(event)
+            roll_back_silent_services(
+                self._client,
+                error,
+                applied.changed_ids,
+                waiting.timeout_s,
+                self._notify,
+                self._poller,
+            )
             add_way_back(error, self._client, name, applied.changed_ids)
             raise
 

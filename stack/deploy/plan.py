@@ -34,6 +34,7 @@ class ObservedStack(msgspec.Struct, frozen=True):
     configs: Mapping[str, Named] = {}
     own_networks: frozenset[str] = frozenset()  # names of those that are labelled as the stack's
     given_up: frozenset[str] = frozenset()  # IDs of services whose last attempt failed
+    resumable: frozenset[str] = frozenset()  # IDs of services whose paused update may go on
     completed: frozenset[str] = frozenset()  # IDs of services that have run to their end
     unchangeable: tuple[str, ...] = ()  # a sentence for each setting that cannot follow the file
     other_volumes: tuple[str, ...] = ()  # the same for volumes; the server may refuse those
@@ -303,6 +304,8 @@ def _service_step(spec: Json, observed: ObservedStack, names: Mapping[str, str])
         if task_settings(current["Spec"], names) == task_settings(spec, names):
             spec["TaskTemplate"]["ForceUpdate"] += 1
     elif comparable(current["Spec"], names) == comparable(spec, names):
+        if current["ID"] in observed.resumable:  # the same spec ends the pause, and keeps the tasks
+            return Step("update", "service", name, spec, current)
         return Step("keep", "service", name, current=current)
     return Step("update", "service", name, spec, current)
 

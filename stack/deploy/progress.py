@@ -23,11 +23,15 @@ from stack.engine_api.rollout_rules import (
     COMPLETED_FOR_GOOD,
     MOST_CRASHES,
     NOT_COMPLETED,
+    PAUSED,
     REQUESTED_ROLLBACK,
+    RESTART_DELAY_S,
     RESTART_LOOP,
     RESTART_LOOP_REMEDY,
+    CheckFacts,
     ServiceFacts,
     TaskFacts,
+    domain_facts,
     ended_places,
 )
 from stack.engine_api.timestamps import unix_time
@@ -40,8 +44,7 @@ _SOON_S = 30.0
 """A task that fails so soon after that pause has failed at its start."""
 
 _STOP_GRACE_S = 10.0
-_RESTART_DELAY_S = 5.0
-"""The cluster's defaults, which apply where a spec has none."""
+"""The cluster's default, which applies where a spec has none."""
 
 _UNSERVED = "nothing serves its published ports, as its restart policy starts no other task"
 
@@ -104,7 +107,7 @@ class Progress(NamedTuple):
             return "completed" if self.facts.has_completed else "running"
         if self.facts.hopeless:
             return "failed"
-        if self.waiting:
+        if self.waiting or self.facts.faulty:
             return "waiting"
         return "updating" if self.facts.update == "updating" else "starting"
 
@@ -120,6 +123,11 @@ class Progress(NamedTuple):
             facts=facts._replace(update="", update_message=""),
             remark="its last update was rolled back",
         )
+
+    def without_new_domains(self) -> Progress:
+        """Return the progress with only a remark on the domains that have never answered."""
+        remark = self.facts.fault or self.remark
+        return self._replace(facts=self.facts.without_new_domains(), remark=remark)
 
     def awaited(self) -> Progress:
         """Return the progress of a service on whose completion another service depends."""
@@ -150,8 +158,10 @@ class Progress(NamedTuple):
         if facts.is_up:
             return NOT_COMPLETED
         culprits = facts.recoverable or facts.hopeless or _recent_failures(facts)
-        if errors := [task.error for task in culprits if task.error]:
+        if errors := [facts.error_of(task) for task in culprits if task.error]:
             return errors[0]
+        if facts.faulty and not facts.unplaced:
+            return facts.fault
         return self.waiting[0] if self.waiting else restart_loop
 
     @property
@@ -194,6 +204,8 @@ def progress_of(
     blamed = facts.culprits if facts.stopped else facts.hopeless or facts.given_up or facts.failed
     ids = {task.id for task in blamed} or {task["ID"] for task in pending}
     ids = ids or {task.id for task in facts.brief_runs}
+    if not facts.stopped:
+        ids |= {task.id for task in facts.without_new_domains().faulty}
     return Progress(
         facts=facts,
         waiting=tuple(dict.fromkeys(filter(None, map(_reason, pending)))) or waits_for,
@@ -246,6 +258,7 @@ def _facts(
     present = {task["ID"] for task in current}
     update = {} if update_id(service) in seen else service.get("UpdateStatus") or {}
     policy = (service["Spec"].get("TaskTemplate") or {}).get("RestartPolicy") or {}
+    labels = service["Spec"].get("Labels") or {}
     facts = ServiceFacts(
         name=service["Spec"]["Name"],
         tasks=tuple(
@@ -261,6 +274,10 @@ def _facts(
                 failed_soon=state_of(task) == "failed" and _has_failed_soon(task),
                 since_s=_since_s(task),
                 is_brief=state_of(task) == "complete" and _is_brief(task),
+                failed_check=_failed_check(task),
+                open_ports=tuple(task.get("Status", {}).get("OpenPorts", ())),
+                closed_ports=tuple(task.get("Status", {}).get("ClosedPorts", ())),
+                never_listened="PortWait" in task.get("Status", {}),
             )
             for task in by_age(everything)
         ),
@@ -273,6 +290,7 @@ def _facts(
         update_message=update.get("Message", ""),
         waits=waits,
         is_judged_by_cluster=_is_judged_by_cluster(service),
+        domains=domain_facts(labels, service.get("AnsweredDomains", ())),
     )
     if "Global" not in (service["Spec"].get("Mode") or {}):
         return facts
@@ -299,6 +317,27 @@ def is_given_up(service: Service, current: Collection[Task]) -> bool:
         return False
     ended = [task["ID"] for task in current if has_ended(task)]  # the pause grows with each
     return progress_of(service, current, current, ended).facts.crashes_before >= MOST_CRASHES
+
+
+def may_resume(service: Service, current: Collection[Task]) -> bool:
+    """Whether an update is paused for a task that has become healthy since, or is still starting.
+
+    `current` are the tasks that were made from the service's present spec.
+    """
+    if update_state(service) not in PAUSED:
+        return False
+    culprits = progress_of(service, current, current, ()).facts.culprits
+    return any(
+        task.state == "starting" or (task.state == "running" and task.failed_check is None)
+        for task in culprits
+        if task.is_wanted
+    )
+
+
+def rolls_back_on_failure(service: Service) -> bool:
+    """Whether a service asks for the rollback of a failed update, and has a spec to return to."""
+    config = service["Spec"].get("UpdateConfig") or {}
+    return config.get("FailureAction") == "rollback" and "PreviousSpec" in service
 
 
 def job_mode(service: Service) -> bool:
@@ -390,6 +429,17 @@ def _is_brief(task: Task) -> bool:
     return _since_s(task) - unix_time(created) < _restart_delay_s(task.get("Spec")) + BRIEF_RUN_S
 
 
+def _failed_check(task: Task) -> CheckFacts | None:
+    status = task.get("Status", {})
+    if "UnhealthySince" not in status:
+        return None
+    return CheckFacts(
+        since_s=unix_time(status["UnhealthySince"]),
+        lead_s=status.get("UnhealthyAfter", 0) / 1e9,
+        has_data=status.get("HasData", False),
+    )
+
+
 def _since_s(task: Task) -> float:
     """Return when a task got into its state; 0 if that is unknown."""
     timestamp = task.get("Status", {}).get("Timestamp")
@@ -398,7 +448,7 @@ def _since_s(task: Task) -> float:
 
 def _restart_delay_s(template: Json | None) -> float:
     delay_ns: int | None = ((template or {}).get("RestartPolicy") or {}).get("Delay")
-    return _RESTART_DELAY_S if delay_ns is None else delay_ns / 1e9
+    return RESTART_DELAY_S if delay_ns is None else delay_ns / 1e9
 
 
 def _is_wanted(task: Task) -> bool:
@@ -487,9 +537,8 @@ def _waits_to_start(
 
 def _is_judged_by_cluster(service: Service) -> bool:
     """Whether the cluster rolls back a failing update by itself, and says how it ended."""
-    config = service["Spec"].get("UpdateConfig") or {}
     state = update_state(service)
-    rolls_back = config.get("FailureAction") == "rollback" and "PreviousSpec" in service
+    rolls_back = rolls_back_on_failure(service)
     return (rolls_back and state in ("", "updating")) or state == "rollback_started"
 
 

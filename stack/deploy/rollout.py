@@ -10,6 +10,7 @@ from stack.deploy.converge import Notified, notify_changes, read_progress
 from stack.deploy.deployment_status import consequence
 from stack.deploy.events import AnyEvent, WarningEvent
 from stack.deploy.failure_details import failure_events
+from stack.deploy.new_domains import new_domain_warnings
 from stack.deploy.poller import INTERVAL_S, Poller
 from stack.deploy.progress import FailedTask, failed_task
 from stack.deploy.unawaited_jobs import unawaited_job_warnings
@@ -109,6 +110,8 @@ class RolloutWatch:
         if rollout.get("Revision") != self._revision:
             raise NotConverged(f"another client deployed stack {self._stack} in the meantime")
         if rollout["State"] == "held":
+            for warning in new_domain_warnings(services):
+                self._notify(warning)
             for warning in unawaited_job_warnings(services, client.now_s):
                 self._notify(warning)
             return True

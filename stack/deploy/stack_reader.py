@@ -11,7 +11,7 @@ from stack.deploy import file_versions
 from stack.deploy.fixed_settings import other_modes, other_networks, other_volumes, volume_mounts
 from stack.deploy.legacy_stack import other_mounts, refuse_other_storage, refuse_second_stack
 from stack.deploy.plan import ObservedStack, Step
-from stack.deploy.progress import is_given_up
+from stack.deploy.progress import is_given_up, may_resume
 from stack.deploy.running_compose import project_of
 from stack.engine.client import EngineClient
 from stack.engine.payloads import FileKind, Json, Named, Network, Service, Task
@@ -145,6 +145,7 @@ def read_stack(
         secrets=secrets,
         configs=configs,
         given_up=frozenset(one["ID"] for one in services if is_given_up(one, tasks[one["ID"]])),
+        resumable=frozenset(one["ID"] for one in services if may_resume(one, tasks[one["ID"]])),
         completed=frozenset(service_id for service_id, own in tasks.items() if _has_completed(own)),
         own_networks=frozenset(network["Name"] for network in networks),
         unchangeable=(

@@ -7,9 +7,11 @@ For ``stack deploy --atomic`` the leader judges stored objects, whatever becomes
 - A service is done when each of its slots, or of its nodes, has a task that runs or has completed
   for good, and no update is under way. The tasks of a job must have completed, and so must those of
   a service whose completion another service of the deployment waits for.
-- One that is not done has failed when an update stopped or went back, when a task cannot run, when
-  one slot has failed three times or has used up its attempts, or when a task has found no node for
-  ten seconds.
+- A running task fills no slot while it is unhealthy, or silent: the port of one of its service's
+  domains is not open. Most deployments leave out the domains that have never answered.
+- A service that is not done has failed when an update stopped or went back, when a task cannot run,
+  when one slot has failed three times or has used up its attempts, when a new task stays unhealthy,
+  or when a task has found no node for ten seconds.
 - The deployment has failed too when it waits only for services whose tasks exit with 0 at once and
   are started again, and that has happened three times since all other services run.
 - The deployment has succeeded when all services have been done for the requested time, which is at
@@ -20,18 +22,20 @@ releases and by the dashboard. So they are part of the stored format, and are no
 """
 
 from collections import Counter
-from collections.abc import Iterable, Mapping, Sequence
+from collections.abc import Collection, Iterable, Mapping, Sequence
 from itertools import takewhile
-from typing import Final, Literal, NamedTuple
+from typing import Final, Literal, NamedTuple, Self
 
+from stack.engine_api.broken_checks import is_broken_check
 from stack.engine_api.docker_phrases import (
     NO_PROGRAM,
     NO_SUITABLE_NODE,
+    UNHEALTHY,
     task_in_update_message,
     update_cause,
 )
-from stack.engine_api.extensions import dependencies_of
-from stack.engine_api.phrases import RESTORE_COMMAND
+from stack.engine_api.extensions import dependencies_of, routes_of
+from stack.engine_api.phrases import NOT_HEALTHY_YET, PORT_CLOSED, RESTORE_COMMAND
 from stack.engine_api.task_states import ENDED
 
 RolloutState = Literal["under way", "held", "going back", "back", "stuck"]
@@ -54,13 +58,16 @@ STEADY_AFTER_FAILURE_S: Final = 5.0
 MOST_CRASHES: Final = 3
 """Failures in one slot after which a service is not waited for."""
 
+RESTART_DELAY_S: Final = 5.0
+"""The cluster's default, which applies where a spec has none."""
+
 BRIEF_RUN_S: Final = 5.0
 """A task that exits this soon after its restart delay would never count as running steadily."""
 
 FIRST_START_S: Final = 240
 """How long a container with a volume and no start period may fail its first health checks.
 
-This is shorter than a deployment's default timeout, so the deployment ends with the task's error.
+This is shorter than a deployment's default timeout, so an update ends with the task's error.
 """
 
 UPDATING: Final = ("updating", "rollback_started")
@@ -110,12 +117,33 @@ _BRIEF_RUN_REMEDY: Final = (
     "foreground"
 )
 
+_LEFT_RUNNING: Final = (
+    "its container was left running and may still be working: deploy again to wait for it"
+)
+_INTERRUPTED: Final = "{} stops its container, which may still have been working"
+
 _STOPPED: Final = {
     "paused": "the update is paused",
     "rollback_started": "the update is being rolled back",
     "rollback_paused": "the rollback is paused",
     "rollback_completed": "the update was rolled back",
 }
+
+
+class DomainFacts(NamedTuple):
+    """A domain that leads to a port of a service."""
+
+    address: str
+    port: int
+    has_answered: bool  # at any time, also on another port
+
+
+class CheckFacts(NamedTuple):
+    """The failed health check of a container that its node leaves running."""
+
+    since_s: float  # when it turned unhealthy, in seconds since the epoch
+    lead_s: float = 0.0  # for how long its checks had failed by then
+    has_data: bool = False
 
 
 class TaskFacts(NamedTuple):
@@ -132,6 +160,29 @@ class TaskFacts(NamedTuple):
     failed_soon: bool = False  # it failed soon after it was created
     since_s: float = 0.0  # when it got into its state, in seconds since the epoch
     is_brief: bool = False  # that was within `BRIEF_RUN_S` of the time at which it could start
+    failed_check: CheckFacts | None = None
+    open_ports: tuple[int, ...] = ()
+    closed_ports: tuple[int, ...] = ()
+    never_listened: bool = False  # it has ended while it waited for the port of a domain
+
+    @property
+    def has_failed(self) -> bool:
+        """Whether it has crashed, or has exited with 0 in place of serving its domain."""
+        return self.state == "failed" or (self.state == "complete" and self.never_listened)
+
+    @property
+    def has_check_error(self) -> bool:
+        """Whether its error is that of a health check; a stopped task keeps such an error."""
+        return UNHEALTHY in self.error or NOT_HEALTHY_YET.begins(self.error)
+
+    def is_silent_on(self, domain: DomainFacts) -> bool:
+        """Whether the domain's port is closed, or has changed since the node's last report.
+
+        Older nodes report no ports. Others may leave out that of a domain that has never answered.
+        """
+        if domain.has_answered and (self.open_ports or self.closed_ports):
+            return domain.port not in self.open_ports
+        return domain.port in self.closed_ports
 
 
 class Failure(NamedTuple):
@@ -158,18 +209,60 @@ class ServiceFacts(NamedTuple):
     waits: bool = False  # it has not started because it waits for another service
     is_judged_by_cluster: bool = False  # the cluster rolls a failing update back by itself
     is_awaited: bool = False  # another service of the deployment depends on its completion
+    domains: tuple[DomainFacts, ...] = ()
+
+    def without_new_domains(self) -> Self:
+        """Return the facts without the domains that have never answered."""
+        return self._replace(domains=tuple(one for one in self.domains if one.has_answered))
 
     @property
     def filled(self) -> int:
-        """How many slots or nodes have a task that runs, or that has completed for good."""
+        """How many slots or nodes have a task that works, or that has completed for good."""
         if self.is_job:
             return len(self._completed)
         running = {
             task.place
-            for task in self.tasks
-            if task.is_present and task.is_wanted and task.state == "running"
+            for task in self._started
+            if task.state == "running" and not (task.failed_check or self._silent_domains(task))
         }
         return len(running | self._completed)
+
+    @property
+    def unhealthy(self) -> list[TaskFacts]:
+        """The starting and running tasks whose health check has failed."""
+        return [task for task in self._started if task.failed_check]
+
+    @property
+    def silent(self) -> list[TaskFacts]:
+        """The starting and running tasks that one of the domains does not reach."""
+        return [task for task in self._started if self._silent_domains(task)]
+
+    @property
+    def faulty(self) -> list[TaskFacts]:
+        """The unhealthy tasks, or else the silent ones."""
+        return self.unhealthy or self.silent
+
+    @property
+    def fault(self) -> str:
+        """What is wrong with the newest of the `faulty` tasks; "" if there is none."""
+        faulty = self.faulty
+        return self.error_of(faulty[-1]) if faulty else ""
+
+    def error_of(self, task: TaskFacts) -> str:
+        """Return the error of a task, with the domain that it does not serve."""
+        if task.never_listened and task.has_failed:
+            ending = task.error if task.state == "failed" else "it ended with exit code 0"
+            return f"{ending}, before it answered for {self._awaited_by(task)}"
+        domains = self._silent_domains(task)
+        if not domains or task.failed_check or task.state in ENDED:
+            return task.error
+        domain = domains[0]
+        if domain.port not in task.closed_ports:
+            return f"port {domain.port} of {domain.address} has not been checked yet"
+        cause = f"{PORT_CLOSED}{domain.port}"
+        if PORT_CLOSED.after(task.error).partition(":")[0] == str(domain.port):
+            cause = task.error  # the node may know why
+        return f"{domain.address} does not answer: its container {cause}"
 
     @property
     def stopped(self) -> str:
@@ -243,7 +336,7 @@ class ServiceFacts(NamedTuple):
     @property
     def failed(self) -> list[TaskFacts]:
         """The tasks that ran in this deployment and failed."""
-        return [task for task in self._new if task.state == "failed"]
+        return [task for task in self._new if task.has_failed]
 
     @property
     def has_failed_before(self) -> bool:
@@ -271,7 +364,12 @@ class ServiceFacts(NamedTuple):
     def hopeless(self) -> list[TaskFacts]:
         """The tasks that cannot run and are not replaced, or whose replacements cannot either."""
         is_last = self.restart == "none" or 0 < self.max_attempts < self.crashes
-        return [task for task in self._new if _is_hopeless(task, is_last_attempt=is_last)]
+        return [
+            task
+            for task in self._new
+            if _is_hopeless(task, is_last_attempt=is_last)
+            or (self.may_end and task.has_failed and task.state == "complete")
+        ]
 
     @property
     def given_up(self) -> list[TaskFacts]:
@@ -324,8 +422,26 @@ class ServiceFacts(NamedTuple):
         They may be of a spec that has been rolled back.
         """
         named = task_in_update_message(self.update_message)
-        failed = (one for one in self.tasks if one.is_new and one.state in {"failed", "rejected"})
-        return [task for task in self.tasks if task.id == named] or list(failed)
+        new = [task for task in self.tasks if task.is_new]
+        failed = [task for task in new if task.has_failed or task.state == "rejected"]
+        undone = [task for task in new if not task.is_present and task.has_check_error]
+        return [task for task in self.tasks if task.id == named] or failed or undone
+
+    def _awaited_by(self, task: TaskFacts) -> str:
+        """Name the domains for which a task has waited; an undone spec may have had other ports."""
+        names = [
+            f"{domain.address} on port {domain.port}" if task.is_present else domain.address
+            for domain in self.without_new_domains().domains
+        ]
+        return " and ".join(names) or "its domain"
+
+    def _silent_domains(self, task: TaskFacts) -> list[DomainFacts]:
+        return [domain for domain in self.domains if task.is_silent_on(domain)]
+
+    @property
+    def _started(self) -> list[TaskFacts]:
+        wanted = (task for task in self.tasks if task.is_present and task.is_wanted)
+        return [task for task in wanted if task.state in {"starting", "running"}]
 
     def _crashes_before(self, place: object) -> int:
         """Count the tasks of a slot that failed at their start, in a row, before this deployment.
@@ -346,13 +462,23 @@ class ServiceFacts(NamedTuple):
     def _completed(self) -> set[object]:
         """The slots or nodes whose task has completed and is not to be replaced."""
         complete = (task for task in self.tasks if task.is_present and task.state == "complete")
-        return {one.place for one in complete if self.may_end or one.message == COMPLETED_FOR_GOOD}
+        ended = (task for task in complete if not task.has_failed)
+        return {one.place for one in ended if self.may_end or one.message == COMPLETED_FOR_GOOD}
 
     @property
     def _has_completed_early(self) -> bool:
         """Whether an update paused only because its tasks completed soon."""
         is_enough = self.wanted is not None and len(self._completed) >= self.wanted
         return self.update == "paused" and is_enough
+
+
+def domain_facts(labels: Mapping[str, str], answered: Collection[str]) -> tuple[DomainFacts, ...]:
+    """Return a service's domains without redirects; `answered` are those that were ever served."""
+    return tuple(
+        DomainFacts(route.address, route.port, has_answered=route.address in answered)
+        for route in routes_of(labels)
+        if route.port
+    )
 
 
 def ended_places(tasks: Iterable[TaskFacts], restart: str) -> set[object]:
@@ -377,7 +503,9 @@ def find_failure(service: ServiceFacts, *, is_atomic: bool = False) -> Failure |
         return None
     if service.stopped and not (service.is_judged_by_cluster and service.update in UPDATING):
         what = "the update failed" if is_atomic else service.stopped  # it does not stay paused
-        return _failed(service, what, service.culprits)
+        failure = _failed(service, what, service.culprits)
+        fate = _fate_of_start(service.culprits, is_atomic=is_atomic)
+        return failure._replace(reason=failure.reason + fate)
     if not service.is_judged_by_cluster:
         if service.hopeless:
             return _failed(service, "a task cannot run", service.hopeless)
@@ -393,6 +521,45 @@ def find_failure(service: ServiceFacts, *, is_atomic: bool = False) -> Failure |
             task_id=tasks[0].id if tasks else "",
         )
     return None
+
+
+def find_unhealthy(service: ServiceFacts, began_s: float, now_s: float) -> Failure | None:
+    """Return the failure of a service with a task that has not recovered by its deadline."""
+    deadlines = recovery_deadlines(service, began_s)
+    overdue = [task for task, deadline_s in deadlines.items() if deadline_s <= now_s]
+    return _failed(service, "a task stays unhealthy", overdue) if overdue else None
+
+
+def recovery_deadlines(service: ServiceFacts, began_s: float) -> dict[TaskFacts, float]:
+    """Return when each unhealthy task fails a deployment that began at `began_s`.
+
+    A task may recover for as long as it would take to restart it and to see it fail `MOST_CRASHES`
+    times. It gets no time if its predecessor was replaced for the same reason.
+
+    Two kinds of tasks have until the timeout, unless their check cannot run at all. One is still
+    starting and has data, which it may be importing. The other is older than the deployment, which
+    may be its cure.
+    """
+    if service.is_done or service.stopped:
+        return {}
+    recent = (task for task in service.tasks if task.is_present and task.since_s >= began_s)
+    replaced = {one.place for one in recent if one.state == "shutdown" and UNHEALTHY in one.error}
+    deadlines = {}
+    for task in service.unhealthy:
+        check = task.failed_check
+        assert check is not None
+        is_starting = task.state == "starting"
+        is_patient = task.since_s < began_s or (is_starting and check.has_data)
+        if is_starting and is_broken_check(task.error):
+            recovery_s = (MOST_CRASHES - 1) * RESTART_DELAY_S
+        elif is_patient:
+            continue
+        elif task.place in replaced:
+            recovery_s = 0
+        else:
+            recovery_s = (MOST_CRASHES - 1) * (RESTART_DELAY_S + check.lead_s)
+        deadlines[task] = max(check.since_s, began_s) + recovery_s
+    return deadlines
 
 
 def find_restart_loop(services: Sequence[ServiceFacts]) -> tuple[ServiceFacts, Failure] | None:
@@ -416,12 +583,16 @@ def find_restart_loop(services: Sequence[ServiceFacts]) -> tuple[ServiceFacts, F
     return None
 
 
-def time_out(left: Sequence[ServiceFacts], timeout_s: float, lines: Iterable[str]) -> Failure:
+def time_out(
+    left: Sequence[ServiceFacts], timeout_s: float, lines: Iterable[str], *, is_atomic: bool = False
+) -> Failure:
     """Return the failure of a deployment whose time is over.
 
     `left` are the services that are not done, and `lines` say the state of each.
     """
-    culprits = [task.id for service in left for task in (*service.failed, *service.unplaced)]
+    culprits = [task.id for one in left for task in (*one.faulty, *one.failed, *one.unplaced)]
+    fates = (_fate_of_start(one.unhealthy, is_atomic=is_atomic) for one in left)
+    lines = (line + fate for line, fate in zip(lines, fates, strict=True))
     return Failure(
         kind="unschedulable" if all(one.is_unplaced for one in left) else "timed out",
         reason="; ".join((f"not running after {timeout_s:g} s", *lines)),
@@ -437,17 +608,31 @@ def required_steady_s(stable_s: float, services: Iterable[ServiceFacts]) -> floa
 
 def _failed(service: ServiceFacts, summary: str, culprits: Sequence[TaskFacts]) -> Failure:
     """Return a failure that blames the newest of some tasks, and quotes its error."""
-    error = culprits[-1].error if culprits else ""
+    error = service.error_of(culprits[-1]) if culprits else ""
     reason = f"{service.name}: {summary}"
     if error and error not in summary:
         reason += f": {error}"
     return Failure(kind="failed", reason=reason, task_id=culprits[-1].id if culprits else "")
 
 
+def _fate_of_start(tasks: Sequence[TaskFacts], *, is_atomic: bool) -> str:
+    """Return a clause on what becomes of the newest task, if that was still starting; else ""."""
+    if not tasks or not NOT_HEALTHY_YET.begins(tasks[-1].error):
+        return ""
+    task = tasks[-1]
+    if is_broken_check(task.error):
+        return ""
+    if is_atomic or not task.is_present:
+        return f"; {_INTERRUPTED.format('the rollback')}"
+    if not task.is_wanted:  # the old task of its slot goes on
+        return f"; {_INTERRUPTED.format('the pause')}"
+    return f"; {_LEFT_RUNNING}"
+
+
 def _is_hopeless(task: TaskFacts, *, is_last_attempt: bool) -> bool:
     if task.state == "rejected":
         return task.message != REJECTED_BY_ENFORCER
-    return task.state == "failed" and (is_last_attempt or _lacks_program(task))
+    return task.has_failed and (is_last_attempt or _lacks_program(task))
 
 
 def _lacks_program(task: TaskFacts) -> bool:

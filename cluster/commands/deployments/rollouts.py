@@ -85,6 +85,7 @@ class Rollouts:
             case Task() as task:
                 name = stack_of(task.service_labels)
                 may_fail = task.status.is_unconfirmed and task.status.state.is_terminal
+                may_fail |= task.status.failed_check is not None
             case _:
                 return ()
         return (name,) if name and (may_fail or _unfinished_rollout(state, name)) else ()

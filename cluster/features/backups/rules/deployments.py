@@ -147,5 +147,5 @@ def _is_steady(state: ClusterState, service: Service, now: Timestamp) -> bool:
 
 def _is_unfinished(state: ClusterState, service: Service) -> bool:
     ever = Rollout(revision=0, former=0, began_at=Timestamp(0), timeout_ns=0, stable_ns=0)
-    is_done = service_facts(state, service, ever, Timestamp(0)).is_done
+    is_done = service_facts(state, service, ever, Timestamp(0)).without_new_domains().is_done
     return is_rollback(service.update_status) or not is_done
