@@ -33,6 +33,7 @@ class Seen(NamedTuple):
     has_leader: bool
     nodes: Mapping[str, bytes]
     services: Mapping[str, bytes]
+    troubled: frozenset[str] = frozenset()  # services with a problem, which time alone can change
 
 
 NOTHING_SEEN: Final = Seen(ClusterState(), has_leader=False, nodes={}, services={})

@@ -41,7 +41,7 @@ class ChangeCounts:
 
     def __init__(self) -> None:
         self.start_times = Histogram(MINUTES)  # from the creation of each task until it ran
-        self.failures: Counter[ServiceId] = Counter()  # tasks that failed or were rejected
+        self.failures: Counter[ServiceId] = Counter()  # failed, rejected or unhealthy tasks
         self.updates: Counter[UpdateState] = Counter()  # that have ended
         self.deployments = 0  # revisions of stacks that were made
         self.rollouts: Counter[str] = Counter()  # ended deployments with --atomic, by result
@@ -82,12 +82,17 @@ class ChangeCounts:
                     self.deployments += 1
 
     def _record_task(self, old: StoredObject | None, task: Task) -> None:
-        if not isinstance(old, Task) or old.status.state is task.status.state:
+        if not isinstance(old, Task):
+            return
+        is_counted = old.status.failed_check is not None
+        if task.status.failed_check is not None and old.is_wanted and not is_counted:
+            self.failures[task.service_id] += 1
+        if old.status.state is task.status.state:
             return
         if task.status.state is TaskState.RUNNING:
             waited_ns = task.running_since - task.meta.created_at
             self.start_times.observe(max(0.0, waited_ns / SECOND_NS))
         elif task.status.state in (TaskState.FAILED, TaskState.REJECTED):
             is_moved = task.status.message == REJECTED_BY_ENFORCER
-            if old.is_wanted and not is_moved:
+            if old.is_wanted and not (is_moved or is_counted):
                 self.failures[task.service_id] += 1

@@ -18,7 +18,7 @@ START_TIME: Final = histogram(
 )
 TASK_FAILURES: Final = counter(
     "stackyard_task_failures_total",
-    "Tasks of a service that have failed or were rejected.",
+    "Tasks of a service that have failed, were rejected or have turned unhealthy.",
     *_SERVICE,
 )
 UPDATES: Final = counter(

@@ -70,7 +70,20 @@ REPLICAS_WANTED: Final = gauge(
     *_SERVICE,
 )
 REPLICAS_RUNNING: Final = gauge(
-    "stackyard_service_replicas_running", "Running tasks of a service.", *_SERVICE
+    "stackyard_service_replicas_running",
+    "Running tasks of a service that do not fail their health check.",
+    *_SERVICE,
+)
+REPLICAS_UNHEALTHY: Final = gauge(
+    "stackyard_service_replicas_unhealthy",
+    "Tasks that fail their health check, or accept no connections on the port of a domain.",
+    *_SERVICE,
+)
+DEPENDENCY_DOWN: Final = gauge(
+    "stackyard_service_dependency_down",
+    "Always 1; a service that a running one requires, directly or not, has no healthy task.",
+    *_SERVICE,
+    "dependency",
 )
 REPLICAS_COMPLETED: Final = gauge(
     "stackyard_service_replicas_completed",
@@ -99,6 +112,12 @@ SCHEDULE_RUNNING: Final = gauge(
 SCHEDULE_FAILED: Final = gauge(
     "stackyard_schedule_failed",
     "Whether a run has failed, or was skipped or missed, and none has completed since.",
+    *_SERVICE,
+)
+DOMAIN_UP: Final = gauge(
+    "stackyard_domain_up",
+    "Whether the reverse proxy runs, and a healthy task accepts connections for a domain or path.",
+    "address",
     *_SERVICE,
 )
 DOMAIN_EXPIRY: Final = gauge(

@@ -192,6 +192,7 @@ class Finding(ObjectStruct, frozen=True, gc=False):
     text: str
     remedy: str = ""
     subject: str = ""  # NODE_ID/CHECK/TOPIC; the same as long as the problem lasts
+    affects_visitors: bool = False  # of a note: it fails no command, but causes an alert
 
 
 def finding(

@@ -8,6 +8,8 @@ import re
 from collections.abc import Collection, Iterable, Iterator
 from typing import Final
 
+from stack.console.output.tables import age
+from stack.console.output.terminal_table import AGO
 from stack.deploy.stopping import is_stopped
 from stack.deploy.task_status import has_ended
 from stack.engine.payloads import Service, Task
@@ -18,9 +20,9 @@ STATES: Final = ("created", "dead", "exited", "paused", "removing", "restarting"
 ALIVE: Final = ("restarting", "running")
 """The states that Compose lists without --all."""
 
-_COMPOSE_FIELD: Final = re.compile(r"\.(Project|Service|State|Health|ExitCode)\b")
+_COMPOSE_FIELD: Final = re.compile(r"\.(Project|Service|State|Status|Health|ExitCode)\b")
 _HEALTH: Final = {"starting": "starting", "running": "healthy"}
-"""By the state of a task. One that is unhealthy is replaced, and one without a check is healthy."""
+"""By the state of a task. A running one without a check is healthy."""
 
 
 def checked_states(states: Collection[str]) -> Collection[str]:
@@ -42,20 +44,25 @@ def wants_compose_fields(form: str) -> bool:
 
 
 def compose_fields(
-    stack: str, services: Iterable[Service], tasks: Iterable[Task]
+    stack: str, services: Iterable[Service], tasks: Iterable[Task], now_s: float
 ) -> dict[str, dict[str, str]]:
     """Return the fields that Compose has of a container, by the IDs of tasks not yet replaced."""
-    names = {one["ID"]: one["Spec"]["Name"].removeprefix(f"{stack}_") for one in services}
-    return {
-        task["ID"]: {
+    by_id = {service["ID"]: service for service in services}
+    fields = {}
+    for task, state in _with_states(tasks):
+        service = by_id.get(task["ServiceID"], {})
+        health = _health(task, service) if state == "running" else ""
+        exit_code = str((task["Status"].get("ContainerStatus") or {}).get("ExitCode", 0))
+        ago = age(task["Status"].get("Timestamp", ""), now_s)
+        fields[task["ID"]] = {
             "Project": stack,
-            "Service": names.get(task["ServiceID"], ""),
+            "Service": service.get("Spec", {}).get("Name", "").removeprefix(f"{stack}_"),
             "State": state,
-            "Health": _HEALTH.get(task["Status"]["State"], "") if state == "running" else "",
-            "ExitCode": str((task["Status"].get("ContainerStatus") or {}).get("ExitCode", 0)),
+            "Status": _status(state, health, exit_code, ago),
+            "Health": health,
+            "ExitCode": exit_code,
         }
-        for task, state in _with_states(tasks)
-    }
+    return fields
 
 
 def services_in(
@@ -68,6 +75,30 @@ def services_in(
         for service in services
         if service["ID"] in ids or ("exited" in states and is_stopped(service["Spec"]))
     ]
+
+
+def _health(task: Task, service: Service) -> str:
+    """Return the health of a running container; the port of a domain counts as a check."""
+    status = task["Status"]
+    if "UnhealthySince" in status:
+        return "unhealthy"
+    if status.get("ClosedPorts") and status["State"] == "running":
+        counts = service.get("ServiceStatus")
+        problem = counts.get("Problem", {}) if counts else {}
+        return "starting" if problem.get("Severity") == "note" else "unhealthy"
+    return _HEALTH.get(status["State"], "")
+
+
+def _status(state: str, health: str, exit_code: str, ago: str) -> str:
+    """Return a text such as "Up 2 minutes (unhealthy)"."""
+    if state == "exited":
+        return f"Exited ({exit_code}) {ago}"
+    if state != "running":
+        return state.capitalize()
+    uptime = f"Up {ago.removesuffix(AGO)}".strip()
+    if health == "starting":
+        return f"{uptime} (health: starting)"
+    return f"{uptime} ({health})" if health else uptime
 
 
 def _with_states(tasks: Iterable[Task]) -> Iterator[tuple[Task, str]]:

@@ -133,6 +133,8 @@ def _trouble(service: Service) -> str:
     mode = service["Spec"].get("Mode") or {}
     if not status:
         return "unknown"
+    if problem := status.get("Problem"):
+        return str(problem["Summary"])
     running = status["RunningTasks"]
     wanted = status["DesiredTasks"]
     completed = status.get("CompletedTasks", 0)
@@ -219,11 +221,10 @@ def ps(
             say(name)
         return
     if wants_compose_fields(listing.form):
-        all_services = client.services()
+        all_services = client.services(status=True)
         present = tasks_in(states or (STATES if with_stopped else ALIVE), tasks)
-        show_tasks(
-            client, present, listing, all_services, compose_fields(stack, all_services, tasks)
-        )
+        fields = compose_fields(stack, all_services, tasks, client.now_s())
+        show_tasks(client, present, listing, all_services, fields)
         return
     if named and listing.quiet and not (states or with_stopped or "desired-state" in wanted):
         states = ("running",)  # as scripts for Compose expect of `ps -q SERVICE`

@@ -15,12 +15,15 @@ from stack.console.terminal import one_line, say
 from stack.deploy import deployment_status
 from stack.deploy.converge import read_progress
 from stack.deploy.path_owners import OwnedPath, owned_paths
+from stack.deploy.progress import Progress
 from stack.deploy.way_back import way_back
 from stack.engine.client import EngineClient
 from stack.engine.payloads import Json
-from stack.engine_api.task_errors import explain
+from stack.engine_api.task_errors import as_sentence, explain
 from stack.errors import EngineError, StackError
 from stack.features.proxy.certificates import certificate_problem, expiry_of
+from stack.features.proxy.outages import outage_of
+from stack.translate.object_names import stack_label
 
 _COLUMNS = table_columns("name", "phase", "counts=RUNNING", "reason")
 
@@ -39,7 +42,8 @@ def status(client: EngineClient, stack: str, *, listing: Listing) -> None:
     state = deployment_status.stack_state(client, stack)
     note = deployment_status.describe_rollout(state)
     services = read_progress(client, stack, ())
-    found = [msgspec.structs.asdict(one.after_rollback().event) for one in services]
+    problems = _problems(client, stack)
+    found = [_row(one, problems.get(one.name)) for one in services]
     if not found:
         refuse_service(client, stack, "ps")
         reason = f": {note}" if note else ""
@@ -67,9 +71,37 @@ def status(client: EngineClient, stack: str, *, listing: Listing) -> None:
             say(f"\n{line}")
 
 
+def _problems(client: EngineClient, stack: str) -> dict[str, Json]:
+    """Return what the managers find wrong with the services of a stack, by their names."""
+    problems = {}
+    for service in client.services({"label": stack_label(stack)}, status=True):
+        counts = service.get("ServiceStatus")
+        if counts and "Problem" in counts:
+            problem = {key.lower(): value for key, value in counts["Problem"].items()}
+            problems[service["Spec"]["Name"]] = problem
+    return problems
+
+
+def _row(service: Progress, problem: Json | None) -> Json:
+    """Return the state of a service, with its present cause in place of an older task's error."""
+    row = msgspec.structs.asdict(service.after_rollback().event)
+    if unplaced := service.facts.recoverable or service.facts.unplaced:
+        return row | {"reason": unplaced[0].error}
+    if problem is None:
+        return row
+    if problem["kind"] == "starting" and problem["severity"] == "note":
+        return row  # its reason says as much, or has the crash before this start
+    reason = ": ".join(filter(None, (problem["summary"], problem["cause"])))
+    return row | {"reason": reason, "problem": problem}
+
+
 def _for_people(service: Json, *, is_scheduled: bool) -> Json:
     """Return a service's row for the table, whose phases and reasons say more than in JSON."""
-    row = {**service, "reason": explain(service["reason"]).cause}
+    row = dict(service)
+    if "problem" not in row:
+        row["reason"] = explain(row["reason"]).cause
+    elif row["phase"] not in ("stopped", "rolling back"):
+        row["phase"] = _phase_of(row["problem"])
     if row["former"] and not row["running"]:  # the counts are of the new version
         row["reason"] = "; ".join(filter(None, ("the old version still runs", row["reason"])))
     if is_scheduled:
@@ -79,9 +111,18 @@ def _for_people(service: Json, *, is_scheduled: bool) -> Json:
     return row
 
 
+def _phase_of(problem: Json) -> str:
+    if problem["kind"] == "starting":
+        return "starting"
+    return "unhealthy" if problem["severity"] == "error" else "degraded"
+
+
 def _outlook(service: Json) -> str:
     """Return how a service with an error is, and what comes next; "" if that is not known."""
     name = service["name"]
+    if problem := service.get("problem"):
+        remedy = as_sentence(problem["remedy"])
+        return f"{name} {problem['summary']}. {remedy}" if remedy else ""
     has_way_back = service["phase"] == "stopped"  # which is advised in place of the log
     next_step = explain(service["reason"], "" if has_way_back else f"stack logs {name}").next_step
     if not next_step or service["phase"] in ("running", "completed"):
@@ -108,7 +149,7 @@ def _domains(client: EngineClient, services: set[str]) -> Iterator[str]:
         for route in (one for one in proxy["Routes"] if one["Service"] in services):
             if not proxy["Nodes"]:
                 text = "is not served: see 'stack proxy status'"
-            elif problem := certificate_problem(route, client.now_s()):
+            elif problem := outage_of(route) or certificate_problem(route, client.now_s()):
                 text = problem
             else:
                 text = f"has a certificate until {expiry_of(route)} UTC"

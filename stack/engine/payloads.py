@@ -30,6 +30,7 @@ class ServiceStatus(TypedDict):
     RunningTasks: int
     DesiredTasks: int
     CompletedTasks: NotRequired[int]  # of jobs
+    Problem: NotRequired[Json]  # why it does not serve although its containers start or run
 
 
 class JobStatus(TypedDict, total=False):
@@ -49,6 +50,7 @@ class Service(TypedDict, total=False):
     Endpoint: Json
     UpdateStatus: UpdateStatus
     ServiceStatus: ServiceStatus
+    AnsweredDomains: list[str]  # only with ServiceStatus
     JobStatus: JobStatus
     Schedule: Json
 
@@ -61,6 +63,12 @@ class TaskStatus(TypedDict, total=False):
     Err: str
     Warnings: list[str]
     Timestamp: str
+    UnhealthySince: str
+    UnhealthyAfter: int
+    HasData: bool
+    OpenPorts: list[int]
+    ClosedPorts: list[int]
+    PortWait: int
     PortStatus: Json
     ContainerStatus: Json
 

@@ -9,6 +9,7 @@ An entry can be removed once the stored tasks of its release need not be underst
 
 from typing import Final
 
+FENCED: Final = (" without a manager (failover_after)",)
 NOT_HEALTHY_YET: Final = ("not healthy yet: ",)
 STEP_IS_RUNNING: Final = (" is running",)
 EXITED_WITH: Final = ("exited with",)

@@ -48,6 +48,9 @@ NOT_HEALTHY_YET: Final = Phrase("not healthy yet: ", released.NOT_HEALTHY_YET)
 PORT_CLOSED: Final = Phrase("accepts no connections on port ", ())
 """Begins the error of a task that its domain does not reach, before the port's number."""
 
+FENCED: Final = Phrase(" without a manager (failover_after)", released.FENCED)
+"""Is in the error of a task that its node has stopped, as another node may take over its data."""
+
 STEP_IS_RUNNING: Final = Phrase(" is running", released.STEP_IS_RUNNING)
 """Ends the error of a task that only waits for one of its hooks, after the hook's name."""
 

@@ -69,12 +69,14 @@ def explain(error: str, logs_command: str = "") -> Explanation:
     advice = advice_for(error)
     if advice is None and logs_command and _EXIT.match(error):
         advice = f"look for the cause in its log: `{logs_command}`"
-    return Explanation(_cause(error), _sentence(advice or ""))
+    return Explanation(_cause(error), as_sentence(advice or ""))
 
 
 def advice_for(error: str) -> str | None:
     """Return what helps after an error: "" if it has its own advice, None if only logs can tell."""
-    if docker_phrases.UNHEALTHY in error or phrases.NOT_HEALTHY_YET.is_in(error):
+    if error.startswith(docker_phrases.UNHEALTHY) or phrases.PORT_CLOSED.begins(error):
+        return None  # its container was left running, and may only be slow
+    if is_of_check(error):
         # The logs would not help, as they lack the check's output.
         return "fix what its health check reports, or the check, and deploy again"
     if _needs_no_advice(error):
@@ -90,12 +92,17 @@ def advice_for(error: str) -> str | None:
     return next((advice for phrase, advice in _ADVICE.items() if phrase in error), None)
 
 
+def is_of_check(error: str) -> bool:
+    """Whether an error is that of a health check."""
+    return docker_phrases.UNHEALTHY in error or phrases.NOT_HEALTHY_YET.is_in(error)
+
+
 def _without_node(error: str) -> Explanation:
     """Explain a refusal of the scheduler, which has its reasons in parentheses."""
     reasons = error.partition("(")[2].removesuffix(")")
     if advice := advice_for(error):
         cause = ": ".join(filter(None, ("no node can run it", reasons)))
-        return Explanation(cause, _sentence(advice))
+        return Explanation(cause, as_sentence(advice))
     # A way out follows its cause as "CAUSE: COMMAND" or as "CAUSE; WORDS: COMMAND".
     cause = reasons.partition(": ")[0].rsplit("; ", 1)[0]
     way_out = reasons.removeprefix(cause).lstrip(":; ")
@@ -109,11 +116,11 @@ def _outlook(way_out: str) -> str:
         offer = phrases.FAILS_OVER_AFTER.before(way_out)
         return (
             f"It returns by itself soon after that node has been down for {_duration(int(delay_s))}"
-            f", with the data of its backup. {_sentence(f'{offer} by hand')}"
+            f", with the data of its backup. {as_sentence(f'{offer} by hand')}"
         )
     if phrases.RESTORE_COMMAND.is_in(way_out):
-        return f"It waits until that data is back or restored. {_sentence(way_out)}"
-    return _sentence(way_out)
+        return f"It waits until that data is back or restored. {as_sentence(way_out)}"
+    return as_sentence(way_out)
 
 
 def _duration(seconds: int) -> str:
@@ -142,5 +149,6 @@ def _needs_no_advice(error: str) -> bool:
     )
 
 
-def _sentence(clause: str) -> str:
+def as_sentence(clause: str) -> str:
+    """Make a sentence of a clause; "" stays as it is."""
     return f"{clause[0].upper()}{clause[1:]}." if clause else ""

@@ -13,6 +13,7 @@ from cluster.model.service import Service
 from cluster.model.stack import is_archived, stack_of
 from cluster.model.task_state import TaskState
 from cluster.model.units import SECOND_NS
+from cluster.store.outages import live_tasks, root_outages
 from cluster.store.state import ClusterState
 
 _ENGINE_LABELS: Final = (
@@ -115,8 +116,19 @@ def _add_services(page: MetricsPage, state: ClusterState) -> None:
             if is_one_shot(service.spec):
                 page.add(of_managers.REPLICAS_COMPLETED, completed, *labels)
             page.add(of_managers.REPLICAS_RUNNING, counts["RunningTasks"], *labels)
+            _add_health(page, state, service)
         if service.update_status is not None:
             page.add(of_managers.UPDATE_STATE, 1, *labels, service.update_status.state)
+
+
+def _add_health(page: MetricsPage, state: ClusterState, service: Service) -> None:
+    labels = service_labels(service)
+    statuses = [task.status for task in live_tasks(state, service)]
+    unhealthy = [one for one in statuses if one.failed_check is not None or one.closed_ports]
+    page.add(of_managers.REPLICAS_UNHEALTHY, len(unhealthy), *labels)
+    if statuses:
+        for outage in root_outages(state, service, with_optional=False):
+            page.add(of_managers.DEPENDENCY_DOWN, 1, *labels, outage.service.spec.name)
 
 
 def service_labels(service: Service) -> tuple[str, str]:

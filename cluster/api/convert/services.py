@@ -21,9 +21,12 @@ from cluster.model.service import (
 from cluster.model.spec_struct import kept
 from cluster.model.task import Task
 from cluster.model.task_state import TaskState
+from cluster.model.units import Timestamp
 from cluster.orchestrator.restart_policy import policy_of
+from cluster.orchestrator.service_problems import service_problem
 from cluster.orchestrator.update_failures import ended_for_good
 from cluster.store.state import ClusterState
+from stack.engine_api.redaction import redacted
 from stack.engine_api.well_known import MAY_COMPLETE_LABEL
 
 
@@ -64,6 +67,22 @@ def down_nodes(state: ClusterState) -> frozenset[NodeId]:
     return frozenset(node.id for node in state.nodes.each("state", "down"))
 
 
+def service_status_json(
+    service: Service, state: ClusterState, down_nodes: frozenset[NodeId], now: Timestamp
+) -> dict[str, Any]:
+    """Return the counts of `service_status`, and the service's `Problem` if it has one."""
+    shown: dict[str, Any] = service_status(service, state.tasks_of_service(service.id), down_nodes)
+    if problem := service_problem(state, service, now):
+        shown["Problem"] = {
+            "Kind": problem.kind,
+            "Severity": problem.severity,
+            "Summary": problem.summary,
+            "Cause": redacted(problem.cause),
+            "Remedy": problem.remedy,
+        }
+    return shown
+
+
 def service_status(
     service: Service, tasks: Iterable[Task], down_nodes: frozenset[NodeId]
 ) -> dict[str, int]:
@@ -71,7 +90,8 @@ def service_status(
 
     Slots are counted instead of tasks, and only those with a wanted task. So a service never shows
     more than it wants while a task replaces another, when a lost node may still run some, or right
-    after it was scaled down. Of a job only the present iteration counts.
+    after it was scaled down. Of a job only the present iteration counts. As in Docker Swarm, an
+    unhealthy task does not count as running.
 
     For a service that `is_one_shot`, a slot is completed if its last task has succeeded and will
     not be restarted.
@@ -88,7 +108,8 @@ def service_status(
         if not task.is_wanted or task.job_iteration != service.job_iteration:
             continue
         wanted.add(task.place)  # also while its task waits for another one's end, or for a restart
-        if task.status.state == TaskState.RUNNING and task.node_id not in down_nodes:
+        runs = task.status.state is TaskState.RUNNING and task.status.failed_check is None
+        if runs and task.node_id not in down_nodes:
             running.add(task.place)
         if task.is_of_job and task.status.state == TaskState.COMPLETE:
             completed.add(task.place)

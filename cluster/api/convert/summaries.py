@@ -87,6 +87,9 @@ def task_overview_json(task: Task) -> dict[str, Any]:
         shown["Err"] = redacted(status.error)  # the engine may quote a command or mount options
         explained = explain(shown["Err"])
         shown |= kept(Cause=explained.cause, NextStep=explained.next_step)
+    if status.failed_check is not None:
+        shown["UnhealthySince"] = rfc3339(task.health_changed_at)
+    shown |= kept(ClosedPorts=list(status.closed_ports))
     if status.container is not None:
         shown["ContainerStatus"] = {
             "ContainerID": status.container.container_id,

@@ -78,8 +78,8 @@ export function Card({ title, label = title, aside, children, class: kind = "" }
 const STATE_KINDS = {
   ok: ["running", "ready", "reachable", "completed", "active", "up", "succeeded"],
   busy: ["new", "assigned", "accepted", "preparing", "prepared", "starting", "updating", "rollback_started"],
-  warn: ["pending", "unknown", "drain", "pause", "paused", "rollback_paused", "warning"],
-  bad: ["failed", "rejected", "orphaned", "down", "disconnected", "unreachable", "error", "lost"],
+  warn: ["pending", "unknown", "drain", "pause", "paused", "rollback_paused", "warning", "not listening"],
+  bad: ["failed", "rejected", "orphaned", "down", "disconnected", "unreachable", "error", "lost", "unhealthy"],
   done: ["complete", "rollback_completed"],
 };
 const KIND_OF = new Map(

@@ -8,7 +8,7 @@ const ANY = ["0.0.0.0", "::"];
 // that serves the dashboard, and `fallback` the host for those who are not told the nodes' addresses.
 export function linkOf(port, { nodes, tasks, server, fallback }) {
   if (port.protocol !== "tcp" || !port.published || NOT_WEB.includes(port.target)) return "";
-  const running = new Set(tasks.filter(({ state }) => state === "running").map(({ nodeId }) => nodeId));
+  const running = new Set(tasks.filter(({ state }) => ["running", "unhealthy", "not listening"].includes(state)).map(({ nodeId }) => nodeId));
   const open = nodes.filter((node) => node.state === "ready" && (!port.isOfHost || running.has(node.id)));
   const node = open.find(({ name }) => name === server) ?? open[0];
   const isBound = port.addresses.length > 0 && !port.addresses.some((one) => ANY.includes(one));

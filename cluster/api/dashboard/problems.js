@@ -15,7 +15,9 @@ export function findProblems({ nodes, services, tasks, volumes = [], domains = [
   const byService = Map.groupBy(tasks, (task) => task.serviceId);
   const ofServices = services.map((service) => serviceProblem(service, byService.get(service.id) ?? [], nodes, now)).filter(Boolean);
   const down = new Set(ofServices.filter((one) => one.isDown).map((one) => one.service.name));
-  const silent = domains.filter((route) => down.has(route.Service) && !route.Redirect && !route.IsShadowed);
+  const explained = new Set(ofServices.filter((one) => one.problem && one.kind !== "busy").map((one) => one.service.name));
+  const isAffected = (route) => down.has(route.Service) || (route.Outage && explained.has(route.Service));
+  const silent = domains.filter((route) => isAffected(route) && !route.Redirect && !route.IsShadowed);
   const found = [
     ...nodes.map(nodeProblem),
     ...domainProblems(domains, silent, now),
@@ -31,12 +33,13 @@ export function findProblems({ nodes, services, tasks, volumes = [], domains = [
 function withSite(problem, silent) {
   const [first, ...others] = silent.filter((route) => route.Service === problem.service.name);
   if (!first) return problem;
+  const isDown = others.length ? "are down" : "is down";
   return {
     ...problem,
-    isSite: true,
+    isSite: problem.kind === "bad",
     title: others.length ? `${first.address} and ${others.length} more` : first.address,
-    what: others.length ? "are down" : "is down",
-    why: `${first.Service} does not run${problem.why && `: ${problem.why}`}`,
+    what: problem.problem && first.Outage.Effect === "may fail" ? "may fail" : isDown,
+    why: `${first.Service} ${problem.problem?.Summary ?? "does not run"}${problem.why && `: ${problem.why}`}`,
   };
 }
 
@@ -76,6 +79,10 @@ export function domainTrouble(route, domains, now = serverTime()) {
   if (!domains.nodes.length)
     return trouble("bad", "reverse proxy is not running", domains.isDeployed ? "stack ps stackyard-entry" : "stack proxy up");
   if (route.IsShadowed) return trouble("warn", "served by another service", "stack proxy status");
+  if (route.Outage) {
+    const { Severity, Effect, Reason, Remedy } = route.Outage;
+    return { kind: Severity === "error" ? "bad" : "warn", what: Effect, why: `${route.Service} ${Reason}`, next: sentence(Remedy) };
+  }
   if (!route.Tasks && !route.Redirect && !route.IsStopped) {
     const command = `stack service ps ${route.Service}`;
     return route.IsStarting ? trouble("warn", "no healthy task yet", command) : trouble("bad", "does not answer: no healthy task", command);
@@ -98,8 +105,9 @@ function restoreTestProblem(volume) {
 }
 
 function serviceProblem(service, tasks, nodes, now) {
-  const { kind, what, task, isDown } = conditionOf(service, tasks, now);
+  const { kind, what, task, isDown, problem, next } = conditionOf(service, tasks, now);
   if (!what) return null;
+  if (problem) return { id: service.id, kind, title: service.name, href: `#/services/${service.id}`, what, why: problem.Cause, next, where: "", at: 0, times: 1, service, problem };
   return {
     id: service.id,
     kind,
@@ -119,7 +127,19 @@ function serviceProblem(service, tasks, nodes, now) {
 
 // How a service is, for all views: {kind, what, task, earlier, isLacking, isDown}. `what` is "" if nothing is to be
 // said, and `task` has the error or the reason to show. `earlier` is a failure that the service has got over.
+// Where the managers know the present cause, their `problem` and its `next` step stand in place of a task.
 export function conditionOf(service, tasks, now = serverTime()) {
+  const { problem } = service;
+  const ofTasks = conditionOfTasks(service, tasks, now);
+  if (!problem || (problem.Severity === "note" && ofTasks.isLacking)) return ofTasks;
+  const isStarting = problem.Severity === "note" && problem.Kind === "starting";
+  const kind = problem.Severity === "error" ? "bad" : "warn";
+  return { kind: isStarting ? "busy" : kind, what: problem.Summary, problem, next: sentence(problem.Remedy), isLacking: !isStarting };
+}
+
+const sentence = (clause) => clause && `${clause[0].toUpperCase()}${clause.slice(1)}.`;
+
+function conditionOfTasks(service, tasks, now) {
   if (service.schedule?.Runs) {
     const outcome = service.schedule.Trouble?.Outcome;
     if (!outcome) return { kind: "ok", what: "" };
@@ -159,7 +179,7 @@ export const hasFailed = (task) => task.state === "failed" || task.state === "re
 function lastError(tasks) {
   let last = null;
   for (const task of tasks) {
-    const isHeld = task.error && task.isWanted && !task.isFinished && task.state !== "starting";
+    const isHeld = task.error && task.isWanted && !task.isFinished && !["starting", "not listening"].includes(task.state);
     if ((hasFailed(task) || isHeld) && (!last || task.at > last.at)) last = task;
   }
   return last;

@@ -38,7 +38,7 @@ export function nodeOf(node) {
 //  "replicated-job" | "global-job", running, completed, wanted (to run or to be complete by now), total
 //  (of a job: all that are to complete), isCompleted (all have ended well), rollout: {state, message, startedAt,
 //  completedAt} | null, schedule (as in the API) | null, canRollBack, ports: [{published, target, protocol, isOfHost, addresses, allow}],
-//  networks: [id], secrets: [id], configs: [id], createdAt, updatedAt}
+//  networks: [id], secrets: [id], configs: [id], problem (as in the API) | null, createdAt, updatedAt}
 export function serviceOf(service) {
   const spec = service.Spec;
   const template = spec.TaskTemplate;
@@ -60,6 +60,7 @@ export function serviceOf(service) {
     image: template.ContainerSpec?.Image ?? "",
     mode: modes[mode] ?? "replicated",
     running: status.RunningTasks ?? 0,
+    problem: status.Problem ?? null,
     completed,
     wanted: Math.min(desired + completed, total),
     total,
@@ -99,11 +100,11 @@ export function taskOf(task) {
     serviceId: task.ServiceID ?? "",
     nodeId: task.NodeID ?? "",
     slot: task.Slot ?? 0,
-    state: status.State === "ready" ? "prepared" : status.State, // "ready" is a node's good state
+    state: stateOf(status),
     desired: task.DesiredState,
     isWanted: ["running", "ready", "complete"].includes(task.DesiredState),
     isFinished: FINISHED.has(status.State),
-    at: Date.parse(status.Timestamp),
+    at: Date.parse(status.UnhealthySince ?? status.Timestamp),
     message: status.Message ?? "",
     error: status.Cause ?? "",
     next: status.NextStep ?? "",
@@ -112,6 +113,12 @@ export function taskOf(task) {
     containerId: status.ContainerStatus?.ContainerID ?? "",
     createdAt: Date.parse(task.CreatedAt),
   };
+}
+
+function stateOf({ State, UnhealthySince, ClosedPorts }) {
+  if (State === "ready") return "prepared"; // "ready" is a node's good state
+  if (UnhealthySince && !FINISHED.has(State)) return "unhealthy";
+  return State === "running" && ClosedPorts ? "not listening" : State;
 }
 
 const FINISHED = new Set(["complete", "shutdown", "failed", "rejected", "remove", "orphaned"]);

@@ -153,7 +153,8 @@ function take(news) {
     // the leader reads all certificates for the domains, so only a changed spec or an outage renews them
     const isUpdated = (item) => known.get(item.ID)?.updatedAt !== Date.parse(item.UpdatedAt);
     const isUpOrDown = (item) => !known.get(item.ID)?.running !== !item.ServiceStatus?.RunningTasks;
-    if (member === "Services" && (gone.length || changed.some(isUpdated) || changed.some(isUpOrDown))) refreshPolls("domains");
+    const hasOtherProblem = (item) => known.get(item.ID)?.problem?.Summary !== item.ServiceStatus?.Problem?.Summary;
+    if (member === "Services" && (gone.length || [isUpdated, isUpOrDown, hasOtherProblem].some((differs) => changed.some(differs)))) refreshPolls("domains");
     for (const item of changed) known.set(item.ID, shape(item));
     const hasChanged = news.IsWhole || changed.length || gone.length;
     if (!hasChanged && !cell.get().error) continue;

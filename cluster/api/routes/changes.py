@@ -8,13 +8,13 @@ last known state can still be seen while there is none.
 import asyncio
 from collections.abc import Mapping
 from functools import partial
-from typing import Final
+from typing import Any, Final
 
 import msgspec
 from aiohttp import web
 
 from cluster.api.context import RequestContext
-from cluster.api.convert.services import down_nodes, service_status
+from cluster.api.convert.services import down_nodes, service_status_json
 from cluster.api.convert.summaries import (
     node_overview_json,
     service_overview_json,
@@ -27,10 +27,10 @@ from cluster.api.request import ApiRequest
 from cluster.api.routes.nodes import encoded_node
 from cluster.api.routing import Routes
 from cluster.api.viewers import NOTHING_SEEN, Seen, TaskChanges, task_changes
-from cluster.model.ids import NodeId
 from cluster.model.service import Service
 from cluster.runtime.computation import compute
 from cluster.store.state import ClusterState
+from stack.engine_api.extensions import dependencies_of
 
 ROUTES = Routes()
 
@@ -83,7 +83,8 @@ async def _look(api: RequestContext, before: Seen | None) -> tuple[Seen, Mapping
 
     def compare() -> tuple[Seen, Mapping[str, bytes]]:
         tasks = task_changes(before.state if before else None, state)
-        seen = Seen(state, has_leader, nodes, _services(api, state, before, tasks))
+        services, troubled = _services(api, state, before, tasks)
+        seen = Seen(state, has_leader, nodes, services, troubled)
         return seen, _news(api, before, seen, tasks)
 
     return await compute(compare)
@@ -114,32 +115,38 @@ def _news(
 
 def _services(
     api: RequestContext, state: ClusterState, before: Seen | None, tasks: TaskChanges
-) -> Mapping[str, bytes]:
-    """Return the JSON of each service by ID, and reuse that of `before` where nothing changed."""
+) -> tuple[Mapping[str, bytes], frozenset[str]]:
+    """Return the JSON of each service by ID, and the IDs of those that have a problem."""
     down = down_nodes(state)
-    known: Mapping[str, bytes] = {}
+    shown = {}
     if before is not None and down_nodes(before.state) == down:
-        if before.state.services is state.services and not (tasks.changed or tasks.removed):
-            return before.services
-        recounted = tasks.services()
+        is_same = before.state.services is state.services and not (tasks.changed or tasks.removed)
+        if is_same and not before.troubled:
+            return before.services, before.troubled
+        recounted = before.troubled | tasks.services()
+        if not is_same:
+            recounted |= {one.id for one in state.services if dependencies_of(one.spec.labels)}
         old = before.state.services
-        known = {
-            service.id: before.services[service.id]
+        shown = {
+            str(service.id): before.services[service.id]
             for service in state.services
             if service.id not in recounted and old.get(service.id) is service
         }
-    return {
-        service.id: known.get(service.id) or _service(api, state, service, down)
-        for service in state.services
-    }
+    troubled = set()
+    for service in state.services:
+        if service.id not in shown:
+            status = service_status_json(service, state, down, api.clock.now())
+            shown[service.id] = _service(api, state, service, status)
+            if "Problem" in status:
+                troubled.add(service.id)
+    return shown, frozenset(troubled)
 
 
 def _service(
-    api: RequestContext, state: ClusterState, service: Service, down: frozenset[NodeId]
+    api: RequestContext, state: ClusterState, service: Service, status: Mapping[str, Any]
 ) -> bytes:
     further = api.node.extensions.members_of
     shown = api.json_cache.encode(
         service, lambda: service_overview_json(service, state) | further(service), _VARIANT
     )
-    counts = service_status(service, state.tasks_of_service(service.id), down)
-    return with_members(shown, {"ServiceStatus": msgspec.json.encode(counts)})
+    return with_members(shown, {"ServiceStatus": msgspec.json.encode(status)})

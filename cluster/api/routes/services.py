@@ -8,7 +8,7 @@ from aiohttp import web
 from msgspec.structs import replace
 
 from cluster.api.context import RequestContext
-from cluster.api.convert.services import down_nodes, service_json, service_status
+from cluster.api.convert.services import down_nodes, service_json, service_status_json
 from cluster.api.error_response import empty_response, json_response, raw_json_response
 from cluster.api.filters import Filters
 from cluster.api.json_cache import json_list, with_members
@@ -28,6 +28,7 @@ from cluster.errors import InvalidArgument
 from cluster.model.logs import LogSelection
 from cluster.model.service import Service, ServiceSpec
 from cluster.model.spec_struct import kept
+from cluster.store.service_domains import domains_of
 from cluster.store.transaction import Transaction
 from stack.engine_api.well_known import REGISTRY_AUTH_HEADER
 
@@ -53,8 +54,11 @@ def list_services(api: RequestContext, request: ApiRequest) -> web.StreamRespons
             continue
         encoded = _encoded(api, request, service)
         if shows_status:
-            counts = service_status(service, state.tasks_of_service(service.id), down)
+            counts = service_status_json(service, state, down, api.clock.now())
             encoded = with_members(encoded, {"ServiceStatus": msgspec.json.encode(counts)})
+            answered = [one.address for one in domains_of(state, service) if one.has_answered]
+            if answered:
+                encoded = with_members(encoded, {"AnsweredDomains": msgspec.json.encode(answered)})
         shown.append(encoded)
     return raw_json_response(json_list(shown))
 

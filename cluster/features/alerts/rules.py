@@ -143,8 +143,8 @@ def _problems_for(
     """Return a line for each problem that the receiver `name` should know of, by its subject.
 
     Once it knows that a node is down, no other problem of that node begins or ends. It is not told
-    about notes, nor that it cannot be reached itself. The groups take turns, so that each has a
-    place at the start of a message.
+    about notes that affect no visitors, nor that it cannot be reached itself. The groups take
+    turns, so that each has a place at the start of a message.
     """
     reported = receiver.reported
     lost_nodes = {
@@ -158,7 +158,8 @@ def _problems_for(
     for problem in ranked:
         is_about_receiver = problem.subject == f"/alerts/{name}"
         is_of_lost_node = _node_of(problem.subject) in lost_nodes
-        if problem.severity != "note" and not is_about_receiver and not is_of_lost_node:
+        is_urgent = problem.severity != "note" or problem.affects_visitors
+        if is_urgent and not is_about_receiver and not is_of_lost_node:
             groups[_Group(problem.check, stack_of_problem(problem, stacks))].append(problem)
     lines = {subject: line for subject, line in reported.items() if _node_of(subject) in lost_nodes}
     of_groups = (_lines_of(group, problems, reported).items() for group, problems in groups.items())

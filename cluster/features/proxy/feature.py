@@ -7,14 +7,21 @@ from cluster.features.proxy import admission, routes
 from cluster.features.proxy.certificates import add_metrics
 from cluster.features.proxy.findings import proxy_findings
 from cluster.features.proxy.leader import ProxyKeeper
+from cluster.features.proxy.outages import add_outage_metrics
 from cluster.features.proxy.wildcards import check_wildcards
+from cluster.metrics.page import MetricsPage
 from cluster.model.service import ServiceSpec
-from cluster.store.state import Admission, Leaving, Writer
+from cluster.store.state import Admission, ClusterState, Leaving, Writer
 
 
 def _check(tx: Writer, spec: ServiceSpec, leaving: Leaving) -> None:
     admission.check_domains(tx, spec, leaving)
     check_wildcards(tx.state, spec)
+
+
+def _add_metrics(page: MetricsPage, state: ClusterState) -> None:
+    add_metrics(page, state)
+    add_outage_metrics(page, state)
 
 
 def _on_manager(manager: ManagerContext) -> None:
@@ -28,6 +35,6 @@ PROXY: Final = Feature(
     routes=routes.ROUTES,
     admission=Admission(_check, admission.domain_warnings),
     findings=proxy_findings,
-    metrics=add_metrics,
+    metrics=_add_metrics,
     on_manager=_on_manager,
 )

@@ -16,7 +16,7 @@ from stack.engine_api.proxy import HAND_OVER, ON_MANAGERS, UP_AGAIN
 def proxy_findings(state: ClusterState, now: Timestamp) -> list[Finding]:
     """Return the problems of the proxy and its domains."""
     return [
-        *outage_findings(state),
+        *outage_findings(state, now),
         *_replica_findings(state),
         *_port_findings(state),
         *_route_findings(state),

@@ -1,43 +1,86 @@
-"""Finds the domains that do not answer, as their service or the proxy has no healthy task; pure.
+"""Finds the domains that do not answer or may fail, for the doctor, the API and the metrics; pure.
 
-A service has one finding for all its domains, and the proxy one for all domains. The cause is in
-the doctor's finding about that service. A redirect needs no task, and a stop is no problem.
+A service has one finding for its domains that fail alike, and the proxy one for all domains. The
+cause is in the doctor's finding about that service. A redirect needs no task, and a stop is no
+problem.
 """
 
 from collections.abc import Iterator, Sequence
-from typing import Final
+from typing import Final, NamedTuple
 
+from msgspec.structs import replace
+
+from cluster.metrics import of_managers
+from cluster.metrics.page import MetricsPage
 from cluster.model.diagnosis import Finding, Severity, finding
 from cluster.model.ids import ServiceId
 from cluster.model.service import Service
 from cluster.model.stack import stack_of
 from cluster.model.task_state import TaskState
+from cluster.model.units import Timestamp
+from cluster.orchestrator.service_problems import ServiceProblem, service_problem
+from cluster.store.outages import live_tasks, up_since
 from cluster.store.previews import is_preview
 from cluster.store.proxy import claimed_routes, proxy_service
 from cluster.store.state import ClusterState
 from stack.engine_api.docker_phrases import NO_SUITABLE_NODE
+from stack.engine_api.extensions import HttpRoute, routes_of
+from stack.engine_api.phrases import PORT_CLOSED
 from stack.engine_api.proxy import STACK
 from stack.engine_api.wording import name_some
 
 _MOST_NAMED: Final = 3  # a line of an alert is short
 
 
-def outage_findings(state: ClusterState) -> Iterator[Finding]:
+class DomainProblem(NamedTuple):
+    """Why the visitors of a domain are not served well; `reason` follows its service's name."""
+
+    severity: Severity
+    is_silent: bool  # no task takes its requests
+    reason: str
+    remedy: str
+
+
+def outage_findings(state: ClusterState, now: Timestamp) -> Iterator[Finding]:
     """Yield the findings; a start or a preview gives a warning, and any other outage an error."""
-    by_service: dict[ServiceId, list[str]] = {}
+    by_service: dict[ServiceId, list[HttpRoute]] = {}
     expected: dict[str, bool] = {}  # whether each address belongs to a preview
     for service, route, holder in claimed_routes(state):
         if holder is service and (route.redirect or not service.spec.is_stopped):
             expected[route.address] = _is_of_preview(state, service)
             if not route.redirect:
-                by_service.setdefault(service.id, []).append(route.address)
+                by_service.setdefault(service.id, []).append(route)
     if expected:  # alerts leave out a finding that names only previews, so those come last
         yield from _of_proxy(state, sorted(expected, key=lambda one: (expected[one], one)))
     if proxy_service(state) is None:
         return
     for service in filter(None, map(state.service, by_service)):
-        if not _serves(state, service):
-            yield _of_service(state, service, sorted(by_service[service.id]))
+        yield from _of_service(state, service, by_service[service.id], now)
+
+
+def domain_problems(
+    state: ClusterState, service: Service, now: Timestamp
+) -> dict[int, DomainProblem]:
+    """Return the problems of a service's domains, by the ports to which they lead."""
+    ports = {route.port for route in routes_of(service.spec.labels) if route.port}
+    if not ports or service.spec.is_stopped:
+        return {}
+    cause = service_problem(state, service, now)
+    problems = {port: _of_port(state, service, port, cause) for port in sorted(ports)}
+    return {port: problem for port, problem in problems.items() if problem is not None}
+
+
+def add_outage_metrics(page: MetricsPage, state: ClusterState) -> None:
+    """Add whether each domain answers, if the proxy is deployed."""
+    proxy = proxy_service(state)
+    if proxy is None:
+        return
+    has_proxy = _serves(state, proxy)
+    for service, route, holder in claimed_routes(state):
+        if holder is service and route.port and not service.spec.is_stopped:
+            answers = any(task.answers_on(route.port) for task in live_tasks(state, service))
+            labels = (route.address, service.spec.name, stack_of(service.spec.labels))
+            page.add(of_managers.DOMAIN_UP, has_proxy and answers, *labels)
 
 
 def is_starting(state: ClusterState, service: Service) -> bool:
@@ -46,6 +89,7 @@ def is_starting(state: ClusterState, service: Service) -> bool:
         task.is_wanted
         and task.status.state < TaskState.RUNNING
         and not task.restarts
+        and task.status.failed_check is None
         and NO_SUITABLE_NODE not in task.status.error
         for task in state.tasks.each("service", service.id)
     )
@@ -62,20 +106,50 @@ def _of_proxy(state: ClusterState, addresses: Sequence[str]) -> Iterator[Finding
         yield finding(severity, "services", None, text, f"stack ps {STACK}", "all domains")
 
 
-def _of_service(state: ClusterState, service: Service, addresses: Sequence[str]) -> Finding:
+def _of_service(
+    state: ClusterState, service: Service, routes: Sequence[HttpRoute], now: Timestamp
+) -> Iterator[Finding]:
     name = service.spec.name
-    text = f"{_no_answer(addresses)}, as service {name} has no healthy task"
-    severity: Severity = "warning" if _is_of_preview(state, service) else "error"
-    if is_starting(state, service):
-        severity = "warning"
-        text += " yet"
-    return finding(
-        severity, "services", None, text, f"stack service ps {name}", f"domains of {name}"
-    )
+    problems = domain_problems(state, service, now)
+    groups: dict[DomainProblem, list[str]] = {}
+    for route in sorted(routes, key=lambda route: route.address):
+        if route.port in problems:
+            groups.setdefault(problems[route.port], []).append(route.address)
+    for number, (problem, addresses) in enumerate(groups.items()):
+        effect = _no_answer(addresses) if problem.is_silent else f"{_named(addresses)} may fail"
+        text = f"{effect}, as service {name} {problem.reason}"
+        topic = f"domain {addresses[0]}" if number else f"domains of {name}"
+        severity = problem.severity
+        if severity == "error" and _is_of_preview(state, service):
+            severity = "warning"
+        found = finding(severity, "services", None, text, problem.remedy, topic)
+        yield replace(found, affects_visitors=severity == "note")
+
+
+def _of_port(
+    state: ClusterState, service: Service, port: int, cause: ServiceProblem | None
+) -> DomainProblem | None:
+    tasks = live_tasks(state, service)
+    answers = any(task.answers_on(port) for task in tasks)
+    is_silent = not any(one.is_serving and port not in one.status.closed_ports for one in tasks)
+    if cause is not None and cause.kind == "dependency":
+        severity = "warning" if is_silent and cause.severity == "note" else cause.severity
+        return DomainProblem(severity, is_silent, cause.summary, cause.remedy)
+    if answers:
+        return None
+    reason = "has no healthy task"
+    remedy = f"see why: `stack service ps {service.spec.name}`"
+    if is_silent and any(port in task.status.closed_ports for task in tasks):
+        reason = f"{PORT_CLOSED}{port}"
+    is_on_its_way = is_starting(state, service) or any(task.is_serving for task in tasks)
+    has_failed = cause is not None and cause.severity != "note"
+    if is_silent and is_on_its_way and not has_failed:
+        return DomainProblem("warning", is_silent, f"{reason} yet", remedy)
+    return DomainProblem("error", is_silent, reason, remedy)
 
 
 def _serves(state: ClusterState, service: Service) -> bool:
-    return any(task.is_serving for task in state.tasks.each("service", service.id))
+    return up_since(state, service) is not None
 
 
 def _is_of_preview(state: ClusterState, service: Service) -> bool:
@@ -83,6 +157,10 @@ def _is_of_preview(state: ClusterState, service: Service) -> bool:
 
 
 def _no_answer(addresses: Sequence[str]) -> str:
-    if len(addresses) == 1:
-        return f"domain {addresses[0]} does not answer"
-    return f"domains {name_some(addresses, _MOST_NAMED)} do not answer"
+    verb = "does" if len(addresses) == 1 else "do"
+    return f"{_named(addresses)} {verb} not answer"
+
+
+def _named(addresses: Sequence[str]) -> str:
+    noun = "domain" if len(addresses) == 1 else "domains"
+    return f"{noun} {name_some(addresses, _MOST_NAMED)}"

@@ -12,11 +12,12 @@ from cluster.features.proxy import attempts
 from cluster.features.proxy.certificates import DomainStatus, statuses
 from cluster.features.proxy.deliveries import lost_nodes, running_replicas
 from cluster.features.proxy.leader import ProxyKeeper
-from cluster.features.proxy.outages import is_starting
+from cluster.features.proxy.outages import DomainProblem, domain_problems, is_starting
 from cluster.features.proxy.renewal import request_renewal
 from cluster.features.proxy.rules import possible_replicas, unknown_routes
 from cluster.model.spec_struct import Json
 from cluster.model.units import SECOND_NS
+from cluster.store.outages import working_tasks
 from cluster.store.proxy import claimed_routes, is_older, lacking_ports, proxy_service, proxy_tasks
 
 ROUTES = Routes()
@@ -35,7 +36,9 @@ async def show_proxy(api: RequestContext, request: ApiRequest) -> web.StreamResp
     if "delivery" in request.query:
         return json_response(await _delivery_json(api))
     state = api.node.replica().view()
-    visible = api.state.services
+    own = api.state  # a problem must name no service that the caller cannot see
+    visible = own.services
+    problems = {one.id: domain_problems(own, one, api.clock.now()) for one in visible}
     domains = statuses(state)
     unknown = unknown_routes(state)
     now_s = api.clock.now() // SECOND_NS
@@ -49,7 +52,7 @@ async def show_proxy(api: RequestContext, request: ApiRequest) -> web.StreamResp
             "Port": route.port,
             "Redirect": route.redirect,
             "IsShadowed": holder is not service,
-            "Tasks": sum(task.is_serving for task in state.tasks_of_service(service.id)),
+            "Tasks": len(working_tasks(state, service)),
             "Certificate": _certificate_json(domains[route.name]),
             "CertificateError": domains[route.name].error,
             "Protocol": route.protocol or "http",
@@ -60,6 +63,7 @@ async def show_proxy(api: RequestContext, request: ApiRequest) -> web.StreamResp
             "StripsPrefix": route.strip_prefix,
             "NeedsNewerProxy": route in unknown,
             **_attempt_json(domains[route.name], now_s),
+            **_outage_json(problems[service.id].get(route.port)),
         }
         for service, route, holder in claimed_routes(state)
         if service.id in visible
@@ -100,6 +104,18 @@ async def _delivery_json(api: RequestContext) -> Json:
             error = "" if api.caller.token else keeper.deliveries.error_of(task.id)
             behind.append({"Node": node.shown_name if node else task.node_id, "Error": error})
     return {"Behind": behind, "LostNodes": lost_nodes(api.node.replica().view())}
+
+
+def _outage_json(problem: DomainProblem | None) -> Json:
+    if problem is None:
+        return {}
+    outage = {
+        "Severity": problem.severity,
+        "Effect": "does not answer" if problem.is_silent else "may fail",
+        "Reason": problem.reason,
+        "Remedy": problem.remedy,
+    }
+    return {"Outage": outage}
 
 
 def _attempt_json(status: DomainStatus, now_s: int) -> Json:

@@ -51,6 +51,27 @@ groups:
           summary: "{{ $labels.service }} runs only {{ $value }} of its tasks"
           description: "`stack ps` shows the errors of the others."
 
+      - alert: TasksUnhealthy
+        expr: max by (stack, service) (stackyard_service_replicas_unhealthy and on (instance) stackyard_raft_has_leader == 1) > 0
+        for: 5m
+        labels: {severity: warning}
+        annotations:
+          summary: "{{ $labels.service }} has tasks that fail their check or do not listen: see stack status"
+
+      - alert: DependencyDown
+        expr: max by (stack, dependency) (stackyard_service_dependency_down and on (instance) stackyard_raft_has_leader == 1) == 1
+        for: 5m
+        labels: {severity: warning}
+        annotations:
+          summary: "{{ $labels.dependency }} has no healthy task, and other services need it"
+
+      - alert: DomainDown
+        expr: max by (address, service) (stackyard_domain_up and on (instance) stackyard_raft_has_leader == 1) == 0
+        for: 2m
+        labels: {severity: critical}
+        annotations:
+          summary: "No healthy task answers for {{ $labels.address }}: see stack cluster doctor"
+
       - alert: TasksFail
         expr: sum by (stack, service) (increase(stackyard_task_failures_total[15m])) > 5
         labels: {severity: warning}

@@ -140,6 +140,9 @@ def _task_row(
     service = services.get(service_id)
     name = service["Spec"]["Name"] if service else service_id
     state = status.get("State", "").capitalize()
+    current = f"{state} {age(status.get('Timestamp', ''), now_s)}".strip()
+    if "UnhealthySince" in status:
+        current += " (unhealthy)"
     of_run = cast("Service", {"Spec": {"Labels": task.get("Labels")}})  # a one-off task has its own
     return {
         "ID": short_id(task["ID"]),
@@ -147,7 +150,7 @@ def _task_row(
         "Image": _image(task.get("Spec") or {}),
         "Node": nodes.get(node_id) or task.get("RemovedNodeName", node_id),
         "DesiredState": task.get("DesiredState", "").capitalize(),
-        "CurrentState": f"{state} {age(status.get('Timestamp', ''), now_s)}".strip(),
+        "CurrentState": current,
         "Error": status.get("Err", ""),
         "Ports": _ports((status.get("PortStatus") or {}).get("Ports") or [], service or of_run),
     }

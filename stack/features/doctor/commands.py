@@ -52,7 +52,8 @@ def doctor(client: EngineClient, *, strict: bool, if_lost: str, listing: Listing
     problems = [one for one in found if one["Severity"] != "note"]
     if found or not is_for_people:
         listing.show(problems if listing.quiet else found, _COLUMNS, "Node", sentences=2)
-    if is_for_people and not problems:
+    affects_visitors = any(one.get("AffectsVisitors") for one in found)
+    if is_for_people and not (problems or affects_visitors):
         say("No problems found.")
     # The summary needs the cluster's state, which managers with a problem may not provide.
     if is_for_people and not any(one["Check"] == "managers" for one in found):

@@ -37,6 +37,7 @@ from stack.engine_api.text_files import SAVE_AS_UTF_8, is_wide
 from stack.errors import StackError, TimedOut, UsageError
 from stack.features.proxy.certificates import expiry_of, next_attempt_of
 from stack.features.proxy.kept_options import ALL, dropped_values, earlier_options, kept_options
+from stack.features.proxy.outages import is_only_noted, outage_of
 from stack.features.proxy.port_holders import check_ports, port_holders, waiting_warnings
 from stack.features.proxy.probe import problems_of
 from stack.features.proxy.rules import (
@@ -246,6 +247,8 @@ def status(client: EngineClient, *, listing: Listing) -> int:
             say(f"It waits for port {port}, which another service still publishes.")
     listing.show(rows, _COLUMNS, "Address")
     print_warnings(dict.fromkeys(text for texts in problems for text in texts))
+    noted = filter(is_only_noted, found["Routes"])
+    print_warnings(dict.fromkeys(f"{route['Name']} {outage_of(route)}" for route in noted))
     if not found["Nodes"]:
         remedy = (
             f"see why with 'stack ps {STACK}'" if found["IsDeployed"] else "run 'stack proxy up'"

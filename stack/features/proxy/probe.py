@@ -13,6 +13,7 @@ from stack.engine.client import EngineClient
 from stack.engine.payloads import Json
 from stack.engine_api.proxy import PROBE_PATH, UP_AGAIN, WILDCARD
 from stack.features.proxy.certificates import certificate_problem
+from stack.features.proxy.outages import is_only_noted, outage_of
 
 _CONNECT_S: Final = 3.0
 _RESPONSE_S: Final = 10.0
@@ -107,7 +108,9 @@ def _connection_problems(route: Json, proxy: Json, nodes: set[str]) -> Iterator[
             problem = _problem_of_port_443(address, name, route)
         if problem:
             yield problem
-    if route["Port"] and not route["Tasks"]:
+    if "Outage" in route and not is_only_noted(route):
+        yield f"{outage_of(route)}; {route['Outage']['Remedy']}"
+    elif route["Port"] and not route["Tasks"]:
         why = "is stopped" if route.get("IsStopped") else "has no running task"
         yield f"is routed to {service}, which {why}"
 

@@ -104,3 +104,19 @@ tests:
           - {labels: '{alertname="NodeWithoutRoom"}', value: 1}
           - {labels: '{alertname="ManagerLags"}', value: 1}
           - {labels: '{alertname="SlowDisk"}', value: 1}
+
+  - name: a site fails for its database, while another is only deployed
+    interval: 1m
+    input_series:
+      - {series: 'stackyard_raft_has_leader{instance="h1"}', values: 1x10}
+      - {series: 'stackyard_domain_up{address="a.test", service="shop_web", stack="shop", instance="h1"}', values: 0x10}
+      - {series: 'stackyard_domain_up{address="b.test", service="blog_web", stack="blog", instance="h1"}', values: 1x8 0 0}
+      - {series: 'stackyard_service_replicas_unhealthy{service="shop_web", stack="shop", instance="h1"}', values: 2x10}
+      - {series: 'stackyard_service_dependency_down{service="shop_web", stack="shop", dependency="shop_db", instance="h1"}', values: 1x10}
+    promql_expr_test:
+      - expr: count by (alertname) (ALERTS{alertstate="firing"})
+        eval_time: 10m
+        exp_samples:
+          - {labels: '{alertname="DependencyDown"}', value: 1}
+          - {labels: '{alertname="DomainDown"}', value: 1}
+          - {labels: '{alertname="TasksUnhealthy"}', value: 1}

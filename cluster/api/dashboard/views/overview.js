@@ -58,7 +58,7 @@ export default function Overview() {
 
 function Vitals({ nodes, services, tasks, usage }) {
   const up = nodes.filter(({ state }) => state === "ready").length;
-  const whole = services.filter((one) => one.running + one.completed >= one.wanted).length;
+  const whole = services.filter((one) => one.running + one.completed >= one.wanted && !one.problem).length;
   const wanted = services.reduce((sum, one) => sum + one.wanted - one.completed, 0);
   const running = services.reduce((sum, one) => sum + one.running, 0);
   const isLacking = useMemo(() => {

@@ -25,7 +25,7 @@ import { History } from "./history.js";
 import { Logs } from "./logs.js";
 import { Runs } from "./runs.js";
 import { Settings } from "./settings.js";
-import { Image, LastError, Ports, Running } from "./stacks.js";
+import { Image, LastError, Ports, PresentProblem, Running } from "./stacks.js";
 import { Usage } from "./usage.js";
 import { WayBack } from "./way_back.js";
 
@@ -105,7 +105,7 @@ function Troubles({ service, tasks, nodes }) {
   const { rollout } = service;
   const isRolling = rollout && (rollout.state === "updating" || rollout.state === "rollback_started");
   const isStopped = rollout && (rollout.state === "paused" || rollout.state === "rollback_paused");
-  const { kind, task: last, earlier, isDown } = conditionOf(service, tasks);
+  const { kind, task: last, earlier, isDown, problem, next } = conditionOf(service, tasks);
   const renewed = tasks.filter(
     (task) => task.isWanted && task.state === "running" && task.createdAt >= rollout?.startedAt,
   );
@@ -118,6 +118,7 @@ function Troubles({ service, tasks, nodes }) {
     </div>`
     }
     ${isStopped && html`<div class="notice warn inside"><b>The ${rollout.state === "paused" ? "roll-out" : "roll-back"} has stopped.</b> ${rollout.message}<${WayBack} service=${service} /></div>`}
+    ${problem && html`<div class=${`notice ${kind} inside`}><${PresentProblem} problem=${problem} next=${next} /></div>`}
     ${!last && earlier && html`<p class="note">Recovered from a failure <${Ago} time=${earlier.at} />: ${earlier.error || earlier.message}</p>`}
     ${last && kind !== "busy" && html`<div class=${`notice ${kind} inside`}><${LastError} isDown=${isDown} task=${last} nodes=${nodes} /></div>`}
   `;

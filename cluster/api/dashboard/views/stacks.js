@@ -113,13 +113,14 @@ export function ServiceTable({ services, tasks, nodes, isPlain }) {
     },
   ];
   const more = (service) => {
-    const { what, task, isDown } = conditionOf(service, tasksOf(service));
+    const { what, task, isDown, problem, next } = conditionOf(service, tasksOf(service));
     const state = service.rollout?.state;
     const isRolling = state && state !== "completed" && (state !== "rollback_completed" || what);
-    if (!isRolling && !task) return null;
+    if (!isRolling && !task && !problem) return null;
     return html`
       ${isRolling && html`<p><${StateDot} state=${state} label=${ROLLOUTS[state]} /> <span class="muted">${service.rollout.message}</span></p>`}
       ${task && html`<${LastError} isDown=${isDown} task=${task} nodes=${nodes} />`}
+      ${problem && html`<${PresentProblem} problem=${problem} next=${next} />`}
       <${WayBack} service=${service} />
     `;
   };
@@ -128,6 +129,14 @@ export function ServiceTable({ services, tasks, nodes, isPlain }) {
 }
 
 const SORT = { column: "Service", isDown: false };
+
+export function PresentProblem({ problem, next }) {
+  return html`<p>
+      <b>The service ${problem.Summary}${problem.Cause ? ": " : "."}</b>
+      <span class=${problem.Severity === "note" ? "" : "error-text"}>${problem.Cause}</span>
+    </p>
+    <${NextStep} text=${next} />`;
+}
 
 export function LastError({ task, nodes, isDown }) {
   const node = nodes.byId.get(task.nodeId)?.name;
@@ -151,8 +160,9 @@ export function Running({ service, tasks }) {
   }
   if (isCompleted) return html`<${StateDot} state="complete" label="completed" />`;
   const isJob = mode.endsWith("job");
-  const { kind, isLacking } = conditionOf(service, tasks);
-  const state = isLacking ? (running + completed ? "pending" : "failed") : kind === "busy" ? "starting" : "running";
+  const { kind, isLacking, problem } = conditionOf(service, tasks);
+  const isPartial = problem ? kind !== "bad" : running + completed > 0;
+  const state = isLacking ? (isPartial ? "pending" : "failed") : kind === "busy" ? "starting" : "running";
   const label = isJob ? `${completed} of ${total} done` : `${running} of ${wanted - completed}`;
   return html`<${StateDot} state=${wanted || isJob ? state : "stopped"} label=${label} />`;
 }

@@ -32,6 +32,7 @@ from cluster.model.units import SECOND_NS, Timestamp
 from cluster.orchestrator.restart_policy import policy_of
 from cluster.orchestrator.scheduled_services import is_scheduled
 from cluster.raft.quorum import majority
+from cluster.store.outages import needed_services
 from cluster.store.proxy import claimed_routes, proxy_service
 from cluster.store.state import ClusterState
 from stack.engine_api.wording import counted, name_some
@@ -59,6 +60,9 @@ _SEVERITIES: Final[Mapping[str, Severity]] = {
 
 _DEPENDENT: Final = ("stops", "fails over", "may move")
 """The outcomes of a service that make its stack depend on the node."""
+
+_ABSENCES: Final = (*_DEPENDENT, "moves")
+"""The outcomes that leave a service without a task, the longest first."""
 
 
 class Effect(NamedTuple):
@@ -377,14 +381,40 @@ def _of_domains(state: ClusterState, node: Node, services: Sequence[Effect]) -> 
         sentences.append("All domains are down until the reverse proxy has moved.")
     else:
         sentences.append("The reverse proxy goes on.")
+    indirect = _lost_dependencies(state, outcomes)
+    # A dependency that moves at once is only named, as a cache may do so without harm.
+    if indirect.keys() & {"may move", "fails over"}:
+        outcome = "interrupted"
     if paused:
         outcome = "interrupted"
         sentences.append(f"Down until their services are back: {name_some(paused, _MOST_NAMED)}.")
     if down:
         outcome = "down"
         sentences.append(f"Down, as their services stop: {name_some(down, _MOST_NAMED)}.")
+    if waiting := [site for one in starting for site in indirect.get(one, ())]:
+        sentences.append(f"Failing until a dependency is back: {name_some(waiting, _MOST_NAMED)}.")
+    if failing := indirect.get("stops"):
+        outcome = "down"
+        sentences.append(f"Failing, as a dependency stops: {name_some(failing, _MOST_NAMED)}.")
     sentences.append("Clients that your DNS records send to this node cannot connect.")
     yield Effect("domains", "domains", outcome, " ".join(sentences))
+
+
+def _lost_dependencies(
+    state: ClusterState, outcomes: Mapping[ServiceId, str]
+) -> dict[str, list[str]]:
+    """Return the domains that a dependency keeps down longer than their service, by its outcome."""
+    sites: dict[str, list[str]] = {}
+    for service, route, holder in claimed_routes(state):
+        if holder is not service or route.redirect or service.spec.is_stopped:
+            continue
+        needed = [service, *needed_services(state, service, with_optional=False)]
+        away = (one for one in needed if outcomes.get(one.id) in _ABSENCES)
+        longest = min(away, key=lambda one: _ABSENCES.index(outcomes[one.id]), default=service)
+        if longest is not service:
+            site = f"{route.address} (needs {longest.spec.name})"
+            sites.setdefault(outcomes[longest.id], []).append(site)
+    return sites
 
 
 def _of_images(trial: Trial) -> Iterator[Effect]:

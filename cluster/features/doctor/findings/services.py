@@ -2,6 +2,7 @@
 
 The module `cluster` adds these findings to those about nodes. A service is judged by the rules for
 deployments (`cluster.orchestrator.rollout_outcome`), as if it had been deployed ten minutes ago.
+If `cluster.orchestrator.service_problems` knows a present cause, that comes first.
 """
 
 from collections.abc import Iterator, Mapping, Sequence
@@ -17,7 +18,14 @@ from cluster.model.stack import Rollout, stack_of
 from cluster.model.task_state import TaskState
 from cluster.model.units import SECOND_NS, Timestamp
 from cluster.orchestrator.rollout_outcome import service_facts
+from cluster.orchestrator.service_problems import (
+    MINUTES,
+    ServiceProblem,
+    service_problem,
+    was_replaced_as_unhealthy,
+)
 from cluster.orchestrator.update_failures import is_in_progress
+from cluster.store.outages import up_since
 from cluster.store.state import ClusterState
 from stack.engine_api import docker_phrases, phrases
 from stack.engine_api.log_search import FEATURE as KEPT_LOGS
@@ -31,9 +39,6 @@ from stack.engine_api.rollout_rules import (
     TaskFacts,
 )
 from stack.engine_api.task_errors import advice_for
-
-MINUTES: Final = 10
-"""For so many minutes a task's failure counts, even if its replacement runs."""
 
 _ENDS: Final = frozenset({TaskState.COMPLETE, TaskState.FAILED, TaskState.REJECTED})
 
@@ -50,42 +55,15 @@ class _Reported(NamedTuple):
 
 def service_findings(state: ClusterState, now: Timestamp) -> Iterator[Finding]:
     """Yield a finding for each service that does not run as requested."""
-    began_at = Timestamp(max(0, now - MINUTES * 60 * SECOND_NS))
-    recent = Rollout(revision=0, former=0, began_at=began_at, timeout_ns=0, stable_ns=0)
     down = {node.id: node for node in state.nodes if node.status.state == "down"}
     for service in state.services:
-        update = service.update_status
-        is_paused = update is not None and update.state in PAUSED
-        tasks = state.tasks.each("service", service.id)
-        lost_node = _lost_node(state, service, down) if down else None
-        has_trouble = any(t.status.error or t.status.state in _ENDS for t in tasks)
-        if not (is_paused or has_trouble or lost_node):
-            continue  # alerts ask often, and the facts of many tasks take long
-        facts = service_facts(state, service, recent, now)._replace(update="", update_message="")
-        if update is not None and is_paused:
-            facts = facts._replace(update=update.state, update_message=update.message)
-        if facts.stopped:
-            remedy = f"stack service rollback {facts.name}"
-            if stack := stack_of(service.spec.labels):  # its previous spec may have failed too
-                remedy = f"roll back as 'stack status {stack}' says"
-            runs = lost_node is None and any(task.state == "running" for task in facts.tasks)
-            if facts.is_filled or runs:
-                yield _finding(state, facts, "warning", facts.stopped, remedy, facts.culprits)
-            else:
-                text = f"no task is running, and {facts.stopped}"
-                yield _finding(state, facts, "error", text, remedy, facts.culprits)
-        elif facts.loops and not (facts.hopeless or facts.unplaced):
-            yield _finding(state, facts, "warning", RESTART_LOOP, RESTART_LOOP_REMEDY, ())
-        elif not facts.is_done:
-            if problem := _not_running(state, facts) or _down_with(lost_node, facts):
-                yield problem
-        elif facts.crashes >= MOST_CRASHES:
-            text = f"a task has failed {facts.crashes} times within {MINUTES} minutes"
-            text += f": {facts.failed[-1].error or facts.failed[-1].message}"
-            yield _finding(state, facts, "warning", text, _remedy(state, facts, text), facts.failed)
-        elif crashes := _crashes_after_update(state, service, facts):
-            text = f"a task has failed soon after its update: {crashes[-1].error}"
-            yield _finding(state, facts, "warning", text, _remedy(state, facts, text), crashes)
+        problem = service_problem(state, service, now)
+        if problem is not None and problem.severity != "note" and not _is_paused(service):
+            yield _of_problem(state, service, problem)
+        elif failures := list(_failure_findings(state, service, down, now)):
+            yield from failures
+        elif problem is not None and problem.kind != "starting":
+            yield _of_problem(state, service, problem)
 
 
 def database_findings(state: ClusterState) -> Iterator[Finding]:
@@ -139,10 +117,85 @@ def _unequal_open_files(name: str, reports: Sequence[_Reported]) -> Iterator[Fin
         yield finding("warning", "engine", lowest.node, text, remedy)
 
 
+def _is_paused(service: Service) -> bool:
+    return service.update_status is not None and service.update_status.state in PAUSED
+
+
+def _of_problem(state: ClusterState, service: Service, problem: ServiceProblem) -> Finding:
+    name = service.spec.name
+    node = state.node(problem.node_id)
+    return Finding(
+        severity=problem.severity,
+        check="services",
+        node_id=problem.node_id,
+        node=node.shown_name if node is not None else "",
+        text=": ".join(filter(None, (f"service {name}", problem.summary, problem.cause))),
+        remedy=problem.remedy,
+        subject=_subject(name),
+        affects_visitors=problem.severity == "note" and _is_serving(state, service),
+    )
+
+
+def _is_serving(state: ClusterState, service: Service) -> bool:
+    return any(task.is_serving for task in state.tasks.each("service", service.id))
+
+
+def _failure_findings(
+    state: ClusterState, service: Service, down: Mapping[NodeId, Node], now: Timestamp
+) -> Iterator[Finding]:
+    """Yield a finding if the tasks of a service do not start or have failed, or its update has."""
+    tasks = state.tasks.each("service", service.id)
+    lost_node = _lost_node(state, service, down) if down else None
+    has_trouble = any(t.status.error or t.status.state in _ENDS for t in tasks)
+    if not (_is_paused(service) or has_trouble or lost_node):
+        return  # alerts ask often, and the facts of many tasks take long
+    facts = _recent_facts(state, service, now)
+    if facts.stopped:
+        yield _paused_update(state, service, facts)
+    elif facts.loops and not (facts.hopeless or facts.unplaced):
+        yield _finding(state, facts, "warning", RESTART_LOOP, RESTART_LOOP_REMEDY, ())
+    elif not facts.is_done:
+        if problem := _not_running(state, facts) or _down_with(lost_node, facts):
+            yield problem
+    elif facts.crashes >= MOST_CRASHES:
+        text = f"a task has failed {facts.crashes} times within {MINUTES} minutes"
+        text += f": {facts.failed[-1].error or facts.failed[-1].message}"
+        yield _finding(state, facts, "warning", text, _remedy(state, facts, text), facts.failed)
+    elif crashes := _crashes_after_update(state, service, facts):
+        text = f"a task has failed soon after its update: {crashes[-1].error}"
+        yield _finding(state, facts, "warning", text, _remedy(state, facts, text), crashes)
+
+
+def _recent_facts(state: ClusterState, service: Service, now: Timestamp) -> ServiceFacts:
+    """Describe the last `MINUTES` of a service; a task replaced as unhealthy has failed."""
+    began_at = Timestamp(max(0, now - MINUTES * 60 * SECOND_NS))
+    recent = Rollout(revision=0, former=0, began_at=began_at, timeout_ns=0, stable_ns=0)
+    facts = service_facts(state, service, recent, now)
+    stored = state.tasks.each("service", service.id)
+    replaced = {task.id for task in stored if was_replaced_as_unhealthy(task)}
+    tasks = (one._replace(state="failed") if one.id in replaced else one for one in facts.tasks)
+    facts = facts._replace(tasks=tuple(tasks), update="", update_message="")
+    update = service.update_status
+    if update is not None and _is_paused(service):
+        facts = facts._replace(update=update.state, update_message=update.message)
+    return facts
+
+
+def _paused_update(state: ClusterState, service: Service, facts: ServiceFacts) -> Finding:
+    remedy = f"stack service rollback {facts.name}"
+    if stack := stack_of(service.spec.labels):  # its previous spec may have failed too
+        remedy = f"roll back as 'stack status {stack}' says"
+    if facts.is_filled or up_since(state, service) is not None:
+        return _finding(state, facts, "warning", facts.stopped, remedy, facts.culprits)
+    lacking = "healthy" if _is_serving(state, service) else "running"
+    text = f"no task is {lacking}, and {facts.stopped}"
+    return _finding(state, facts, "error", text, remedy, facts.culprits)
+
+
 def _not_running(state: ClusterState, facts: ServiceFacts) -> Finding | None:
     starting = {task.place for task in facts.tasks if _is_starting(task)}
     with_error = [t for t in facts.tasks if t.is_present and t.error and t.place not in starting]
-    culprits = facts.recoverable or facts.hopeless or facts.failed or facts.unplaced or with_error
+    culprits = facts.recoverable or facts.hopeless or facts.unplaced or facts.failed or with_error
     if not culprits:  # it is starting
         return None
     last = culprits[-1]
@@ -167,7 +220,7 @@ def _down_with(node: Node | None, facts: ServiceFacts) -> Finding | None:
         return None
     text = f"service {facts.name}: no task is running: its node is down"
     remedy = f"bring the node back, or see why its task waits: stack service ps {facts.name}"
-    subject = _subject(facts)
+    subject = _subject(facts.name)
     return Finding("error", "services", node.id, node.shown_name, text, remedy, subject)
 
 
@@ -202,8 +255,10 @@ def _names_held_volume(state: ClusterState, error: str) -> bool:
 
 def _is_starting(task: TaskFacts) -> bool:
     """Whether a task is on its way: its error, if any, only says what it waits for."""
-    is_waiting = phrases.STEP_IS_RUNNING.ends(task.error) or phrases.NOT_HEALTHY_YET.begins(
-        task.error
+    is_waiting = (
+        phrases.STEP_IS_RUNNING.ends(task.error)
+        or phrases.NOT_HEALTHY_YET.begins(task.error)
+        or phrases.PORT_CLOSED.begins(task.error)
     )
     has_no_error = is_waiting or not task.error
     return task.is_present and task.is_wanted and task.is_new and has_no_error
@@ -241,8 +296,8 @@ def _finding(
     if task is not None:  # the message of an update has the ID
         text = text.replace(f"task {task.id}", f"task {facts.name}.{task.slot or shown}")
     text = f"service {facts.name}: {text}"
-    return Finding(severity, "services", node_id, shown, text, remedy, _subject(facts))
+    return Finding(severity, "services", node_id, shown, text, remedy, _subject(facts.name))
 
 
-def _subject(facts: ServiceFacts) -> str:
-    return f"/services/{facts.name}"  # of no node, as the next task may fail on another
+def _subject(name: str) -> str:
+    return f"/services/{name}"  # of no node, as the next task may fail on another

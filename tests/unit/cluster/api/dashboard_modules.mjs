@@ -361,3 +361,18 @@ test("a domain without a healthy task needs attention, unless it redirects or is
   const found = findProblems({ nodes: [], services: [], tasks: [], domains: domainsOf({ Routes, Nodes: ["h1"] }) }, NOW);
   assert.deepEqual(found.map(({ title, kind }) => `${title}: ${kind}`), ["down: bad", "new: warn"]);
 });
+
+test("a running site whose database is stopped is one problem, under its domain", () => {
+  const Problem = { Kind: "dependency", Severity: "note", Summary: "needs db, which is stopped", Cause: "", Remedy: "start it" };
+  const web = serviceOf({ ID: "w", Spec: { Name: "web", TaskTemplate: {} }, ServiceStatus: { RunningTasks: 1, DesiredTasks: 1, Problem } });
+  const Outage = { Severity: "note", Effect: "may fail", Reason: Problem.Summary, Remedy: Problem.Remedy };
+  const domains = domainsOf({ Routes: [{ Name: "a.test", Path: "", Service: "web", Tasks: 1, Outage }], Nodes: ["h1"] });
+  const found = findProblems({ nodes: [], services: [web], tasks: [], domains }, NOW);
+  assert.deepEqual(found.map(({ title, what, why, next }) => [title, what, why, next]), [["a.test", "may fail", "web needs db, which is stopped", "Start it."]]);
+});
+
+test("a task that is unhealthy or does not listen is not shown as running", () => {
+  const stateWith = (more) => taskOf({ Spec: {}, Status: { State: "running", ...more } }).state;
+  assert.equal(stateWith({ UnhealthySince: "2026-01-01T00:00:00Z" }), "unhealthy");
+  assert.equal(stateWith({ ClosedPorts: [80] }), "not listening");
+});

@@ -263,6 +263,29 @@ def test_domains_go_down_with_their_service_or_with_the_proxy() -> None:
     assert forecast(site, "d")["domains"].outcome == "keeps running"
 
 
+@pytest.mark.parametrize(
+    ("mounts", "is_required", "outcome"),
+    [
+        ([DATA], True, "down"),
+        ([LEASED], True, "interrupted"),
+        ([], True, "keeps running"),
+        ([DATA], False, "keeps running"),
+    ],
+)
+def test_a_domain_is_listed_with_its_database(mounts: Any, is_required: bool, outcome: str) -> None:
+    extensions = {
+        "http": [{"name": "a.test", "port": 80}],
+        "depends_on": {"shop_db": {"required": is_required}},
+    }
+    web = service("web", labels={EXTENSION_LABEL: json.dumps(extensions)})
+    proxy = make_service(SERVICE, labels={NAMESPACE_LABEL: STACK})
+    site = site_of(service("db", *mounts, image=PINNED))
+    site.store.put(web, proxy, make_task("w", web, node="c"), make_task("p", proxy, node="c"))
+    domains = forecast(site)["domains"]
+    assert domains.outcome == outcome
+    assert ("a.test (needs shop_db)" in domains.text) == is_required
+
+
 async def test_dependences_are_kept_for_a_time_that_grows_with_the_tasks() -> None:
     site = site_of(service("db", DATA))
     recent = RecentDependences()

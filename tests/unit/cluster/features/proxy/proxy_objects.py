@@ -18,5 +18,5 @@ CADDY = make_service(SERVICE, labels={"com.docker.stack.namespace": STACK})
 
 def setup_findings(state: ClusterState, now: Timestamp) -> list[Finding]:
     """The proxy's findings without outages, for a state whose services have no tasks."""
-    outages = list(outage_findings(state))
+    outages = list(outage_findings(state, now))
     return [one for one in PROXY.findings(state, now) if one not in outages]

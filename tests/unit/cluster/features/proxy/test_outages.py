@@ -77,6 +77,6 @@ def test_a_proxy_that_does_not_run_is_one_problem_for_all_domains() -> None:
 def test_a_preview_gets_a_warning_and_no_alert() -> None:
     preview = Preview(began_at=0, lifetime_ns=1, expires_at=1)
     state = make_state(*PROXY, site(*TWO), Stack(id="s", meta=Meta(), name="pr", preview=preview))
-    problems = list(outage_findings(state))
+    problems = list(outage_findings(state, 0))
     assert [one.severity for one in problems] == ["warning"]
     assert not without_previews(state, problems)

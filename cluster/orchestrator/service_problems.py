@@ -1,0 +1,269 @@
+"""Says why a service does not serve although its containers start or run; pure.
+
+The API, the doctor and the metrics all report this one judgement. Tasks that cannot start or that
+crash are left to the rules for deployments, unless a dependency is down (`cluster.store.outages`).
+
+A *site* is a service with a domain or a published port. A task is *faulty* if it fails its health
+check, or if the port of a domain is closed and no ordinary start explains that.
+"""
+
+from collections import defaultdict
+from collections.abc import Callable, Sequence
+from itertools import takewhile
+from operator import attrgetter
+from typing import Final, Literal, NamedTuple
+
+from cluster.model.diagnosis import Severity
+from cluster.model.ids import NodeId
+from cluster.model.service import Service
+from cluster.model.task import Task
+from cluster.model.task_state import TaskState
+from cluster.model.units import SECOND_NS, Timestamp
+from cluster.orchestrator.outdated_tasks import present_tasks
+from cluster.orchestrator.restart_policy import policy_of
+from cluster.store.outages import live_tasks, root_outages
+from cluster.store.service_domains import domains_of
+from cluster.store.state import ClusterState
+from stack.engine_api import phrases
+from stack.engine_api.docker_phrases import NO_SUITABLE_NODE, UNHEALTHY
+from stack.engine_api.extensions import dependencies_of, routes_of
+from stack.engine_api.rollout_rules import STOPPED_FROM_OUTSIDE
+from stack.engine_api.task_errors import explain, is_of_check
+
+MINUTES: Final = 10
+"""For so many minutes a task's failure counts, even if its replacement runs."""
+
+SLOW_START_NS: Final = 120 * SECOND_NS
+"""An ordinary start opens its port within this time."""
+
+_REPEATED: Final = 2
+"""So many ends of one replica within `MINUTES` are no accident."""
+
+ProblemKind = Literal["dependency", "unhealthy", "port", "exits", "replaced", "starting"]
+
+
+class ServiceProblem(NamedTuple):
+    """What is wrong with a service.
+
+    Attributes:
+        severity: "error" if no task is well, and "note" if the service may be serving as intended.
+        summary: follows the name of the service, and quotes no output of a container.
+        cause: may quote such output.
+    """
+
+    kind: ProblemKind
+    severity: Severity
+    summary: str
+    cause: str = ""
+    remedy: str = ""
+    node_id: NodeId = NodeId("")
+
+
+def service_problem(state: ClusterState, service: Service, now: Timestamp) -> ServiceProblem | None:
+    """Return the present problem of a service; it names only services that `state` has."""
+    spec = service.spec
+    if spec.is_stopped or spec.is_job or service.timetable is not None:
+        return None
+    may_have_problem = (
+        routes_of(spec.labels)
+        or dependencies_of(spec.labels)
+        or any(map(attrgetter("status.error"), state.tasks.each("service", service.id)))
+    )
+    if not may_have_problem:
+        return None  # clients ask often, and for all services
+    return _Replicas(state, service, now).problem()
+
+
+def was_replaced_as_unhealthy(task: Task) -> bool:
+    """Whether a task has had to make way for a new one while it failed its health check."""
+    if not task.is_restarted or task.is_wanted:
+        return False
+    error = task.status.error
+    return UNHEALTHY in error or (task.is_proven and phrases.NOT_HEALTHY_YET.begins(error))
+
+
+class _Replicas:
+    """The tasks of one service at one moment."""
+
+    def __init__(self, state: ClusterState, service: Service, now: Timestamp) -> None:
+        self._state = state
+        self._service = service
+        self._now = now
+        self._live = sorted(live_tasks(state, service), key=lambda task: task.meta.created_at)
+        self._faulty = list(filter(self._is_faulty, self._live))
+        self._places = {task.place for task in self._live}
+        self._well = {task.place for task in self._live if task.is_healthy}
+        self._ends = self._recent_ends()
+        self._has_domain = any(route.port for route in routes_of(service.spec.labels))
+        self._log_advice = f"look for the cause in its log: `stack logs {service.spec.name}`"
+
+    def problem(self) -> ServiceProblem | None:
+        """Return the problem that explains the most."""
+        if not self._live or any(NO_SUITABLE_NODE in task.status.error for task in self._live):
+            return None  # the reason for a missing task comes first
+        found = [
+            self._down_dependency(),
+            self._failed_checks(),
+            self._exits(),
+            self._closed_ports(),
+            self._replacements(),
+            self._start_after_fence(),
+            self._start(),
+        ]
+        return min(filter(None, found), key=lambda one: one.severity == "note", default=None)
+
+    @property
+    def _severity(self) -> Severity:
+        return "warning" if self._well else "error"
+
+    def _is_faulty(self, task: Task) -> bool:
+        status = task.status
+        if status.failed_check is not None:
+            return True
+        if not status.closed_ports:
+            return False
+        if status.awaits_ports:
+            return self._now - status.timestamp >= SLOW_START_NS
+        is_slow = self._now - task.running_since >= SLOW_START_NS
+        return is_slow or self._has_answered(status.closed_ports)
+
+    def _has_answered(self, ports: Sequence[int]) -> bool:
+        """Whether a domain at one of these ports has ever answered."""
+        domains = domains_of(self._state, self._service)
+        return any(domain.port in ports and domain.has_answered for domain in domains)
+
+    def _recent_ends(self) -> list[list[Task]]:
+        """Return each replica's tasks of the present spec that have ended lately, newest first."""
+        since = self._now - MINUTES * 60 * SECOND_NS
+        by_place = defaultdict(list)
+        present = present_tasks(self._state, self._service)
+        for task in sorted(present, key=lambda task: task.meta.created_at, reverse=True):
+            is_recent = task.status.timestamp >= since or task.status.failed_check is not None
+            if is_recent and not task.is_active and task.place in self._places:
+                by_place[task.place].append(task)
+        return list(by_place.values())
+
+    def _last_ends(self) -> list[Task]:
+        """Return the task that has ended last, of each replica that is not well again."""
+        return [ends[0] for ends in self._ends if ends[0].place not in self._well]
+
+    def _longest_series(self, counts: Callable[[Task], bool]) -> list[Task]:
+        """Return the most tasks of one replica that have lately ended in one way, in a row."""
+        return max((list(takewhile(counts, ends)) for ends in self._ends), key=len, default=[])
+
+    def _down_dependency(self) -> ServiceProblem | None:
+        last_ends = self._last_ends()
+        if any(task.status.state is TaskState.REJECTED for task in last_ends):
+            return None  # no dependency is to blame for a missing image
+        ended = [task for task in last_ends if _has_given_up(task)]
+        is_failing = bool(self._faulty or ended)
+        is_waiting = any(is_of_check(task.status.error) for task in self._live)
+        if not (is_failing or is_waiting or self._has_domain or self._service.spec.ports):
+            return None
+        outages = root_outages(self._state, self._service, with_optional=is_failing)
+        if not outages:
+            return None
+        outage = outages[0]
+        name = outage.service.spec.name
+        severity: Severity = "warning" if outage.is_failure else "note"
+        if is_failing:
+            severity = self._severity
+        remedy = f"see why: `stack service ps {name}`"
+        if outage.service.spec.is_stopped:
+            remedy = f"start that service: `stack start {name}`"
+        summary = f"needs {name}, which {outage.condition}"
+        if len(outages) > 1:
+            summary += f" (and {len(outages) - 1} more)"
+        # A crash may have a cause of its own, so it is not left out like a check.
+        crashes = (task.status.error for task in ended if not is_of_check(task.status.error))
+        crash = next(filter(None, crashes), "")
+        cause = f"its own last error is: {crash}" if crash else ""
+        return ServiceProblem("dependency", severity, summary, cause, remedy)
+
+    def _failed_checks(self) -> ServiceProblem | None:
+        tasks = [task for task in self._faulty if task.status.failed_check is not None]
+        if not tasks:
+            return None
+        task = tasks[-1]
+        summary = f"is unhealthy in {self._share(tasks)}"
+        remedy = self._log_advice
+        if task.is_serving and not self._well:
+            summary += ", and still gets requests"
+        elif _is_in_first_start(task):
+            summary += ", and is left running, as it has data and has not passed a check yet"
+            remedy = f"wait if it is importing or recovering its data, or else {remedy}"
+        cause = explain(task.status.error).cause
+        return ServiceProblem("unhealthy", self._severity, summary, cause, remedy, task.node_id)
+
+    def _exits(self) -> ServiceProblem | None:
+        if not self._has_domain or self._service.spec.task_template.restart_policy is None:
+            return None  # without a policy, `ServiceFacts.loops` has better advice
+        tasks = self._longest_series(_is_restarted_after_success)
+        if len(tasks) < _REPEATED:
+            return None
+        # Some servers end on purpose, as after a number of requests.
+        severity = "note" if tasks[0].place in self._well else self._severity
+        summary = "keeps ending with exit code 0, and is started again"
+        cause = next((task.status.error for task in self._live if task.status.closed_ports), "")
+        return ServiceProblem("exits", severity, summary, cause, self._log_advice, tasks[0].node_id)
+
+    def _closed_ports(self) -> ServiceProblem | None:
+        tasks = [task for task in self._faulty if task.status.closed_ports]
+        if not tasks:
+            return None
+        task = tasks[-1]
+        port = task.status.closed_ports[0]
+        share = self._share([one for one in tasks if port in one.status.closed_ports])
+        summary = f"{phrases.PORT_CLOSED}{port} in {share}"
+        cause = phrases.PORT_CLOSED.after(task.status.error).partition(": ")[2]
+        remedy = self._log_advice
+        return ServiceProblem("port", self._severity, summary, cause, remedy, task.node_id)
+
+    def _replacements(self) -> ServiceProblem | None:
+        tasks = self._longest_series(was_replaced_as_unhealthy)
+        summary = "keeps being replaced as unhealthy"
+        if len(tasks) < _REPEATED:
+            tasks = list(filter(was_replaced_as_unhealthy, self._last_ends()))
+            summary = f"is being replaced as unhealthy in {self._share(tasks)}"
+        if not tasks:
+            return None
+        cause = explain(tasks[0].status.error).cause
+        remedy = self._log_advice
+        return ServiceProblem("replaced", self._severity, summary, cause, remedy, tasks[0].node_id)
+
+    def _start_after_fence(self) -> ServiceProblem | None:
+        """Describe the new task after a failover, as the old one's error explains nothing now."""
+        fenced = {one.place for one in self._last_ends() if phrases.FENCED.is_in(one.status.error)}
+        starting = (task for task in self._live if task.status.state is TaskState.STARTING)
+        task = next((task for task in starting if task.place in fenced), None)
+        if task is None:
+            return None
+        summary = "is starting again"
+        cause = task.status.error
+        remedy = f"wait if it is recovering its data, or else {self._log_advice}"
+        return ServiceProblem("starting", self._severity, summary, cause, remedy, task.node_id)
+
+    def _start(self) -> ServiceProblem | None:
+        task = next((task for task in self._live if task.status.closed_ports), None)
+        if task is None:
+            return None
+        return ServiceProblem("starting", "note", "is starting", task.status.error)
+
+    def _share(self, tasks: Sequence[Task]) -> str:
+        return f"{len(tasks)} of {len(self._live)} tasks"
+
+
+def _has_given_up(task: Task) -> bool:
+    has_failed = task.status.state is TaskState.FAILED
+    return has_failed or _is_restarted_after_success(task) or was_replaced_as_unhealthy(task)
+
+
+def _is_restarted_after_success(task: Task) -> bool:
+    status = task.status
+    has_exited = status.state is TaskState.COMPLETE and status.message != STOPPED_FROM_OUTSIDE
+    return has_exited and policy_of(task).condition in {"", "any"}
+
+
+def _is_in_first_start(task: Task) -> bool:
+    check = task.status.failed_check
+    return check is not None and check.has_data and task.status.state is TaskState.STARTING
