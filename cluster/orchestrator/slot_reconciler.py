@@ -345,7 +345,8 @@ class SlotReconciler:
             must_stop = not is_start_first or bool(self._places.needs_of(old))
             return must_stop and self._have_dependents_left(old, replacement)
         if is_start_first:
-            return False
+            is_no_better = replacement.status.awaits_ports and bool(old.status.closed_ports)
+            return is_no_better and self.is_on_drained_node(old)
         if self._asks_start_first and replacement.desired_state is self._goal:
             return True  # scaled to one meanwhile; the node lets the replacement wait for this stop
         return state >= TaskState.READY and replacement.start_after <= self.now
