@@ -4,8 +4,11 @@ A node cannot tell a container that hangs from one that is busy or misses its da
 reports what it sees, and the leader decides (`cluster.orchestrator.unhealthy_tasks`). A task
 without `Task.checks` is stopped when it is unhealthy, as in Docker Swarm. `task_runner` applies
 these rules.
+
+This module matches text of the Docker Engine, and of the programs that health checks run.
 """
 
+import re
 from collections.abc import Sequence
 from typing import Final
 
@@ -26,6 +29,8 @@ _FIRST_PORTS_PAUSE_S: Final = 0.05
 _MAX_START_DELAY: Final = 0.02
 """While a port is closed, the pause grows by this share of the time that the start has taken."""
 
+_TIMED_OUT: Final = re.compile(r"exceeded timeout|timed out", re.IGNORECASE)
+
 
 def is_spared(task: Task, status: TaskStatus, container: ObservedContainer | None) -> bool:
     """Whether the node leaves a container running although it is unhealthy.
@@ -43,7 +48,8 @@ def with_failed_check(
     task: Task, status: TaskStatus, failed: FailedCheck, output: str
 ) -> TaskStatus:
     """Return the status of a task whose unhealthy container is left running."""
-    status = replace(status, failed_check=failed)
+    is_slow = _TIMED_OUT.search(output) is not None
+    status = replace(status, failed_check=replace(failed, is_slow=is_slow))
     output = with_advice(output, task, status)
     if status.state is not TaskState.RUNNING:
         return replace(status, error=f"{NOT_HEALTHY_YET}{output}", open_ports=(), closed_ports=())

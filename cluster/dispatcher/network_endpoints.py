@@ -168,6 +168,7 @@ def _endpoint(
         is_of_preview=is_preview(state, stack_of(task.service_labels)),
         is_fallback=shown == "starting" and _is_better_than_nothing(task),
         faults=_faults(task) if shown == "serving" else 0,
+        is_slow=task.status.failed_check is not None and task.status.failed_check.is_slow,
     )
 
 

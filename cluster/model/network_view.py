@@ -99,7 +99,8 @@ class TaskEndpoint(ObjectStruct, frozen=True, kw_only=True, gc=False):
 
     With `is_named_early`, a starting task has its own names unless a serving one has them. With
     `is_fallback`, it gets the connections to its service while no task is serving. Of the
-    serving tasks, those with the fewest `faults` get them.
+    serving tasks, those with the fewest `faults` get them. A failed health check is one fault,
+    and `is_slow` says that it has run out of time.
     """
 
     task_id: TaskId
@@ -117,6 +118,7 @@ class TaskEndpoint(ObjectStruct, frozen=True, kw_only=True, gc=False):
     finds_itself: SelfLookup = "never"
     is_of_preview: bool = False
     faults: int = 0
+    is_slow: bool = False
 
 
 class ServiceEndpoint(ObjectStruct, frozen=True, kw_only=True, gc=False):
@@ -168,15 +170,25 @@ class NetworkView(ObjectStruct, frozen=True, kw_only=True, gc=False):
 
 def backends_in(network: NetworkView) -> dict[str, list[str]]:
     """Return the addresses of the tasks that get new connections, by service ID."""
-    by_faults: dict[str, dict[int, list[str]]] = {}
+    serving: dict[str, list[TaskEndpoint]] = {}
     starting: dict[str, list[str]] = {}
     for task in network.tasks:
         if task.state == "serving" and task.service_id:
-            of_service = by_faults.setdefault(task.service_id, {})
-            of_service.setdefault(task.faults, []).append(task.address)
+            serving.setdefault(task.service_id, []).append(task)
         elif task.is_fallback:
             starting.setdefault(task.service_id, []).append(task.address)
-    return starting | {service: tasks[min(tasks)] for service, tasks in by_faults.items()}
+    return starting | {service: _best_addresses(tasks) for service, tasks in serving.items()}
+
+
+def _best_addresses(tasks: Sequence[TaskEndpoint]) -> list[str]:
+    """Choose among the serving tasks of a service.
+
+    If most are only slow, they keep their share, as it would overwhelm the others too.
+    """
+    fewest = min(task.faults for task in tasks)
+    best = [task.address for task in tasks if task.faults == fewest]
+    slow = [task.address for task in tasks if task.is_slow and task.faults == fewest + 1]
+    return best + slow if len(slow) > len(best) else best
 
 
 def as_ipv6(network: NetworkView) -> NetworkView:

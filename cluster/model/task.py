@@ -57,6 +57,7 @@ class FailedCheck(ObjectStruct, frozen=True, kw_only=True, gc=False):
 
     lead_ns: int = 0  # from the start of the first failed check until this report
     has_data: bool = False  # the container writes to storage that outlives it
+    is_slow: bool = False  # the check has run out of time
 
 
 class Checks(ObjectStruct, frozen=True, kw_only=True, gc=False):
