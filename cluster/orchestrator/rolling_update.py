@@ -131,8 +131,8 @@ class RollingUpdate:
             return self._finished(status, slots, failed_at) if may_finish else status
         starting = [slot for slot in kept if self._reconciler.current_task(slot) is not None]
         allowed = self._config.parallelism or len(slots) + len(starting)
-        in_flight = sum(self._is_in_flight(slot, failed_at) for slot in (*slots, *starting))
-        due = waiting[: max(0, allowed - in_flight)]
+        in_flight = [slot for slot in (*slots, *starting) if self._is_in_flight(slot, failed_at)]
+        due = self._due_slots(waiting, in_flight, allowed)
         if len(due) == len(waiting) and self._is_on_trial(slots):
             will_be_spared = self._takes_turns(slots) and self._reconciler.is_start_first(due[-1])
             if not will_be_spared:
@@ -142,6 +142,18 @@ class RollingUpdate:
         if any(str(slot.key) in failed_at for slot in due):  # such a slot may not be in flight
             return self._advance(status, slots, kept, may_finish=may_finish)
         return status
+
+    def _due_slots(self, waiting: list[Slot], in_flight: list[Slot], allowed: int) -> list[Slot]:
+        """Return the waiting slots whose turn has come; the faulty ones are the first of them.
+
+        A faulty task that runs holds up only working ones, as a faulty old task may be the cause.
+        """
+        current = filter(None, map(self._reconciler.current_task, in_flight))
+        stalled = sum(task.is_serving and self._is_faulty(task) for task in current)
+        faulty = sum(map(self._has_faulty_old_task, waiting))
+        free = allowed - len(in_flight)
+        free_for_faulty = min(free + stalled, faulty)
+        return waiting[: max(0, free, free_for_faulty)]
 
     def _has_faulty_old_task(self, slot: Slot) -> bool:
         return any(map(self._reconciler.is_outdated, filter(self._is_faulty, slot.active)))

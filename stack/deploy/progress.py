@@ -92,6 +92,7 @@ class Progress(NamedTuple):
     warnings: tuple[str, ...] = ()  # of the nodes about its newest tasks
     has_next_run: bool = False  # it is a cron job whose schedule is not paused
     may_be_running_job: bool = False  # it runs, may end for good, and has no sign of a server
+    problem: Json | None = None  # why the managers find that it does not serve
 
     @property
     def name(self) -> str:
@@ -159,7 +160,7 @@ class Progress(NamedTuple):
             return NOT_COMPLETED
         culprits = facts.recoverable or facts.hopeless or _recent_failures(facts)
         if errors := [facts.error_of(task) for task in culprits if task.error]:
-            return errors[0]
+            return errors[-1]
         if facts.faulty and not facts.unplaced:
             return facts.fault
         return self.waiting[0] if self.waiting else restart_loop
@@ -224,6 +225,7 @@ def progress_of(
         remark=_about_ports(service, facts) or schedule_line(service),
         warnings=task_warnings(current),
         may_be_running_job=_may_be_running_job(service, facts),
+        problem=service["ServiceStatus"].get("Problem") if "ServiceStatus" in service else None,
     )
 
 

@@ -307,6 +307,16 @@ def test_a_fix_gets_through_while_no_old_task_works(site: Site, image: str) -> N
     site.deploy("listens", replicas=3, port=80, timeout_s=30)
 
 
+def test_the_way_back_is_not_held_up_by_a_faulty_task_of_the_earlier_release(site: Site) -> None:
+    site.deploy("good", replicas=2)
+    with pytest.raises(NotConverged):
+        site.deploy("sick-soon", replicas=2)
+    site.amend(site.active[1], UNHEALTHY)
+    site.send("good", replicas=2)
+    site.run_for(5)
+    assert site.active_images == ["good", "good"]
+
+
 def test_a_first_deployment_waits_for_a_slow_import(site: Site) -> None:
     site.deploy("imports")
     assert site.deploy_atomically("imports", "other").state == "held"
