@@ -99,6 +99,9 @@ class TaskController(Protocol):
     async def passes_early(self) -> bool:
         """Repeat the health check until it passes. False means: wait for the engine's checks."""
 
+    async def follow_first_start(self, on_warnings: Callable[[], None]) -> None:
+        """Record when the container has set its storage up; call back when `warnings` change."""
+
     async def is_initialising(self) -> bool:
         """Whether only the temporary server of a database has passed the health check."""
 

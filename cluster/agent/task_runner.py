@@ -140,8 +140,8 @@ class TaskRunner:
         """Run the task until it is dismissed and its container is removed."""
         try:
             await self._examine()
-            while not (self._next_step() is Step.IDLE and self._is_dismissed):
-                await self._take(self._next_step())
+            first_start = self._controller.follow_first_start(self._report_warnings)
+            await run_beside(self._take_steps(), first_start)
             self._controller.close()
         except Exception as bug:  # a bug with one task must not end the others
             log.exception("task runner failed", task=self.task.id)
@@ -151,6 +151,10 @@ class TaskRunner:
             await self._stop_after_bug()
         finally:
             self.ended.set()
+
+    async def _take_steps(self) -> None:
+        while not (self._next_step() is Step.IDLE and self._is_dismissed):
+            await self._take(self._next_step())
 
     async def _stop_after_bug(self) -> None:
         """Stop the container: the task counts as failed and is replaced."""
@@ -427,6 +431,9 @@ class TaskRunner:
         is_new = self.status.state is TaskState.STARTING and not self.status.awaits_health
         if is_new and keeps_anonymous(self.task.service_labels):
             self._amend(awaits_health=True, container=self._container_status())
+
+    def _report_warnings(self) -> None:
+        self._amend(warnings=tuple(self._controller.warnings))
 
     def _report_hook(self, done: int, text: str) -> None:
         """Report how many hooks have succeeded, and what runs now."""

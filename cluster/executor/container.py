@@ -23,7 +23,8 @@ configs are written to memory (`task_files`), and the image is pulled if necessa
 Then it waits for containers whose volumes the task takes over (`former_writers`).
 `start` first makes the volumes ready that stand for paths of the project (`volume_fills`), and
 those that keep the slot's anonymous data (`slot_volumes`). It records the container's host name
-with the data (`replica_names`), and links SQLite files (`mounted_databases`).
+with the data (`replica_names`), and links SQLite files (`mounted_databases`). `start_watch` notices
+a first start on empty storage that was interrupted.
 
 This module matches text of the Docker Engine.
 """
@@ -44,6 +45,7 @@ from cluster.errors import ClusterError, FailedPrecondition, InvalidArgument, No
 from cluster.executor.container_monitor import ContainerMonitor
 from cluster.executor.early_checks import passes_early
 from cluster.executor.engine_networks import EngineNetworks, NetworkSource
+from cluster.executor.first_starts.start_watch import LOOK_S, FirstStartWatch
 from cluster.executor.hooks import (
     check_hooks,
     exec_payload,
@@ -107,7 +109,11 @@ from stack.engine_api.well_known import EARLY_CHECKS_LABEL, TASK_ID_LABEL
 DEFAULT_STOP_SIGNAL = "SIGTERM"
 _WITHOUT_FILES = frozenset({"ended", "removed"})  # phases in which files have no use
 _STARTED = frozenset({"running", "ended"})
+_MARKS_TIMEOUT_S = 5.0  # storage that hangs must not keep a task from stopping
 KILL_GRACE_S = 10.0  # from SIGKILL until the engine must have reported the end
+
+DUMP_DELAY_S = 60.0
+"""An unhealthy container gets its dump after this time all the same: its check may need data."""
 
 MOUNTS_TIMEOUT_S = 60.0
 """A mounted path may be on a file server that is gone, which must not keep a task from stopping."""
@@ -163,6 +169,8 @@ class ContainerController:
         self._grace_limit: asyncio.Timeout | None = None  # while the container has time to stop
         self._domain_ports = DomainPorts(task, node.engine, node.networks)
         self._may_have_databases = True
+        self._has_started = asyncio.Event()
+        self._first_start = FirstStartWatch(task, node.engine, node.monitor.container)
         self._checks_early = False  # needs a look at the storage before the container starts
         # Whether the container may have the slot's newest data in the engine's anonymous volumes.
         self._may_hand_over = self.task.is_wanted or not self.task.status.state.is_terminal
@@ -183,7 +191,8 @@ class ContainerController:
         unapplied: dict[str, str] = {}
         for controller in (*self._steps.values(), self):
             unapplied |= controller.unapplied
-        return [f"{text}: {advice}" for text, advice in unapplied.items()]
+        texts = [f"{text}: {advice}" for text, advice in unapplied.items()]
+        return [*self._first_start.warnings.values(), *texts]
 
     def update(self, task: Task) -> None:
         if keeps_anonymous(task.service_labels) and not keeps_anonymous(self.task.service_labels):
@@ -213,6 +222,7 @@ class ContainerController:
         if self.container is None or self.container.phase in _WITHOUT_FILES:
             self._discard_files()
         elif self._runs():
+            self._has_started.set()
             self._node.fills.follow(self.task, self._node.source)
             if self.task.is_wanted:
                 await self._keep_running_name()
@@ -369,10 +379,22 @@ class ContainerController:
         if not await self._node.hooks.value.has_dump(self.task):
             return 0, ""
         on_begin()
-        while self._runs() and self.container is not None and self.container.health == "starting":
+        await self._wait_while_health("starting")
+        while await self._runs_init_scripts():  # noqa: ASYNC110 - no event tells of their end
+            await asyncio.sleep(LOOK_S)
+        await wait_at_most(DUMP_DELAY_S, self._wait_while_health("unhealthy"))
+        return await self._node.hooks.value.restore(self.task, self._id())
+
+    async def _wait_while_health(self, health: str) -> None:
+        while self._runs() and self.container is not None and self.container.health == health:
             self._container_changed.clear()
             await self._container_changed.wait()
-        return await self._node.hooks.value.restore(self.task, self._id())
+
+    async def _runs_init_scripts(self) -> bool:
+        with contextlib.suppress(OSError):  # it has ended
+            inspected = await self._engine.inspect(self._id())
+            return await asyncio.to_thread(runs_init_scripts, inspected)
+        return False
 
     async def is_lost(self) -> bool:
         if self.container is None or not self.container.is_stopped:
@@ -407,6 +429,15 @@ class ContainerController:
         with contextlib.suppress(ClusterError):
             return self._checks_early and await passes_early(self._engine, self._id(), pause_s)
         return False
+
+    async def follow_first_start(self, on_warnings: Callable[[], None]) -> None:
+        await self._has_started.wait()
+        while True:
+            try:
+                node = await self._node.describe()
+                return await self._first_start.follow(node.hostname, on_warnings)
+            except ClusterError:  # the engine is restarting, or the container has just gone
+                await asyncio.sleep(LOOK_S)
 
     async def is_initialising(self) -> bool:
         with contextlib.suppress(ClusterError, OSError):
@@ -465,6 +496,7 @@ class ContainerController:
         )
         await self._node.databases.link(self.task, container_id)
         await keep_host_name(self._engine, self.task, node, container_id)
+        await self._first_start.before_start(container_id, node.hostname)
         await self._node.hooks.value.arm(self.task, container_id)
         try:
             await self._engine.start(container_id)
@@ -504,6 +536,8 @@ class ContainerController:
             return
         with contextlib.suppress(ClusterError):  # only a running container shows what to rescue
             await self.unsafe_databases()
+        with contextlib.suppress(ClusterError):
+            await wait_at_most(_MARKS_TIMEOUT_S, self._first_start.before_stop())
         await self._signal(container.stop_signal or DEFAULT_STOP_SIGNAL)
         await self._wait_for_grace_period()
         if self._runs():
@@ -573,6 +607,9 @@ class ContainerController:
 
     def _on_container_change(self) -> None:
         self._container_changed.set()
+        self._first_start.note_change()
+        if self.container is not None and self.container.phase in _STARTED:
+            self._has_started.set()
         self._node.hooks.value.follow(self.task, self.container)
         if self.container is not None and self.container.phase in _WITHOUT_FILES:
             self._discard_files()

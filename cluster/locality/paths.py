@@ -28,6 +28,7 @@ from cluster.model.ids import NodeId
 from cluster.model.service import Service
 from cluster.model.task import Task
 from cluster.model.task_state import TaskState
+from cluster.model.task_work import has_worked
 from cluster.model.units import Timestamp
 from cluster.model.volume import PathHome
 from cluster.store.state import ClusterState
@@ -124,7 +125,7 @@ def has_run(task: Task) -> bool:
     status = task.status
     has_ended = status.state.is_terminal and status.state is not TaskState.REJECTED
     may_have = status.state is TaskState.ORPHANED or (has_ended and status.container is not None)
-    return bool(task.running_since or status.hooks_done) or may_have
+    return has_worked(task) or bool(status.hooks_done) or may_have
 
 
 def other_users(state: ClusterState, storage: Storage, service: Service | None) -> Iterator[Task]:

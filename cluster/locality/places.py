@@ -31,6 +31,7 @@ from cluster.model.placement import Placement
 from cluster.model.service import Service, TaskSpec
 from cluster.model.task import Task
 from cluster.model.task_state import TaskState
+from cluster.model.task_work import has_worked
 from cluster.model.units import Timestamp
 from cluster.model.volume import FEATURE, VolumeHold, VolumeHome
 from cluster.model.volume_mounts import mounts_of, volumes_of
@@ -253,7 +254,7 @@ class VolumePlaces:
         if runs is None:
             runs = self._runs[task.service_id] = defaultdict(list)
             for other in self._state.tasks_of_service(task.service_id):
-                if other.node_id and other.running_since:
+                if other.node_id and has_worked(other):
                     runs[other.slot].append(other)
         ran = (one for one in runs[task.slot] if name in {v.name for v in volumes_of(one)})
         return max(ran, key=lambda t: (t.running_since, t.id), default=None)

@@ -30,6 +30,7 @@ from cluster.locality.storage import Storage, storage_map
 from cluster.model.node import Node
 from cluster.model.task import Task
 from cluster.model.task_state import TaskState
+from cluster.model.task_work import has_worked
 from cluster.model.volume import HomeDoubt, VolumeHome
 from cluster.model.volume_mounts import volumes_of
 from cluster.store.state import ClusterState
@@ -193,7 +194,7 @@ def _users_at_home(state: ClusterState, name: str, home: VolumeHome) -> list[Tas
 def _has_run_with(state: ClusterState, name: str) -> bool:
     """Whether tasks have run with a volume that has no home: each has its own data then."""
     return any(
-        task.running_since and any(volume.name == name for volume in volumes_of(task))
+        has_worked(task) and any(volume.name == name for volume in volumes_of(task))
         for service in storage_map(state).group_of(Storage("volume", name)).services
         for task in state.tasks_of_service(service.id)
     )

@@ -31,6 +31,7 @@ class RestoreTestOrder(ObjectStruct, frozen=True, kw_only=True, gc=False):
     configs: Mapping[str, ConfigSpec] = {}
     auth: RegistryAuth | None = None
     fetched: tuple[VolumeBackup, ...] = ()  # off-site snapshots, in place of backups that it keeps
+    may_recover: bool = False  # failed checks do not end the test before `START_TIMEOUT_S`
 
 
 class RestoreTestResult(ObjectStruct, frozen=True, kw_only=True, gc=False):

@@ -1,7 +1,7 @@
 """Defines the rules of ``stack check`` about health checks.
 
-Docker Compose leaves an unhealthy container running, but a cluster replaces it. So a check that
-fails unnoticed on one machine stops every task in a cluster.
+Docker Compose ignores an unhealthy container, but a deployment to a cluster waits for each check.
+So a check that fails unnoticed on one machine fails every deployment.
 
 A server here is a service that has ports or runs its image's own command. A worker runs another
 command in the same image, so it inherits a HEALTHCHECK that was written for the server.
@@ -56,7 +56,7 @@ def _healthcheck(project: Project) -> Found:
         if service.has("ports") and not is_checked:
             text = (
                 f"{service.name} has no healthcheck: unless the image has one, a task counts "
-                "as running as soon as its container has started"
+                "as running as soon as its container has started and the port of any domain is open"
             )
             yield service.place, text
 
@@ -65,7 +65,7 @@ def _healthcheck(project: Project) -> Found:
     "healthcheck-replaces",
     Severity.NOTE,
     "Health check without a start period",
-    "An unhealthy container is stopped and replaced, whereas docker compose leaves it running. "
+    "A deployment fails if a new container turns unhealthy, whereas docker compose ignores that. "
     f"Failures count from the start, but a container with a volume gets {FIRST_START_S // 60} "
     "minutes to pass its first check.",
     "set healthcheck.start_period to the longest time that a start may take",
@@ -74,7 +74,7 @@ def _replaces(project: Project) -> Found:
     found = [one for one in project.services if _lacks_start_period(project, one)]
     if found:  # one note says it for all
         names = " or ".join(service.name for service in found)
-        text = f"a container of {names} is stopped and replaced when it is unhealthy"
+        text = f"a deployment fails if {names} starts more slowly than its health check allows"
         first = found[0]
         key = next(filter(first.has, ("healthcheck", "build")), "image")
         yield first.at(key), text
@@ -110,9 +110,8 @@ def _start_interval(service: ServicePart) -> FoundInService:
     "healthcheck-start",
     Severity.NOTE,
     "Database with little time to start",
-    "An unhealthy task is replaced, whereas docker compose leaves the container running. A "
-    "database whose first start or recovery takes longer than its checks allow is stopped each "
-    "time.",
+    "A deployment fails if a database's first start or recovery takes longer than its checks "
+    "allow. A container with data keeps running, but the rollback of --atomic interrupts it.",
     "set healthcheck.start_period: 5m, which ends with the first check that passes",
 )
 def _short_start(service: ServicePart) -> FoundInService:
@@ -127,7 +126,7 @@ def _short_start(service: ServicePart) -> FoundInService:
     interval_s = _seconds(check, "interval") or _DEFAULT_INTERVAL_S
     limit_s = _seconds(check, "start_period") + retries * interval_s
     if limit_s < _SHORT_START_S and is_database(service):
-        text = f"{service.name} is replaced if it is not healthy after about {limit_s:g} s"
+        text = f"a deployment fails if {service.name} is not healthy after about {limit_s:g} s"
         if not _seconds(check, "start_period"):
             text += ", unless its image declares a volume"
         yield "healthcheck", text
@@ -192,8 +191,7 @@ def _seconds(check: Section, key: str) -> float:
     Severity.NOTE,
     "Worker that may inherit a server's health check",
     "A HEALTHCHECK of the image applies to every command. It fails for a worker that does not "
-    "serve, and an unhealthy task is replaced, whereas docker compose leaves the container "
-    "running.",
+    "serve. That fails the deployment, whereas docker compose ignores it.",
     "give the service a healthcheck of its own, or healthcheck: {disable: true}",
 )
 def _inherited(project: Project) -> Found:
@@ -201,7 +199,7 @@ def _inherited(project: Project) -> Found:
         if not _inherits_server_check(project, worker):
             text = (
                 f"{worker.name} runs another program in the image of {server.name}: if the "
-                "HEALTHCHECK of the image asks the server, each of its tasks is stopped"
+                "HEALTHCHECK of the image asks the server, its deployment fails"
             )
             yield worker.at("command" if worker.has("command") else "entrypoint"), text
 
@@ -211,7 +209,7 @@ def _inherited(project: Project) -> Found:
     Severity.WARNING,
     "Worker with the health check of a server",
     "The Dockerfile's HEALTHCHECK probes a server in the container. A worker that runs no server "
-    "never becomes healthy: it is replaced again and again, and its deployment fails.",
+    "never becomes healthy, so its deployment fails.",
     "give the service a healthcheck of its own, or healthcheck: {disable: true}",
     in_deploy=True,
 )
@@ -220,7 +218,7 @@ def _worker(project: Project) -> Found:
         if _inherits_server_check(project, worker):
             text = (
                 f"{worker.name} has the HEALTHCHECK of the image of {server.name}, which asks a "
-                "server: unless its command answers that, each of its tasks is stopped"
+                "server: unless its command answers that, its deployment fails"
             )
             yield worker.at("command" if worker.has("command") else "entrypoint"), text
 

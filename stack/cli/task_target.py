@@ -58,7 +58,7 @@ def find_target(client: EngineClient, text: str, index: int = 0) -> Target:
     place = str(index) if index else place
     tasks = client.tasks({"service": service["ID"], "desired-state": "running"})
     running = [one for one in tasks if one["Status"]["State"] == "running"]
-    starting = [one for one in tasks if NOT_HEALTHY_YET.begins(one["Status"].get("Err", ""))]
+    starting = [one for one in tasks if _is_starting(one)]
     for task in (*sorted(running, key=lambda one: one.get("Slot") or 0), *starting):
         if not place or place in _places(client, task):
             container = (task["Status"].get("ContainerStatus") or {}).get("ContainerID")
@@ -148,3 +148,10 @@ def _places(client: EngineClient, task: Task) -> tuple[str, ...]:
     if task.get("Slot"):
         return (str(task["Slot"]),)
     return task["NodeID"], node_name(client.node(task["NodeID"]))
+
+
+def _is_starting(task: Task) -> bool:
+    """Whether a task's container runs, and waits for its health check or a domain's port."""
+    status = task["Status"]
+    awaits_port = status["State"] == "starting" and bool(status.get("ClosedPorts"))
+    return awaits_port or NOT_HEALTHY_YET.begins(status.get("Err", ""))

@@ -27,14 +27,14 @@ class Snapshot(NamedTuple):
 
 
 def shortfalls(now: Snapshot) -> dict[str, int]:
-    """Return the running replicas of the services that lack some, by the IDs of the services."""
+    """Return the healthy replicas of the services that lack some, by the IDs of the services."""
     return {one["ID"]: _running(one) for one in _servers(now) if _running(one) < _wanted(one)}
 
 
 def missing_replicas(now: Snapshot, at_first: Mapping[str, int]) -> str:
     """Say which services lack more replicas than by the `shortfalls` at first; "" if none does.
 
-    A task with a health check counts as running only when it is healthy.
+    A replica counts only while it is healthy. A new one is starting until its domains answer.
     """
     reasons = []
     for service in _servers(now):
@@ -196,7 +196,13 @@ def _failover_after_s(now: Snapshot, service: Service) -> int:
 
 def _replicas_by_node(now: Snapshot, service: Service) -> Counter[str]:
     tasks = (task for task in now.tasks if task.get("ServiceID") == service["ID"])
-    return Counter(task["NodeID"] for task in tasks if state_of(task) == "running")
+    return Counter(task["NodeID"] for task in tasks if _is_at_work(task))
+
+
+def _is_at_work(task: Task) -> bool:
+    """Whether a task runs, or its container is left running with a closed port or failed check."""
+    has_fault = bool(task["Status"].get("ClosedPorts") or task["Status"].get("UnhealthySince"))
+    return state_of(task) == "running" or (state_of(task) == "starting" and has_fault)
 
 
 def _users(data: Sequence[Json]) -> set[str]:

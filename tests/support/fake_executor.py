@@ -204,6 +204,9 @@ class FakeController:
     async def passes_early(self) -> bool:
         return self._executor.passes_early
 
+    async def follow_first_start(self, on_warnings: Callable[[], None]) -> None:
+        pass
+
     async def is_initialising(self) -> bool:
         return False
 

@@ -129,6 +129,9 @@ class IdleController:
     async def passes_early(self) -> bool:
         return False
 
+    async def follow_first_start(self, on_warnings: Callable[[], None]) -> None:
+        pass
+
     async def is_initialising(self) -> bool:
         return False
 

@@ -13,6 +13,7 @@ import click
 from stack.console.command_context import if_unsupported, pass_client
 from stack.console.confirmation import can_ask, confirm, yes_option
 from stack.console.option_groups import option_group, text_option
+from stack.console.site_waits import wait_for_sites
 from stack.console.terminal import say
 from stack.console.volume_jobs import follow_job
 from stack.engine.client import EngineClient
@@ -174,6 +175,7 @@ def restore(
     with if_unsupported(too_old):
         job = slow_request(client, "POST", request.begin_path, query)
     follow_job(client, choice.target or ", ".join(names), job["ID"])
+    wait_for_sites(client, plan["Volumes"])
     if choice.is_stack:
         commands = [f"stack status {names[0]}"]
     else:

@@ -25,6 +25,7 @@ from stack.console.command_context import now_s, pass_client, print_warnings
 from stack.console.confirmation import can_ask, confirm, yes_option
 from stack.console.duration_type import duration
 from stack.console.files import whole_file
+from stack.console.site_waits import wait_for_sites
 from stack.console.terminal import say
 from stack.console.volume_jobs import follow_job
 from stack.deploy.front_warnings import front_warnings
@@ -86,6 +87,7 @@ def move(client: EngineClient, name: str, node: str, *, no_mirror: bool, yes: bo
         print_warnings(warnings)
         confirm(f"Move volume {name} to {node} anyway?", yes=False)
     move_volume(client, name, node, no_mirror=no_mirror)
+    wait_for_sites(client, [name])
 
 
 def is_path(name: str) -> bool:
@@ -310,6 +312,7 @@ def load(
         except DamagedArchive as error:
             raise StackError(f"volume {name} was not loaded: {error}") from None
     follow_job(client, name, job_id)
+    wait_for_sites(client, [name])
 
 
 def _say_consequences(client: EngineClient, name: str, node: str) -> None:

@@ -19,10 +19,10 @@ _IDLE_LOOKS: Final = 100  # after so many polls that find no task, the wait ends
 
 
 async def until_read(store: ClusterStore, name: str, home: Node, report: Report) -> None:
-    """Wait until a task has read the restored dump, which it shows by running.
+    """Wait until a task has read the restored dump, and passes its health check.
 
     Raises:
-        FailedPrecondition: a task has failed, or the service is to run but cannot start.
+        FailedPrecondition: a task has failed or stays unhealthy, or the service cannot start.
     """
     report(f"waiting until the service has read the dump of {name}")
     earlier = {task.id for task in users_of(store.view(), home, [name]) if not task.is_wanted}
@@ -62,11 +62,16 @@ def _is_read(name: str, readers: list[Task]) -> bool:
     """Return whether one of the tasks has read the dump of a volume.
 
     Raises:
-        FailedPrecondition: none has, and one has failed.
+        FailedPrecondition: one has failed, or stays unhealthy.
     """
-    if any(task.running_since for task in readers):
+    if any(task.running_since or task.status.awaits_ports for task in readers):
         return True
     for task in readers:
+        if task.status.failed_check is not None:  # which is reported only after the dump
+            raise FailedPrecondition(
+                f"volume {name} is restored, and {task.name} keeps running, but it is"
+                f" {task.status.error}"
+            )
         if task.status.error and task.status.state.is_terminal:
             raise FailedPrecondition(
                 f"the dump waits beside volume {name}, as {task.name} has failed; the next"

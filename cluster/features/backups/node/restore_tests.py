@@ -157,7 +157,7 @@ class RestoreTests:
             dumps = await self._load_backups(order, opened)
             await controller.start()
             try:
-                has_check = await self._wait_ready(controller)
+                has_check = await self._wait_ready(controller, may_recover=order.may_recover)
             except FailedPrecondition as error:
                 if dumps:
                     raise
@@ -225,7 +225,7 @@ class RestoreTests:
             subpath = mount.volume_options.subpath if mount.volume_options and not whole else ""
             await sources[name].clone(root, _within(sources[name].tree, subpath))
 
-    async def _wait_ready(self, controller: ContainerController) -> bool:
+    async def _wait_ready(self, controller: ContainerController, *, may_recover: bool) -> bool:
         """Wait until the container is healthy, or steady; return whether it has a health check."""
         loop = asyncio.get_running_loop()
         began_s = loop.time()
@@ -234,7 +234,8 @@ class RestoreTests:
             waited_s = loop.time() - began_s
             if seen.health == "healthy" or (seen.health == "none" and waited_s >= STEADY_S):
                 return seen.health == "healthy"
-            if seen.health == "unhealthy" or waited_s >= START_TIMEOUT_S:
+            has_failed = seen.health == "unhealthy" and not may_recover
+            if has_failed or waited_s >= START_TIMEOUT_S:
                 output = await controller.check_output()
                 raise FailedPrecondition(f"it was not healthy after {waited_s:.0f} s: {output}")
             await asyncio.sleep(_POLL_S)

@@ -372,11 +372,15 @@ def sets_with_id(
 
 
 def is_starting(state: ClusterState, group: BackupGroup, node_id: NodeId) -> bool:
-    """Whether a task of a group's services is about to run on a node."""
+    """Whether a task of a group's services is about to run on a node.
+
+    A task that only waits for the port of a domain has set its data up, and may wait for hours.
+    """
     return any(
-        task.is_wanted and task.status.state < TaskState.RUNNING and task.node_id == node_id
+        task.status.state < TaskState.RUNNING and not task.status.awaits_ports
         for desired in group.members.values()
         for task in state.tasks_of_service(desired.service.id)
+        if task.is_wanted and task.node_id == node_id
     )
 
 

@@ -45,6 +45,7 @@ from cluster.model.constraint import node_fits, parse
 from cluster.model.hooks import has_project_files
 from cluster.model.ids import NodeId
 from cluster.model.node import Node
+from cluster.model.task import TaskStatus
 from cluster.model.task_state import TaskState
 from cluster.model.units import SECOND_NS, Timestamp
 from cluster.model.volume import (
@@ -416,7 +417,7 @@ def dumping_task(state: ClusterState, group: BackupGroup, name: str, source: Nod
     policy, service = group.members[name]
     is_outdated = OutdatedCheck(state, service)
     for task in state.tasks_of_service(service.id):
-        is_here = task.node_id == source.id and task.status.state == TaskState.RUNNING
+        is_here = task.node_id == source.id and _can_dump(task.status)
         if is_here and task.is_wanted and any(volume.name == name for volume in volumes_of(task)):
             own = dict(policies_of(task)).get(name)
             if (own is not None and own.dump == policy.dump) or not is_outdated(task):
@@ -425,6 +426,12 @@ def dumping_task(state: ClusterState, group: BackupGroup, name: str, source: Nod
         f"the dump needs a task of service {service.spec.name} with its present settings, and none"
         " runs"
     )
+
+
+def _can_dump(status: TaskStatus) -> bool:
+    """Whether a task is running, or is left at work with a closed port or a failed check."""
+    is_left_at_work = status.awaits_ports or status.failed_check is not None
+    return status.state is TaskState.RUNNING or (is_left_at_work and not status.awaits_dump)
 
 
 def next_moment(state: ClusterState, group: BackupGroup, now: Timestamp) -> Timestamp:

@@ -154,6 +154,7 @@ def order_for(
         secrets={secret.id: secret.spec for secret in secrets if secret},
         configs={config.id: config.spec for config in configs if config},
         auth=service.registry_auth,
+        may_recover=not needed_services(state, service),  # a test has no network
         fetched=tuple(
             one for one in chosen.backups if one.volume in mounted and one.source == _OFFSITE
         ),

@@ -165,3 +165,13 @@ def test_an_invalid_label_of_a_node_is_refused_with_the_way_out() -> None:
     node["Spec"]["Labels"] = {LABEL: "yes"}
     with pytest.raises(StackError, match=f"--label-rm {LABEL} h1"):
         turn_of(node)
+
+
+@pytest.mark.parametrize("fault", [{"ClosedPorts": [80]}, {"UnhealthySince": "2026-01-01"}])
+def test_the_plan_names_a_starting_container_that_works_on_its_data(fault: Any) -> None:
+    now = cluster()
+    add_service(now, "db", "h1")
+    add_data(now, "data", "db")
+    now.tasks[0]["Status"] = {"State": "starting", **fault}
+    assert "db is down until h1 is back" in said(now)
+    assert rules.volumes_in_use(now, "h1") == {"data"}

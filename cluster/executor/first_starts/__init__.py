@@ -1,0 +1,1 @@
+"""Notices when a container was interrupted while it set empty storage up."""

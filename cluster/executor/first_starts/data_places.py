@@ -1,0 +1,70 @@
+"""Finds the directories with a container's data, and words the warnings of `start_watch`."""
+
+import asyncio
+from pathlib import Path
+from typing import NamedTuple
+
+from cluster.engine.engine import Engine
+from cluster.engine.volume_directory import data_directory
+from cluster.executor.initialisation import storage_of
+from cluster.model.host_names import short_service_name
+from cluster.model.spec_struct import Json
+from cluster.model.stack import stack_of
+from cluster.model.task import Task
+from cluster.model.volume import is_own
+from stack.engine_api.host_paths import may_hold_data
+
+
+class DataPlace(NamedTuple):
+    """A directory that a container writes to."""
+
+    path: Path
+    source: str  # the volume's name, or the mounted path
+    volume: str = ""  # the volume whose removal deletes the data, if there is one
+
+
+async def data_places(engine: Engine, inspected: Json) -> list[DataPlace]:
+    """Return the places of a container, except volumes that a driver or a file server keeps."""
+    places = []
+    for mount in storage_of(inspected):
+        source = mount.get("Source", "")
+        if mount.get("Type") == "bind" and may_hold_data(source):
+            places.append(DataPlace(Path(source), source))
+        elif mount.get("Type") == "volume":
+            volume = await engine.volume(mount["Name"])
+            if place := await asyncio.to_thread(_place_of_volume, volume):
+                places.append(place)
+    return list(dict.fromkeys(places))
+
+
+def interruption_warning(task: Task, place: DataPlace, node_name: str, *, is_kept: bool) -> str:
+    """Say that a place may be half set up, and how to go on."""
+    if place.volume:
+        subject = f"volume {place.volume}"
+        removal = f"run `stack volume rm {place.volume}`"
+    else:
+        subject = f"directory {place.path} on {node_name}"
+        removal = "empty that directory"
+    stack = f"stack -p {stack_of(task.service_labels)}"
+    service = short_service_name(task)
+    keeping = f"To keep the data and end this warning, run `{stack} restart {service}`"
+    if is_kept:
+        keeping = "The service was restarted, so the data is kept and this warning ends"
+    return (
+        f"{subject} may be incomplete, as the first start of {task.service_name} on it was"
+        f" interrupted. To delete the data and start afresh, run `{stack} down {service}`,"
+        f" {removal}, and deploy again. {keeping}"
+    )
+
+
+def _place_of_volume(volume: Json) -> DataPlace | None:
+    name = volume["Name"]
+    options = volume.get("Options") or {}
+    if is_own(volume["Driver"], options):
+        top = data_directory(volume)
+        if top.is_symlink():  # it has taken over a directory of the host
+            return DataPlace(top.readlink(), name)
+        return DataPlace(top, name, volume=name)
+    if "bind" in options.get("o", "").split(",") and options.get("device"):
+        return DataPlace(Path(options["device"]), name)
+    return None
