@@ -1,0 +1,98 @@
+"""`scripts/soak visitors`: visitors are no worse off than under Compose on one server.
+
+A site with PostgreSQL goes through each event under Compose and on three nodes. The cluster may
+fail no more requests and lose no write, and its reports must be true. Needs root.
+"""
+
+import argparse
+import sys
+import tempfile
+from collections.abc import Sequence
+from pathlib import Path
+
+from tools.lab.ending import until_signal
+from tools.lab.evidence import save_evidence
+from tools.lab.host import ROOT
+from tools.lab.lab import Lab
+from tools.visitors import table
+from tools.visitors.comparison import Case, compare
+from tools.visitors.events import EVENTS, name_of
+from tools.visitors.project import FORMS
+from tools.visitors.servers import COMPOSE_HOST, Servers, serving, start_hosts
+
+JOBS = 6
+"""So many cases at a time leave two cores mostly idle."""
+_EVENTS = {name_of(event): event for event in EVENTS}
+
+
+def soak(cases: Sequence[Case], servers: Servers, jobs: int) -> list[str]:
+    """Print the table of some cases, and return the rules that they have broken."""
+    violations = []
+    print(table.HEAD, flush=True)
+    for comparison in compare(cases, servers, jobs):
+        case = comparison.case
+        records = (comparison.compose.record, comparison.cluster.record)
+        if not comparison.errors:
+            print(table.lines(name_of(case.event), case.form, *records), flush=True)
+        violations += [f"{comparison.name}: {text}" for text in comparison.violations()]
+    print(f"\n{table.LEGEND}\n")
+    return violations
+
+
+def main() -> int:
+    """Run the soak test in a lab of its own."""
+    options = _options()
+    events = [_EVENTS[name] for name in dict.fromkeys(options.events)] or EVENTS
+    forms = [options.form] if options.form else FORMS
+    cases = [Case(event, form) for event in events for form in forms]
+    results = ROOT / ".lab/results"
+    results.mkdir(parents=True, exist_ok=True)
+    directory = Path(tempfile.mkdtemp(prefix="visitors-", dir=results))
+    print(f"The projects, requests, reports and logs are kept in {directory}\n", flush=True)
+    with Lab("visitors", subnet="10.110.0.0/24", engine=options.engine) as lab:
+        lab.down()  # what a run that was killed has left
+        lab.checkout = options.checkout.resolve()
+        try:
+            start_hosts(lab)
+            with serving(lab, COMPOSE_HOST, directory) as servers:
+                violations = soak(cases, servers, options.jobs)
+        finally:
+            save_evidence(lab, directory)
+    for violation in violations:
+        print(f"FAILED: {violation}")
+    if violations:
+        return 1
+    print("passed")
+    return 0
+
+
+def _options() -> argparse.Namespace:
+    listed = "".join(f"\n  {name:<15}{event.__doc__}" for name, event in _EVENTS.items())
+    parser = argparse.ArgumentParser(
+        "scripts/soak visitors",
+        description=__doc__,
+        epilog=f"events:{listed}",
+        formatter_class=argparse.RawDescriptionHelpFormatter,
+    )
+    parser.add_argument("events", nargs="*", metavar="EVENT", help="default: all")
+    parser.add_argument("--form", choices=FORMS, help="of the compose file; default: both")
+    parser.add_argument(
+        "--jobs", type=int, default=JOBS, help="how many sites each side runs at once"
+    )
+    parser.add_argument("--engine", help="the releases of Docker, as for scripts/lab")
+    parser.add_argument(
+        "--checkout", type=Path, default=ROOT, help="has the daemons and the client to measure"
+    )
+    options = parser.parse_args()
+    for name in options.events:
+        if name not in _EVENTS:
+            parser.error(f"{name} is no event; choose from {', '.join(_EVENTS)}")
+    if options.jobs < 1:
+        parser.error(f"--jobs: {options.jobs} is below the minimum of 1")
+    if not (options.checkout / ".venv/bin/stackd").exists():
+        parser.error(f"--checkout: {options.checkout} has no .venv/bin/stackd")
+    return options
+
+
+if __name__ == "__main__":
+    sys.exit(until_signal(main))

@@ -1,0 +1,1 @@
+"""Compares what visitors get from Compose and from a cluster, for `scripts/soak visitors`."""

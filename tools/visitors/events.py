@@ -1,0 +1,88 @@
+"""The events. Each gets a new site, and runs once for each side and form.
+
+To add one, write a function and list it in `EVENTS`. The wait for the site's recovery, and all
+judging, come after it.
+"""
+
+from collections.abc import Callable
+
+from tools.visitors.project import CAPACITY_PER_S, Release
+from tools.visitors.site import FIRST_RELEASE, Site
+from tools.visitors.traffic import USUAL_RATE_PER_S
+
+Event = Callable[[Site], None]
+
+PEAK_SHARE = 4 / 3
+CHECK_RETRIES = 3
+"""Docker's default."""
+
+
+def good_release(site: Site) -> None:
+    """A new release is deployed."""
+    site.launch()
+    site.deploy(Release("2"))
+
+
+def deaf_release(site: Site) -> None:
+    """A release never listens, and the owner deploys the former one some minutes later."""
+    site.launch()
+    with site.lasting(site.times.repair_s):
+        site.deploy(Release("2", listens=False), site.times.timeout_s)
+    site.deploy(FIRST_RELEASE)
+
+
+def crash(site: Site) -> None:
+    """A replica is killed, as when memory runs out."""
+    site.launch()
+    site.strike("web", "KILL")
+    site.wait(site.times.start_s)
+
+
+def hang(site: Site) -> None:
+    """A replica stands still, and the owner kills it if it is still there some minutes later."""
+    site.launch()
+    failed_check_s = 2 * site.times.check_s  # its interval and its timeout
+    site.record.notice_s += CHECK_RETRIES * failed_check_s
+    replica = site.strike("web", "STOP")
+    site.wait(site.times.repair_s)
+    if replica in site.containers("web"):
+        site.signal(replica, "KILL")
+
+
+def peak(site: Site) -> None:
+    """The site gets a third more requests than it can serve."""
+    site.launch()
+    site.traffic.set_rate(PEAK_SHARE * CAPACITY_PER_S)
+    site.wait(site.times.peak_s)
+    site.traffic.set_rate(USUAL_RATE_PER_S)
+
+
+def database_away(site: Site) -> None:
+    """The database is stopped, and started again."""
+    site.launch()
+    with site.lasting(site.times.away_s):
+        site.command("stop", "db")
+    site.command("start", "db")
+
+
+def slow_import(site: Site) -> None:
+    """The first import outlasts its check. The owner deploys again after it, and opens the site."""
+    release = Release(import_s=site.times.import_s)
+    with site.lasting(release.import_s + 2 * site.times.start_s):
+        site.deploy(release)
+    site.launch(release)
+
+
+def slow_recovery(site: Site) -> None:
+    """The database is killed, and its recovery outlasts its check."""
+    site.launch(Release(recovery_s=site.times.recovery_s))
+    site.strike("db", "KILL")
+    site.wait(site.times.recovery_s)
+
+
+def name_of(event: Event) -> str:
+    return event.__name__.replace("_", "-")
+
+
+EVENTS = (slow_recovery, hang, deaf_release, slow_import, database_away, peak, good_release, crash)
+"""The longest come first, so that a run ends early."""
