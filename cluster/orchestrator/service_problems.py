@@ -29,6 +29,7 @@ from stack.engine_api.docker_phrases import NO_SUITABLE_NODE, UNHEALTHY
 from stack.engine_api.extensions import dependencies_of, routes_of
 from stack.engine_api.rollout_rules import STOPPED_FROM_OUTSIDE
 from stack.engine_api.task_errors import explain, is_of_check
+from stack.engine_api.well_known import STOPPED_LABEL
 
 MINUTES: Final = 10
 """For so many minutes a task's failure counts, even if its replacement runs."""
@@ -168,9 +169,6 @@ class _Replicas:
         severity: Severity = "warning" if outage.is_failure else "note"
         if is_failing:
             severity = self._severity
-        remedy = f"see why: `stack service ps {name}`"
-        if outage.service.spec.is_stopped:
-            remedy = f"start that service: `stack start {name}`"
         summary = f"needs {name}, which {outage.condition}"
         if len(outages) > 1:
             summary += f" (and {len(outages) - 1} more)"
@@ -178,7 +176,7 @@ class _Replicas:
         crashes = (task.status.error for task in ended if not is_of_check(task.status.error))
         crash = next(filter(None, crashes), "")
         cause = f"its own last error is: {crash}" if crash else ""
-        return ServiceProblem("dependency", severity, summary, cause, remedy)
+        return ServiceProblem("dependency", severity, summary, cause, _remedy_for(outage.service))
 
     def _failed_checks(self) -> ServiceProblem | None:
         tasks = [task for task in self._faulty if task.status.failed_check is not None]
@@ -251,6 +249,15 @@ class _Replicas:
 
     def _share(self, tasks: Sequence[Task]) -> str:
         return f"{len(tasks)} of {len(self._live)} tasks"
+
+
+def _remedy_for(dependency: Service) -> str:
+    spec = dependency.spec
+    if not spec.is_stopped:
+        return f"see why: `stack service ps {spec.name}`"
+    if spec.is_global or STOPPED_LABEL in spec.labels:
+        return f"start that service: `stack start {spec.name}`"
+    return f"give that service a replica: `stack service scale {spec.name}=1`"
 
 
 def _has_given_up(task: Task) -> bool:

@@ -23,7 +23,6 @@ from stack.engine_api.task_errors import as_sentence, explain
 from stack.errors import EngineError, StackError
 from stack.features.proxy.certificates import certificate_problem, expiry_of
 from stack.features.proxy.outages import outage_of
-from stack.translate.object_names import stack_label
 
 _COLUMNS = table_columns("name", "phase", "counts=RUNNING", "reason")
 
@@ -42,8 +41,7 @@ def status(client: EngineClient, stack: str, *, listing: Listing) -> None:
     state = deployment_status.stack_state(client, stack)
     note = deployment_status.describe_rollout(state)
     services = read_progress(client, stack, ())
-    problems = _problems(client, stack)
-    found = [_row(one, problems.get(one.name)) for one in services]
+    found = list(map(_row, services))
     if not found:
         refuse_service(client, stack, "ps")
         reason = f": {note}" if note else ""
@@ -71,24 +69,14 @@ def status(client: EngineClient, stack: str, *, listing: Listing) -> None:
             say(f"\n{line}")
 
 
-def _problems(client: EngineClient, stack: str) -> dict[str, Json]:
-    """Return what the managers find wrong with the services of a stack, by their names."""
-    problems = {}
-    for service in client.services({"label": stack_label(stack)}, status=True):
-        counts = service.get("ServiceStatus")
-        if counts and "Problem" in counts:
-            problem = {key.lower(): value for key, value in counts["Problem"].items()}
-            problems[service["Spec"]["Name"]] = problem
-    return problems
-
-
-def _row(service: Progress, problem: Json | None) -> Json:
+def _row(service: Progress) -> Json:
     """Return the state of a service, with its present cause in place of an older task's error."""
     row = msgspec.structs.asdict(service.after_rollback().event)
     if unplaced := service.facts.recoverable or service.facts.unplaced:
         return row | {"reason": unplaced[0].error}
-    if problem is None:
+    if service.problem is None:
         return row
+    problem = {key.lower(): value for key, value in service.problem.items()}
     if problem["kind"] == "starting" and problem["severity"] == "note":
         return row  # its reason says as much, or has the crash before this start
     reason = ": ".join(filter(None, (problem["summary"], problem["cause"])))
@@ -149,11 +137,14 @@ def _domains(client: EngineClient, services: set[str]) -> Iterator[str]:
         for route in (one for one in proxy["Routes"] if one["Service"] in services):
             if not proxy["Nodes"]:
                 text = "is not served: see 'stack proxy status'"
-            elif problem := outage_of(route) or certificate_problem(route, client.now_s()):
+            elif problem := certificate_problem(route, client.now_s()):
                 text = problem
             else:
                 text = f"has a certificate until {expiry_of(route)} UTC"
-            yield f"{route['Service']}: https://{route['Name']}{route['Path']} {text}"
+            domain = f"{route['Service']}: https://{route['Name']}{route['Path']}"
+            if outage := outage_of(route):
+                yield f"{domain} {outage}"
+            yield f"{domain} {text}"
 
 
 def _counts(row: dict[str, object]) -> str:

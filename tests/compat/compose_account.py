@@ -26,8 +26,8 @@ OWN_MEANING = {
     "ls --format": _OWN_FIELDS.format("ls"),
     "ps": "Lists tasks, including those that have ended.",
     "ps --format": _OWN_FIELDS.format("ps")
-    + " Templates also have `.Service`, `.Project`, `.State`, `.Health` and `.ExitCode`; a running"
-    " task without a check is `healthy`.",
+    + " Templates also have `.Service`, `.Project`, `.State`, `.Status`, `.Health` and `.ExitCode`;"
+    " a running task without a check is `healthy`, unless the port of its domain is closed.",
     "ps --no-trunc": "Does not shorten columns to fit the terminal. IDs stay short.",
     "ps --quiet": "Prints the IDs of tasks, not of containers; of named services, only those that run.",
     "pull": "Only looks the images up. The nodes pull them when they are deployed.",

@@ -65,7 +65,7 @@ function nodeProblem(node) {
 function domainProblems(domains, silent, now) {
   const found = new Map();
   for (const route of domains) {
-    if (domains.nodes.length && silent.includes(route)) continue;
+    if (domains.nodes.length && silent.includes(route) && !hasExpired(route, now)) continue;
     const trouble = domainTrouble(route, domains, now);
     const title = domains.nodes.length ? route.Name : "Domains";
     if (trouble && found.get(title)?.kind !== "bad") found.set(title, { ...trouble, id: `domain ${title}`, title, href: `#/services/${route.Service}`, where: "", at: 0, times: 1 });
@@ -79,7 +79,7 @@ export function domainTrouble(route, domains, now = serverTime()) {
   if (!domains.nodes.length)
     return trouble("bad", "reverse proxy is not running", domains.isDeployed ? "stack ps stackyard-entry" : "stack proxy up");
   if (route.IsShadowed) return trouble("warn", "served by another service", "stack proxy status");
-  if (route.Outage) {
+  if (route.Outage && !hasExpired(route, now)) {
     const { Severity, Effect, Reason, Remedy } = route.Outage;
     return { kind: Severity === "error" ? "bad" : "warn", what: Effect, why: `${route.Service} ${Reason}`, next: sentence(Remedy) };
   }
@@ -88,10 +88,12 @@ export function domainTrouble(route, domains, now = serverTime()) {
     return route.IsStarting ? trouble("warn", "no healthy task yet", command) : trouble("bad", "does not answer: no healthy task", command);
   }
   if (!route.Certificate) return trouble("warn", "no certificate yet", "stack proxy status", route.CertificateError);
-  if (route.expiresAt < now) return trouble("bad", "certificate has expired", "stack proxy status", route.CertificateError);
+  if (hasExpired(route, now)) return trouble("bad", "certificate has expired", "stack proxy status", route.CertificateError);
   if (route.CertificateError) return trouble("warn", "certificate cannot be renewed", "stack proxy status", route.CertificateError);
   return route.Certificate.RenewBy * 1000 < now ? trouble("warn", "certificate expires soon", "stack proxy status") : null;
 }
+
+const hasExpired = (route, now) => Boolean(route.Certificate) && route.expiresAt < now;
 
 function backupProblem({ Name, Trouble, Error, Kept }) {
   const at = Date.parse(Kept[0]?.TakenAt) || 0;

@@ -103,6 +103,8 @@ ABSENT = {
     "stackyard_raft_lag_entries",  # with several managers
     "stackyard_domain_certificate_expiry_timestamp_seconds",  # with the reverse proxy
     "stackyard_domain_certificate_failing",
+    "stackyard_domain_up",
+    "stackyard_service_dependency_down",  # while one is down
     "stackyard_schedule_failed",  # with a schedule
     "stackyard_schedule_last_success_timestamp_seconds",
     "stackyard_schedule_next_run_timestamp_seconds",

@@ -25,7 +25,7 @@ from cluster.orchestrator.service_problems import (
     was_replaced_as_unhealthy,
 )
 from cluster.orchestrator.update_failures import is_in_progress
-from cluster.store.outages import up_since
+from cluster.store.outages import live_tasks, up_since, working_tasks
 from cluster.store.state import ClusterState
 from stack.engine_api import docker_phrases, phrases
 from stack.engine_api.log_search import FEATURE as KEPT_LOGS
@@ -124,8 +124,11 @@ def _is_paused(service: Service) -> bool:
 def _of_problem(state: ClusterState, service: Service, problem: ServiceProblem) -> Finding:
     name = service.spec.name
     node = state.node(problem.node_id)
+    severity = problem.severity
+    if severity == "warning" and _lacks_replica(state, service):
+        severity = "error"  # as for a replica that has crashed
     return Finding(
-        severity=problem.severity,
+        severity=severity,
         check="services",
         node_id=problem.node_id,
         node=node.shown_name if node is not None else "",
@@ -134,6 +137,13 @@ def _of_problem(state: ClusterState, service: Service, problem: ServiceProblem) 
         subject=_subject(name),
         affects_visitors=problem.severity == "note" and _is_serving(state, service),
     )
+
+
+def _lacks_replica(state: ClusterState, service: Service) -> bool:
+    wanted = service.spec.replicas
+    if service.spec.is_global:
+        wanted = len({task.place for task in live_tasks(state, service)})
+    return len({task.place for task in working_tasks(state, service)}) < wanted
 
 
 def _is_serving(state: ClusterState, service: Service) -> bool:

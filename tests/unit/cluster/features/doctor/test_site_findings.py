@@ -97,6 +97,7 @@ def test_an_unhealthy_site_still_gets_requests_and_alerts_quote_no_output() -> N
 def test_one_unhealthy_replica_is_no_outage_of_the_domain() -> None:
     web = service("shop_web", replicas=2, http=[DOMAIN])
     [line] = lines(web, unhealthy(web), task(web, slot=2))
+    assert line.startswith("error: service")
     assert line.endswith("is unhealthy in 1 of 2 tasks: its health check failed: status 500")
 
 
@@ -168,6 +169,10 @@ def test_a_stopped_or_optional_dependency_fails_no_strict_doctor() -> None:
     web = service("shop_web", http=[DOMAIN], depends_on={"shop_db": {"required": False}})
     assert not found(web, task(web), STOPPED_DB)
     assert "shop_web" not in str(lines(web, task(web), DB, unhealthy(DB)))
+
+
+def test_a_dependency_that_was_scaled_to_0_is_to_be_scaled_again() -> None:
+    assert found(WEB, task(WEB), STOPPED_DB)[0].remedy.endswith("`stack service scale shop_db=1`")
 
 
 def test_the_end_of_a_chain_is_named() -> None:
