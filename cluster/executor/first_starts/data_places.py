@@ -41,7 +41,8 @@ def interruption_warning(task: Task, place: DataPlace, node_name: str, *, is_kep
     """Say that a place may be half set up, and how to go on."""
     if place.volume:
         subject = f"volume {place.volume}"
-        removal = f"run `stack volume rm {place.volume}`"
+        # Other nodes may have good data under that name, as for a global service.
+        removal = f"run `stack volume rm --node {node_name} {place.volume}`"
     else:
         subject = f"directory {place.path} on {node_name}"
         removal = "empty that directory"

@@ -17,7 +17,6 @@ WARNING = "may be incomplete"
 INIT = "./init.sql:/docker-entrypoint-initdb.d/init.sql:ro"
 IMPORT = "create table customers (); select pg_sleep({}); create table orders ();"
 TABLES = "select tablename from pg_tables where schemaname = 'public' order by 1"
-MAIN_TEST = "test_an_import_that_a_rollback_interrupts_is_warned_of_until_it_starts_afresh"
 
 
 @pytest.fixture
@@ -78,7 +77,9 @@ def test_an_import_that_a_rollback_interrupts_is_warned_of_until_it_starts_afres
     project.type("stack down -v -y")
 
 
-@pytest.mark.variant(of=MAIN_TEST)
+@pytest.mark.variant(
+    of="test_an_import_that_a_rollback_interrupts_is_warned_of_until_it_starts_afresh"
+)
 def test_the_warning_outlasts_a_power_cut_and_a_restart_of_stackd_until_the_data_is_kept(
     cluster: Cluster, machine: Machine
 ) -> None:
@@ -104,7 +105,9 @@ def test_the_warning_outlasts_a_power_cut_and_a_restart_of_stackd_until_the_data
     project.type("stack down -v -y")
 
 
-@pytest.mark.variant(of=MAIN_TEST)
+@pytest.mark.variant(
+    of="test_an_import_that_a_rollback_interrupts_is_warned_of_until_it_starts_afresh"
+)
 def test_each_kind_of_storage_is_warned_of_if_it_was_written(
     machine: Machine, tmp_path: Path
 ) -> None:
@@ -128,7 +131,9 @@ def test_each_kind_of_storage_is_warned_of_if_it_was_written(
     project.type("stack down -v -y")
 
 
-@pytest.mark.variant(of=MAIN_TEST)
+@pytest.mark.variant(
+    of="test_an_import_that_a_rollback_interrupts_is_warned_of_until_it_starts_afresh"
+)
 def test_the_warning_moves_with_the_data_and_ends_when_other_data_replaces_it(
     cluster: Cluster, machine: Machine
 ) -> None:
@@ -141,7 +146,7 @@ def test_the_warning_moves_with_the_data_and_ends_when_other_data_replaces_it(
     host = OTHER if project.container("app").host == HOME else HOME
     project.type(f"stack volume move moved_data h{host}")
     assert WARNING in project.deploy()
-    project.type("touch 1; tar -c 1 | stack volume load -y moved_data")
+    project.type("touch 1; tar -c 1 | stack volume load --plain -y moved_data")
     assert WARNING not in project.deploy()
 
     # A first start that ends under another agent is complete.
@@ -193,3 +198,20 @@ def test_a_restore_ends_when_the_domain_answers_and_a_closed_port_stops_no_backu
     project.type(f"stack backup restore site_data --id {good} --no-backup")
     project.inside("web", "wget -qO- 127.0.0.1/1")
     project.type("stack down -v -y; stack backup rm site_data")
+
+
+@pytest.mark.variant(
+    of="test_an_import_that_a_rollback_interrupts_is_warned_of_until_it_starts_afresh"
+)
+def test_a_check_of_the_own_domain_passes_with_the_advised_address(
+    machine: Machine,
+) -> None:
+    project = Checkout(machine, "asked")
+    web = idle() | {"command": running("httpd -p 0.0.0.0:80 -h /etc")}
+    web["x-stack"] = {"http": "asked.test:80"}
+    web["extra_hosts"] = ["asked.test:127.0.0.1"]
+    project.describe({"web": web | {"healthcheck": check("wget -qO- http://asked.test:81/hosts")}})
+    assert "asked.test leads to this container only after" in project.deploy(code=1)
+    project.describe({"web": web | {"healthcheck": check("wget -qO- http://127.0.0.1/hosts")}})
+    project.deploy()
+    project.type("stack down")
