@@ -78,8 +78,9 @@ def evaluate_rollout(state: ClusterState, stack: str, rollout: Rollout, now: Tim
         for service in sorted(mine, key=lambda service: service.spec.name)
     ]
     began_s = rollout.began_at / SECOND_NS
+    is_undone = rollout.state != "going back"  # a way back that fails is left as it is
     for service in services:
-        if (failure := find_failure(service, is_atomic=True)) is not None:
+        if (failure := find_failure(service, is_atomic=is_undone)) is not None:
             return failure
         if (failure := find_unhealthy(service, began_s, now / SECOND_NS)) is not None:
             return failure
@@ -95,7 +96,6 @@ def evaluate_rollout(state: ClusterState, stack: str, rollout: Rollout, now: Tim
     deadline = after(rollout.began_at, rollout.timeout_ns)
     if now >= deadline:
         lines = map(_progress_line, left)
-        is_undone = rollout.state != "going back"
         return time_out(left, rollout.timeout_ns / SECOND_NS, lines, is_atomic=is_undone)
     unplaced = [
         after(_unplaced_since(state, service, rollout), round(UNPLACED_S * SECOND_NS))

@@ -108,7 +108,7 @@ class Progress(NamedTuple):
             return "completed" if self.facts.has_completed else "running"
         if self.facts.hopeless:
             return "failed"
-        if self.waiting or self.facts.faulty:
+        if self.waiting or self._shows_fault:
             return "waiting"
         return "updating" if self.facts.update == "updating" else "starting"
 
@@ -150,6 +150,11 @@ class Progress(NamedTuple):
             wait_s=self.waits_for.longest_s,
         )
 
+    @property
+    def _shows_fault(self) -> bool:
+        """Whether a task is faulty, except for a closed port in the first seconds of its start."""
+        return any(task.state == "running" or self.waiting for task in self.facts.faulty)
+
     def _reason(self) -> str:
         """Return the most important thing to say about the service; "" if there is none."""
         facts = self.facts
@@ -161,7 +166,7 @@ class Progress(NamedTuple):
         culprits = facts.recoverable or facts.hopeless or _recent_failures(facts)
         if errors := [facts.error_of(task) for task in culprits if task.error]:
             return errors[-1]
-        if facts.faulty and not facts.unplaced:
+        if self._shows_fault and not facts.unplaced:
             return facts.fault
         return self.waiting[0] if self.waiting else restart_loop
 

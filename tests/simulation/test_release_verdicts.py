@@ -329,6 +329,13 @@ def test_a_timeout_says_what_becomes_of_the_import(site: Site) -> None:
         site.deploy("imports-for-ever", timeout_s=20)
 
 
+def test_a_way_back_that_fails_leaves_its_slow_container_running(site: Site) -> None:
+    site.deploy("imports")
+    release, _, way_back = site.deploy_atomically("imports-for-ever").reason.partition("either")
+    assert "the rollback stops" in release
+    assert "left running" in way_back
+
+
 def test_a_check_that_cannot_run_is_not_waited_for(site: Site) -> None:
     with pytest.raises(NotConverged, match=r"stays unhealthy.*curl: not found"):
         site.deploy("broken-check")
