@@ -35,6 +35,8 @@ from stack.engine_api.rollout_rules import (
     TaskFacts,
     awaited_services,
     ended_places,
+)
+from stack.engine_api.rollout_verdicts import (
     find_failure,
     find_restart_loop,
     find_unhealthy,

@@ -49,11 +49,6 @@ def needed_services(
     return list(needed.values())
 
 
-def down_dependencies(state: ClusterState, service: Service) -> list[Service]:
-    """Return those of `needed_services` that have no working task, stopped ones included."""
-    return [other for other in needed_services(state, service) if up_since(state, other) is None]
-
-
 def root_outages(state: ClusterState, service: Service, *, with_optional: bool) -> list[Outage]:
     """Return the dependencies that are down, except those that another one explains.
 

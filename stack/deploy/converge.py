@@ -18,7 +18,7 @@ from stack.deploy.task_status import has_ended
 from stack.deploy.unawaited_jobs import unawaited_job_warnings
 from stack.engine.client import EngineClient, Filters
 from stack.engine.payloads import Task
-from stack.engine_api import rollout_rules
+from stack.engine_api import rollout_rules, rollout_verdicts
 from stack.engine_api.timestamps import unix_time
 from stack.errors import EngineError, NotConverged, RolledBack, TimedOut, Unschedulable
 from stack.translate.object_names import stack_label
@@ -211,12 +211,14 @@ class _Watch:
             return True
         for service in services:
             if (
-                failure := rollout_rules.find_failure(self._with_unplaced_time(service.facts, now))
+                failure := rollout_verdicts.find_failure(
+                    self._with_unplaced_time(service.facts, now)
+                )
             ) is not None:
                 raise _error(service, failure)
             if service.facts.unhealthy:
                 self._check_recovery(service, now, server_time_s())
-        if loop := rollout_rules.find_restart_loop([service.facts for service in services]):
+        if loop := rollout_verdicts.find_restart_loop([service.facts for service in services]):
             looping, failure = loop
             raise _error(next(one for one in services if one.name == looping.name), failure)
         return False
@@ -225,7 +227,7 @@ class _Watch:
         """Return the error that names the services that are not done."""
         left = [service for service in self._last if not service.facts.is_done]
         lines = [_stopped_line(service) or service.line for service in left]
-        failure = rollout_rules.time_out([service.facts for service in left], timeout_s, lines)
+        failure = rollout_verdicts.time_out([service.facts for service in left], timeout_s, lines)
         kind = Unschedulable if left and failure.kind == "unschedulable" else TimedOut
         newest_culprits = tuple(task for service in left for task in service.culprits[-1:])
         return kind(failure.reason, newest_culprits)
@@ -244,7 +246,7 @@ class _Watch:
     def _check_recovery(self, service: Progress, now: float, server_time_s: float) -> None:
         """Raise `NotConverged` if an unhealthy task has had its time to recover."""
         began_s = server_time_s - (now - self._began) - _CLOCK_RESOLUTION_S
-        if failure := rollout_rules.find_unhealthy(service.facts, began_s, server_time_s):
+        if failure := rollout_verdicts.find_unhealthy(service.facts, began_s, server_time_s):
             raise _error(service, failure)
 
     def _with_unplaced_time(
@@ -266,7 +268,7 @@ class _Watch:
         if self._steady_since is None or failed != self._failed:
             self._steady_since = now
             self._failed = failed
-        if now - self._steady_since < rollout_rules.required_steady_s(self._stable_s, facts):
+        if now - self._steady_since < rollout_verdicts.required_steady_s(self._stable_s, facts):
             return False
         since = [service.running_since for service in services if service.facts.has_failed_before]
         is_long_enough = now - self._steady_since >= rollout_rules.STEADY_AFTER_FAILURE_S

@@ -6,14 +6,8 @@ from typing import Any
 
 import pytest
 
-from stack.engine_api.rollout_rules import (
-    REJECTED_BY_ENFORCER,
-    ServiceFacts,
-    TaskFacts,
-    find_failure,
-    required_steady_s,
-    time_out,
-)
+from stack.engine_api.rollout_rules import REJECTED_BY_ENFORCER, ServiceFacts, TaskFacts
+from stack.engine_api.rollout_verdicts import find_failure, required_steady_s, time_out
 
 NO_NODE = "no suitable node (1 node not available)"
 
