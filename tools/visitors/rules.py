@@ -11,6 +11,8 @@ from tools.visitors.project import IMPORTED_ORDERS
 from tools.visitors.records import Deployment, Reading, Record, Request, Span
 
 SOURCES = ("status", "doctor", "alerts")
+TIE_REQUESTS = 2
+"""Equal outages differ by a request at either end, as the two visitors are not in step."""
 ALERT_DELAY_S = 140
 """As the manual says: a problem lasts a minute and may wait another, each seen within 10 s."""
 
@@ -23,7 +25,8 @@ def violations(compose: Record, cluster: Record) -> Iterator[str]:
         yield "the site did not recover"
     ours = len(counted_failures(cluster))
     theirs = len(counted_failures(compose))
-    if ours > theirs:
+    allowed = theirs + TIE_REQUESTS if theirs else 0
+    if ours > allowed:
         yield f"{ours} requests failed that were not under way, and {theirs} under Compose"
     if lost := lost_writes(cluster):
         yield f"acknowledged writes are lost: {', '.join(lost)}"

@@ -10,7 +10,7 @@ HEAD = _LINE.format(
 )
 LEGEND = """\
 true: red while the site was down, and green afterwards
--: green afterwards, and no outage was long enough to judge more
+-: green afterwards; no reading fell into an outage that it had to know of
 GREEN: green while the site was down
 RED: still red after the site had recovered"""
 

@@ -27,8 +27,9 @@ def violations(compose: Record, cluster: Record) -> list[str]:
     return list(rules.violations(compose, cluster))
 
 
-def test_the_cluster_may_fail_as_many_requests_as_compose():
-    assert violations(record(OUTAGE), record(OUTAGE)) == []
+def test_an_outage_may_exceed_that_of_compose_by_one_request_at_either_end():
+    assert violations(record(OUTAGE), record(range(99, 301))) == []
+    assert violations(record(OUTAGE), record(range(99, 302)))
 
 
 def test_one_failure_is_too_many_where_compose_has_none():

@@ -1,0 +1,43 @@
+"""The short form of `scripts/soak visitors`, on the shared cluster.
+
+Where both sides have an outage, their lengths depend on the machine's load. Only the soak test
+compares those, and waits long enough for alerts. `test_first_starts.py` has the slow import.
+"""
+
+from pathlib import Path
+
+from tools.lab.cluster import WORKERS, Cluster
+from tools.visitors import events, rules, table
+from tools.visitors.comparison import Case, compare
+from tools.visitors.project import IMAGE_SET
+from tools.visitors.servers import serving
+from tools.visitors.times import Times
+
+SHORT = Times(start_s=3, check_s=3, steady_s=3, timeout_s=25, repair_s=25, peak_s=33)
+CASES = (
+    Case(events.peak, "guide", SHORT),
+    Case(events.deaf_release, "plain", SHORT),
+)
+
+
+def test_a_peak_fails_no_request_and_a_release_that_never_listens_is_rolled_back(
+    cluster: Cluster, tmp_path: Path
+) -> None:
+    cluster.load_images(IMAGE_SET)
+    with serving(cluster.lab, WORKERS[-1], tmp_path) as servers:
+        comparisons = list(compare(CASES, servers, jobs=len(CASES)))
+
+    print(table.HEAD)
+    for comparison in comparisons:
+        records = (comparison.compose.record, comparison.cluster.record)
+        print(table.lines(events.name_of(comparison.case.event), comparison.case.form, *records))
+    for comparison in comparisons:
+        record = comparison.cluster.record
+        assert comparison.errors == []
+        assert rules.lost_writes(record) == rules.lost_writes(comparison.compose.record) == []
+        assert [reading.problems for reading in record.last_readings] == [(), (), ()]
+    peak, deaf = (comparison.cluster.record for comparison in comparisons)
+    assert rules.failures(peak) == []
+    assert [deployment.exit_code for deployment in deaf.deployments] == [0, 3, 0]
+    assert rules.false_exit_codes(deaf) == []
+    assert rules.false_greens(deaf, "status") == rules.false_greens(deaf, "doctor") == []
