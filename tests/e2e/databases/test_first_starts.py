@@ -183,7 +183,7 @@ def test_a_restore_ends_when_the_domain_answers_and_a_closed_port_stops_no_backu
     machine: Machine,
 ) -> None:
     project = Checkout(machine, "site")
-    script = "touch /data/1; sleep 3; test -e /data/closed || httpd -p 80 -h /data"
+    script = "touch /data/1; sleep 5; test -e /data/closed || httpd -p 80 -h /data"
     web = idle() | {"volumes": ["data:/data"], "command": running(script)}
     web["x-stack"] = {"http": "site.test:80"}
     project.describe({"web": web}, volumes={"data": {"x-stack": {"backups": 1}}})
@@ -196,7 +196,7 @@ def test_a_restore_ends_when_the_domain_answers_and_a_closed_port_stops_no_backu
     project.type("stack exec web touch /data/2; stack backup run site_data")
 
     project.type(f"stack backup restore site_data --id {good} --no-backup")
-    project.inside("web", "wget -qO- 127.0.0.1/1")
+    project.type("stack exec web wget -qO- 127.0.0.1/1")
     project.type("stack down -v -y; stack backup rm site_data")
 
 
