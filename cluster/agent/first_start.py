@@ -14,21 +14,14 @@ from cluster.model.observed_container import ObservedContainer
 from cluster.model.task import Task, TaskStatus
 from cluster.model.task_state import TaskState
 from cluster.model.units import SECOND_NS, Timestamp
+from stack.engine_api.broken_checks import is_broken_check
 from stack.engine_api.extensions import routes_of
-from stack.engine_api.phrases import EXITED_WITH
 from stack.engine_api.rollout_rules import FIRST_START_S
 
 FIRST_LOOK_S: Final = 5.0
 """How long a start may take before the output of its checks is reported."""
 
 _LONGEST_PAUSE_S: Final = 60.0
-
-_BROKEN_CHECK: Final = re.compile(
-    rf"{re.escape(str(EXITED_WITH))} 12[67]\b"
-    r"|(?::|command|executable file) not found(?: in | \||$)|exec failed"
-    r"|(?:invalid|illegal|unrecognized|unknown) option|\b[Uu]sage: "
-)
-"""The output of a check that cannot run at all; ``|| exit 1`` often hides its exit code."""
 
 _REFUSED_AT_LOCALHOST: Final = re.compile(
     r"\blocalhost\b.*can't connect to remote host: |ECONNREFUSED ::1\b", re.DOTALL
@@ -77,7 +70,7 @@ def with_advice(output: str, task: Task, status: TaskStatus) -> str:
     check = task.spec.container.health_check
     command = " ".join(check.test) if check is not None else ""
     is_of_image = not command
-    may_be_slow = status.state < TaskState.RUNNING and not _BROKEN_CHECK.search(output)
+    may_be_slow = status.state < TaskState.RUNNING and not is_broken_check(output)
     advice = _ADVICE.get((is_of_image, may_be_slow))
     if may_be_slow and status.failed_check is not None:
         advice = f"{_LEFT_RUNNING}; {_OF_IMAGE}" if is_of_image else _LEFT_RUNNING

@@ -18,6 +18,7 @@ from cluster.locality.storage import storage_map, uses_of
 from cluster.model.backup_pin import BackupPin
 from cluster.model.service import Service
 from cluster.model.stack import Rollout, StackRevision
+from cluster.model.task_work import has_worked
 from cluster.model.units import SECOND_NS, Timestamp
 from cluster.orchestrator.outdated_tasks import present_tasks
 from cluster.orchestrator.rollout_outcome import service_facts
@@ -63,7 +64,7 @@ def has_data(state: ClusterState, name: str) -> bool:
     node = home_node(state, name)
     if node is None or node.status.state != "ready":
         return True
-    return any(task.is_wanted and task.running_since for task in users_of(state, node, [name]))
+    return any(task.is_wanted and has_worked(task) for task in users_of(state, node, [name]))
 
 
 def groups_to_back_up(state: ClusterState, names: Iterable[str]) -> list[BackupGroup]:
