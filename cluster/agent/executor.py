@@ -27,6 +27,10 @@ class TaskController(Protocol):
     def warnings(self) -> list[str]:
         """What a user should know about how the container was started, each in one line."""
 
+    @property
+    def runs_init_scripts(self) -> bool:
+        """Whether a database without a health check is still setting its storage up."""
+
     def update(self, task: Task) -> None:
         """Take a newer assignment, whose labels may say more about the task's service."""
 
@@ -99,8 +103,11 @@ class TaskController(Protocol):
     async def passes_early(self) -> bool:
         """Repeat the health check until it passes. False means: wait for the engine's checks."""
 
-    async def follow_first_start(self, on_warnings: Callable[[], None]) -> None:
-        """Record when the container has set its storage up; call back when `warnings` change."""
+    async def follow_first_start(self, on_change: Callable[[], None]) -> None:
+        """Record when the container has set its storage up.
+
+        It calls back when `warnings` or `runs_init_scripts` may have changed.
+        """
 
     async def is_initialising(self) -> bool:
         """Whether only the temporary server of a database has passed the health check."""

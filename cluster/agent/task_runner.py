@@ -140,7 +140,9 @@ class TaskRunner:
         """Run the task until it is dismissed and its container is removed."""
         try:
             await self._examine()
-            first_start = self._controller.follow_first_start(self._report_warnings)
+            if self.status.runs_init_scripts:  # they may have ended while no agent was running
+                self._amend(runs_init_scripts=False)
+            first_start = self._controller.follow_first_start(self._report_first_start)
             await run_beside(self._take_steps(), first_start)
             self._controller.close()
         except Exception as bug:  # a bug with one task must not end the others
@@ -432,8 +434,11 @@ class TaskRunner:
         if is_new and keeps_anonymous(self.task.service_labels):
             self._amend(awaits_health=True, container=self._container_status())
 
-    def _report_warnings(self) -> None:
-        self._amend(warnings=tuple(self._controller.warnings))
+    def _report_first_start(self) -> None:
+        controller = self._controller
+        self._amend(
+            warnings=tuple(controller.warnings), runs_init_scripts=controller.runs_init_scripts
+        )
 
     def _report_hook(self, done: int, text: str) -> None:
         """Report how many hooks have succeeded, and what runs now."""
@@ -479,6 +484,7 @@ class TaskRunner:
             hooks_done=hooks_done,
             warnings=tuple(warnings) or self.status.warnings,
             unsafe_databases=() if report.state.is_terminal else self.status.unsafe_databases,
+            runs_init_scripts=self._controller.runs_init_scripts,
             port_wait_ns=self._port_wait_ns() if report.state.is_terminal else 0,
         )
         if report.state is TaskState.RUNNING:

@@ -194,6 +194,10 @@ class ContainerController:
         texts = [f"{text}: {advice}" for text, advice in unapplied.items()]
         return [*self._first_start.warnings.values(), *texts]
 
+    @property
+    def runs_init_scripts(self) -> bool:
+        return self._first_start.runs_init_scripts
+
     def update(self, task: Task) -> None:
         if keeps_anonymous(task.service_labels) and not keeps_anonymous(self.task.service_labels):
             self.task = msgspec.structs.replace(self.task, service_labels=task.service_labels)
@@ -430,12 +434,12 @@ class ContainerController:
             return self._checks_early and await passes_early(self._engine, self._id(), pause_s)
         return False
 
-    async def follow_first_start(self, on_warnings: Callable[[], None]) -> None:
+    async def follow_first_start(self, on_change: Callable[[], None]) -> None:
         await self._has_started.wait()
         while True:
             try:
                 node = await self._node.describe()
-                return await self._first_start.follow(node.hostname, on_warnings)
+                return await self._first_start.follow(node.hostname, on_change)
             except ClusterError:  # the engine is restarting, or the container has just gone
                 await asyncio.sleep(LOOK_S)
 

@@ -88,6 +88,7 @@ class TaskStatus(ObjectStruct, frozen=True, kw_only=True, gc=False):
     failed_check: FailedCheck | None = None  # `error` has the check's output
     open_ports: tuple[int, ...] = ()  # those of `Checks.ports` that accept connections
     closed_ports: tuple[int, ...] = ()  # those that do not; `error` says why
+    runs_init_scripts: bool = False  # as a new database does that has no health check
     port_wait_ns: int = 0  # how long it had waited only for its ports, if it has ended meanwhile
 
     @property

@@ -176,7 +176,8 @@ class _Replicas:
         crashes = (task.status.error for task in ended if not is_of_check(task.status.error))
         crash = next(filter(None, crashes), "")
         cause = f"its own last error is: {crash}" if crash else ""
-        return ServiceProblem("dependency", severity, summary, cause, _remedy_for(outage.service))
+        remedy = _remedy_for(self._state, outage.service)
+        return ServiceProblem("dependency", severity, summary, cause, remedy)
 
     def _failed_checks(self) -> ServiceProblem | None:
         tasks = [task for task in self._faulty if task.status.failed_check is not None]
@@ -251,8 +252,10 @@ class _Replicas:
         return f"{len(tasks)} of {len(self._live)} tasks"
 
 
-def _remedy_for(dependency: Service) -> str:
+def _remedy_for(state: ClusterState, dependency: Service) -> str:
     spec = dependency.spec
+    if any(task.status.runs_init_scripts for task in live_tasks(state, dependency)):
+        return f"wait for them to end: `stack logs {spec.name}` shows how far they are"
     if not spec.is_stopped:
         return f"see why: `stack service ps {spec.name}`"
     if spec.is_global or STOPPED_LABEL in spec.labels:

@@ -119,6 +119,7 @@ PASSED_OVER: Final = frozenset(
         "TaskStatus.is_unconfirmed",
         "TaskStatus.open_ports",
         "TaskStatus.port_wait_ns",
+        "TaskStatus.runs_init_scripts",
         "TaskStatus.unsafe_databases",
         "TaskStatus.warnings",
         "UpdateStatus.unreported_error",  # without it, the doctor does not warn of the rollback

@@ -78,8 +78,8 @@ def working_tasks(state: ClusterState, service: Service) -> list[Task]:
 
 
 def up_since(state: ClusterState, service: Service) -> Timestamp | None:
-    """Return since when a task of a service runs and passes its health check; None if none does."""
-    working = working_tasks(state, service)
+    """Return since when a task of a service works and has set its data up; None if none does."""
+    working = (task for task in working_tasks(state, service) if not task.status.runs_init_scripts)
     return min((max(task.running_since, task.health_changed_at) for task in working), default=None)
 
 
@@ -89,6 +89,8 @@ def _outage(state: ClusterState, service: Service) -> Outage:
     live = live_tasks(state, service)
     if any(task.status.failed_check is not None for task in live):
         return Outage(service, "is unhealthy", is_failure=True)
+    if any(task.status.runs_init_scripts for task in live):
+        return Outage(service, "is still running its init scripts")
     if any(task.restarts for task in live):
         return Outage(service, "has failed", is_failure=True)
     if any(task.status.state >= TaskState.ASSIGNED for task in live):

@@ -31,8 +31,11 @@ class NewDomainWait:
 
 
 def new_domain_warnings(services: Iterable[Progress]) -> Iterator[WarningEvent]:
-    """Yield a warning for each service of a successful deployment that has a closed port."""
+    """Yield a warning for each site of a successful deployment that may not be serving yet."""
     for service in services:
+        problem = service.problem
+        if service.facts.domains and problem is not None and problem["Kind"] == "dependency":
+            yield WarningEvent(message=f"{service.name} {problem['Summary']}; {problem['Remedy']}")
         if silent := service.facts.silent:
             yield WarningEvent(
                 message=f"{service.name}: {service.facts.error_of(silent[-1])}; unless it is still "

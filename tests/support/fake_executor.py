@@ -132,6 +132,7 @@ class FakeController:
         self._id = task.id
         self._on_change = on_change
         self.warnings: list[str] = []
+        self.runs_init_scripts = False
 
     def close(self) -> None:
         if self._executor.listeners.get(self._id) == self._on_change:
@@ -204,7 +205,7 @@ class FakeController:
     async def passes_early(self) -> bool:
         return self._executor.passes_early
 
-    async def follow_first_start(self, on_warnings: Callable[[], None]) -> None:
+    async def follow_first_start(self, on_change: Callable[[], None]) -> None:
         pass
 
     async def is_initialising(self) -> bool:

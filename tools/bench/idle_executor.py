@@ -80,6 +80,7 @@ class IdleController:
         self._id = task_id
         self._on_change = on_change
         self.warnings: list[str] = []
+        self.runs_init_scripts = False
         self.container: ObservedContainer | None = None
 
     def close(self) -> None:
@@ -129,7 +130,7 @@ class IdleController:
     async def passes_early(self) -> bool:
         return False
 
-    async def follow_first_start(self, on_warnings: Callable[[], None]) -> None:
+    async def follow_first_start(self, on_change: Callable[[], None]) -> None:
         pass
 
     async def is_initialising(self) -> bool:

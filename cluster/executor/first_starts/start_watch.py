@@ -53,6 +53,7 @@ class FirstStartWatch:
         self._marked: list[DataPlace] = []  # by this task
         self._accepted: list[DataPlace] = []
         self.warnings: dict[DataPlace, str] = {}
+        self.runs_init_scripts = False  # and has no health check that would show it
 
     async def before_start(self, container_id: str, node_name: str) -> None:
         """Read the marks, and mark the empty directories of a container with a health check."""
@@ -69,7 +70,7 @@ class FirstStartWatch:
         """Note that the state of the container has changed."""
         self._changed.set()
 
-    async def follow(self, node_name: str, on_warnings: Callable[[], None]) -> None:
+    async def follow(self, node_name: str, on_change: Callable[[], None]) -> None:
         """Follow a container that has started, and remove the marks when their time has come."""
         container = self._running(self._task.id)
         is_of_earlier_agent = self._is_replica() and not self._has_looked
@@ -81,11 +82,17 @@ class FirstStartWatch:
             inspected = await self._engine.inspect(container.container_id)
             if await asyncio.to_thread(has_init_scripts, inspected):
                 await self._mark_empty()
-        if self.warnings:
-            on_warnings()
+        has_no_check = container is not None and container.health == "none"
+        self.runs_init_scripts = has_no_check and bool(self._marked)
+        if self.warnings or self.runs_init_scripts:
+            on_change()
         if not self._marked and not self._accepted:
             return
-        if not await self._wait_set_up():
+        is_set_up = await self._wait_set_up()
+        if self.runs_init_scripts:
+            self.runs_init_scripts = False
+            on_change()
+        if not is_set_up:
             await asyncio.to_thread(self._unmark_own, is_set_up=self._has_completed())
             return
         await asyncio.to_thread(self._unmark_own, is_set_up=True)
@@ -94,7 +101,7 @@ class FirstStartWatch:
             await asyncio.to_thread(self._unmark_accepted)
             for place in self._accepted:
                 del self.warnings[place]
-            on_warnings()
+            on_change()
 
     async def before_stop(self) -> None:
         """Remove the marks that `follow` was about to remove."""

@@ -80,6 +80,27 @@ def test_an_import_that_a_rollback_interrupts_is_warned_of_until_it_starts_afres
 @pytest.mark.variant(
     of="test_an_import_that_a_rollback_interrupts_is_warned_of_until_it_starts_afresh"
 )
+def test_a_site_is_not_green_during_the_import_of_a_database_without_a_check(
+    machine: Machine,
+) -> None:
+    project = Checkout(machine, "early")
+    site = {"depends_on": ["db"], "x-stack": {"http": "early.test:80"}}
+    web = idle() | site | {"command": "python3 -m http.server 80", "stop_signal": "SIGKILL"}
+    project.describe({"db": postgres(INIT), "web": web})
+    project.write({"init.sql": "\\! until test -e /tmp/go; do sleep 1; done\n"})
+    project.commit()
+    need = "needs early_db, which is still running its init scripts"
+    assert need in project.deploy("--stable 5")
+    assert need in project.type("stack status")
+    assert any(need in finding for finding in project.findings())
+    project.inside("db", "touch /tmp/go")
+    wait_for("the end of the import", lambda: need not in project.type("stack status"))
+    project.type("stack down -v -y")
+
+
+@pytest.mark.variant(
+    of="test_an_import_that_a_rollback_interrupts_is_warned_of_until_it_starts_afresh"
+)
 def test_the_warning_outlasts_a_power_cut_and_a_restart_of_stackd_until_the_data_is_kept(
     cluster: Cluster, machine: Machine
 ) -> None:

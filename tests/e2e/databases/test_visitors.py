@@ -40,6 +40,4 @@ def test_a_peak_fails_no_request_and_a_release_that_never_listens_is_not_green(
     assert rules.failures(peak) == []
     # On a busy machine, the rollback can outlast the short timeout too, which gives 1.
     assert [deployment.exit_code for deployment in deaf.deployments] in ([0, 3, 0], [0, 1, 0])
-    # There, the first start of a database without a check can also outlast the deployment.
-    greens = rules.false_greens(deaf, "status") + rules.false_greens(deaf, "doctor")
-    assert [reading for reading in greens if reading.began_s >= deaf.opened_s] == []
+    assert rules.false_greens(deaf, "status") == rules.false_greens(deaf, "doctor") == []
