@@ -24,7 +24,7 @@ from tests.unit.cluster.features.backups.stack_lab import deploy_stack
 
 def pause_for(lab, length_s):
     async def freeze(step):
-        await lab.a.steps._freeze(step)
+        await lab.a.steps._source._freeze(step)
         return length_s
 
     lab.a.steps.handle(plain(Freeze, freeze))
@@ -39,7 +39,7 @@ def need_for_each_volume(lab, length_s):
         needed_s = length_s * len(step.volumes)
         if needed_s > step.pause_s:
             raise FailedPrecondition("the pause has reached its limit", MAX_PAUSE_HINT)
-        await lab.a.steps._freeze(step)
+        await lab.a.steps._source._freeze(step)
         return needed_s
 
     lab.a.steps.handle(plain(Freeze, freeze))

@@ -178,7 +178,7 @@ async def test_setting_aside_fails_while_the_agent_removes_the_container_of_a_ta
     tmp_path: Path, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     """The leader repeats a step that fails, and forgets the volume after one that succeeds."""
-    monkeypatch.setattr("cluster.features.volumes.node.steps.RETRY_S", 0)
+    monkeypatch.setattr("cluster.features.volumes.node.local_volumes.RETRY_S", 0)
     engine = volume_with_container(tmp_path, "removing", TASK_ID_LABEL)
     remove = VolumeSteps(engine, tmp_path).remove
     with pytest.raises(FailedPrecondition, match="in use"):

@@ -15,7 +15,7 @@ from msgspec.structs import replace
 from cluster.engine.directory_trees import exchange
 from cluster.errors import FailedPrecondition, NotFound, Unavailable
 from cluster.features.volumes.node.handlers import streaming
-from cluster.features.volumes.node.steps import STAGED_PREFIX
+from cluster.features.volumes.node.local_volumes import STAGED_PREFIX
 from cluster.features.volumes.steps import Freeze, Measure, Push, PutInPlace
 from cluster.locality.homes import homes_of
 from cluster.model.container import ContainerSpec, Mount

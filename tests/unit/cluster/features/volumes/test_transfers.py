@@ -18,7 +18,7 @@ from msgspec.structs import replace
 
 from cluster.errors import FailedPrecondition, Unavailable
 from cluster.features.volumes.leader import transfers
-from cluster.features.volumes.node.steps import STAGED_PREFIX
+from cluster.features.volumes.node.local_volumes import STAGED_PREFIX
 from cluster.features.volumes.steps import Digest, Freeze
 from cluster.model.container_request import FEATURE as CONTAINERS
 from cluster.model.ids import NodeId
