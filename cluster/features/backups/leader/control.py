@@ -122,7 +122,7 @@ class BackupControl:
         """
         self._volumes.leading()
         check_free(self._store.view(), name)
-        return await self.runs.remove(name, only_left=only_left, backup_id=backup_id)
+        return await self.runs.removals.remove(name, only_left=only_left, backup_id=backup_id)
 
 
 def _listing(

@@ -1,7 +1,8 @@
-"""Makes off-site backups of volumes, the cluster's state and its images, and restores them.
+"""Makes off-site backups of volumes, the cluster's state and its images.
 
-The leader creates the `repositories`, saves the cluster's state and the images, and removes old
-snapshots. Nodes save their volumes. `rules.offsite` decides.
+The leader saves the cluster's state and the images, and nodes save their volumes. Each of the
+`repositories` has one job at a time, which may also be one of `offsite_deletions` or
+`offsite_fetches`. `rules.offsite_jobs` decides.
 
 A *line* is the series of snapshots that one cluster writes, and is identified by the time at which
 it began. A restored cluster begins a newer line. `CLUSTER` is the name of the repository for the
@@ -9,93 +10,55 @@ cluster's state and images. A *turn* is a place in one of the queues of `turns`.
 """
 
 import asyncio
-import secrets
-import shutil
-from collections import defaultdict
 from collections.abc import Mapping, Sequence
 from contextlib import AsyncExitStack, suppress
 from functools import partial
 from typing import Any, Final
 
-from msgspec.structs import replace
-
 from cluster.api.local_node import NodeDirectories
 from cluster.dispatcher.node_requests import NodeRequests
-from cluster.errors import ClusterError, FailedPrecondition, NotFound, Unavailable
+from cluster.errors import ClusterError, FailedPrecondition, Unavailable
 from cluster.features.backups import steps
 from cluster.features.backups.leader.control import BackupControl
 from cluster.features.backups.leader.freezes import Failures, Frozen
-from cluster.features.backups.leader.restores import expect_data
+from cluster.features.backups.leader.offsite_deletions import OffsiteDeletions
+from cluster.features.backups.leader.offsite_destination import DestinationSetup
+from cluster.features.backups.leader.offsite_fetches import fetch_cluster as fetch_cluster  # noqa
+from cluster.features.backups.leader.offsite_fetches import (
+    STATE_FILE,
+    OffsiteFetches,
+)
 from cluster.features.backups.leader.turns import silent
-from cluster.features.backups.node.restic import Restic
 from cluster.features.backups.rules import offsite as rules
 from cluster.features.backups.rules.groups import (
     backed_up_names,
     by_run,
 )
 from cluster.features.backups.rules.plans import error_text
-from cluster.features.backups.rules.restore_plan import RestorePlan
 from cluster.features.backups.rules.retention import offsite_shrinking
-from cluster.features.backups.rules.snapshot_restores import node_for, snapshot_parts
-from cluster.features.backups.rules.stack_runs import are_peers
 from cluster.features.registry.storage.image_store import ImageStore
 from cluster.features.volumes.leader.control import VolumeControl
 from cluster.features.volumes.leader.transfers import Report
-from cluster.locality.restored import await_reports
-from cluster.model.node import Node
 from cluster.model.offsite import (
     CLUSTER,
-    SNAPSHOT_ID_CHARACTERS,
-    Destination,
     Offsite,
     OffsiteSnapshot,
     Saved,
 )
 from cluster.model.units import Timestamp
 from cluster.model.volume import VolumeBackup
-from cluster.replication.backup_file import decrypt_backup, encrypt_backup
+from cluster.replication.backup_file import encrypt_backup
 from cluster.runtime.clock import Clock
 from cluster.runtime.log import log
 from cluster.runtime.task_group import TaskGroup, results_of
-from cluster.store.formats import use_format
-from cluster.store.state import ClusterState
 from cluster.store.transaction import ClusterStore, Transaction
 from stack.engine_api.anonymous_volumes import is_anonymous
 from stack.engine_api.backup_policy import rate_of
 
 LOOK_S: Final = 2.0
-CHECK_TIMEOUT_S: Final = 30.0
-PRUNE_EVERY_S: Final = 24 * 3600.0
 
-_BACKUP: Final = "cluster.backup"  # the file with the cluster's state in a snapshot
-_FORMAT: Final = 2  # the first stored format with a destination
-_KEY_BYTES: Final = 32  # of the key from which the passwords for nodes are derived
 _POLL_S: Final = 0.2  # while one job waits for another
 _ERROR_CHARACTERS: Final = 600  # the cluster object stores an error for each volume
-
-
-async def fetch_cluster(
-    source: Destination, snapshot: str, report: Report, state_dir: NodeDirectories
-) -> ClusterState:
-    """Fetch the images of a snapshot ("" for the newest), and return the cluster's state in it.
-
-    Raises:
-        ClusterError: the destination does not have it, or cannot be read.
-    """
-    restic = Restic(source.repository(CLUSTER), state_dir.tasks)
-    try:
-        report("listing the snapshots")
-        chosen = rules.choose({CLUSTER: await restic.snapshots()}, snapshot)[CLUSTER]
-        report(f"fetching snapshot {chosen.id[:SNAPSHOT_ID_CHARACTERS]}")
-        backup = await restic.read(chosen.id, _BACKUP)
-        state = await asyncio.to_thread(decrypt_backup, backup, source.password)
-        state_dir.images.mkdir(mode=0o700, exist_ok=True)
-        report("fetching the images")
-        await restic.fetch(chosen, state_dir.images)
-    except BaseException:
-        shutil.rmtree(state_dir.images, ignore_errors=True)
-        raise
-    return state
 
 
 class OffsiteBackups:
@@ -112,10 +75,11 @@ class OffsiteBackups:
         clock: Clock,
     ) -> None:
         self._store = store
-        self._requests = requests
         self._volumes = volumes
         self._runs = control.runs
-        self._restores = control.restores
+        self.setup = DestinationSetup(store, requests, control.repositories, clock)
+        self._deletions = OffsiteDeletions(store, control.repositories, clock)
+        self._fetches = OffsiteFetches(store, volumes, control)
         self._repositories = control.repositories
         self._images = images
         self._state_dir = state_dir  # has the files of the images
@@ -124,7 +88,6 @@ class OffsiteBackups:
         self._busy: set[str] = set()  # names whose repositories are in use
         self._retries: dict[str, rules.Retry] = {}  # by the first name of a job
         self._saved_places: object = None  # `rules.places_of` the state that was saved last
-        self._pruned_s: defaultdict[str, float] = defaultdict(lambda: -PRUNE_EVERY_S)
 
     async def run(self) -> None:
         """Do what is due, until cancelled; run while this manager leads."""
@@ -170,7 +133,7 @@ class OffsiteBackups:
                     case rules.ClusterBackup():
                         await self._save_cluster(is_ordered=is_ordered)
                     case rules.Fetch():
-                        await self._bring_back(job.names)
+                        await self._fetches.bring_back(job.names)
             except (ClusterError, OSError) as error:
                 failure = error if isinstance(error, ClusterError) else Unavailable(str(error))
                 failures = dict.fromkeys(retries, failure)
@@ -193,46 +156,6 @@ class OffsiteBackups:
             await self._store.update(partial(rules.note, url=url, name=name, **outcome))
 
     # -- for the API -------------------------------------------------------------------------
-
-    async def prepare(self, destination: Destination, keep: Mapping[str, int]) -> Offsite:
-        """Open or create the repository at a destination; return the setting to store."""
-        await self._store.update(lambda tx: use_format(tx, _FORMAT, "off-site backups"))
-        state = self._store.view()
-        restic = self._repositories.restic(destination, CLUSTER)
-        assert state.cluster is not None
-        await restic.create()
-        found = await restic.snapshots()
-        former = rules.offsite_of(state)
-        if any(snapshot.cluster_id != state.cluster.id for snapshot in found):
-            raise FailedPrecondition(
-                f"{destination.url} has the backups of another cluster: choose another directory,"
-                " or restore that one with `stack backup cluster restore --from` on a node in no"
-                " cluster"
-            )
-        if not keep:
-            keep = former.keep if former else rules.DEFAULT_KEEP
-        older = rules.with_destination(former, destination).older_nodes if former else ()
-        if former is not None and found:
-            saved = former.saved if former.destination.url == destination.url else {}
-            return replace(
-                former, destination=destination, keep=keep, saved=saved, older_nodes=older
-            )
-        key = secrets.token_hex(_KEY_BYTES)
-        line = self._clock.now()
-        return Offsite(destination=destination, key=key, line=line, keep=keep, older_nodes=older)
-
-    async def check_nodes(self) -> list[str]:
-        """Return a warning for each node that cannot run restic, or must be upgraded first."""
-
-        async def check(node: Node) -> str:
-            try:
-                rules.needs_relay(self._store.view(), node)
-                await self._requests.carry_out(node, steps.CheckRestic(), timeout_s=CHECK_TIMEOUT_S)
-            except ClusterError as error:
-                return str(error)
-            return ""
-
-        return sorted(filter(None, await results_of(map(check, self._store.view().nodes))))
 
     def begin_save(self, names: Sequence[str]) -> str:
         """Begin `save_now`, and return the ID of the job."""
@@ -267,25 +190,16 @@ class OffsiteBackups:
         return self._volumes.start(volumes, partial(self.delete, name, wanted))
 
     async def delete(self, name: str, wanted: Sequence[str], report: Report) -> None:
-        """Delete the snapshots that `rules.choose_to_delete` returns, between two backups."""
+        """Delete the snapshots that a user has named, between two backups."""
         if name in self._busy:
             report("waiting for an off-site backup to end")
         while name in self._busy:  # noqa: ASYNC110
             await asyncio.sleep(_POLL_S)
         self._busy.add(name)
         try:
-            setting = rules.the_offsite(self._store.view(), writes=True)
-            await self._pause_if_replaced(setting)
-            restic = self._repositories.restic(setting.destination, name)
-            found = await restic.snapshots()
-            chosen = rules.choose_to_delete(self._store.view(), name, found, wanted)
-            await restic.delete(chosen)
-            if found[-1] in chosen and name in setting.saved:  # the record is of the newest
-                left_at = [snapshot.at for snapshot in found if snapshot not in chosen]
-                await self._note(setting, (name,), at=max(left_at, default=0))
+            await self._deletions.delete(name, wanted, report)
         finally:
             self._busy.discard(name)
-        report(f"deleted {len(chosen)} of {len(found)} snapshots")
 
     # -- saving ------------------------------------------------------------------------------
 
@@ -293,7 +207,7 @@ class OffsiteBackups:
         """Save the cluster's state and its images."""
         setting = rules.the_offsite(self._store.view(), writes=True)
         restic = self._repositories.restic(setting.destination, CLUSTER)
-        await self._pause_if_replaced(setting)
+        await self._deletions.pause_if_replaced(setting)
         state = self._store.view()
         now = self._clock.now()
         images = self._state_dir.images
@@ -302,13 +216,13 @@ class OffsiteBackups:
         lacking = await self._images.incomplete()
         images.mkdir(mode=0o700, exist_ok=True)
         new = OffsiteSnapshot(at=now, line=setting.line, cluster_id=state.cluster.id)
-        files = {_BACKUP: backup}
+        files = {STATE_FILE: backup}
         await restic.save(images, new, files, but=("blobs/*.part",), bytes_per_s=self._rate())
         self._saved_places = rules.places_of(state)
         await self._note(setting, (CLUSTER,), at=now, error="")
         if lacking:
             raise FailedPrecondition(f"the leader lacks image {lacking[0]}: see `stack image ls`")
-        await self._forget(setting, CLUSTER, setting.line, is_ordered=is_ordered)
+        await self._deletions.forget(setting, CLUSTER, setting.line, is_ordered=is_ordered)
 
     async def _save(self, job: rules.Save, report: Report, *, is_ordered: bool) -> Failures:
         """Save groups of volumes as they are at one moment, and forget old snapshots."""
@@ -339,7 +253,9 @@ class OffsiteBackups:
             for group in failures.spared(job.groups):
                 with failures.of(group):
                     for name in group.names:
-                        await self._forget(setting, name, lines[name], is_ordered=is_ordered)
+                        await self._deletions.forget(
+                            setting, name, lines[name], is_ordered=is_ordered
+                        )
         return failures
 
     async def _upload_group(
@@ -380,75 +296,6 @@ class OffsiteBackups:
         cluster = self._store.view().cluster
         return rate_of(cluster.spec.labels if cluster is not None else {})
 
-    async def _pause_if_replaced(self, setting: Offsite) -> None:
-        """Pause and raise if the destination has a newer line, which a restored cluster writes."""
-        found = await self._repositories.restic(setting.destination, CLUSTER).snapshots()
-        if any(snapshot.line > setting.line for snapshot in found):
-            await self._store.update(lambda tx: rules.pause(tx, is_replaced=True))
-            raise FailedPrecondition("a cluster that was restored from here writes there now")
-
-    async def _forget(
-        self, setting: Offsite, name: str, line: Timestamp, *, is_ordered: bool
-    ) -> None:
-        """Forget the snapshots that are no longer kept, and prune their data once a day.
-
-        A backup that a user has ordered never prunes, as the pruning could still run when another
-        manager leads.
-        """
-        now_s = self._clock.monotonic_s()
-        prunes = not is_ordered and now_s - self._pruned_s[name] >= PRUNE_EVERY_S
-        if prunes and name != CLUSTER:
-            await self._pause_if_replaced(setting)
-        await self._repositories.restic(setting.destination, name).forget(
-            line, setting.keep, prunes=prunes
-        )
-        if prunes:
-            self._pruned_s[name] = now_s
-
-    # -- fetching ----------------------------------------------------------------------------
-
-    async def _bring_back(self, names: tuple[str, ...]) -> None:
-        """Fetch the newest snapshots of volumes that a restored cluster lacks, as a job."""
-        url = rules.the_offsite(self._store.view()).destination.url
-
-        def check(tx: Transaction) -> None:
-            if names not in rules.awaited(tx.state):
-                raise FailedPrecondition(f"volume {names[0]} was replaced meanwhile")
-
-        def end(tx: Transaction) -> None:
-            await_reports(tx, names)
-            for name, snapshot in chosen.items():
-                rules.note(tx, url, name, at=snapshot.at, error="", is_dump=snapshot.is_dump)
-
-        async def work(report: Report) -> None:
-            plan = RestorePlan(snapshot_parts(self._store.view(), chosen, node))
-            try:
-                await self._restores.replace(plan, report, check, end)
-            except ClusterError as error:  # drop the hint, which is for a user's command
-                raise FailedPrecondition(error_text([error])) from error
-
-        node_for(self._store.view(), names)  # raises before the wait for a turn if no node fits
-        async with self._turns.uploads.turn(names):
-            chosen = await self._of_last_run(names)
-            node = await self._store.update(lambda tx: _begin_restore(tx, names))
-            job_id = self._volumes.start(names, work)
-            while not (job := self._volumes.job(job_id)).is_done:  # noqa: ASYNC110
-                await asyncio.sleep(_POLL_S)
-        if job.error:
-            raise FailedPrecondition(job.error)
-
-    async def _of_last_run(self, names: Sequence[str]) -> dict[str, OffsiteSnapshot]:
-        """Return the snapshots of a group's volumes from the last run that its whole stack has."""
-        state = self._store.view()
-        group = rules.groups_with(state, names)[0]
-        peers = [other for other in rules.groups_with(state, ()) if are_peers(group, other)]
-        if len(peers) > 1:
-            with suppress(NotFound):  # a peer's snapshots do not match
-                chosen = await self._repositories.choose_for_stack(peers, "")
-                if chosen.keys() >= set(names):
-                    return {name: chosen[name] for name in names}
-        return await self._repositories.choose(names, "")
-
 
 def _forget_upgraded_nodes(tx: Transaction) -> None:
     rules.write_offsite(tx, rules.without_upgraded_nodes(tx.state))
@@ -467,12 +314,3 @@ def _check_may_be_empty(setting: Offsite, record: VolumeBackup) -> None:
 
 def _printable(text: str) -> str:
     return "".join(filter(str.isprintable, text[:_ERROR_CHARACTERS]))
-
-
-def _begin_restore(tx: Transaction, names: Sequence[str]) -> Node:
-    """Choose a node, and record that what a failure leaves there is not the volumes' data."""
-    if tuple(names) not in rules.awaited(tx.state):
-        raise FailedPrecondition(f"volume {names[0]} was replaced meanwhile")
-    node = node_for(tx.state, names)
-    expect_data(tx, names, node)
-    return node

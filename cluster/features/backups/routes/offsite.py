@@ -21,7 +21,8 @@ from cluster.api.routing import NOT_AUDITED, Routes
 from cluster.errors import FailedPrecondition, InvalidArgument, NotFound
 from cluster.features.backups.convert import offsite_test_json
 from cluster.features.backups.leader.control import BackupControl
-from cluster.features.backups.leader.offsite import OffsiteBackups, fetch_cluster
+from cluster.features.backups.leader.offsite import OffsiteBackups
+from cluster.features.backups.leader.offsite_fetches import fetch_cluster
 from cluster.features.backups.rehearsal.rehearsal import Rehearsal
 from cluster.features.backups.rehearsal.spare_node import SpareNode, run_on_spare_node
 from cluster.features.backups.rules import offsite as rules
@@ -88,10 +89,10 @@ async def set_destination(api: RequestContext, request: ApiRequest) -> web.Strea
     control = api.node.leading_part(OffsiteBackups)
     given = await request.decoded(decode_body, _Setting)
     rules.check_destination(given.destination, given.keep)
-    setting = await control.prepare(given.destination, given.keep)
+    setting = await control.setup.prepare(given.destination, given.keep)
     await api.store.update(lambda tx: rules.write_offsite(tx, setting))
     return json_response(
-        {"Warnings": [*await control.check_nodes(), *_gap_warnings(api.store.view())]}
+        {"Warnings": [*await control.setup.check_nodes(), *_gap_warnings(api.store.view())]}
     )
 
 

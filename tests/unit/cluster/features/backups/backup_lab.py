@@ -90,13 +90,13 @@ class Lab:
             self.a.data(name).mkdir(parents=True)
             (self.a.data(name) / "file").write_bytes(os.urandom(size_bytes))
         self.ask(backups=1)
-        pace = self.runs._pace
+        pace = self.runs.deliveries._pace
 
         async def count(size_bytes: int) -> None:
             self.sent += size_bytes
             await pace(size_bytes)
 
-        self.runs._pace = count
+        self.runs.deliveries._pace = count
 
     def add_node(self, name: str, directory: Path) -> FakeNode:
         address = "127.{}.{}.{}".format(*random.SystemRandom().sample(range(2, 250), 3))

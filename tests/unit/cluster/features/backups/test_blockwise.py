@@ -167,7 +167,7 @@ async def test_sending_and_storing_follow_the_changes(lab: Lab, size_bytes: int)
     assert largest(lab, newest, "segments/*.blocks").stat().st_size == length, "slots are reused"
     assert [await taken(lab, backups[n]) for n in (1, 3)] == [states[1], states[3]]
     assert await taken(lab, newest) == digest(lab.a.data())
-    await lab.runs.remove("data", only_left=False)
+    await lab.runs.removals.remove("data", only_left=False)
     assert used_bytes(lab) < 2 * BLOCK_BYTES
 
 
@@ -323,7 +323,7 @@ async def test_a_range_that_the_mirror_does_not_name_is_noticed(
     if has_basis:
         await back_up(lab)  # audits the first segment
     else:
-        await lab.runs.remove("data", only_left=False)
+        await lab.runs.removals.remove("data", only_left=False)
         await lab.report()
         assert "differs from its checksums" in await lab.back_up()
         assert not lab.backups()
@@ -377,7 +377,7 @@ async def test_older_backups_stay_if_their_own_blocks_would_not_make_room(
     older = await back_up(lab)
     scatter(lab, 100)
     await back_up(lab)
-    freed = await lab.runs._held_by(lab.store.view().node(NodeId("b")), [older])
+    freed = await lab.runs.removals.held_by(lab.store.view().node(NodeId("b")), [older])
     assert 100 * BLOCK_BYTES < freed < 120 * BLOCK_BYTES
     (lab.a.data() / "imported").write_bytes(os.urandom(2 * MIB))
     monkeypatch.setattr(retention, "expendable", lambda *_: [[older]])

@@ -21,7 +21,7 @@ from cluster.features.backups.leader.offsite import OffsiteBackups
 from cluster.features.backups.leader.turns import Queue, Turns
 from cluster.features.backups.rules import offsite, plans
 from cluster.features.backups.rules.groups import owner_of
-from cluster.features.volumes.node import steps as node_steps
+from cluster.features.volumes.node import local_volumes
 from cluster.features.volumes.node.handlers import plain, streaming
 from cluster.features.volumes.steps import Clean
 from cluster.locality.homes import homes_of
@@ -242,7 +242,7 @@ async def test_hanging_dumps_of_a_token_stop_no_other_off_site_backup(
     )
     for name in ("admit_nodes", "carry_out"):  # they need restic
         monkeypatch.setattr(lab.repositories, name, AsyncMock())
-    monkeypatch.setattr(saver, "_forget", AsyncMock())
+    monkeypatch.setattr(saver._deletions, "forget", AsyncMock())
     start(saver.save_now([], lab.said.append))
     await until(lambda: SHOP in offsite.the_offsite(lab.store.view()).saved)
     assert not offsite.the_offsite(lab.store.view()).saved[SHOP].error
@@ -307,7 +307,7 @@ async def test_a_node_that_removes_a_huge_tree_still_stages_other_volumes(
     lab: Lab, start: Start, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     has_begun, may_end = threading.Event(), threading.Event()
-    monkeypatch.setattr(node_steps, "remove_tree", lambda _: has_begun.set() or may_end.wait())
+    monkeypatch.setattr(local_volumes, "remove_tree", lambda _: has_begun.set() or may_end.wait())
     lab.a.data(PREVIEWS[0]).with_name(".stackyard-received-old").mkdir()
 
     async def stage(name: str) -> None:
