@@ -24,9 +24,9 @@ from cluster.features.backups.rules.health import (
     healths,
     offsite_statuses,
 )
+from cluster.features.backups.rules.keepers import is_alone, lack_of_nodes, targets
 from cluster.features.backups.rules.lost_volumes import age_of
 from cluster.features.backups.rules.offsite import PAUSED
-from cluster.features.backups.rules.plans import is_alone, lack_of_nodes, targets
 from cluster.features.backups.rules.restore_tests import LATE_NS, next_restore_test
 from cluster.features.backups.rules.retention import (
     has_shrunk,

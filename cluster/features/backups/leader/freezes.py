@@ -24,7 +24,7 @@ from typing import Final, NamedTuple
 from cluster.dispatcher.node_requests import NodeRequests
 from cluster.errors import RUN_AGAIN, ClusterError, FailedPrecondition, Unavailable
 from cluster.features.backups import steps
-from cluster.features.backups.rules import pauses, plans
+from cluster.features.backups.rules import generations, keepers, pauses, plans
 from cluster.features.backups.rules.groups import BackupGroup, group_of, volumes_in
 from cluster.features.backups.rules.stack_runs import dependencies_first
 from cluster.features.volumes.leader.pipes import NODE_TIMEOUT_S, TRANSFER_TIMEOUT_S
@@ -263,7 +263,7 @@ class Freezer:
         source = run.sources[group.names]
         records = {}
         for name in group.names:
-            allows_blocks = name not in group.dumps and plans.managers_know_blocks(run.state)
+            allows_blocks = name not in group.dumps and keepers.managers_know_blocks(run.state)
             found = await self.describe(source, name, run.id, allows_blocks=allows_blocks)
             record = VolumeBackup(
                 volume=name,
@@ -275,7 +275,7 @@ class Freezer:
                 is_dump=name in group.dumps,
             )
             home = homes_of(run.state)[name]
-            accept = partial(plans.accept, before=home, frozen=found, backup=record)
+            accept = partial(generations.accept, before=home, frozen=found, backup=record)
             records[name] = await self._store.update(accept)
         return Frozen(group, source, run.id, run.taken_at, records)
 

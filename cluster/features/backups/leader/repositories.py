@@ -17,6 +17,7 @@ from cluster.features.backups import steps
 from cluster.features.backups.leader.relay import relay
 from cluster.features.backups.node.restic import Restic
 from cluster.features.backups.rules import offsite as rules
+from cluster.features.backups.rules import offsite_choice
 from cluster.features.backups.rules.anonymous import anonymous_with
 from cluster.features.backups.rules.groups import BackupGroup, by_run, volumes_in
 from cluster.features.backups.rules.snapshot_restores import choose_for_peers
@@ -46,8 +47,8 @@ class Repositories:
             raise NotFound(f"{destination.url} has no volume {name}") from None
 
     async def choose(self, names: Sequence[str], wanted: str) -> dict[str, OffsiteSnapshot]:
-        """Return the snapshot to restore for each volume, as `rules.choose` does."""
-        return rules.choose({name: await self.snapshots(name) for name in names}, wanted)
+        """Return the snapshot to restore for each volume, as `offsite_choice.choose` does."""
+        return offsite_choice.choose({name: await self.snapshots(name) for name in names}, wanted)
 
     async def with_anonymous(
         self, chosen: Mapping[str, OffsiteSnapshot]
@@ -77,7 +78,7 @@ class Repositories:
         if wanted:
             every = [snapshot for own in found.values() for snapshot in own]
             subject = f"stack {groups[0].stack}"
-            at = rules.choose({subject: every}, wanted)[subject].at
+            at = offsite_choice.choose({subject: every}, wanted)[subject].at
         chosen: dict[str, OffsiteSnapshot] = {}
         for peers in by_run(groups):
             chosen |= choose_for_peers(found, peers, at)

@@ -17,7 +17,8 @@ from cluster.features.backups.rehearsal.spare_node import SpareNode
 from cluster.features.backups.rules.groups import BackupGroup, BackupSet
 from cluster.features.backups.rules.health import with_data
 from cluster.features.backups.rules.lost_volumes import age_of
-from cluster.features.backups.rules.offsite import choose, groups_with
+from cluster.features.backups.rules.offsite import groups_with
+from cluster.features.backups.rules.offsite_choice import choose
 from cluster.features.backups.rules.offsite_gaps import OFFSITE_ADVICE, offsite_gaps
 from cluster.features.backups.rules.restore_test_orders import (
     fetched_set,

@@ -8,6 +8,7 @@ from msgspec.structs import replace
 from cluster.errors import FailedPrecondition, InvalidArgument, NotFound
 from cluster.features.backups.findings import backup_findings
 from cluster.features.backups.rules import offsite as rules
+from cluster.features.backups.rules import offsite_choice, offsite_jobs
 from cluster.features.backups.rules.groups import desired_backups
 from cluster.features.backups.rules.health import offsite_statuses
 from cluster.features.backups.rules.retention import offsite_shrinking
@@ -107,11 +108,11 @@ def test_a_node_gets_a_password_for_one_volume_and_no_name_leads_to_the_backup()
 
 def test_volumes_come_back_at_the_newest_moment_that_all_have() -> None:
     a1, a2, b1 = (OffsiteSnapshot(id=one, at=Timestamp(int(one[1]))) for one in ("a1", "a2", "b1"))
-    assert rules.choose({"a": [a1, a2], "b": [b1]}, "") == {"a": a1, "b": b1}
-    assert rules.choose({"a": [a1, a2]}, "") == {"a": a2}
+    assert offsite_choice.choose({"a": [a1, a2], "b": [b1]}, "") == {"a": a1, "b": b1}
+    assert offsite_choice.choose({"a": [a1, a2]}, "") == {"a": a2}
     for wanted in ("a2", "a", "c"):
         with pytest.raises(NotFound):
-            rules.choose({"a": [a1, a2], "b": [b1]}, wanted)
+            offsite_choice.choose({"a": [a1, a2], "b": [b1]}, wanted)
 
 
 @pytest.mark.parametrize(
@@ -120,7 +121,7 @@ def test_volumes_come_back_at_the_newest_moment_that_all_have() -> None:
 )
 def test_a_volume_is_saved_when_its_time_is_up(now_s: int, error: str, *, is_due: bool) -> None:
     tx = cluster_with_volume(now_s, Saved(at=seconds(100), error=error))
-    assert bool(list(rules.due_groups(tx.state, tx.now))) == is_due
+    assert bool(list(offsite_jobs.due_groups(tx.state, tx.now))) == is_due
 
 
 @pytest.mark.parametrize("source", [None, THERE])
@@ -129,13 +130,13 @@ def test_a_restored_cluster_writes_nothing_until_it_begins_a_line(
 ) -> None:
     tx = cluster_with_volume(9000, Saved())
     rules.after_restore(tx, source)
-    assert not list(rules.due_groups(tx.state, tx.now))
-    assert not rules.is_backup_due(tx.state, tx.now)
+    assert not list(offsite_jobs.due_groups(tx.state, tx.now))
+    assert not offsite_jobs.is_backup_due(tx.state, tx.now)
     with pytest.raises(FailedPrecondition, match="paused"):
         rules.the_offsite(tx.state, writes=True)
     rules.resume(tx)
     assert rules.the_offsite(tx.state, writes=True).line == tx.now
-    assert bool(list(rules.due_groups(tx.state, tx.now))) == (source is None)
+    assert bool(list(offsite_jobs.due_groups(tx.state, tx.now))) == (source is None)
 
 
 def test_a_scheduled_job_on_the_volume_of_a_server_is_neither_dumped_nor_verified() -> None:
@@ -162,9 +163,9 @@ def test_only_a_user_lets_a_volume_of_the_same_name_stand_for_an_awaited_one() -
     rules.after_restore(tx, THERE)
     [node] = tx.state.nodes
     report_volumes(tx, node, [NodeVolume(name="data")])
-    assert rules.awaited(tx.state) == [("data",)]
+    assert offsite_jobs.awaited(tx.state) == [("data",)]
     use_volume(tx, "data", node)
-    assert not rules.awaited(tx.state)
+    assert not offsite_jobs.awaited(tx.state)
     assert homes_of(tx.state)["data"].node_id == node.id
 
 
@@ -192,21 +193,21 @@ def test_a_service_that_starts_is_not_paused_unless_its_backup_is_overdue(
     tx = cluster_with_volume(1000, Saved(at=seconds(saved_s)))
     [service] = tx.state.services
     tx.create(make_task("t1", service, node="n1", state=TaskState.STARTING))
-    assert bool(list(rules.due_groups(tx.state, tx.now))) == is_due
+    assert bool(list(offsite_jobs.due_groups(tx.state, tx.now))) == is_due
 
 
 def test_the_cluster_is_backed_up_again_when_data_gets_another_node() -> None:
     tx = cluster_with_volume(1000, Saved())
     rules.note(tx, THERE.url, CLUSTER, at=seconds(900))
-    saved = rules.places_of(tx.state)
-    assert not rules.is_backup_due(tx.state, tx.now, saved)
+    saved = offsite_jobs.places_of(tx.state)
+    assert not offsite_jobs.is_backup_due(tx.state, tx.now, saved)
     use_volume(tx, "data", make_node("n2"))
-    assert rules.is_backup_due(tx.state, tx.now, saved)
+    assert offsite_jobs.is_backup_due(tx.state, tx.now, saved)
 
 
 def test_workers_get_time_to_return_before_a_snapshot_takes_the_place_of_their_data() -> None:
     def is_fetched(after_s: int) -> bool:
-        return bool(rules.due_jobs(tx.state, {}, set(), seconds(1000 + after_s), 0))
+        return bool(offsite_jobs.due_jobs(tx.state, {}, set(), seconds(1000 + after_s), 0))
 
     tx = cluster_with_volume(1000, Saved())
     begin_restored(tx)
@@ -216,11 +217,11 @@ def test_workers_get_time_to_return_before_a_snapshot_takes_the_place_of_their_d
 
 
 def test_a_job_waits_while_its_volume_is_busy_and_longer_after_each_failure() -> None:
-    def due(retry: rules.Retry, now_s: float, *busy: str) -> list[tuple[str, ...]]:
-        jobs = rules.due_jobs(tx.state, {"data": retry}, set(busy), tx.now, now_s)
+    def due(retry: offsite_jobs.Retry, now_s: float, *busy: str) -> list[tuple[str, ...]]:
+        jobs = offsite_jobs.due_jobs(tx.state, {"data": retry}, set(busy), tx.now, now_s)
         return [job.names for job in jobs]
 
-    tx, retry = cluster_with_volume(9000, Saved()), rules.Retry()
+    tx, retry = cluster_with_volume(9000, Saved()), offsite_jobs.Retry()
     assert due(retry, 0) == [("data",), (CLUSTER,)]
     assert due(retry, 0, "data") == [(CLUSTER,)]
     for wait_s in (30, 60, 120, 240, 480, 600, 600):
@@ -281,5 +282,5 @@ def test_a_pause_that_has_timed_out_delays_the_next_upload() -> None:
     home = homes_of(tx.state)["data"]
     pause = BackupPause(node_id=home.node_id, at=tx.now, length_s=30, volumes=("data",), timeouts=1)
     set_home(tx, "data", replace(home, backup_pause=pause))
-    assert not list(rules.due_groups(tx.state, seconds(1299)))
-    assert list(rules.due_groups(tx.state, seconds(1300)))
+    assert not list(offsite_jobs.due_groups(tx.state, seconds(1299)))
+    assert list(offsite_jobs.due_groups(tx.state, seconds(1300)))

@@ -9,7 +9,7 @@ from cluster.errors import FailedPrecondition
 from cluster.features.backups.convert import backups_json
 from cluster.features.backups.findings import backup_findings
 from cluster.features.backups.leader.turns import silent
-from cluster.features.backups.rules import plans
+from cluster.features.backups.rules import keepers, plans
 from cluster.features.backups.rules.health import healths
 from cluster.features.backups.rules.lost_volumes import choose_backups, offer_for
 from cluster.model.offsite import Destination, Offsite, Saved
@@ -42,7 +42,7 @@ async def test_a_scheduled_run_leaves_the_volume_alone_until_a_node_can_take_it(
     for _ in range(8):
         assert (
             "has 0"
-            in (await lab.runs._run_and_record([lab.group], silent, plans.targets))[lab.names]
+            in (await lab.runs._run_and_record([lab.group], silent, keepers.targets))[lab.names]
         )
     assert lab.a.actions == []
     assert not is_due(lab)
@@ -100,7 +100,7 @@ async def test_it_replaces_no_backup_on_another_node_and_a_new_node_takes_over(l
     lab.ask("node.hostname!=b", backups=1)
     assert is_due(lab)
     lab.change()
-    assert (await lab.runs._run_and_record([lab.group], silent, plans.targets))[lab.names] == ""
+    assert (await lab.runs._run_and_record([lab.group], silent, keepers.targets))[lab.names] == ""
     await lab.report()
     assert [health.sets[0].node.id for health in healths(lab.store.view())] == ["c"]
     assert severities(lab) == {}

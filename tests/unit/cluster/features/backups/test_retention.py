@@ -19,7 +19,7 @@ from cluster.errors import ClusterError, DiskFull, FailedPrecondition
 from cluster.features.backups.convert import backups_json
 from cluster.features.backups.leader.dump_waits import until_read
 from cluster.features.backups.leader.restore_tests import RestoreTests
-from cluster.features.backups.rules import groups, plans
+from cluster.features.backups.rules import groups, keepers
 from cluster.features.backups.rules.groups import check_backups, desired_backups
 from cluster.features.backups.rules.lost_volumes import choose_backups
 from cluster.features.backups.rules.retention import expendable
@@ -177,7 +177,7 @@ async def test_a_node_that_is_too_old_for_project_files_comes_last_and_starts_no
     a, c = map(lab.store.view().node, "ac")
     features = (*c.description.features, FILES)
     lab.store.put(replace(c, description=replace(c.description, features=features)))
-    assert [one.id for one in plans.targets(lab.store.view(), lab.group, a)] == ["c", "b"]
+    assert [one.id for one in keepers.targets(lab.store.view(), lab.group, a)] == ["c", "b"]
 
 
 @needs_root
@@ -388,7 +388,7 @@ async def test_the_constraints_of_every_service_of_a_volume_hold(lab: Lab) -> No
     mounts = asking.spec.task_template.container_spec.mounts
     mount(lab, make_service("reader", constraints=("node.hostname!=b",)), *mounts[:1])
     state = lab.store.view()
-    assert [n.id for n in plans.targets(state, lab.group, state.node(NodeId("a")))] == ["c"]
+    assert [n.id for n in keepers.targets(state, lab.group, state.node(NodeId("a")))] == ["c"]
 
 
 @needs_root

@@ -27,8 +27,8 @@ from cluster.features.backups.leader.offsite import OffsiteBackups
 from cluster.features.backups.leader.runs import BackupRuns
 from cluster.features.backups.node.checksums import damaged_files
 from cluster.features.backups.node.steps import BackupSteps
+from cluster.features.backups.rules import keepers, offsite_jobs, plans
 from cluster.features.backups.rules import offsite as offsite_rules
-from cluster.features.backups.rules import plans
 from cluster.features.backups.rules.groups import (
     MOST_OF_VOLUME,
     backup_sets,
@@ -326,7 +326,7 @@ async def test_no_first_backup_is_made_while_the_service_starts(lab: Lab) -> Non
 async def test_constraints_keep_backups_off_a_node_unless_they_name_the_one(lab: Lab) -> None:
     def targets() -> list[str]:
         state = lab.store.view()
-        return [one.id for one in plans.targets(state, lab.group, state.node(NodeId("a")))]
+        return [one.id for one in keepers.targets(state, lab.group, state.node(NodeId("a")))]
 
     lab.ask("node.hostname==a", "node.hostname!=b", backups=1)
     assert targets() == ["c"]
@@ -447,7 +447,7 @@ async def test_a_failed_off_site_job_is_stored_without_its_hint(
         term = asyncio.ensure_future(volumes.run())
         while volumes._group is None:
             await asyncio.sleep(0)
-        await saver._attempt(offsite_rules.Fetch(NAMES))
+        await saver._attempt(offsite_jobs.Fetch(NAMES))
         term.cancel()
     else:
         lab.a.steps.handle(plain(Freeze, fail))

@@ -1,0 +1,159 @@
+"""Decides which nodes keep the backups of a group, and on which earlier ones those build.
+
+A *group* is the volumes that are backed up at one moment; `plans` says when.
+
+Where no other node could ever keep a group's backups, a run that a user or a deployment asks for
+leaves them on the volumes' own node. They can undo a mistake, but `health.good_sets` never counts
+them as protection. Scheduled runs make no such backups.
+
+This module matches text of older nodes, tar and rsync.
+"""
+
+from collections import Counter
+from collections.abc import Collection, Sequence
+from typing import Final
+
+from msgspec.structs import replace
+
+from cluster.errors import ClusterError, DiskFull
+from cluster.features.backups.rules.groups import (
+    BackupGroup,
+)
+from cluster.features.backups.rules.retention import current_on
+from cluster.locality.homes import home_node, homes_of, set_home
+from cluster.locality.storage import Storage, storage_map
+from cluster.model.constraint import node_fits, parse
+from cluster.model.hooks import has_project_files
+from cluster.model.ids import NodeId
+from cluster.model.node import Node
+from cluster.model.volume import (
+    BACKUPS_FEATURE,
+    BLOCKS_FEATURE,
+    VolumeBackup,
+)
+from cluster.store.state import ClusterState
+from cluster.store.transaction import Transaction
+from stack.engine_api import legacy_phrases
+from stack.engine_api.project_files import FEATURE as FILES
+
+_MOST_KEEPERS: Final = 32
+"""How many of the nodes that were last sent a volume's backups are recorded with its home."""
+
+_NAMED_NODES: Final = 5
+"""How many nodes a message names."""
+
+_NO_SPACE: Final = "No space left on device"
+
+
+def common_first(
+    nodes: Sequence[Node], of_all: Sequence[Sequence[Node]], taken: Collection[NodeId]
+) -> list[Node]:
+    """Order the targets of a group so that the groups of its node could fail over together.
+
+    `of_all` has the targets of each of those groups, and the `taken` nodes have got some already.
+    """
+    suited = Counter(node.id for possible in of_all for node in possible)
+    return sorted(
+        nodes, key=lambda node: (bool(node.full_disks), node.id not in taken, -suited[node.id])
+    )
+
+
+def targets(state: ClusterState, group: BackupGroup, source: Node) -> list[Node]:
+    """Return the other nodes that can keep backups now, the best first."""
+    services = storage_map(state).group_of(Storage("volume", group.names[0])).services
+    has_files = any(has_project_files(service.spec.task_template) for service in services)
+
+    def rank(node: Node) -> tuple[bool, bool, int, int, str]:
+        newest = max(
+            (backup.taken_at for backup in current_on(state, node, group.members)), default=0
+        )
+        kept_bytes = sum(backup.size_bytes for backup in node.backups)
+        is_old = has_files and not node.supports(FILES)  # it could not take the services over
+        return bool(node.full_disks), is_old, -newest, kept_bytes, node.id
+
+    others = _fitting_nodes(state, group, source)
+    able = (node for node in others if node.accepts_tasks and node.supports(BACKUPS_FEATURE))
+    return sorted(able, key=rank)
+
+
+def has_targets(state: ClusterState, group: BackupGroup) -> bool:
+    """Whether another node can keep the backups of a group now."""
+    source = home_node(state, group.names[0])
+    return source is not None and bool(targets(state, group, source))
+
+
+def requested_targets(state: ClusterState, group: BackupGroup, source: Node) -> list[Node]:
+    """Return the nodes for a backup that was asked for: the `targets`, or `source` if alone."""
+    return [source] if is_alone(state, group, source) else targets(state, group, source)
+
+
+def is_alone(state: ClusterState, group: BackupGroup, source: Node) -> bool:
+    """Whether no other node could keep backups, even if all were ready, active and upgraded."""
+    return not _fitting_nodes(state, group, source)
+
+
+def _fitting_nodes(state: ClusterState, group: BackupGroup, source: Node) -> list[Node]:
+    """Return the other nodes that meet the constraints of all services that need the volumes.
+
+    Constraints that name a single node are ignored, as no other node could meet them.
+    """
+    services = storage_map(state).group_of(Storage("volume", group.names[0])).services
+    asking = (desired.service for desired in group.members.values())
+    placements = filter(
+        None, (service.spec.task_template.placement for service in (*services, *asking))
+    )
+    written = (text for placement in placements for text in placement.constraints)
+    constraints = [text for text in written if not _names_one_node(text)]
+    return [node for node in state.nodes if node.id != source.id and node_fits(constraints, node)]
+
+
+def _names_one_node(text: str) -> bool:
+    constraint = parse(text)
+    return constraint.is_equal and constraint.key.lower() in ("node.hostname", "node.id")
+
+
+def lack_of_nodes(state: ClusterState, group: BackupGroup, found: int) -> str:
+    """Return why there are only so many nodes for the backups."""
+    old = sorted(n.shown_name for n in state.nodes if not n.supports(BACKUPS_FEATURE))
+    named = ", ".join(old[:_NAMED_NODES])
+    way_out = f"upgrade stackd on {named}" if old else "start or add one, or ask for fewer"
+    return (
+        f"too few nodes can keep a backup, as backups: {group.backups} needs as many other active"
+        f" nodes that meet the service's constraints, and has {found}: {way_out}"
+    )
+
+
+def delivery_text(group: BackupGroup, source: Node, keeper: Node) -> str:
+    """Tell a user where a run has left its backups, and warn if that is the volumes' own node."""
+    there = keeper.shown_name
+    text = f"backed up {', '.join(group.names)} on {there}"
+    if keeper.id == source.id:
+        text += f"; no other node can keep this backup, so it does not survive the loss of {there}"
+    return text
+
+
+def basis_on(state: ClusterState, node: Node, name: str) -> VolumeBackup | None:
+    """Return the backup on a node that the next one builds on: the newest that is not damaged."""
+    return next((b for b in reversed(current_on(state, node, [name])) if not b.is_damaged), None)
+
+
+def managers_know_blocks(state: ClusterState) -> bool:
+    """Whether any manager could restore a block-wise backup, if it came to lead."""
+    return all(node.supports(BLOCKS_FEATURE) for node in state.nodes.find("role", "manager"))
+
+
+def is_lack_of_room(error: ClusterError) -> bool:
+    """Whether a node has refused a backup as its disk is full.
+
+    Older nodes say so only in words, and so do tar and rsync.
+    """
+    is_in_words = legacy_phrases.DISK_FULL in error.text or _NO_SPACE in error.text
+    return isinstance(error, DiskFull) or is_in_words
+
+
+def add_keeper(tx: Transaction, group: BackupGroup, node_id: NodeId) -> None:
+    """Record that a node is sent backups, so that its reports of them count."""
+    for name in group.names:
+        home = homes_of(tx.state).get(name)
+        if home and node_id not in home.keepers:
+            set_home(tx, name, replace(home, keepers=(*home.keepers, node_id)[-_MOST_KEEPERS:]))

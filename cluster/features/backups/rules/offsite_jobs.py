@@ -1,0 +1,205 @@
+"""Decides when volumes and the cluster's state are saved off-site, and when they are fetched.
+
+`offsite` has the destination. A *group* is the volumes that are backed up at one moment.
+"""
+
+from __future__ import annotations
+
+from collections.abc import Iterator, Mapping, Set
+from typing import Final, NamedTuple
+
+from cluster.features.backups.rules.groups import (
+    BackupGroup,
+    by_run,
+    is_starting,
+    volumes_in,
+)
+from cluster.features.backups.rules.offsite import (
+    BACKUP_EVERY_NS,
+    groups_with,
+    offsite_of,
+    the_offsite,
+)
+from cluster.features.backups.rules.pauses import delays_retry, last_pause
+from cluster.locality.exchanges import unfinished_volumes
+from cluster.locality.homes import homes_of
+from cluster.locality.paths import path_homes
+from cluster.locality.restored import doubt_about, unreported_nodes
+from cluster.model.offsite import (
+    CLUSTER,
+    Saved,
+)
+from cluster.model.units import SECOND_NS, Timestamp
+from cluster.store.state import ClusterState
+
+BACKUP_AFTER_CHANGE_NS: Final = 30 * SECOND_NS
+RETURN_NS: Final = 15 * SECOND_NS
+"""Workers have so long to return to a restored cluster, before it fetches any volume."""
+
+RETRY_S: Final = 30.0
+LONGEST_RETRY_S: Final = 600.0
+_OVERDUE_INTERVALS: Final = 2  # after so many, a backup no longer waits for a task that starts
+
+
+class ClusterBackup(NamedTuple):
+    """The job that backs up the cluster's state and its images."""
+
+    names: tuple[str, ...] = (CLUSTER,)
+
+
+class Fetch(NamedTuple):
+    """The job that brings volumes back to a restored cluster."""
+
+    names: tuple[str, ...]
+
+
+class Save(NamedTuple):
+    """The job that backs up groups of one stack in one run."""
+
+    groups: tuple[BackupGroup, ...]
+
+    @property
+    def names(self) -> tuple[str, ...]:
+        """The names of the volumes."""
+        return volumes_in(self.groups)
+
+
+Job = Save | ClusterBackup | Fetch
+"""Work on the repositories of some `names`."""
+
+
+class Retry(NamedTuple):
+    """The wait after a failure, and the monotonic time at which it ends."""
+
+    wait_s: float = 0
+    until_s: float = 0
+
+    def after_failure(self, now_s: float) -> Retry:
+        """Return the next wait. It doubles, as each attempt pauses a service."""
+        wait_s = min(2 * self.wait_s, LONGEST_RETRY_S) if self.wait_s else RETRY_S
+        return Retry(wait_s, now_s + wait_s)
+
+
+def due_jobs(
+    state: ClusterState,
+    retries: Mapping[str, Retry],
+    busy: Set[str],
+    now: Timestamp,
+    now_s: float,
+    saved_places: object = None,
+) -> list[Job]:
+    """Return the jobs that are to begin; no two have the same name, and none a `busy` one.
+
+    `saved_places` is the result of `places_of` for the state that was saved last, if the leader
+    knows it.
+    """
+    jobs: list[Job] = [*_due_saves(state, retries, busy, now, now_s)]
+    expected = (node.status for node in unreported_nodes(state) if not node.status.has_left)
+    may_nodes_return = any(0 <= now - status.since < RETURN_NS for status in expected)
+    if not may_nodes_return:
+        jobs += (Fetch(names) for names in awaited(state))
+    if is_backup_due(state, now, saved_places):
+        jobs.append(ClusterBackup())
+    free = (job for job in jobs if busy.isdisjoint(job.names))
+    return [job for job in free if retries.get(job.names[0], Retry()).until_s <= now_s]
+
+
+def units_of(job: Job) -> list[tuple[str, ...]]:
+    """Return the names of a job, divided into those that fail and are retried together."""
+    return [group.names for group in job.groups] if isinstance(job, Save) else [job.names]
+
+
+def _due_saves(
+    state: ClusterState, retries: Mapping[str, Retry], busy: Set[str], now: Timestamp, now_s: float
+) -> Iterator[Save]:
+    """Yield the runs that are due. Groups that have failed are retried apart from the others."""
+    due = [group for group in due_groups(state, now) if busy.isdisjoint(group.names)]
+    failed = [group for group in due if group.names[0] in retries]
+    for peers in by_run(one for one in failed if retries[one.names[0]].until_s <= now_s):
+        yield Save(tuple(peers))
+    if len(due) == len(failed):
+        return
+    ready = (one for one in _ready_groups(state, now) if busy.isdisjoint(one.names))
+    for peers in by_run(group for group in ready if group.names[0] not in retries):
+        if any(group in due for group in peers):
+            yield Save(tuple(peers))
+
+
+def circumstances(state: ClusterState) -> object:
+    """Return a value that changes when a job that has failed may work, as with a new node."""
+    if (setting := offsite_of(state)) is None:
+        return None
+    usable = [(n.id, n.spec) for n in state.nodes if n.volumes is not None and n.accepts_tasks]
+    return usable, setting.destination, awaited(state)
+
+
+def places_of(state: ClusterState) -> object:
+    """Return a value that changes when data gets a node, is moved or is replaced; None if none."""
+    volumes = {(name, home.node_id, home.generation) for name, home in homes_of(state).items()}
+    paths = {(home.service, home.path, home.node_id) for home in path_homes(state)}
+    return (volumes | paths) or None
+
+
+def is_backup_due(state: ClusterState, now: Timestamp, saved_places: object = None) -> bool:
+    """Whether the off-site backup of the cluster's state must be renewed.
+
+    That is so if it has failed or is old, or if a user has changed something or data has moved
+    since.
+    """
+    setting = offsite_of(state)
+    if setting is None or setting.is_paused:
+        return False
+    last = setting.saved.get(CLUSTER, Saved())
+    if last.error or not 0 <= now - last.at < BACKUP_EVERY_NS:
+        return True
+    is_changed = any(entry.meta.created_at >= last.at for entry in state.audit)
+    is_changed |= places_of(state) != saved_places
+    return is_changed and now - last.at >= BACKUP_AFTER_CHANGE_NS
+
+
+def due_groups(state: ClusterState, now: Timestamp) -> Iterator[BackupGroup]:
+    """Yield the groups that are to be saved."""
+    for group in _ready_groups(state, now):
+        saved = [the_offsite(state).saved.get(name, Saved()) for name in group.names]
+        if not all(not last.error and 0 <= now - last.at < group.every_ns for last in saved):
+            yield group
+
+
+def _ready_groups(state: ClusterState, now: Timestamp) -> Iterator[BackupGroup]:
+    """Yield the groups that could be saved now; those that no task has made yet cannot."""
+    setting = offsite_of(state)
+    homes = homes_of(state)
+    if setting is None or setting.is_paused:
+        return
+    for group in groups_with(state, ()):
+        places = [homes.get(name) for name in group.names]
+        nodes = [home.node_id for home in places if home and home.node_id and not home.hold]
+        are_all_in_place = len(nodes) == len(places)
+        if not are_all_in_place or any(doubt_about(state, name) for name in group.names):
+            continue
+        saved = [setting.saved.get(name, Saved()) for name in group.names]
+        has_failed = any(last.error for last in saved)
+        if has_failed and delays_retry(last_pause(state, group), group.every_ns, now):
+            continue
+        overdue_before = now - _OVERDUE_INTERVALS * group.every_ns
+        is_overdue = all(0 < last.at < overdue_before for last in saved)
+        if not is_overdue and is_starting(state, group, nodes[0]):
+            continue  # a database that is half set up makes no good backup
+        if unfinished_volumes(state).isdisjoint(group.names):
+            yield group
+
+
+def awaited(state: ClusterState) -> list[tuple[str, ...]]:
+    """Return the volumes that a restored cluster still lacks, by group.
+
+    There are none until some node has reported its volumes.
+    """
+    lacking = {name for name, home in homes_of(state).items() if home.is_awaited}
+    if not lacking or offsite_of(state) is None:
+        return []
+    if all(node.volumes is None for node in state.nodes.each("state", "ready")):
+        return []
+    by_group = (
+        tuple(name for name in group.names if name in lacking) for group in groups_with(state, ())
+    )
+    return [names for names in by_group if names]
