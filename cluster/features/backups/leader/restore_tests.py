@@ -189,12 +189,14 @@ class RestoreTests:
             note = f"{name} was not started: it may run on no node that has a backup"
             return RestoreTest(reached="checksums", note=note)
         there = chosen.node.shown_name
-        report(f"starting {name} on a clone of the backup on {there}")
-        order = order_for(self._store.view(), group, chosen, service, slot, self._new_id())
-        watches = (
-            watch_command(self._store, volume, command) for volume, command in order.restore.items()
-        )
-        result = await run_beside(self._ask(chosen.node, order, time_limit_s(chosen)), *watches)
+        async with self._runs.turns.tests_on(chosen.node).turn(group.names, report):
+            report(f"starting {name} on a clone of the backup on {there}")
+            order = order_for(self._store.view(), group, chosen, service, slot, self._new_id())
+            watches = (
+                watch_command(self._store, volume, command)
+                for volume, command in order.restore.items()
+            )
+            result = await run_beside(self._ask(chosen.node, order, time_limit_s(chosen)), *watches)
         return judge_start(self._store.view(), service, chosen, result)
 
     async def _ask(self, node: Node, order: RestoreTestOrder, limit_s: float) -> RestoreTestResult:

@@ -16,6 +16,8 @@ from typing import Final, NamedTuple
 from cluster.features.backups.rules.groups import group_of, owner_of
 from cluster.features.backups.rules.stack_runs import peers_of
 from cluster.features.volumes.leader.transfers import Report
+from cluster.model.ids import NodeId
+from cluster.model.node import Node
 from cluster.store.transaction import ClusterStore
 from stack.engine_api.wording import counted
 
@@ -28,12 +30,14 @@ class Limits(NamedTuple):
         share: the turns of one owner.
         total: the turns of all owners together; None for no limit.
         start_s: after this time a turn no longer counts towards the total; None if it always does.
+        place: where the total applies, for messages.
     """
 
     work: str
     share: int
     total: int | None
     start_s: float | None = None
+    place: str = "the cluster"
 
 
 # Most shares are half of their totals, so that one owner always leaves turns for the others.
@@ -43,6 +47,7 @@ _OFFSITE_RUNS: Final = Limits("off-site backup", share=2, total=4, start_s=10)
 _UPLOADS: Final = Limits("off-site transfer", share=2, total=4)
 _NIGHTLY_TESTS: Final = Limits("scheduled restore test", share=1, total=1, start_s=120)
 _TESTS: Final = Limits("restore test", share=1, total=None)
+_TESTS_ON_NODE: Final = Limits("restore test", share=1, total=1)  # each takes a service's memory
 _READS: Final = Limits("checksum test", share=1, total=2)
 _FAILOVERS: Final = Limits("failover", share=6, total=12)
 
@@ -64,6 +69,12 @@ class Turns:
         self.tests = Queue(store, _TESTS)
         self.reads = Queue(store, _READS)
         self.failovers = Queue(store, _FAILOVERS)
+        self._tests_by_node: dict[NodeId, Queue] = {}
+
+    def tests_on(self, node: Node) -> "Queue":
+        """Return the queue of the restore tests that start a container on a node."""
+        limits = _TESTS_ON_NODE._replace(place=f"node {node.shown_name}")
+        return self._tests_by_node.setdefault(node.id, Queue(self._store, limits))
 
     def backup_delay(self, name: str, *, is_offsite: bool = False) -> str:
         """Return what holds up the backup of a volume, with advice; "" if nothing does."""
@@ -83,7 +94,7 @@ class Turns:
 
     def test_delay(self, name: str) -> str:
         """Return what holds up the restore test of a volume; "" if none is under way."""
-        for queue in (self.reads, self.tests, self.nightly_tests):
+        for queue in (*self._tests_by_node.values(), self.reads, self.tests, self.nightly_tests):
             if wait := queue.wait_of(name):
                 return wait
         if self.tests.has_turn(name):
@@ -177,7 +188,7 @@ class Queue:
         limited = entry.owner
         holders = [other.names[0] for other in self._running if other.owner == entry.owner]
         if len(holders) < self._limits.share:
-            limited = "the cluster"
+            limited = self._limits.place
             holders = [f"{other.names[0]} of {other.owner}" for other in self._counted]
         limit = f"{limited} is limited to {counted(len(holders), self._limits.work)} at a time"
         return f"{entry.names[0]} waits for {', '.join(holders)}, as {limit}"
