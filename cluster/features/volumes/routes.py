@@ -48,7 +48,7 @@ from cluster.model.spec_struct import Labels
 from cluster.model.stack import stack_of
 from cluster.model.token import DeployToken
 from cluster.model.units import Timestamp
-from cluster.model.volume import SaveOptions
+from cluster.model.volume import SaveOptions, VolumeJob
 from cluster.runtime.computation import compute
 from cluster.store.audit_log import record_volume
 from cluster.store.state import ClusterState
@@ -307,7 +307,21 @@ async def take_data(api: RequestContext, request: ApiRequest) -> web.StreamRespo
 async def show_job(api: RequestContext, request: ApiRequest) -> web.StreamResponse:
     """Show how far a job on a volume is."""
     job = api.node.leading_part(VolumeControl).job(request.parameter("id"), _deploy_token(api))
-    return json_response({"Steps": list(job.steps), "Error": job.error, "IsDone": job.is_done})
+    return json_response(_job_json(job))
+
+
+@ROUTES.add("POST", "/stackyard/volume-jobs/{id}/cancel", audit=NOT_AUDITED, tokens="stack")
+async def cancel_job(api: RequestContext, request: ApiRequest) -> web.StreamResponse:
+    """Keep a job from replacing or moving data. If it is decided already, say what undoes it."""
+    control = api.node.leading_part(VolumeControl)
+    job_id = request.parameter("id")
+    outcome = control.cancel(job_id, _deploy_token(api))
+    shown = _job_json(control.job(job_id))
+    return json_response({**shown, "IsDecided": outcome.is_decided, "Undo": outcome.undo})
+
+
+def _job_json(job: VolumeJob) -> dict[str, Any]:
+    return {"Steps": list(job.steps), "Error": job.error, "IsDone": job.is_done}
 
 
 _STATES = ("paused", "stopped", "running")

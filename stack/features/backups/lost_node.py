@@ -10,7 +10,7 @@ from urllib.parse import quote
 
 from stack.console.command_context import if_unsupported
 from stack.console.terminal import one_line, say
-from stack.console.volume_jobs import follow_job
+from stack.console.volume_jobs import data_job, print_steps
 from stack.deploy.poller import Poller
 from stack.engine.client import EngineClient
 from stack.engine.payloads import Json, Node
@@ -102,8 +102,14 @@ class LostVolumes:
             return
         for sentence in plan["Consequences"]:
             say(one_line(sentence))
-        job = slow_request(client, "POST", request.begin_path, {**request.query, "join": 1})
-        follow_job(client, ", ".join(names), job["ID"])
+
+        def begin() -> str:
+            query = {**request.query, "join": 1}
+            return str(slow_request(client, "POST", request.begin_path, query)["ID"])
+
+        subject = ", ".join(names)
+        with data_job(client, subject, begin) as job_id:
+            print_steps(client, subject, job_id)
 
     def _request_for(self, names: Sequence[str], source: BackupSource) -> _Request:
         successor_id = self._successor["ID"]

@@ -15,7 +15,7 @@ from stack.console.confirmation import can_ask, confirm, yes_option
 from stack.console.option_groups import option_group, text_option
 from stack.console.site_waits import wait_for_sites
 from stack.console.terminal import say
-from stack.console.volume_jobs import follow_job
+from stack.console.volume_jobs import data_job, print_steps
 from stack.engine.client import EngineClient
 from stack.engine.payloads import Json
 from stack.engine_api.well_known import NAMESPACE_LABEL
@@ -132,7 +132,7 @@ def restore(
 
     Nothing changes until all data has arrived and was checked. Then the services stop for a moment,
     and all volumes get their data, or none. The present data is set aside for three days, and the
-    command prints how --undo brings it back.
+    command prints how --undo brings it back. Until the data is replaced, Ctrl-C cancels.
 
     A backup on a node takes the other volumes of the same services back to the same moment.
     Off-site snapshots replace the data of the named volumes. With --stack, all volumes of a stack
@@ -172,10 +172,15 @@ def restore(
     if node_means_keeper and "Choice" not in plan:  # so older managers keep to their plan
         query["node"] = plan["NodeID"]
     query |= _confirmed(plan, choice, yes=yes)
-    with if_unsupported(too_old):
-        job = slow_request(client, "POST", request.begin_path, query)
-    follow_job(client, choice.target or ", ".join(names), job["ID"])
-    wait_for_sites(client, plan["Volumes"])
+
+    def begin() -> str:
+        with if_unsupported(too_old):
+            return str(slow_request(client, "POST", request.begin_path, query)["ID"])
+
+    subject = choice.target or ", ".join(names)
+    with data_job(client, subject, begin) as job_id:
+        print_steps(client, subject, job_id)
+        wait_for_sites(client, plan["Volumes"])
     if choice.is_stack:
         commands = [f"stack status {names[0]}"]
     else:

@@ -14,6 +14,7 @@ import sys
 import tarfile
 import zlib
 from collections.abc import Generator, Iterator
+from functools import partial
 from io import BufferedReader
 from pathlib import Path
 from shlex import quote
@@ -27,7 +28,7 @@ from stack.console.duration_type import duration
 from stack.console.files import whole_file
 from stack.console.site_waits import wait_for_sites
 from stack.console.terminal import say
-from stack.console.volume_jobs import follow_job
+from stack.console.volume_jobs import data_job, print_steps
 from stack.deploy.front_warnings import front_warnings
 from stack.deploy.poller import INTERVAL_S, Poller
 from stack.deploy.volume_upload import send_archive
@@ -86,8 +87,7 @@ def move(client: EngineClient, name: str, node: str, *, no_mirror: bool, yes: bo
     if warnings:
         print_warnings(warnings)
         confirm(f"Move volume {name} to {node} anyway?", yes=False)
-    move_volume(client, name, node, no_mirror=no_mirror)
-    wait_for_sites(client, [name])
+    _move_under_any_leader(client, name, node, no_mirror=no_mirror, waits_for_sites=True)
 
 
 def is_path(name: str) -> bool:
@@ -126,17 +126,26 @@ def _home_of(client: EngineClient, name: str) -> Json | None:
 
 
 def _move_under_any_leader(
-    client: EngineClient, name: str, node: str, *, source: str, no_mirror: bool
+    client: EngineClient,
+    name: str,
+    node: str,
+    *,
+    source: str = "",
+    no_mirror: bool,
+    waits_for_sites: bool = False,
 ) -> None:
+    begin = partial(client.move_volume, name, node, source=source, no_mirror=no_mirror)
     poller = Poller()
     was_ever_accepted = False
     for attempt in range(1, _ATTEMPTS + 1):
         is_accepted = False
         try:
-            job_id = client.move_volume(name, node, source=source, no_mirror=no_mirror)
-            is_accepted = True
-            was_ever_accepted = True
-            follow_job(client, name, job_id)
+            with data_job(client, name, begin) as job_id:
+                is_accepted = True
+                was_ever_accepted = True
+                print_steps(client, name, job_id)
+                if waits_for_sites:
+                    wait_for_sites(client, [name])
         except (NotFound, Unavailable) as error:
             # A new leader does not know the job. Before it is elected, any request is unavailable.
             is_lost = is_accepted if isinstance(error, NotFound) else was_ever_accepted
@@ -307,12 +316,13 @@ def load(
                 return
             if source is not None:
                 confirm(f"Replace all data in volume {name}?", yes=yes)
-            job_id = client.start_volume_job(name, "load", node)
-            send_archive(client, job_id, itertools.chain([first], chunks))
+            begin = partial(client.start_volume_job, name, "load", node)
+            with data_job(client, name, begin) as job_id:
+                send_archive(client, job_id, itertools.chain([first], chunks))
+                print_steps(client, name, job_id)
+                wait_for_sites(client, [name])
         except DamagedArchive as error:
             raise StackError(f"volume {name} was not loaded: {error}") from None
-    follow_job(client, name, job_id)
-    wait_for_sites(client, [name])
 
 
 def _say_consequences(client: EngineClient, name: str, node: str) -> None:

@@ -23,6 +23,7 @@ from cluster.dispatcher.node_requests import NodeRequests, time_limit
 from cluster.errors import ClusterError, FailedPrecondition, NotFound, NotLeader, Unavailable
 from cluster.features.volumes.first_fills import FillPlan, FirstFill, plan_first_fill, unfinished_on
 from cluster.features.volumes.leader import fill_quotas
+from cluster.features.volumes.leader.cancellation import Cancellation, of_job
 from cluster.features.volumes.leader.pipes import Write
 from cluster.features.volumes.leader.replacements import NewData, Replacement, VolumeReplacements
 from cluster.features.volumes.leader.take_overs import TakeOvers
@@ -282,6 +283,12 @@ class VolumeControl:
         """
         return self._find(job_id, token).state
 
+    def cancel(self, job_id: str, token: DeployToken | None = None) -> Cancellation:
+        """Keep a job from replacing or moving data, unless it is decided; raises as `job`."""
+        job = self._find(job_id, token)
+        job.cancellation.request()
+        return job.cancellation
+
     def start(
         self,
         names: tuple[str, ...],
@@ -304,7 +311,8 @@ class VolumeControl:
             if other.state.is_done or not shared:
                 continue
             has_same_purpose = bool(purpose) and other.purpose == purpose
-            if has_same_purpose and names[0] in shared and not other.data:
+            can_be_joined = not other.data and not other.cancellation.is_requested
+            if has_same_purpose and names[0] in shared and can_be_joined:
                 return other.id
             raise FailedPrecondition(
                 f"volume {min(shared)} is being copied: wait until that has ended"
@@ -349,6 +357,7 @@ class _Job:
     token_id: TokenId | None = None  # of the deploy token that has begun it
     task: asyncio.Task[None] | None = None
     state: VolumeJob = field(default_factory=VolumeJob)
+    cancellation: Cancellation = field(default_factory=Cancellation)
 
     def report(self, text: str) -> None:
         """Tell the client what happens."""
@@ -356,6 +365,7 @@ class _Job:
 
 
 async def _carry_out(job: _Job, work: Work) -> None:
+    of_job.set(job.cancellation)
     try:
         await work(job.report)
     except ClusterError as error:

@@ -10,7 +10,7 @@
 
 The log entry of step 4 also changes the *homes*, the records of which node has each volume's data.
 The former data ends in an *aside*, a volume with another name (`asides`). `node.exchange_files`
-says what a crash within steps 3 and 5 leaves.
+says what a crash within steps 3 and 5 leaves. A user can cancel until step 4 (`cancellation`).
 
 While a manager or one of the nodes has an older release, the data is put in place volume by volume
 before step 4, and the former data is deleted.
@@ -27,6 +27,7 @@ from msgspec.structs import replace
 from cluster.dispatcher.node_requests import NodeRequests
 from cluster.errors import RUN_AGAIN, ClusterError, FailedPrecondition, Unavailable
 from cluster.features.volumes import asides, rules, steps
+from cluster.features.volumes.leader import cancellation
 from cluster.features.volumes.leader.pipes import TRANSFER_TIMEOUT_S
 from cluster.features.volumes.leader.transfers import (
     Report,
@@ -171,7 +172,8 @@ class VolumeReplacements:
                 )
                 await begun.enter_async_context(self._requests.begun(part.node, create))
                 if part.fill is not None:
-                    await part.fill(report, create)
+                    async with cancellation.cancellable():
+                        await part.fill(report, create)
             if wanted.wait is not None:
                 await wanted.wait()
             try:
@@ -194,6 +196,7 @@ class VolumeReplacements:
     ) -> dict[str, Node]:
         """Do steps 2 to 4, and return the nodes of the asides that undo the replacement."""
         await self._store.update(wanted.check)
+        cancellation.check()
         state = self._store.view()
         if any(rules.users_on(state, part.volume, part.node.id) for part in wanted.parts):
             report("stopping the service")
@@ -208,14 +211,16 @@ class VolumeReplacements:
             kept = {}
             async with self._transfers.limited_outage(began_s):
                 if asides.older_nodes(state, wanted.targets.values()):
+                    cancellation.decide()
                     await self._put_in_place(wanted, transfer_id)
                 else:
                     kept = await self._prepare(wanted, transfer_id, stamp, other_stamp)
+            undo = asides.undo_command(min(kept)) if kept and wanted.advises_undo else ""
+            cancellation.decide(undo)
             await self._store.update(lambda tx: _decide(tx, wanted, transfer_id, holds, stamp))
         if kept:
             until = time_text(after(stamp, asides.ASIDE_NS))
-            if wanted.advises_undo:
-                undo = asides.undo_command(min(kept))
+            if undo:
                 report(f"the former data is kept until {until}: `{undo}` brings it back")
             else:
                 report(f"the former data is kept until {until} in {', '.join(sorted(kept))}")

@@ -14,6 +14,7 @@ its services need on the same node.
 """
 
 import asyncio
+import shlex
 from collections.abc import AsyncIterator, Callable, Sequence
 from contextlib import AsyncExitStack, asynccontextmanager
 from functools import partial
@@ -23,6 +24,7 @@ from cluster.dispatcher.node_requests import NodeRequests, time_limit
 from cluster.errors import RUN_AGAIN, ClusterError, FailedPrecondition, NotLeader, Unavailable
 from cluster.features.volumes import rules, steps
 from cluster.features.volumes.first_fills import begin_first_fill
+from cluster.features.volumes.leader import cancellation
 from cluster.features.volumes.leader.pipes import TRANSFER_TIMEOUT_S, Pipes, Write, pass_on, relay
 from cluster.locality.fronts.warnings import move_warnings
 from cluster.locality.homes import (
@@ -125,13 +127,17 @@ class VolumeTransfers:
             for path in rules.unmoved_paths(self._store.view(), move):
                 report(f"path {path} is not moved: its service gets what {target_name} has there")
             async with AsyncExitStack() as begun:
-                await self._prepare_nodes(begun, move, transfer_id, is_mirrored=is_mirrored)
-                began_s = self._clock.monotonic_s()
-                await self._copy_while_running(move, transfer, is_mirrored=is_mirrored)
+                async with cancellation.cancellable():
+                    await self._prepare_nodes(begun, move, transfer_id, is_mirrored=is_mirrored)
+                    began_s = self._clock.monotonic_s()
+                    await self._copy_while_running(move, transfer, is_mirrored=is_mirrored)
                 report("stopping the service")
                 await self._stop_services(move, transfer_id)
                 async with self.limited_outage(began_s):
-                    await self._finish(move, transfer, report, is_mirrored=is_mirrored)
+                    async with cancellation.cancellable():
+                        await self._copy_rest(move, transfer, report, is_mirrored=is_mirrored)
+                    cancellation.decide(_undo_command(move))
+                    await self._put_in_place(move, transfer_id)
                 await self._store.update(lambda tx: _end_move(tx, move, transfer_id))
             for part in move.parts:  # the user's next command must find them there
                 await self.until_reported(move.target, part.name)
@@ -199,7 +205,9 @@ class VolumeTransfers:
         try:
             await self._store.update(lambda tx: begin_first_fill(tx, name, node, transfer_id))
             async with self._requests.begun(node, create):
-                await self.receive(node, data, report, create)
+                async with cancellation.cancellable():
+                    await self.receive(node, data, report, create)
+                cancellation.decide()
                 await self._carry_out(node, place)
                 await self.until_reported(node, name)
                 await self._store.update(lambda tx: make_home(tx, [name], transfer_id, node))
@@ -295,10 +303,10 @@ class VolumeTransfers:
         for part in move.parts:
             await self._until_unused(part.name, part.source)
 
-    async def _finish(
+    async def _copy_rest(
         self, move: rules.Move, transfer: _Transfer, report: Report, *, is_mirrored: bool
     ) -> None:
-        """Copy the rest, compare it, and put the data in place on the target."""
+        """Copy what has changed before the services stopped, and compare both sides."""
         report("copying the rest")
         await self._copy_changes(move, transfer, is_mirrored=is_mirrored, is_final=True)
         report("comparing")
@@ -310,8 +318,10 @@ class VolumeTransfers:
                 await self._rsync(part, move.target, transfer, is_mirrored=False, is_final=True)
                 if not await self._is_equal(part, move.target, transfer.id):
                     raise FailedPrecondition(f"volume {part.name} differs after the transfer")
+
+    async def _put_in_place(self, move: rules.Move, transfer_id: str) -> None:
         for part in move.parts:
-            place = steps.PutInPlace(volume=part.name, transfer_id=transfer.id, is_move=True)
+            place = steps.PutInPlace(volume=part.name, transfer_id=transfer_id, is_move=True)
             await self._carry_out(move.target, place)
 
     async def _copy_changes(
@@ -462,6 +472,11 @@ def report_directory(name: str, before: Node, report: Report) -> None:
     """Tell the user that a directory of the node `before` is no longer the volume's data."""
     if directory := rules.directory_of(before, name):
         report(f"{directory} on {before.shown_name} stays as it is, and is no longer used")
+
+
+def _undo_command(move: rules.Move) -> str:
+    first = move.parts[0]
+    return shlex.join(("stack", "volume", "move", first.name, first.source.shown_name))
 
 
 def _begin_move(tx: Transaction, name: str, move: rules.Move, transfer_id: str) -> None:
