@@ -4,6 +4,7 @@
     ├── InvalidArgument      the request is invalid: change it               (HTTP 400)
     ├── FailedPrecondition   the state does not allow the request now        (HTTP 400)
     │   ├── DiskFull         a node's disk has no room for the data
+    │   ├── PauseTimeout     containers would be paused for longer than allowed
     │   ├── Superseded       a newer generation of the cluster exists
     │   └── Contested        two generations run, and a person has to choose
     ├── NotFound             the object does not exist                       (HTTP 404)
@@ -128,6 +129,10 @@ class FailedPrecondition(ClusterError):
 
 class DiskFull(FailedPrecondition):
     """A node's disk has no room for the data of a volume or a backup."""
+
+
+class PauseTimeout(FailedPrecondition):
+    """The containers of a volume would be paused for longer than allowed."""
 
 
 class Superseded(FailedPrecondition):

@@ -346,6 +346,8 @@ def _with_history_of(home: VolumeHome, former: VolumeHome) -> VolumeHome:
         keepers=former.keepers,
         restore_test=former.restore_test,
         content=former.content,
+        shrinkage=former.shrinkage,
+        setbacks=former.setbacks,
     )
 
 

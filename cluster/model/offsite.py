@@ -16,7 +16,7 @@ from cluster.errors import InvalidArgument
 from cluster.model.ids import VOLUME_NAME, NodeId
 from cluster.model.spec_struct import ObjectStruct, SpecStruct
 from cluster.model.units import QUOTED_CHARACTERS, Timestamp
-from cluster.model.volume import RestoreTest
+from cluster.model.volume import BackupSize, RestoreTest, RunStamp
 
 FEATURE: Final = "elsewhere"
 RELAY_FEATURE: Final = "offsite relay"
@@ -52,8 +52,9 @@ class Destination(SpecStruct, frozen=True, kw_only=True, gc=False):
 class Saved(ObjectStruct, frozen=True, kw_only=True, gc=False):
     """The newest snapshot of a volume, and why the last attempt to save or fetch one failed.
 
-    The snapshot of `shrunk_at` was a fraction of the one before it, which had `larger_bytes`.
-    `is_dump` is None if an older leader has stored the record.
+    `before_shrinking` has the far larger snapshots that stay. Leaders up to 0.6.0 store instead that
+    the snapshot of `shrunk_at` was a fraction of the one before it, which had `larger_bytes`.
+    `is_dump` is None if a still older leader has stored the record.
     """
 
     at: Timestamp = Timestamp(0)
@@ -63,6 +64,9 @@ class Saved(ObjectStruct, frozen=True, kw_only=True, gc=False):
     shrunk_at: Timestamp = Timestamp(0)
     larger_bytes: int = 0
     restore_test: RestoreTest | None = None  # the last one of a snapshot
+    before_shrinking: tuple[BackupSize, ...] = ()
+    stamp: RunStamp | None = None
+    whole_at: Timestamp = Timestamp(0)  # the last run with its whole group, if later ones lack some
 
 
 class Offsite(ObjectStruct, frozen=True, kw_only=True, gc=False):

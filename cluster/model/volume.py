@@ -99,6 +99,38 @@ class VolumeHold(ObjectStruct, frozen=True, kw_only=True, gc=False):
         return not self.node_id
 
 
+class RunStamp(ObjectStruct, frozen=True, kw_only=True, gc=False):
+    """The number that a backup run has left on a node's disk, beside the directory with `mark`."""
+
+    mark: Annotated[str, msgspec.Meta(max_length=64)]
+    number: _Number
+
+
+class BackupSize(ObjectStruct, frozen=True, kw_only=True, gc=False):
+    """The size of a backup or a snapshot; it is 0 only if that has no files."""
+
+    at: Timestamp
+    size_bytes: int
+    is_dump: bool = False
+
+
+class Shrinkage(ObjectStruct, frozen=True, kw_only=True, gc=False):
+    """How a volume has shrunk lately; see `cluster.features.backups.rules.shrinking`."""
+
+    to: BackupSize  # the first backup after the last time
+    largest_bytes: int  # from which it has shrunk
+    usual_bytes: int = 0  # from which it has shrunk more than once
+
+
+class Setback(ObjectStruct, frozen=True, kw_only=True, gc=False):
+    """A backup run has found data that does not descend from the volume's earlier backups."""
+
+    at: Timestamp  # of that run
+    last_backup_at: Timestamp  # of the former data on a node; 0 for none
+    last_snapshot_at: Timestamp  # the same off-site
+    is_other_directory: bool = False  # otherwise the same directory has gone back in time
+
+
 class VolumeBackup(ObjectStruct, frozen=True, kw_only=True, gc=False):
     """A complete backup of a volume that a node keeps: the data from `same_since` to `taken_at`.
 
@@ -119,6 +151,7 @@ class VolumeBackup(ObjectStruct, frozen=True, kw_only=True, gc=False):
     is_dump: bool = False  # its only file is `DUMP_FILE`
     is_damaged: bool = False  # the next backup run takes nothing from it
     is_relayed: bool = False  # it came through the leader, as the nodes cannot reach each other
+    stamp: RunStamp | None = None  # of the run that has made it; older releases drop it
 
     @property
     def is_blockwise(self) -> bool:
@@ -137,6 +170,7 @@ class FrozenVolume(ObjectStruct, frozen=True, kw_only=True, gc=False):
     digest: Annotated[str, msgspec.Meta(max_length=64)]
     size_bytes: _Bytes
     is_empty: bool
+    last_run: _Number | None = None  # the number of the last `RunStamp`; None on older nodes
 
 
 class RestoreTest(ObjectStruct, frozen=True, kw_only=True, gc=False):
@@ -202,6 +236,8 @@ class VolumeHome(ObjectStruct, frozen=True, kw_only=True, gc=False):
     restore_test: RestoreTest | None = msgspec.field(default=None, name="proof")  # the last one
     content: Content = ""
     backup_pause: BackupPause | None = None  # the last one, if it was long
+    shrinkage: Shrinkage | None = None
+    setbacks: tuple[Setback, ...] = ()
 
 
 class AnonymousVolume(ObjectStruct, frozen=True, kw_only=True, gc=False):

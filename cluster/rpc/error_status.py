@@ -19,6 +19,7 @@ LEADER_KEY: Final = "stackyard-leader"
 _CODES: Final[dict[type[errors.ClusterError], grpc.StatusCode]] = {
     errors.InvalidArgument: grpc.StatusCode.INVALID_ARGUMENT,
     errors.FailedPrecondition: grpc.StatusCode.FAILED_PRECONDITION,
+    errors.PauseTimeout: grpc.StatusCode.FAILED_PRECONDITION,
     errors.DiskFull: grpc.StatusCode.FAILED_PRECONDITION,
     errors.Superseded: grpc.StatusCode.FAILED_PRECONDITION,
     errors.Contested: grpc.StatusCode.FAILED_PRECONDITION,

@@ -97,6 +97,9 @@ PASSED_OVER: Final = frozenset(
         "Saved.larger_bytes",
         "Saved.shrunk_at",
         "Saved.restore_test",  # without it, the test is repeated
+        "Saved.before_shrinking",  # without these two, snapshots go as they do under that manager
+        "Saved.whole_at",
+        "Saved.stamp",  # the next snapshot has one again
         "Service.anonymous_targets",
         "Service.follows_storage",  # without it, a service is placed as that manager would
         "Service.host_names",  # the replica's data and its next task have the name too
@@ -126,6 +129,8 @@ PASSED_OVER: Final = frozenset(
         "VolumeHome.backup_pause",  # without it, the next backup measures the pause again
         "VolumeHome.content",
         "VolumeHome.doubt",
+        "VolumeHome.setbacks",  # without it, those backups are stale ones like any other
+        "VolumeHome.shrinkage",  # without it, the doctor warns once more of an inbox
     }
 )
 """Members that need no format, as nothing is lost if a manager drops them: nodes report again.

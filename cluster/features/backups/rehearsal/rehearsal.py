@@ -10,7 +10,7 @@ from collections.abc import Awaitable, Callable
 from functools import partial
 
 from cluster.errors import ClusterError, FailedPrecondition, NotFound
-from cluster.features.backups.leader.offsite import fetch_cluster
+from cluster.features.backups.leader.offsite_fetches import fetch_cluster
 from cluster.features.backups.node.restic import Restic
 from cluster.features.backups.node.restore_tests import fetch_for_test
 from cluster.features.backups.rehearsal.spare_node import SpareNode

@@ -93,6 +93,10 @@ class BackupGroup(NamedTuple):
         """The number of earlier days of which a backup is kept."""
         return max(desired.policy.keep_days for desired in self.members.values())
 
+    def only(self, names: Collection[str]) -> "BackupGroup":
+        """Return the part of the group that has these volumes."""
+        return BackupGroup({name: one for name, one in self.members.items() if name in names})
+
     @property
     def stack(self) -> str:
         """The stack of the first volume's service; "" if it has none."""
@@ -241,6 +245,19 @@ def is_current(backup: VolumeBackup, home: VolumeHome | None) -> bool:
     if origin is None:
         return False
     return backup.generation == origin.generation and backup.taken_at <= origin.taken_at
+
+
+def current_backups(state: ClusterState, name: str) -> list[VolumeBackup]:
+    """Return the backups on all nodes that a volume's data descends from, the newest last."""
+    home = homes_of(state).get(name)
+    current = (backup for backup in backups_of(state, name) if is_current(backup, home))
+    return sorted(current, key=lambda backup: backup.taken_at)
+
+
+def backups_of(state: ClusterState, name: str) -> list[VolumeBackup]:
+    """Return the backups of a volume on all nodes, stale ones too."""
+    kept = (backup for node in state.nodes.find("copy", name) for backup in node.backups)
+    return [backup for backup in kept if backup.volume == name]
 
 
 def backup_sets(

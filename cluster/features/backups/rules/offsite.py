@@ -168,6 +168,12 @@ def offsite_of(state: ClusterState) -> Offsite | None:
     return state.cluster.offsite if state.cluster is not None else None
 
 
+def saved_of(state: ClusterState, name: str) -> Saved:
+    """Return the record of a volume's newest snapshot; its `at` is 0 if there is none."""
+    setting = offsite_of(state)
+    return setting.saved.get(name, Saved()) if setting is not None else Saved()
+
+
 def the_offsite(state: ClusterState, *, writes: bool = False) -> Offsite:
     """Return the setting.
 

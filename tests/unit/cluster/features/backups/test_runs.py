@@ -22,7 +22,7 @@ from cluster.errors import (
     Unavailable,
 )
 from cluster.features.backups.findings import backup_findings
-from cluster.features.backups.leader import runs
+from cluster.features.backups.leader import deliveries
 from cluster.features.backups.leader.offsite import OffsiteBackups
 from cluster.features.backups.leader.runs import BackupRuns
 from cluster.features.backups.node.checksums import damaged_files
@@ -182,7 +182,7 @@ async def test_the_backup_of_a_volume_that_was_made_anew_stays_beside_the_new_on
     assert digest(lab.files(node, old)) == before
     [finding] = lab.findings()
     assert "a stale backup of volume data is kept (the volume's data" in finding
-    await lab.runs.remove("data", only_left=True)
+    await lab.runs.removals.remove("data", only_left=True)
     await lab.report()
     assert (lab.findings(), lab.newest()) == ([], lab.present())
 
@@ -283,9 +283,9 @@ async def test_the_rate_is_shared_by_all_backups(lab: Lab, monkeypatch: pytest.M
     async def sleep(seconds: float) -> None:
         waits.append(seconds)
 
-    monkeypatch.setattr(runs, "asyncio", Mock(sleep=sleep))
+    monkeypatch.setattr(deliveries, "asyncio", Mock(sleep=sleep))
     for _ in range(3):
-        await backup_runs._pace(2_000_000)
+        await backup_runs.deliveries._pace(2_000_000)
     assert waits == pytest.approx([0.9, 1.9, 2.9])
 
 

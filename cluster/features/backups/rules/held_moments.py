@@ -1,0 +1,84 @@
+"""Names the moments whose backups stay whatever their age, as no later backup takes their place.
+
+That is so if a volume has shrunk since (`shrinking`), if it has had a *setback* (`generations`), or
+if later runs lack a volume of its *group*, the volumes that tasks need together. `retention` asks
+here, for nodes and for the off-site destination.
+"""
+
+from collections.abc import Iterator, Sequence
+from typing import Final, NamedTuple
+
+from cluster.features.backups.rules.groups import BackupGroup, backups_of, group_of
+from cluster.features.backups.rules.offsite import saved_of
+from cluster.features.backups.rules.shrinking import before_shrinking, offsite_sizes, size_of
+from cluster.locality.homes import homes_of
+from cluster.model.units import Timestamp
+from cluster.model.volume import Setback, VolumeBackup
+from cluster.store.state import ClusterState
+from stack.engine_api.phrases import KEPT_BEFORE_SHRINKING
+
+KEPT_AS_WHOLE: Final = "last whole run"
+KEPT_BEFORE_SETBACK: Final = "before data went back"
+
+
+class HeldMoment(NamedTuple):
+    """A time whose backups stay, and the words for `stack backup ls`."""
+
+    at: Timestamp
+    reason: str
+
+
+def on_nodes(
+    state: ClusterState, group: BackupGroup, backups: Sequence[VolumeBackup]
+) -> list[HeldMoment]:
+    """Return the held moments among these current backups of a group."""
+    held = []
+    for name in group.names:
+        sizes = (size_of(backup) for backup in backups if backup.volume == name)
+        held += [HeldMoment(size.at, KEPT_BEFORE_SHRINKING) for size in before_shrinking(sizes)]
+    held += [HeldMoment(at, KEPT_BEFORE_SETBACK) for at in _before_setbacks(state, group.names)]
+    names = {backup.volume for backup in backups}
+    moments = sorted({backup.taken_at for backup in backups}, reverse=True)
+    whole = (at for at in moments if {one.volume for one in backups if one.shows(at)} == names)
+    whole_at = next(whole, None)
+    if whole_at is not None and whole_at != moments[0]:
+        held.append(HeldMoment(whole_at, KEPT_AS_WHOLE))
+    return held
+
+
+def is_held(state: ClusterState, backup: VolumeBackup) -> bool:
+    """Whether a stale backup is from just before a setback, so that only a user removes it."""
+    return any(map(backup.shows, _before_setbacks(state, _with_group(state, backup.volume))))
+
+
+def offsite(state: ClusterState, name: str) -> list[Timestamp]:
+    """Return the held moments of a volume's snapshots; the last snapshot up to each one stays."""
+    held = []
+    for volume in _with_group(state, name):
+        saved = saved_of(state, volume)
+        held += [size.at for size in before_shrinking(offsite_sizes(saved))]
+        held += [setback.last_snapshot_at for setback in _setbacks(state, volume)]
+        held.append(saved.whole_at)
+    return sorted(set(filter(None, held)))
+
+
+def backup_before(state: ClusterState, name: str, setback: Setback) -> VolumeBackup | None:
+    """Return a volume's last backup from before a setback, unless a user has removed it."""
+    return next((one for one in backups_of(state, name) if one.shows(setback.last_backup_at)), None)
+
+
+def _before_setbacks(state: ClusterState, names: Sequence[str]) -> Iterator[Timestamp]:
+    for name in names:
+        for setback in _setbacks(state, name):
+            if backup_before(state, name, setback) is not None:
+                yield setback.last_backup_at
+
+
+def _setbacks(state: ClusterState, name: str) -> tuple[Setback, ...]:
+    home = homes_of(state).get(name)
+    return home.setbacks if home is not None else ()
+
+
+def _with_group(state: ClusterState, name: str) -> tuple[str, ...]:
+    group = group_of(state, name)
+    return group.names if group is not None else (name,)
