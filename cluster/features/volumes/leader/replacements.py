@@ -90,6 +90,8 @@ class Replacement(NamedTuple):
     `check` may refuse the replacement, before the tasks stop and in the deciding transaction.
     `record` runs in that transaction, after the homes have changed. `wait` is awaited between
     steps 1 and 2. With `advises_undo`, the user is told the command that undoes it.
+    `pin_former` runs before `record`, with the volumes whose data is set aside and the stamp of
+    their asides. The caller then tells the user about those.
     """
 
     parts: Sequence[NewData]
@@ -98,6 +100,7 @@ class Replacement(NamedTuple):
     record: Settle = lambda _: None
     wait: Wait | None = None
     advises_undo: bool = True
+    pin_former: Callable[[Transaction, Sequence[str], Timestamp], None] | None = None
 
     @property
     def targets(self) -> dict[str, Node]:
@@ -217,8 +220,10 @@ class VolumeReplacements:
                     kept = await self._prepare(wanted, transfer_id, stamp, other_stamp)
             undo = asides.undo_command(min(kept)) if kept and wanted.advises_undo else ""
             cancellation.decide(undo)
-            await self._store.update(lambda tx: _decide(tx, wanted, transfer_id, holds, stamp))
-        if kept:
+            await self._store.update(
+                lambda tx: _decide(tx, wanted, transfer_id, holds, stamp, kept)
+            )
+        if kept and wanted.pin_former is None:
             until = time_text(after(stamp, asides.ASIDE_NS))
             if undo:
                 report(f"the former data is kept until {until}: `{undo}` brings it back")
@@ -358,6 +363,7 @@ def _decide(
     transfer_id: str,
     holds: Mapping[NodeId, str],
     stamp: Timestamp,
+    kept: Mapping[str, Node],
 ) -> None:
     """Do step 4: from this log entry on, the new data counts."""
     if not wanted.targets.keys() <= homes_of(tx.state).keys():
@@ -371,6 +377,9 @@ def _decide(
     _write(
         tx, (replace(one, is_decided=True) if one.id == transfer_id else one for one in recorded)
     )
+    if wanted.pin_former is not None:
+        set_aside = [name for name in wanted.targets if aside_name(name, stamp) in kept]
+        wanted.pin_former(tx, set_aside, stamp)
     wanted.record(tx)
 
 
