@@ -345,7 +345,7 @@ OWN_OPERATIONS: dict[str, str] = {
     "POST /stackyard/volumes/{name}/fill": "unit/cluster/features/volumes/test_first_fills.py::test_the_route_needs_the_lease",
     "POST /stackyard/volumes/{name}/load": _VOLUME_DATA,
     "GET /stackyard/volume-jobs/{id}": _VOLUME_DATA,
-    "POST /stackyard/volume-jobs/{id}/cancel": _VOLUME_DATA,
+    "POST /stackyard/volume-jobs/{id}/cancel": ("e2e/backups/test_mistakes.py::test_an_interrupt_cancels_a_restore_and_a_lost_connection_does_not"),
     "POST /stackyard/volume-jobs/{id}/data": _VOLUME_DATA,
     "GET /ui/session": "unit/cluster/api/test_dashboard.py::test_a_user_of_the_socket_has_a_session_without_signing_in",
     "GET /metrics": "unit/cluster/api/test_metrics.py::test_a_manager_shows_the_cluster_and_its_engine",
