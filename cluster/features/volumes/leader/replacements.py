@@ -37,7 +37,7 @@ from cluster.features.volumes.leader.transfers import (
 )
 from cluster.features.volumes.paused_updates import end_paused_updates
 from cluster.locality.exchanges import exchanges_in, node_of_exchange
-from cluster.locality.homes import claim_home, homes_of
+from cluster.locality.homes import check_free, claim_home, homes_of
 from cluster.locality.left_volumes import LEFT_FORMAT, aside_name, with_left
 from cluster.model.cron import time_text
 from cluster.model.ids import NewId, NodeId
@@ -91,7 +91,8 @@ class Replacement(NamedTuple):
     `record` runs in that transaction, after the homes have changed. `wait` is awaited between
     steps 1 and 2. With `advises_undo`, the user is told the command that undoes it.
     `pin_former` runs before `record`, with the volumes whose data is set aside and the stamp of
-    their asides. The caller then tells the user about those.
+    their asides. The caller then tells the user about those, and may name another `undo`. With
+    `wait_stops_tasks`, the caller stops and starts the tasks, whatever their restart policies are.
     """
 
     parts: Sequence[NewData]
@@ -101,6 +102,8 @@ class Replacement(NamedTuple):
     wait: Wait | None = None
     advises_undo: bool = True
     pin_former: Callable[[Transaction, Sequence[str], Timestamp], None] | None = None
+    undo: str = ""
+    wait_stops_tasks: bool = False
 
     @property
     def targets(self) -> dict[str, Node]:
@@ -145,7 +148,9 @@ class VolumeReplacements:
         state = self._store.view()
         for part in wanted.parts:
             check_release(part.node)
-            self._transfers.check_can_hold([part.volume], part.node)
+            check_free(state, part.volume)
+            if not wanted.wait_stops_tasks:
+                rules.check_pause(state, part.volume, part.node.id)
             rules.check_no_bind_mount(state, part.volume, part.node)
         older = asides.older_nodes(state, wanted.targets.values())
         if older and any(part.aside for part in wanted.parts):
@@ -219,7 +224,7 @@ class VolumeReplacements:
                 else:
                     kept = await self._prepare(wanted, transfer_id, stamp, other_stamp)
             undo = asides.undo_command(min(kept)) if kept and wanted.advises_undo else ""
-            cancellation.decide(undo)
+            cancellation.decide(wanted.undo or undo)
             await self._store.update(
                 lambda tx: _decide(tx, wanted, transfer_id, holds, stamp, kept)
             )
