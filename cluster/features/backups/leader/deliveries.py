@@ -18,7 +18,7 @@ from cluster.features.backups import steps
 from cluster.features.backups.leader.freezes import Failures, Freezer, Frozen
 from cluster.features.backups.leader.removals import Removals
 from cluster.features.backups.leader.staging import examine_backup
-from cluster.features.backups.rules import plans, retention
+from cluster.features.backups.rules import keepers, plans, retention
 from cluster.features.backups.rules.groups import (
     BackupGroup,
 )
@@ -95,7 +95,7 @@ class Deliveries:
             together = [one.group.names for one in run if one.source.id == frozen.source.id]
             taken = [node_id for names in together for node_id in made.get(names, ())]
             own = targets(self._store.view(), group, frozen.source)
-            nodes = plans.common_first(own, [possible[names] for names in together], taken)
+            nodes = keepers.common_first(own, [possible[names] for names in together], taken)
             made[group.names] = {}
             with failures.of(group):
                 await self._deliver_group(frozen, nodes, made[group.names], report)
@@ -107,12 +107,12 @@ class Deliveries:
         """Add to `made` the backups on the first nodes that take them, or raise."""
         group = frozen.group
         if not nodes:
-            raise FailedPrecondition(plans.lack_of_nodes(self._store.view(), group, 0))
+            raise FailedPrecondition(keepers.lack_of_nodes(self._store.view(), group, 0))
         errors = []
         for node in nodes[: group.backups + SPARE_TARGETS]:
             try:
                 made[node.id] = await self._deliver_making_room(group, frozen, node, report)
-                report(plans.delivery_text(group, frozen.source, node))
+                report(keepers.delivery_text(group, frozen.source, node))
             except ClusterError as error:
                 log.warning("a node got no backup", node=node.shown_name, error=str(error))
                 errors.append(error)
@@ -148,7 +148,7 @@ class Deliveries:
         """Send backups to a node; if its disk is full, clean it up, and then remove old ones."""
         state = self._store.view()
         older = retention.expendable(state, group, node)
-        bases = (plans.basis_on(state, node, name) for name in group.names)
+        bases = (keepers.basis_on(state, node, name) for name in group.names)
         new_bytes = sum(record.size_bytes for record in frozen.records.values())
         growth_bytes = new_bytes - sum(basis.size_bytes for basis in bases if basis)
         can_clean_up = node.supports(MAKES_ROOM)
@@ -156,11 +156,11 @@ class Deliveries:
             try:
                 return await self.deliver(group, frozen, node)
             except ClusterError as error:
-                if can_clean_up and plans.is_lack_of_room(error):
+                if can_clean_up and keepers.is_lack_of_room(error):
                     can_clean_up = False
                     await self._removals.clean_up(node)
                     continue
-                if not older or not plans.is_lack_of_room(error):
+                if not older or not keepers.is_lack_of_room(error):
                     raise
                 expendable_bytes = await self._removals.held_by(
                     node, [one for run in older for one in run]
@@ -177,7 +177,7 @@ class Deliveries:
         With `renews`, the last backup of a volume that has not changed only gets the new time. No
         backup counts until all have arrived.
         """
-        await self._store.update(lambda tx: plans.add_keeper(tx, group, node.id))
+        await self._store.update(lambda tx: keepers.add_keeper(tx, group, node.id))
         made: list[steps.RenewBackup | steps.PublishBackup] = []
         state = self._store.view()
         run_id = frozen.run_id
@@ -185,7 +185,7 @@ class Deliveries:
         expect = steps.ExpectBackups(volumes=group.names, transfer_id=run_id)
         async with self._requests.begun(node, expect):
             for name, described in frozen.records.items():
-                basis = plans.basis_on(state, node, name)
+                basis = keepers.basis_on(state, node, name)
                 record = await self._record_for(node, basis, frozen.source, described)
                 if (
                     renews

@@ -23,13 +23,13 @@ from cluster.features.backups.leader.control import BackupControl
 from cluster.features.backups.leader.freezes import Failures, Frozen
 from cluster.features.backups.leader.offsite_deletions import OffsiteDeletions
 from cluster.features.backups.leader.offsite_destination import DestinationSetup
-from cluster.features.backups.leader.offsite_fetches import fetch_cluster as fetch_cluster  # noqa
 from cluster.features.backups.leader.offsite_fetches import (
     STATE_FILE,
     OffsiteFetches,
 )
 from cluster.features.backups.leader.turns import silent
 from cluster.features.backups.rules import offsite as rules
+from cluster.features.backups.rules import offsite_jobs
 from cluster.features.backups.rules.groups import (
     backed_up_names,
     by_run,
@@ -86,8 +86,8 @@ class OffsiteBackups:
         self._clock = clock
         self._turns = control.runs.turns
         self._busy: set[str] = set()  # names whose repositories are in use
-        self._retries: dict[str, rules.Retry] = {}  # by the first name of a job
-        self._saved_places: object = None  # `rules.places_of` the state that was saved last
+        self._retries: dict[str, offsite_jobs.Retry] = {}  # by the first name of a job
+        self._saved_places: object = None  # `offsite_jobs.places_of` the state that was saved last
 
     async def run(self) -> None:
         """Do what is due, until cancelled; run while this manager leads."""
@@ -98,13 +98,15 @@ class OffsiteBackups:
             while True:
                 state = self._store.view()
                 now = self._clock.now()
-                circumstances = rules.circumstances(state)
+                circumstances = offsite_jobs.circumstances(state)
                 if circumstances != last_circumstances:
                     self._retries.clear()  # what has failed may work now
                 last_circumstances = circumstances
                 now_s = self._clock.monotonic_s()
                 places = self._saved_places
-                for job in rules.due_jobs(state, self._retries, self._busy, now, now_s, places):
+                for job in offsite_jobs.due_jobs(
+                    state, self._retries, self._busy, now, now_s, places
+                ):
                     self._busy.update(job.names)
                     tasks.create_task(self._attempt(job), name="off-site backup")
                 if rules.without_upgraded_nodes(state) != rules.offsite_of(state):
@@ -113,7 +115,7 @@ class OffsiteBackups:
                 await asyncio.sleep(LOOK_S)
 
     async def _attempt(
-        self, job: rules.Job, report: Report = silent, *, is_ordered: bool = False
+        self, job: offsite_jobs.Job, report: Report = silent, *, is_ordered: bool = False
     ) -> str:
         """Do a job whose names the caller has marked as busy, and unmark them at the end.
 
@@ -123,16 +125,17 @@ class OffsiteBackups:
         setting = rules.offsite_of(self._store.view())
         failures: Mapping[tuple[str, ...], ClusterError] = {}
         retries = {
-            names: self._retries.pop(names[0], rules.Retry()) for names in rules.units_of(job)
+            names: self._retries.pop(names[0], offsite_jobs.Retry())
+            for names in offsite_jobs.units_of(job)
         }
         try:
             try:
                 match job:
-                    case rules.Save():
+                    case offsite_jobs.Save():
                         failures = await self._save(job, report, is_ordered=is_ordered)
-                    case rules.ClusterBackup():
+                    case offsite_jobs.ClusterBackup():
                         await self._save_cluster(is_ordered=is_ordered)
-                    case rules.Fetch():
+                    case offsite_jobs.Fetch():
                         await self._fetches.bring_back(job.names)
             except (ClusterError, OSError) as error:
                 failure = error if isinstance(error, ClusterError) else Unavailable(str(error))
@@ -165,7 +168,7 @@ class OffsiteBackups:
         """Back up the groups of these volumes, or without names all of them and the cluster."""
         rules.the_offsite(self._store.view(), writes=True)
 
-        async def save(job: rules.Job) -> str:
+        async def save(job: offsite_jobs.Job) -> str:
             what = ", ".join(job.names) or "the cluster's state and images"
             if not self._busy.isdisjoint(job.names):
                 report(f"waiting for an earlier backup of {what}")
@@ -178,9 +181,9 @@ class OffsiteBackups:
             return await self._attempt(job, report, is_ordered=True)
 
         runs = by_run(rules.groups_with(self._store.view(), names))
-        errors = await results_of(save(rules.Save(tuple(peers))) for peers in runs)
+        errors = await results_of(save(offsite_jobs.Save(tuple(peers))) for peers in runs)
         if not names:
-            errors.append(await save(rules.ClusterBackup()))
+            errors.append(await save(offsite_jobs.ClusterBackup()))
         if any(errors):
             raise FailedPrecondition("; ".join(dict.fromkeys(filter(None, errors))))
 
@@ -218,13 +221,13 @@ class OffsiteBackups:
         new = OffsiteSnapshot(at=now, line=setting.line, cluster_id=state.cluster.id)
         files = {STATE_FILE: backup}
         await restic.save(images, new, files, but=("blobs/*.part",), bytes_per_s=self._rate())
-        self._saved_places = rules.places_of(state)
+        self._saved_places = offsite_jobs.places_of(state)
         await self._note(setting, (CLUSTER,), at=now, error="")
         if lacking:
             raise FailedPrecondition(f"the leader lacks image {lacking[0]}: see `stack image ls`")
         await self._deletions.forget(setting, CLUSTER, setting.line, is_ordered=is_ordered)
 
-    async def _save(self, job: rules.Save, report: Report, *, is_ordered: bool) -> Failures:
+    async def _save(self, job: offsite_jobs.Save, report: Report, *, is_ordered: bool) -> Failures:
         """Save groups of volumes as they are at one moment, and forget old snapshots."""
 
         async def take_turn() -> None:

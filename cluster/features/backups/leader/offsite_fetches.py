@@ -12,6 +12,7 @@ from cluster.features.backups.leader.control import BackupControl
 from cluster.features.backups.leader.restores import expect_data
 from cluster.features.backups.node.restic import Restic
 from cluster.features.backups.rules import offsite as rules
+from cluster.features.backups.rules import offsite_choice, offsite_jobs
 from cluster.features.backups.rules.plans import error_text
 from cluster.features.backups.rules.restore_plan import RestorePlan
 from cluster.features.backups.rules.snapshot_restores import node_for, snapshot_parts
@@ -45,7 +46,7 @@ async def fetch_cluster(
     restic = Restic(source.repository(CLUSTER), state_dir.tasks)
     try:
         report("listing the snapshots")
-        chosen = rules.choose({CLUSTER: await restic.snapshots()}, snapshot)[CLUSTER]
+        chosen = offsite_choice.choose({CLUSTER: await restic.snapshots()}, snapshot)[CLUSTER]
         report(f"fetching snapshot {chosen.id[:SNAPSHOT_ID_CHARACTERS]}")
         backup = await restic.read(chosen.id, STATE_FILE)
         state = await asyncio.to_thread(decrypt_backup, backup, source.password)
@@ -73,7 +74,7 @@ class OffsiteFetches:
         url = rules.the_offsite(self._store.view()).destination.url
 
         def check(tx: Transaction) -> None:
-            if names not in rules.awaited(tx.state):
+            if names not in offsite_jobs.awaited(tx.state):
                 raise FailedPrecondition(f"volume {names[0]} was replaced meanwhile")
 
         def end(tx: Transaction) -> None:
@@ -113,7 +114,7 @@ class OffsiteFetches:
 
 def _begin_restore(tx: Transaction, names: Sequence[str]) -> Node:
     """Choose a node, and record that what a failure leaves there is not the volumes' data."""
-    if tuple(names) not in rules.awaited(tx.state):
+    if tuple(names) not in offsite_jobs.awaited(tx.state):
         raise FailedPrecondition(f"volume {names[0]} was replaced meanwhile")
     node = node_for(tx.state, names)
     expect_data(tx, names, node)

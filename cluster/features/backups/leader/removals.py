@@ -7,7 +7,7 @@ from functools import partial
 from cluster.dispatcher.node_requests import NodeRequests
 from cluster.errors import ClusterError, NotFound
 from cluster.features.backups import steps
-from cluster.features.backups.rules import plans, retention
+from cluster.features.backups.rules import generations, retention
 from cluster.features.backups.rules.groups import (
     BackupGroup,
     BackupSet,
@@ -57,7 +57,7 @@ class Removals:
             kind = "stale backups" if only_left else "backups"
             raise NotFound(f"volume {name} has no {kind}")
         if only_left:
-            plans.check_replaced(state, name)
+            generations.check_replaced(state, name)
         # Nodes that are ready come first, because a failure ends the work.
         for node, backup in sorted(found, key=lambda kept: kept[0].status.state != "ready"):
             await self.drop(node, backup)

@@ -24,7 +24,7 @@ from cluster.features.backups.leader.deliveries import SPARE_TARGETS, Deliveries
 from cluster.features.backups.leader.freezes import Failures, Freezer, Frozen
 from cluster.features.backups.leader.removals import Removals
 from cluster.features.backups.leader.turns import Turns, silent
-from cluster.features.backups.rules import plans, retention
+from cluster.features.backups.rules import generations, keepers, plans, retention
 from cluster.features.backups.rules.groups import (
     BackupGroup,
     volumes_in,
@@ -106,7 +106,7 @@ class BackupRuns:
                 raise Unavailable("the volumes of the service have changed meanwhile", RUN_AGAIN)
             async with self._with_peers(asked) as groups:
                 errors = await self._run_and_record(
-                    groups, report, plans.requested_targets, pin_asked
+                    groups, report, keepers.requested_targets, pin_asked
                 )
                 for group in asked:
                     if error := errors[group.names]:
@@ -147,7 +147,7 @@ class BackupRuns:
             if failures:
                 raise failures[group.names]
             [frozen] = run
-            nodes = plans.requested_targets(self._store.view(), group, frozen.source)
+            nodes = keepers.requested_targets(self._store.view(), group, frozen.source)
             errors = []
             for node in nodes[: 1 + SPARE_TARGETS]:
                 try:
@@ -156,7 +156,7 @@ class BackupRuns:
                     errors.append(error)
                 else:
                     return frozen.run_id
-        lack = plans.lack_of_nodes(self._store.view(), group, 0)
+        lack = keepers.lack_of_nodes(self._store.view(), group, 0)
         raise FailedPrecondition(plans.error_text(errors) or lack)
 
     @asynccontextmanager
@@ -204,7 +204,7 @@ class BackupRuns:
             )
             # A deployment may have changed the groups while they waited.
             if groups := plans.still_wanted(self._store.view(), due):
-                await self._run_and_record(groups, silent, plans.targets)
+                await self._run_and_record(groups, silent, keepers.targets)
 
     @asynccontextmanager
     async def _with_peers(self, asked: Sequence[BackupGroup]) -> AsyncIterator[list[BackupGroup]]:
@@ -232,13 +232,13 @@ class BackupRuns:
         errors = await self._back_up(groups, report, targets, pin)
         ended_s = self._clock.monotonic_s()
         for group in groups:
-            lacks_nodes = not plans.has_targets(state, group)
+            lacks_nodes = not keepers.has_targets(state, group)
             error = errors[group.names]
             noted = error
             if (
                 lacks_nodes and not error
             ):  # a backup on the volumes' own node does not end that lack
-                noted = plans.lack_of_nodes(state, group, 0)
+                noted = keepers.lack_of_nodes(state, group, 0)
             with contextlib.suppress(Unavailable, FailedPrecondition):  # the next run tries again
                 await self._store.update(partial(plans.note_error, group=group, error=noted))
             before = self._last.get(group.names)
@@ -251,7 +251,7 @@ class BackupRuns:
         self,
         groups: Sequence[BackupGroup],
         report: Report,
-        targets: Targets = plans.targets,
+        targets: Targets = keepers.targets,
         pin: Pin | None = None,
     ) -> dict[tuple[str, ...], str]:
         """Renew the backups of groups; return what has gone wrong with each, "" if nothing has."""
@@ -260,7 +260,7 @@ class BackupRuns:
             with failures.of(group):
                 state = self._store.view()
                 if not targets(state, group, common_source(state, group.names, self._clock.now())):
-                    raise FailedPrecondition(plans.lack_of_nodes(state, group, 0))
+                    raise FailedPrecondition(keepers.lack_of_nodes(state, group, 0))
         if possible := failures.spared(groups):
             turn = self.turns.transfers.turn(volumes_in(possible), report)
             async with AsyncExitStack() as held:  # keeps the turn once the freezer has taken it
@@ -287,7 +287,7 @@ class BackupRuns:
         state = self._store.view()
         # Remove nothing if a volume was moved meanwhile, perhaps to a node with its backup.
         for name, record in frozen.records.items():
-            plans.check_home(state, name, frozen.source.id, record.generation)
+            generations.check_home(state, name, frozen.source.id, record.generation)
         whole_run = last_whole_run(state, group, {names for names in made if made[names]})
         for node, backup in retention.surplus(state, group, made[group.names]):
             is_in_use = self.removals.is_being_read(node, backup) or (

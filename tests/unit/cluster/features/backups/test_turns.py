@@ -256,7 +256,7 @@ async def test_hanging_dumps_of_a_token_stop_no_other_off_site_backup(
 
 @needs_root
 @pytest.mark.slow
-async def test_a_hanging_restore_test_stops_only_its_owner_and_fails_at_its_time_limit(
+async def test_a_hanging_restore_test_has_its_node_to_itself_until_its_time_limit(
     lab: Lab, start: Start, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     async def run_test(_: object, data: AsyncIterator[bytes], __: object) -> RestoreTestResult:
@@ -276,9 +276,13 @@ async def test_a_hanging_restore_test_stops_only_its_owner_and_fails_at_its_time
     monkeypatch.setattr(restore_tests, "LOOK_EVERY_S", 0.05)
     start_quickly(lab.runs.turns.nightly_tests)
     leading = start(tests.run())
-    await until(lambda: homes_of(lab.store.view())[SHOP].restore_test)
-    await tests.verify(SHOP, lab.said.append)
-    assert [one.names for one in lab.runs.being_read] == [(first,)]
+    await until(lambda: "as node b" in lab.runs.turns.test_delay(SHOP))
+    assert lab.runs.turns.test_delay(SHOP) == (
+        f"{SHOP} waits for {first} of deploy token ci, as node b is limited to 1 restore test"
+        " at a time"
+    )
+    async with lab.runs.turns.tests_on(lab.store.view().node("c")).turn([SHOP]):
+        assert homes_of(lab.store.view())[SHOP].restore_test is None
     found = restore_test_findings(lab.store.view(), in_two_days(), lab.runs.turns.test_delay)
     assert next(found).remedy.startswith("it still runs")
     assert next(found).remedy.startswith(f"{second} waits for {first}, as deploy token ci")
@@ -290,6 +294,9 @@ async def test_a_hanging_restore_test_stops_only_its_owner_and_fails_at_its_time
     with pytest.raises(FailedPrecondition, match="did not finish within"):
         await asked
     assert "did not finish" in homes_of(lab.store.view())[second].restore_test.error
+    monkeypatch.setattr(restore_tests, "time_limit_s", lambda _: 60)
+    await tests.verify(SHOP, lab.said.append)
+    assert lab.said[-1].startswith("verified")
 
 
 async def test_the_failovers_of_a_token_leave_room_for_another(lab: Lab, start: Start) -> None:
