@@ -4,7 +4,7 @@
 so that the next leader knows it too. A pause *times out* when it reaches `max_pause`.
 """
 
-from collections.abc import Iterator
+from collections.abc import Iterable, Iterator
 from typing import Final
 
 from msgspec.structs import replace
@@ -18,6 +18,7 @@ from cluster.model.units import SECOND_NS, Timestamp, after
 from cluster.model.volume import BackupPause
 from cluster.store.state import ClusterState
 from cluster.store.transaction import Transaction
+from stack.engine_api.wording import name_some
 
 LONG_PAUSE_S: Final = 2.0
 """Visitors notice a site that stands still for so long."""
@@ -31,8 +32,11 @@ RETRY_DELAYS_S: Final = (5 * 60, 3600, 18 * 3600)
 _RETRY_PAUSES: Final = 10
 """After a backup has failed for another reason, containers run for so many times its pause."""
 
+_MAX_NAMED_VOLUMES: Final = 5
+
 SHORTER_PAUSES: Final = (
-    'use a dump, or XFS in place of ext4: see "Long pauses" in docs/reference/backups.md'
+    "for a large database use a dump, or XFS in place of ext4:"
+    ' see "Long pauses" in docs/reference/backups.md'
 )
 WAYS_OUT: Final = (
     "allow more with max_pause in x-stack, or use a dump:"
@@ -94,13 +98,30 @@ def delays_retry(pause: BackupPause | None, every_ns: int, now: Timestamp) -> bo
     return pause is not None and pause.at <= now < retry_at(pause, every_ns)
 
 
-def long_pause(state: ClusterState, group: BackupGroup) -> Finding | None:
-    """Describe the `last_pause` of a group."""
+def long_pauses(state: ClusterState, groups: Iterable[BackupGroup]) -> Iterator[Finding]:
+    """Describe the `last_pause` of some groups; a pause that several have shared comes once."""
+    sharing: dict[tuple[NodeId, Timestamp], list[BackupGroup]] = {}
+    for group in groups:
+        if pause := last_pause(state, group):
+            sharing.setdefault((pause.node_id, pause.at), []).append(group)
+    for together in sharing.values():
+        if found := long_pause(state, *together):
+            yield found
+
+
+def long_pause(state: ClusterState, *together: BackupGroup) -> Finding | None:
+    """Describe the `last_pause` that some groups have shared, by the lowest of their limits."""
+    group = min(together, key=limit_s) if len(together) > 1 else together[0]
     pause = last_pause(state, group)
     if pause is None:
         return None
     name = pause.volumes[0]
-    text = f"the last backup of volume {name} paused its containers for {pause.length_s:.1f} s"
+    text = f"the last backup of volume {name} paused its containers"
+    if len(together) > 1:
+        names = [volume for member in together for volume in paused_volumes(member)]
+        listed = name_some(names, _MAX_NAMED_VOLUMES)
+        text = f"the last backup of volumes {listed} paused their containers"
+    text += f" for {pause.length_s:.1f} s"
     severity: Severity
     if pause.timeouts:
         severity = "error"
@@ -122,6 +143,4 @@ def long_pause(state: ClusterState, group: BackupGroup) -> Finding | None:
 
 def pause_findings(state: ClusterState) -> Iterator[Finding]:
     """Yield the groups whose last backup has paused their containers for long."""
-    for group in groups_of(state):
-        if found := long_pause(state, group):
-            yield found
+    return long_pauses(state, groups_of(state))
