@@ -16,12 +16,12 @@ from stack.console.option_groups import option_group, repeated_option, text_opti
 from stack.console.terminal import say
 from stack.deploy.poller import Poller
 from stack.deploy.service_stops import change_service
-from stack.deploy.stopping import restart_spec
 from stack.deploy.task_status import has_ended
 from stack.engine.client import EngineClient
 from stack.engine.payloads import Task
 from stack.engine_api.extensions import schedule_in
 from stack.engine_api.rollout_rules import awaited_services
+from stack.engine_api.stopping import restart_spec
 from stack.errors import NotConverged, StackError, TimedOut, UsageError
 from stack.translate.object_names import scoped
 from stack.translate.stack_spec import StackSpec

@@ -10,9 +10,9 @@ from typing import Final
 
 from stack.console.output.tables import age
 from stack.console.output.terminal_table import AGO
-from stack.deploy.stopping import is_stopped
 from stack.deploy.task_status import has_ended
 from stack.engine.payloads import Service, Task
+from stack.engine_api.stopping import is_stopped
 from stack.errors import UsageError
 
 STATES: Final = ("created", "dead", "exited", "paused", "removing", "restarting", "running")

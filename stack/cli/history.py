@@ -40,13 +40,13 @@ from stack.deploy.options import WaitOptions
 from stack.deploy.progress import past_rollback
 from stack.deploy.proxy_delivery import specs_of, wait_for_routes
 from stack.deploy.rollout import follow_rollout
-from stack.deploy.stopping import is_stopped
 from stack.deploy.volume_backups import noting_way_back_with_data
 from stack.deploy.way_back import add_way_back, harmless_rollbacks
 from stack.engine.client import EngineClient
 from stack.engine.payloads import Json
 from stack.engine.registry_logins import RegistryLogins
 from stack.engine_api.project_files import shown_path
+from stack.engine_api.stopping import is_stopped
 from stack.engine_api.wording import name_some
 from stack.errors import NotFound, StackError, UsageError
 from stack.help_layout import SectionedCommand

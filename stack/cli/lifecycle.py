@@ -1,6 +1,6 @@
 """``stack stop``, ``start`` and ``restart``: change services in the order of their dependencies.
 
-`stack.deploy.stopping` makes the changes to the specs. The commands then wait for the tasks.
+`stack.engine_api.stopping` makes the changes to the specs. The commands then wait for the tasks.
 """
 
 from collections.abc import Callable, Sequence
@@ -30,10 +30,10 @@ from stack.deploy.poller import Poller
 from stack.deploy.proxy_delivery import wait_for_routes
 from stack.deploy.service_stops import change_service, stop_services
 from stack.deploy.stop_timeouts import stopping_within
-from stack.deploy.stopping import restart_spec, start_spec
 from stack.engine.client import EngineClient
 from stack.engine.payloads import Json, Service
 from stack.engine_api.extensions import dependencies_of
+from stack.engine_api.stopping import restart_spec, start_spec
 from stack.errors import StackError, UsageError
 from stack.translate.object_names import stack_label
 

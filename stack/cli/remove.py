@@ -28,10 +28,10 @@ from stack.deploy.poller import Poller
 from stack.deploy.previews import find_preview
 from stack.deploy.service_removal import remove_services
 from stack.deploy.stop_timeouts import stopping_within
-from stack.deploy.stopping import is_stopped
 from stack.engine.client import EngineClient
 from stack.engine.payloads import Service
 from stack.engine_api.extensions import dependencies_of
+from stack.engine_api.stopping import is_stopped
 from stack.errors import StackError, UsageError
 from stack.features.registry.removal import check_removable, images_to_remove, remove_images
 from stack.translate.object_names import scoped, stack_label

@@ -13,11 +13,11 @@ import msgspec
 from stack.deploy.events import Action, Kind, ObjectEvent
 from stack.deploy.file_versions import base_of, is_version_of, rename_credential_spec, with_versions
 from stack.deploy.step_images import with_running_images
-from stack.deploy.stopping import start_spec
 from stack.engine.payloads import FileKind, Json, Named, Service
 from stack.engine_api.extensions import dependencies_of, routes_of
 from stack.engine_api.host_paths import may_hold_data, normal_path
 from stack.engine_api.project_files import archived_paths
+from stack.engine_api.stopping import start_spec
 from stack.engine_api.well_known import EXTENSION_LABEL, MAY_COMPLETE_LABEL, NAMESPACE_LABEL
 from stack.translate.braces import with_running_templates
 from stack.translate.json_members import plain

@@ -1,17 +1,17 @@
 """Stops services in the reverse order of their dependencies, and sends changes of a service's spec.
 
-`stopping` makes the changes to a spec that stop, start or restart a service.
+`stack.engine_api.stopping` makes the changes to a spec that stop, start or restart a service.
 """
 
 from collections.abc import Callable, Iterable
 from copy import deepcopy
 
 from stack.deploy.poller import Poller
-from stack.deploy.stopping import interim_stop_spec, stop_spec
 from stack.deploy.task_status import has_ended
 from stack.engine.client import EngineClient, repeated_if_changed
 from stack.engine.payloads import Json, Node, node_name
 from stack.engine_api.extensions import dependencies_of
+from stack.engine_api.stopping import interim_stop_spec, stop_spec
 from stack.errors import TimedOut
 
 

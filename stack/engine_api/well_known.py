@@ -33,7 +33,7 @@ EARLY_CHECKS_LABEL: Final = "com.stackyard.early-checks"
 
 STOPPED_LABEL: Final = "com.stackyard.stopped"
 STOPPED_CONSTRAINT: Final = "node.id==stopped"
-"""What ``stack stop`` gives a service; see `stack.deploy.stopping`."""
+"""What ``stack stop`` gives a service; see `stack.engine_api.stopping`."""
 
 INTERIM_STOP_LABEL: Final = "com.stackyard.interim-stop"
 """On a service that a command has stopped only to start it again; no rollback returns to that."""

@@ -24,10 +24,10 @@ from stack.deploy.image_digests import (
     with_digest,
 )
 from stack.deploy.pull_policy import Pull
-from stack.deploy.stopping import is_stopped, start_spec
 from stack.engine.client import EngineClient
 from stack.engine.payloads import Json, Service
 from stack.engine_api.extensions import dependencies_of
+from stack.engine_api.stopping import is_stopped, start_spec
 from stack.engine_api.well_known import (
     IMAGE_LABEL,
     NAMESPACE_LABEL,

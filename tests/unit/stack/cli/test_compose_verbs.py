@@ -5,7 +5,7 @@ from typing import Any
 
 import pytest
 
-from stack.deploy.stopping import start_spec, stop_spec
+from stack.engine_api.stopping import start_spec, stop_spec
 from tests.unit.stack.cli.command_line import Cli
 from tests.unit.stack.cli.compose_verbs import NOW, UP, replicas, specs
 

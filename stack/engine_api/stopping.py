@@ -4,14 +4,15 @@ A stopped service has no replicas, and a label keeps their former number. A stop
 has a constraint that no node meets. A deployment replaces both with what the file says.
 """
 
-from stack.engine.payloads import Json
+from typing import Any
+
 from stack.engine_api.well_known import INTERIM_STOP_LABEL, STOPPED_CONSTRAINT, STOPPED_LABEL
 
 _COUNTS = {"Replicated": "Replicas", "ReplicatedJob": "TotalCompletions"}
 _CRONJOB = "swarm.cronjob.enable"  # such a job runs even without replicas
 
 
-def stop_spec(spec: Json) -> None:
+def stop_spec(spec: dict[str, Any]) -> None:
     """Take all tasks from a service; one that is stopped stays as it is."""
     ((mode, counts),) = spec["Mode"].items()
     labels = spec.setdefault("Labels", {})
@@ -27,7 +28,7 @@ def stop_spec(spec: Json) -> None:
         counts[_COUNTS[mode]] = 0
 
 
-def interim_stop_spec(spec: Json) -> None:
+def interim_stop_spec(spec: dict[str, Any]) -> None:
     """Stop a service as a step of a command that starts it again; the user's own stop stays."""
     if is_stopped(spec):
         return
@@ -36,7 +37,7 @@ def interim_stop_spec(spec: Json) -> None:
         spec["Labels"][INTERIM_STOP_LABEL] = "true"
 
 
-def start_spec(spec: Json) -> None:
+def start_spec(spec: dict[str, Any]) -> None:
     """Undo `stop_spec`; a service that was scaled since keeps its number."""
     ((mode, counts),) = spec["Mode"].items()
     labels = spec.get("Labels") or {}
@@ -51,7 +52,7 @@ def start_spec(spec: Json) -> None:
         constraints.remove(STOPPED_CONSTRAINT)
 
 
-def is_stopped(spec: Json) -> bool:
+def is_stopped(spec: dict[str, Any]) -> bool:
     """Whether a spec has one of the marks that `stop_spec` leaves, and was not scaled since."""
     labels = spec.get("Labels") or {}
     ((mode, counts),) = spec["Mode"].items()
@@ -62,7 +63,7 @@ def is_stopped(spec: Json) -> bool:
     return is_marked and not counts.get(_COUNTS[mode])
 
 
-def restart_spec(spec: Json) -> None:
+def restart_spec(spec: dict[str, Any]) -> None:
     """Replace all tasks as an update does, and start a service that is stopped."""
     start_spec(spec)
     spec["TaskTemplate"]["ForceUpdate"] = spec["TaskTemplate"].get("ForceUpdate", 0) + 1
