@@ -343,6 +343,7 @@ def _with_history_of(home: VolumeHome, former: VolumeHome) -> VolumeHome:
         doubt=former.doubt,
         generation=former.generation,
         origin=former.origin,
+        replaced=former.replaced,
         keepers=former.keepers,
         restore_test=former.restore_test,
         content=former.content,

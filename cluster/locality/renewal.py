@@ -80,6 +80,13 @@ def is_dispensable(state: ClusterState, name: str) -> bool:
     return name in _movable(state, group) and not is_renewable(state, name)
 
 
+def has_only_anonymous_data(state: ClusterState, group: StorageGroup) -> bool:
+    """Whether a group would be dispensable if it had no backups."""
+    anonymous = state.cluster.anonymous_volumes if state.cluster is not None else {}
+    lasting = (one.name for one in group.storage if one.kind != "temporary")
+    return all(name in anonymous or is_renewable(state, name) for name in lasting)
+
+
 def policies_for(state: ClusterState, name: str) -> Iterator[BackupPolicy]:
     """Yield the policies with which services ask for backups of a volume."""
     storages = storage_map(state)

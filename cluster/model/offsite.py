@@ -67,6 +67,7 @@ class Saved(ObjectStruct, frozen=True, kw_only=True, gc=False):
     before_shrinking: tuple[BackupSize, ...] = ()
     stamp: RunStamp | None = None
     whole_at: Timestamp = Timestamp(0)  # the last run with its whole group, if later ones lack some
+    newer_at: Timestamp = Timestamp(0)  # of a snapshot that a restored cluster has passed over
 
 
 class Offsite(ObjectStruct, frozen=True, kw_only=True, gc=False):

@@ -32,6 +32,9 @@ STACK_BACKUPS_FEATURE: Final = "stack backups"
 """What a node reports if it repairs backups, tests off-site snapshots, and knows the policy that a
 stack gives its anonymous volumes."""
 
+EXTRAS_FEATURE: Final = "extra backups"
+"""What a node reports if it removes the backups that are `is_extra` when it needs their room."""
+
 BLOCKWISE: Final = "2:"
 """Begins the digest of a backup of format 2, which stores its large files block by block."""
 
@@ -152,6 +155,7 @@ class VolumeBackup(ObjectStruct, frozen=True, kw_only=True, gc=False):
     is_damaged: bool = False  # the next backup run takes nothing from it
     is_relayed: bool = False  # it came through the leader, as the nodes cannot reach each other
     stamp: RunStamp | None = None  # of the run that has made it; older releases drop it
+    is_extra: bool = False  # its node keeps it only while there is room
 
     @property
     def is_blockwise(self) -> bool:
@@ -210,6 +214,19 @@ class BackupPause(ObjectStruct, frozen=True, kw_only=True, gc=False):
     timeouts: int = 0  # how many pauses in a row have reached `max_pause`, with this one
 
 
+class ReplacedData(ObjectStruct, frozen=True, kw_only=True, gc=False):
+    """A generation of a volume's data that was replaced `at` some time, after `used_ns` of use.
+
+    Its backups after `kept_to` and up to `given_up_to` expire (`cluster.locality.replaced_data`).
+    """
+
+    generation: int
+    at: Timestamp
+    used_ns: int = 0
+    kept_to: Timestamp = Timestamp(0)
+    given_up_to: Timestamp = Timestamp(0)
+
+
 class VolumeHome(ObjectStruct, frozen=True, kw_only=True, gc=False):
     """The node that has the data of a volume; volumes of that name on other nodes are not used.
 
@@ -236,6 +253,7 @@ class VolumeHome(ObjectStruct, frozen=True, kw_only=True, gc=False):
     restore_test: RestoreTest | None = msgspec.field(default=None, name="proof")  # the last one
     content: Content = ""
     backup_pause: BackupPause | None = None  # the last one, if it was long
+    replaced: tuple[ReplacedData, ...] = ()
     shrinkage: Shrinkage | None = None
     setbacks: tuple[Setback, ...] = ()
 

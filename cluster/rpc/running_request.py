@@ -8,10 +8,11 @@ from typing import Final
 
 import msgspec
 
-from cluster.errors import ClusterError, DiskFull, FailedPrecondition, Unavailable
+from cluster.errors import ClusterError, DiskFull, FailedPrecondition, PauseTimeout, Unavailable
 from cluster.model.container_request import ContainerRequest
 from cluster.model.ids import NodeId
 from cluster.model.node_step import NodeStep
+from cluster.model.volume import MAX_PAUSE_HINT
 from cluster.rpc.bounded_stream import BoundedStream
 from cluster.rpc.error_status import error_of_kind
 from cluster.rpc.messages import RequestPart, ResponsePart
@@ -127,6 +128,8 @@ class RunningRequest:
         if isinstance(self.request, ContainerRequest):
             return error_of_kind(part.kind, part.error, "") or Unavailable(part.error)
         text = part.error.removesuffix(f": {part.hint}") if part.hint else part.error
-        is_full = isinstance(error_of_kind(part.kind, part.error, ""), DiskFull)
-        kind = DiskFull if is_full else FailedPrecondition
+        sent = error_of_kind(part.kind, part.error, "")
+        kind = type(sent) if isinstance(sent, DiskFull | PauseTimeout) else FailedPrecondition
+        if part.hint == MAX_PAUSE_HINT:  # nodes up to 0.6.0 send no kind for it
+            kind = PauseTimeout
         return kind(f"node {self.node_name}: {text}", part.hint)

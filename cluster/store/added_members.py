@@ -99,6 +99,7 @@ PASSED_OVER: Final = frozenset(
         "Saved.restore_test",  # without it, the test is repeated
         "Saved.before_shrinking",  # without these two, snapshots go as they do under that manager
         "Saved.whole_at",
+        "Saved.newer_at",  # only the command that restores the cluster shows it
         "Saved.stamp",  # the next snapshot has one again
         "Service.anonymous_targets",
         "Service.follows_storage",  # without it, a service is placed as that manager would
@@ -129,6 +130,7 @@ PASSED_OVER: Final = frozenset(
         "VolumeHome.backup_pause",  # without it, the next backup measures the pause again
         "VolumeHome.content",
         "VolumeHome.doubt",
+        "VolumeHome.replaced",  # without it, stale backups stay until a user removes them
         "VolumeHome.setbacks",  # without it, those backups are stale ones like any other
         "VolumeHome.shrinkage",  # without it, the doctor warns once more of an inbox
     }

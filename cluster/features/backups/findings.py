@@ -3,19 +3,17 @@
 It also reports what the restore of a cluster leaves to the user. `loss_findings` adds what the loss
 of a node would cost.
 
-A backup is *stale* if no run renews it: it is of data that was replaced, or its volume asks for no
-backups any more. A volume is *in doubt* if a restored cluster cannot know where its newest data is.
+A volume is *in doubt* if a restored cluster cannot know where its newest data is.
 """
 
-from collections import defaultdict
-from collections.abc import Callable, Iterator, Sequence
+from collections.abc import Callable, Iterator
+from typing import Final
 
 from cluster.features.backups.loss_findings import left_findings, loss_findings
 from cluster.features.backups.rules.groups import (
     backed_up_names,
     backup_sets,
     desired_backups,
-    removable_backups,
 )
 from cluster.features.backups.rules.health import (
     LATE,
@@ -24,16 +22,18 @@ from cluster.features.backups.rules.health import (
     healths,
     offsite_statuses,
 )
+from cluster.features.backups.rules.held_moments import backup_before
 from cluster.features.backups.rules.keepers import is_alone, lack_of_nodes, targets
 from cluster.features.backups.rules.lost_volumes import age_of
 from cluster.features.backups.rules.offsite import PAUSED
 from cluster.features.backups.rules.restore_tests import LATE_NS, next_restore_test
-from cluster.features.backups.rules.retention import (
-    has_shrunk,
+from cluster.features.backups.rules.retention import room_warnings
+from cluster.features.backups.rules.shrinking import (
     offsite_shrink_warning,
-    room_warnings,
+    restore_advice,
     shrink_warning,
 )
+from cluster.features.backups.stale_findings import stale_findings
 from cluster.locality.homes import homes_of
 from cluster.locality.renewal import is_renewable
 from cluster.locality.restored import doubt_about, unreported_nodes, way_to_reports
@@ -44,13 +44,16 @@ from cluster.model.ids import NodeId
 from cluster.model.node import Node
 from cluster.model.offsite import CLUSTER
 from cluster.model.task_state import TaskState
-from cluster.model.units import Timestamp
-from cluster.model.volume import LINK_PORT, VolumeBackup
+from cluster.model.units import SECOND_NS, Timestamp
+from cluster.model.volume import LINK_PORT
 from cluster.model.volume_mounts import volumes_of_service
 from cluster.orchestrator.outdated_tasks import present_tasks
 from cluster.orchestrator.restart_policy import ended_by_itself, policy_of
 from cluster.store.state import ClusterState
-from stack.engine_api.wording import format_size
+from stack.engine_api.backup_policy import ID_CHARACTERS
+
+_OFFSITE_SETBACK_NS: Final = 7 * 24 * 3600 * SECOND_NS
+"""The state does not show whether a user has deleted a snapshot, so its warning ends by itself."""
 
 
 def backup_findings(
@@ -84,7 +87,8 @@ def backup_findings(
         is_repetition = status.reason == PAUSED and status.name != CLUSTER  # one finding says so
         if status.trouble and not is_repetition:
             yield _offsite_finding(status, delay_of(status.name, is_offsite=True), now)
-    yield from _stale_findings(state, now)
+    yield from _setback_findings(state, now)
+    yield from stale_findings(state, now)
 
 
 def restore_test_findings(
@@ -129,7 +133,8 @@ def _trouble_finding(
     if health.sets:
         newest = health.sets[0]
         age = age_of(newest.taken_at, now).text
-        text += f": the newest is {age} old, on {newest.node.shown_name}"
+        which = "newest with them" if health.is_partial else "newest"
+        text += f": the {which} is {age} old, on {newest.node.shown_name}"
         is_error = now - newest.taken_at > health.max_age_ns
     else:
         is_error = bool(health.home.backup_error)
@@ -177,44 +182,32 @@ def _offsite_finding(status: OffsiteStatus, delay: str, now: Timestamp) -> Findi
     return finding(severity, "volumes", None, f"{subject} {status.trouble}", remedy, subject)
 
 
-def _stale_findings(state: ClusterState, now: Timestamp) -> Iterator[Finding]:
-    """Yield the newest stale backup of each volume on each node."""
-    backed_up = backed_up_names(state)
-    stale: defaultdict[str, list[tuple[Node, VolumeBackup]]] = defaultdict(list)
-    for node, backup in sorted(removable_backups(state), key=lambda kept: kept[1].taken_at):
-        stale[backup.volume].append((node, backup))
-    for name, found in sorted(stale.items()):
-        why = (
-            "the volume's data was replaced" if name in backed_up else "no service asks for backups"
-        )
-        if name in backed_up and _are_superseded(state, name, [backup for _, backup in found]):
-            remedy = f"if nobody needs it: stack backup rm --stale {name}"
-        else:
-            remedy = f"it may have data that no other backup has: see `stack backup ls {name}`"
-        newest_by_node = {node.id: (node, backup) for node, backup in found}
-        for node, backup in newest_by_node.values():
+def _setback_findings(state: ClusterState, now: Timestamp) -> Iterator[Finding]:
+    """Yield the volumes whose data lacks what an earlier backup has, as long as that is kept."""
+    for name, home in homes_of(state).items():
+        for setback in home.setbacks:
+            backup = backup_before(state, name, setback)
+            is_only_offsite = setback.last_snapshot_at and not setback.last_backup_at
+            if backup is not None:
+                remedy = (
+                    f"{restore_advice(state, backup)}; if the present data is right:"
+                    f" `stack backup rm {name} --id {backup.id[:ID_CHARACTERS]}`"
+                )
+            elif is_only_offsite and now - setback.at < _OFFSITE_SETBACK_NS:
+                remedy = (
+                    f"if data was lost, restore the snapshot of {time_text(setback.last_snapshot_at)}:"
+                    f" `stack backup offsite snapshots {name}`"
+                )
+            else:
+                continue
+            event = "has gone back in time, as if its disk was put back to a snapshot"
+            if setback.is_other_directory:
+                event = "has got another directory"
             text = (
-                f"a stale backup of volume {name} is kept ({why});"
-                f" it is {age_of(backup.taken_at, now).text} old, and has"
-                f" {format_size(backup.size_bytes)}"
+                f"volume {name} {event}: its last backup before {time_text(setback.at)} may have"
+                " newer data, and is kept"
             )
-            yield finding("warning", "volumes", node, text, remedy)
-
-
-def _are_superseded(state: ClusterState, name: str, stale: Sequence[VolumeBackup]) -> bool:
-    """Whether the `stale` backups of a volume are probably no longer needed.
-
-    That takes a passed restore test, and an undamaged current backup that is not far smaller.
-    """
-    home = homes_of(state).get(name)
-    test = home.restore_test if home is not None else None
-    if test is None or not test.worked_at or test.error or doubt_about(state, name):
-        return False
-    for kept in backup_sets(state, [name]):
-        [newer] = kept.backups
-        if not newer.is_damaged and not any(has_shrunk(old, newer) for old in stale):
-            return True
-    return False
+            yield finding("warning", "volumes", home, text, remedy, f"setback {name} {setback.at}")
 
 
 def volume_findings(state: ClusterState) -> Iterator[Finding]:

@@ -4,7 +4,8 @@ from collections.abc import Iterator
 
 from cluster.features.backups.rules import failover
 from cluster.features.backups.rules.groups import group_of, volumes_in
-from cluster.features.backups.rules.offsite import groups_with, offsite_of, the_offsite
+from cluster.features.backups.rules.health import groups_to_save
+from cluster.features.backups.rules.offsite import offsite_of, the_offsite
 from cluster.features.backups.rules.offsite_gaps import OFFSITE_ADVICE, forgotten_warnings
 from cluster.features.backups.rules.restore_tests import LATE_NS, next_offsite_test
 from cluster.features.backups.rules.retention import DAY_NS
@@ -69,7 +70,7 @@ def _have_common_moment(origin: VolumeBackup, other: VolumeBackup | None) -> boo
 
 
 def _offsite_tests(state: ClusterState, now: Timestamp) -> Iterator[Finding]:
-    for group in groups_with(state, ()):
+    for group in groups_to_save(state, ()):
         name = group.names[0]
         last = the_offsite(state).saved.get(name, Saved()).restore_test
         command = f"stack backup verify --offsite {name}"

@@ -50,6 +50,13 @@ class Describe(TransferStep, frozen=True, kw_only=True, tag="describe"):
     allows_blocks: bool = False
 
 
+class NoteRun(NodeStep, frozen=True, kw_only=True, tag="note run"):
+    """Raises the `last_run` that `Describe` returns; only for nodes that have returned one."""
+
+    volume: str
+    number: int
+
+
 class SendBlocks(PipedStep, frozen=True, kw_only=True, tag="send blocks"):
     """Sends the large files that `Describe` has found, as far as `ReceiveBlocks` lacks them."""
 
@@ -114,6 +121,10 @@ class PublishBackup(BackupStep, frozen=True, kw_only=True, tag="publish"):
 
 class RenewBackup(BackupStep, frozen=True, kw_only=True, tag="renew"):
     """Gives the backup of the run `transfer_id` a later time, as the volume has not changed."""
+
+
+class MarkBackup(BackupStep, frozen=True, kw_only=True, tag="mark"):
+    """Gives a backup the `is_extra` of the record."""
 
 
 class DropBackup(BackupStep, frozen=True, kw_only=True, tag="drop"):

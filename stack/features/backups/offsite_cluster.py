@@ -76,11 +76,26 @@ def _wait_for_volumes(client: EngineClient) -> list[Json]:
             name = one["Volume"]  # empty for the cluster's state
             if name and not one["IsAwaited"] and name not in restored:
                 restored.add(name)
-                say(f"{name}: back as of {one['Time']}")
+                _tell_arrival(one)
         awaited = [one for one in saved if one["IsAwaited"]]
         if all(one["Error"] for one in awaited):  # also if none is left
             return list(saved)
         poller.sleep(_POLL_S)
+
+
+def _tell_arrival(saved: Json) -> None:
+    name = saved["Volume"]
+    if not saved["Time"]:
+        say(f"{name}: no task had made it, so there is nothing to restore")
+        return
+    say(f"{name}: back as of {saved['Time']}")
+    if newer := saved.get("NewerTime"):
+        text = (
+            f"{name} has a newer snapshot, of {newer}, which other volumes lack: if they need not"
+            f" match, choose it in `stack backup offsite snapshots {name}`, and run"
+            f" `stack backup restore --offsite {name} --id ID`"
+        )
+        print_warnings([text])
 
 
 def _settle_gap(client: EngineClient, gap: Json, node_id: str, *, is_all_lost: bool) -> None:

@@ -99,6 +99,25 @@ class Deliveries:
             made[group.names] = {}
             with failures.of(group):
                 await self._deliver_group(frozen, nodes, made[group.names], report)
+            if nodes and not made[group.names] and len(frozen.records) > 1:
+                made[group.names] = await self._deliver_singly(frozen, nodes, failures, report)
+        return made
+
+    async def _deliver_singly(
+        self, frozen: Frozen, nodes: Sequence[Node], failures: Failures, report: Report
+    ) -> Made:
+        """Send the volumes of a group that no node has taken together, the smallest first."""
+        made: Made = {}
+        for record in sorted(frozen.records.values(), key=lambda record: record.size_bytes):
+            single = frozen._replace(records={record.volume: record})
+            with_others = [node for node in nodes if node.id in made]
+            sent: Made = {}
+            with failures.leaving_out(record.volume):
+                await self._deliver_group(single, with_others or nodes, sent, report)
+            for node_id, backups in sent.items():
+                made.setdefault(node_id, []).extend(backups)
+        if made:
+            failures.sum_up(frozen.group)
         return made
 
     async def _deliver_group(
@@ -112,7 +131,7 @@ class Deliveries:
         for node in nodes[: group.backups + SPARE_TARGETS]:
             try:
                 made[node.id] = await self._deliver_making_room(group, frozen, node, report)
-                report(keepers.delivery_text(group, frozen.source, node))
+                report(keepers.delivery_text(group.only(frozen.records), frozen.source, node))
             except ClusterError as error:
                 log.warning("a node got no backup", node=node.shown_name, error=str(error))
                 errors.append(error)
@@ -129,7 +148,7 @@ class Deliveries:
             )
             for backup in damaged if node.supports(STACK_BACKUPS_FEATURE) else ():
                 key = (node.id, backup.volume, backup.id)
-                if key in self._examined:
+                if key in self._examined or backup.is_extra:
                     continue
                 subject = (
                     f"backup {backup.id[:ID_CHARACTERS]} of {backup.volume} on {node.shown_name}"
@@ -148,7 +167,7 @@ class Deliveries:
         """Send backups to a node; if its disk is full, clean it up, and then remove old ones."""
         state = self._store.view()
         older = retention.expendable(state, group, node)
-        bases = (keepers.basis_on(state, node, name) for name in group.names)
+        bases = (keepers.basis_on(state, node, name) for name in frozen.records)
         new_bytes = sum(record.size_bytes for record in frozen.records.values())
         growth_bytes = new_bytes - sum(basis.size_bytes for basis in bases if basis)
         can_clean_up = node.supports(MAKES_ROOM)
@@ -182,7 +201,7 @@ class Deliveries:
         state = self._store.view()
         run_id = frozen.run_id
         node = state.node(node.id) or node
-        expect = steps.ExpectBackups(volumes=group.names, transfer_id=run_id)
+        expect = steps.ExpectBackups(volumes=tuple(frozen.records), transfer_id=run_id)
         async with self._requests.begun(node, expect):
             for name, described in frozen.records.items():
                 basis = keepers.basis_on(state, node, name)
@@ -193,7 +212,9 @@ class Deliveries:
                     and basis.digest == record.digest
                     and basis.generation == record.generation
                 ):
-                    same = replace(basis, taken_at=record.taken_at, source=record.source)
+                    same = replace(
+                        basis, taken_at=record.taken_at, source=record.source, is_extra=False
+                    )
                     made.append(steps.RenewBackup(volume=name, transfer_id=basis.id, record=same))
                 else:
                     sent = await self._send(

@@ -3,7 +3,8 @@
 To *freeze* a volume is to update its *mirror*, a local snapshot beside it, while its containers are
 paused. A *lasting* mirror is kept from one run to the next. A *group* is the volumes that tasks
 need on one node. Dumps are written first. Then each node freezes all its groups in one pause, the
-nodes of databases before those of their applications.
+nodes of databases before those of their applications. A volume that fails is left out, and the rest
+of its group goes on (`rules.partial_runs`).
 """
 
 import asyncio
@@ -21,24 +22,25 @@ from contextlib import AsyncExitStack, asynccontextmanager, contextmanager
 from functools import partial
 from typing import Final, NamedTuple
 
+from msgspec.structs import replace
+
 from cluster.dispatcher.node_requests import NodeRequests
-from cluster.errors import RUN_AGAIN, ClusterError, FailedPrecondition, Unavailable
+from cluster.errors import RUN_AGAIN, ClusterError, FailedPrecondition, PauseTimeout, Unavailable
 from cluster.features.backups import steps
-from cluster.features.backups.rules import generations, keepers, pauses, plans
+from cluster.features.backups.rules import generations, keepers, partial_runs, pauses, plans
 from cluster.features.backups.rules.groups import BackupGroup, group_of, volumes_in
 from cluster.features.backups.rules.stack_runs import dependencies_first
 from cluster.features.volumes.leader.pipes import NODE_TIMEOUT_S, TRANSFER_TIMEOUT_S
-from cluster.features.volumes.rules import common_source
-from cluster.features.volumes.steps import Freeze, KeepMirror, TransferStep
+from cluster.features.volumes.steps import Freeze, KeepMirror, Measure, TransferStep
 from cluster.locality.homes import check_free, homes_of
 from cluster.model.ids import NewId, NodeId
 from cluster.model.node import Node
 from cluster.model.units import SECOND_NS, Timestamp
 from cluster.model.volume import (
     BACKUPS_FEATURE,
-    MAX_PAUSE_HINT,
     BackupPause,
     FrozenVolume,
+    Measures,
     VolumeBackup,
 )
 from cluster.runtime.clock import Clock
@@ -46,7 +48,7 @@ from cluster.runtime.computation import compute
 from cluster.runtime.log import log
 from cluster.runtime.task_group import run_beside
 from cluster.store.state import ClusterState
-from cluster.store.transaction import ClusterStore
+from cluster.store.transaction import ClusterStore, Transaction
 
 LOOK_EVERY_S: Final = 1.0
 _MIRROR_INTERVALS: Final = 2  # a lasting mirror outlives a missed run
@@ -59,11 +61,33 @@ class Frozen(NamedTuple):
     source: Node
     run_id: str
     taken_at: Timestamp
-    records: Mapping[str, VolumeBackup]
+    records: Mapping[str, VolumeBackup]  # without the volumes that were left out
 
 
 class Failures(dict[tuple[str, ...], ClusterError]):
-    """Why groups have dropped out of a run, by their names; the run goes on with the others."""
+    """Why a run has not backed up all volumes of some groups, by their names.
+
+    Attributes:
+        left_out: why the run goes on without single volumes, by their names.
+    """
+
+    def __init__(self) -> None:
+        super().__init__()
+        self.left_out: dict[str, ClusterError] = {}
+
+    @contextmanager
+    def leaving_out(self, *names: str) -> Iterator[None]:
+        """Leave volumes out if the work on them fails."""
+        try:
+            yield
+        except ClusterError as error:
+            for name in names:
+                self.left_out.setdefault(name, error)
+
+    def sum_up(self, group: BackupGroup) -> None:
+        """Let a group count as failed if some of its volumes were left out."""
+        if errors := {name: self.left_out[name] for name in group.only(self.left_out).names}:
+            self[group.names] = partial_runs.failure_of(group, errors)
 
     @contextmanager
     def of(self, group: BackupGroup) -> Iterator[None]:
@@ -84,6 +108,19 @@ class _Run(NamedTuple):
     state: ClusterState  # at its start
     mirrors: AsyncExitStack
     sources: dict[tuple[str, ...], Node]  # by group
+    due: Set[str] | None
+    failures: Failures
+
+    def rest_of(self, group: BackupGroup) -> BackupGroup:
+        """Return the volumes of a group with which the run goes on."""
+        names = group.members.keys() - self.failures.left_out.keys()
+        is_partial = len(names) < len(group.names)
+        is_mere_retry = self.due is not None and self.due.isdisjoint(names)
+        return group.only(() if is_partial and is_mere_retry else names)
+
+    def to_pause(self, group: BackupGroup) -> list[str]:
+        """Return those of the `rest_of` a group that are not dumped."""
+        return pauses.paused_volumes(self.rest_of(group))
 
 
 class _CommonPause(NamedTuple):
@@ -129,12 +166,14 @@ class Freezer:
         failures: Failures,
         take_turn: Callable[[], Awaitable[None]],
         unshared: Set[str] = frozenset(),
+        due: Set[str] | None = None,
     ) -> AsyncIterator[list[Frozen]]:
         """Keep groups at one moment until the context ends; those that fail go to `failures`.
 
         `take_turn` is awaited after the dumps, which may never end, and before any file is read.
         Volumes use their lasting mirrors, unless they are `unshared`. Those are quickly brought up
-        to date, but other work has to wait for them.
+        to date, but other work has to wait for them. A scheduled run names the volumes that are
+        `due`, so that the retries of a volume that fails do not pause the others each time.
         """
         if len(groups) > 1:
             groups = await compute(partial(dependencies_first, self._store.view(), groups))
@@ -145,24 +184,28 @@ class Freezer:
         now = self._clock.now()
         taken_at = max(plans.next_moment(state, group, now) for group in groups)
         async with AsyncExitStack() as mirrors:
-            run = _Run(self._new_id(), taken_at, state, mirrors, {})
+            run = _Run(self._new_id(), taken_at, state, mirrors, {}, due, failures)
             for group in failures.spared(groups):
                 with failures.of(group):
                     run.sources[group.names] = _source_of(state, group, now)
+                    failures.left_out.update(partial_runs.missing_volumes(state, group, now))
+                    if due is not None:
+                        failures.left_out.update(partial_runs.slow_volumes(state, group, now))
                     await self._write_dumps(run, group)
-            if has_dumps and failures.spared(groups):
+            if has_dumps and any(run.rest_of(one).names for one in failures.spared(groups)):
                 await take_turn()
             by_node: dict[NodeId, list[BackupGroup]] = {}
             for group in failures.spared(groups):
-                with failures.of(group):
-                    await self._keep_mirrors(run, group, unshared)
-                    by_node.setdefault(run.sources[group.names].id, []).append(group)
+                await self._keep_mirrors(run, group, unshared)
+                by_node.setdefault(run.sources[group.names].id, []).append(group)
             for together in by_node.values():
-                await self._freeze_node(run, together, failures)
+                await self._freeze_node(run, together)
             frozen = []
             for group in failures.spared(groups):
-                with failures.of(group):
-                    frozen.append(await self._accept(run, group))
+                if records := await self._accept(run, group):
+                    source = run.sources[group.names]
+                    frozen.append(Frozen(group, source, run.id, run.taken_at, records))
+                failures.sum_up(group)
             yield frozen
 
     async def describe(
@@ -182,34 +225,34 @@ class Freezer:
 
     async def _write_dumps(self, run: _Run, group: BackupGroup) -> None:
         source = run.sources[group.names]
-        tasks = {name: plans.dumping_task(run.state, group, name, source) for name in group.dumps}
-        for name, task_id in tasks.items():
-            mirror = KeepMirror(volume=name, transfer_id=run.id)
-            await run.mirrors.enter_async_context(self._requests.begun(source, mirror))
-            await self._dump(source, run.id, name, task_id, group.members[name].policy.dump)
+        for name in run.rest_of(group).dumps:
+            with run.failures.leaving_out(name):
+                task_id = plans.dumping_task(run.state, group, name, source)
+                mirror = KeepMirror(volume=name, transfer_id=run.id)
+                async with AsyncExitStack() as kept:  # half a dump must not take the others' room
+                    await kept.enter_async_context(self._requests.begun(source, mirror))
+                    await self._dump(source, run.id, name, task_id, group.members[name].policy.dump)
+                    run.mirrors.push_async_exit(kept.pop_all())
 
     async def _keep_mirrors(self, run: _Run, group: BackupGroup, unshared: Set[str]) -> None:
         source = run.sources[group.names]
-        for name in group.names:
-            if name in group.dumps:
-                continue
+        for name in run.to_pause(group):
             mirror: TransferStep = KeepMirror(volume=name, transfer_id=run.id)
             if name not in unshared:
                 self.mirrored[name] = source.id
                 keep_s = _MIRROR_INTERVALS * group.every_ns / SECOND_NS + NODE_TIMEOUT_S
                 mirror = steps.LendMirror(volume=name, transfer_id=run.id, keep_s=keep_s)
-            await run.mirrors.enter_async_context(self._requests.begun(source, mirror))
+            with run.failures.leaving_out(name):
+                await run.mirrors.enter_async_context(self._requests.begun(source, mirror))
 
-    async def _freeze_node(
-        self, run: _Run, groups: Sequence[BackupGroup], failures: Failures
-    ) -> None:
+    async def _freeze_node(self, run: _Run, groups: Sequence[BackupGroup]) -> None:
         """Freeze the groups of a node in one pause, or if that fails, one after the other."""
-        with_files = [group for group in groups if group.names != group.dumps]
+        with_files = [group for group in groups if run.to_pause(group)]
         if len(with_files) > 1 and await self._freeze_together(run, with_files):
             return
         for group in with_files:
-            with failures.of(group):
-                await self._freeze_alone(run, group)
+            with run.failures.leaving_out(*run.to_pause(group)):
+                await self._freeze_group(run, group)
 
     async def _freeze_together(self, run: _Run, groups: Sequence[BackupGroup]) -> bool:
         """Try one pause for all groups, unless that has timed out lately; return if it worked."""
@@ -225,59 +268,113 @@ class Freezer:
             await self._freeze(run, groups, limit_s)
         except ClusterError as error:
             log.warning("cannot freeze a stack in one pause", error=str(error))
-            if error.hint == MAX_PAUSE_HINT:
+            if isinstance(error, PauseTimeout):
                 now = self._clock.now()
                 self._common_timeouts[key] = pauses.timed_out(before, node_id, limit_s, now)
             return False
         self._common_timeouts.pop(key, None)
         return True
 
-    async def _freeze_alone(self, run: _Run, group: BackupGroup) -> None:
-        limit_s = pauses.limit_s(group)
+    async def _freeze_group(self, run: _Run, group: BackupGroup) -> None:
+        """Freeze a group; if that fails, try once more without the volumes that are to blame."""
+        names = run.to_pause(group)
         try:
-            await self._freeze(run, [group], limit_s)
+            await self._freeze_alone(run, group)
+            return
         except ClusterError as error:
-            if error.hint == MAX_PAUSE_HINT:
-                before = pauses.last_pause(run.state, group)
-                node_id = run.sources[group.names].id
-                await self._note(
-                    group, pauses.timed_out(before, node_id, limit_s, self._clock.now())
-                )
+            if len(names) > 1:
+                await self._blame(run, group, error)
+            if run.to_pause(group) == names:
+                raise
+        if run.to_pause(group):
+            await self._freeze_alone(run, group)
+
+    async def _freeze_alone(self, run: _Run, group: BackupGroup) -> None:
+        try:
+            await self._freeze(run, [group], pauses.limit_s(group))
+        except PauseTimeout:
+            await self._note_timeout(run, group, group)
             raise
+
+    async def _blame(self, run: _Run, group: BackupGroup, error: ClusterError) -> None:
+        """Leave out the largest volume after a timeout, and otherwise those that cannot be read."""
+        source = run.sources[group.names]
+        names = run.to_pause(group)
+        if isinstance(error, PauseTimeout):
+            measure = Measure(volumes=tuple(names))
+            found = await self._requests.ask(
+                source, measure, Measures, timeout_s=TRANSFER_TIMEOUT_S
+            )
+            run.failures.left_out[max(names, key=lambda name: found.sizes.get(name, 0))] = error
+            slow = [
+                name for name, why in run.failures.left_out.items() if isinstance(why, PauseTimeout)
+            ]
+            await self._note_timeout(run, group, group.only(slow))
+            return
+        for name in names:
+            update = Freeze(volumes=(name,), transfer_id=run.id, pause_s=0)
+            with run.failures.leaving_out(name):
+                await self._requests.ask(source, update, float, timeout_s=TRANSFER_TIMEOUT_S)
+
+    async def _note_timeout(self, run: _Run, group: BackupGroup, slow: BackupGroup) -> None:
+        """Store that the pause of a group has timed out, so that its `slow` part has to wait."""
+        before = pauses.last_pause(run.state, group)
+        node_id = run.sources[group.names].id
+        now = self._clock.now()
+        timeout = pauses.timed_out(before, node_id, pauses.limit_s(group), now)
+
+        def note(tx: Transaction) -> None:
+            pauses.note_pause(tx, group, BackupPause(node_id=node_id, at=now, length_s=0))
+            pauses.note_pause(tx, slow, timeout)
+
+        await self._store.update(note)
 
     async def _freeze(self, run: _Run, groups: Sequence[BackupGroup], limit_s: int) -> None:
         """Freeze the volumes that are not dumped."""
         source = run.sources[groups[0].names]
-        names = tuple(name for group in groups for name in pauses.paused_volumes(group))
+        names = tuple(name for group in groups for name in run.to_pause(group))
         freeze = Freeze(volumes=names, transfer_id=run.id, pause_s=limit_s)
         paused_s = await self._requests.ask(source, freeze, float, timeout_s=TRANSFER_TIMEOUT_S)
         pause = BackupPause(node_id=source.id, at=self._clock.now(), length_s=paused_s)
         for group in groups:
-            await self._note(group, pause)
+            if run.to_pause(group) == pauses.paused_volumes(group):  # or a timeout would be lost
+                await self._store.update(partial(pauses.note_pause, group=group, pause=pause))
 
-    async def _note(self, group: BackupGroup, pause: BackupPause) -> None:
-        await self._store.update(partial(pauses.note_pause, group=group, pause=pause))
-
-    async def _accept(self, run: _Run, group: BackupGroup) -> Frozen:
-        """Make the records of a frozen group, or raise if its data must not replace a backup."""
+    async def _accept(self, run: _Run, group: BackupGroup) -> dict[str, VolumeBackup]:
+        """Return the records of the frozen volumes of a group."""
         source = run.sources[group.names]
         records = {}
-        for name in group.names:
-            allows_blocks = name not in group.dumps and keepers.managers_know_blocks(run.state)
-            found = await self.describe(source, name, run.id, allows_blocks=allows_blocks)
-            record = VolumeBackup(
-                volume=name,
-                id=run.id,
-                taken_at=run.taken_at,
-                same_since=run.taken_at,
-                source=source.shown_name,
-                labels=next(v.labels for v in source.volumes or () if v.name == name),
-                is_dump=name in group.dumps,
-            )
-            home = homes_of(run.state)[name]
-            accept = partial(generations.accept, before=home, frozen=found, backup=record)
-            records[name] = await self._store.update(accept)
-        return Frozen(group, source, run.id, run.taken_at, records)
+        for name in run.rest_of(group).names:
+            with run.failures.leaving_out(name):
+                records[name] = await self._record_of(
+                    run, source, name, is_dump=name in group.dumps
+                )
+        return records
+
+    async def _record_of(
+        self, run: _Run, source: Node, name: str, *, is_dump: bool
+    ) -> VolumeBackup:
+        allows_blocks = not is_dump and keepers.managers_know_blocks(run.state)
+        found = await self.describe(source, name, run.id, allows_blocks=allows_blocks)
+        begun = VolumeBackup(
+            volume=name,
+            id=run.id,
+            taken_at=run.taken_at,
+            same_since=run.taken_at,
+            source=source.shown_name,
+            labels=next(v.labels for v in source.volumes or () if v.name == name),
+            is_dump=is_dump,
+        )
+        accept = partial(generations.accept, before=run.state, frozen=found, backup=begun)
+        record = await self._store.update(accept)
+        if record.stamp is None:
+            return record
+        step = steps.NoteRun(volume=name, number=record.stamp.number)
+        try:
+            await self._requests.carry_out(source, step, timeout_s=NODE_TIMEOUT_S)
+        except FailedPrecondition:  # a full disk must not prevent the backup
+            return replace(record, stamp=None)
+        return record
 
 
 def _source_of(state: ClusterState, group: BackupGroup, now: Timestamp) -> Node:
@@ -286,7 +383,7 @@ def _source_of(state: ClusterState, group: BackupGroup, now: Timestamp) -> Node:
     Raises:
         ClusterError: they cannot be frozen there now.
     """
-    source = common_source(state, group.names, now)
+    source = partial_runs.source_of_group(state, group, now)
     if not source.supports(BACKUPS_FEATURE):
         raise FailedPrecondition(f"node {source.shown_name} makes no backups: upgrade it")
     for name in group.names:

@@ -34,8 +34,9 @@ from cluster.features.backups.rules.groups import (
     backed_up_names,
     by_run,
 )
+from cluster.features.backups.rules.health import groups_to_save
+from cluster.features.backups.rules.partial_runs import due_volumes
 from cluster.features.backups.rules.plans import error_text
-from cluster.features.backups.rules.retention import offsite_shrinking
 from cluster.features.registry.storage.image_store import ImageStore
 from cluster.features.volumes.leader.control import VolumeControl
 from cluster.features.volumes.leader.transfers import Report
@@ -43,16 +44,13 @@ from cluster.model.offsite import (
     CLUSTER,
     Offsite,
     OffsiteSnapshot,
-    Saved,
 )
 from cluster.model.units import Timestamp
-from cluster.model.volume import VolumeBackup
 from cluster.replication.backup_file import encrypt_backup
 from cluster.runtime.clock import Clock
 from cluster.runtime.log import log
 from cluster.runtime.task_group import TaskGroup, results_of
 from cluster.store.transaction import ClusterStore, Transaction
-from stack.engine_api.anonymous_volumes import is_anonymous
 from stack.engine_api.backup_policy import rate_of
 
 LOOK_S: Final = 2.0
@@ -180,7 +178,7 @@ class OffsiteBackups:
             report(f"uploading {what}")
             return await self._attempt(job, report, is_ordered=True)
 
-        runs = by_run(rules.groups_with(self._store.view(), names))
+        runs = by_run(groups_to_save(self._store.view(), names))
         errors = await results_of(save(offsite_jobs.Save(tuple(peers))) for peers in runs)
         if not names:
             errors.append(await save(offsite_jobs.ClusterBackup()))
@@ -239,60 +237,56 @@ class OffsiteBackups:
         lines: dict[str, Timestamp] = {}
         async with self._turns.offsite_runs.turn(job.names, report), AsyncExitStack() as held:
             setting = rules.the_offsite(self._store.view(), writes=True)
-            for group in job.groups:
-                with failures.of(group):
-                    for name in group.names:
-                        await self._repositories.admit_nodes(setting, name)
+            for name in job.names:
+                with failures.leaving_out(name):
+                    await self._repositories.admit_nodes(setting, name)
+            state = self._store.view()
             # A volume's lasting mirror (its local snapshot) serves one run at a time. If backups
             # on nodes need it, use a separate one, so that they never wait for the destination.
-            unshared = backed_up_names(self._store.view())
-            async with self._runs.freezer.frozen(job.groups, failures, take_turn, unshared) as run:
+            unshared = backed_up_names(state)
+            due = None
+            if not is_ordered:
+                due = due_volumes(state, job.groups, rules.last_snapshot_at, self._clock.now())
+            freezer = self._runs.freezer
+            async with freezer.frozen(job.groups, failures, take_turn, unshared, due) as run:
                 now = self._clock.now()
                 for frozen in run:
                     with failures.of(frozen.group):
-                        lines |= await self._upload_group(
-                            setting, frozen, now, is_ordered=is_ordered
-                        )
-            for group in failures.spared(job.groups):
+                        lines |= await self._upload_group(setting, frozen, now, failures)
+            for group in job.groups:
                 with failures.of(group):
-                    for name in group.names:
+                    for name in group.only(lines).names:
                         await self._deletions.forget(
                             setting, name, lines[name], is_ordered=is_ordered
                         )
         return failures
 
     async def _upload_group(
-        self, setting: Offsite, frozen: Frozen, now: Timestamp, *, is_ordered: bool
+        self, setting: Offsite, frozen: Frozen, now: Timestamp, failures: Failures
     ) -> dict[str, Timestamp]:
-        """Save the frozen volumes of a group, and return the line of each."""
+        """Save the frozen volumes of a group, and return the line of each that was saved."""
         # Reports of nodes can push `taken_at` into the future, which would upset retention.
         at = min(frozen.taken_at, now)
         lines = {}
         for name, record in frozen.records.items():
-            if record.is_empty and not is_ordered:
-                _check_may_be_empty(setting, record)
-            lines[name] = Timestamp(max(setting.line, record.generation))
-            new = OffsiteSnapshot(at=at, line=lines[name], is_dump=record.is_dump)
-            await self._upload(setting, frozen, name, new)
-        return lines
-
-    async def _upload(
-        self, setting: Offsite, frozen: Frozen, name: str, new: OffsiteSnapshot
-    ) -> None:
-        """Have the node of a frozen volume save it as the snapshot `new`, and record that."""
-        step = steps.SaveOffsite(
-            volume=name,
-            transfer_id=frozen.run_id,
-            repository=setting.for_node(name),
-            snapshot=new,
-            bytes_per_s=self._rate(),
+            line = Timestamp(max(setting.line, record.generation))
+            step = steps.SaveOffsite(
+                volume=name,
+                transfer_id=frozen.run_id,
+                repository=setting.for_node(name),
+                snapshot=OffsiteSnapshot(at=at, line=line, is_dump=record.is_dump),
+                bytes_per_s=self._rate(),
+            )
+            with failures.leaving_out(name):
+                await self._repositories.carry_out(frozen.source, step)
+                lines[name] = line
+        failures.sum_up(frozen.group)
+        url = setting.destination.url
+        saved = [frozen.records[name] for name in lines]
+        await self._store.update(
+            lambda tx: offsite_jobs.note_snapshots(tx, url, frozen.group, saved, at)
         )
-        await self._repositories.carry_out(frozen.source, step)
-        record = frozen.records[name]
-        size_bytes = 0 if record.is_empty else max(1, record.size_bytes)  # 0 stands for no files
-        outcome = offsite_shrinking(setting.saved.get(name, Saved()), new, size_bytes)
-        outcome |= {"at": new.at, "size_bytes": size_bytes, "is_dump": new.is_dump}
-        await self._note(setting, (name,), error="", **outcome)
+        return lines
 
     def _rate(self) -> int:
         """Return the bytes per second that each upload may send."""
@@ -302,17 +296,6 @@ class OffsiteBackups:
 
 def _forget_upgraded_nodes(tx: Transaction) -> None:
     rules.write_offsite(tx, rules.without_upgraded_nodes(tx.state))
-
-
-def _check_may_be_empty(setting: Offsite, record: VolumeBackup) -> None:
-    """Refuse an empty backup of a named volume whose last snapshot had files."""
-    name = record.volume
-    had_files = setting.saved.get(name, Saved()).size_bytes != 0
-    if had_files and not is_anonymous(name, record.labels):
-        raise FailedPrecondition(
-            f"volume {name} is empty, so its snapshots stay as they are: if that"
-            f" is right, run `stack backup offsite run {name}`"
-        )
 
 
 def _printable(text: str) -> str:

@@ -2,7 +2,7 @@
 
 import asyncio
 import shutil
-from collections.abc import Sequence
+from collections.abc import Mapping, Sequence
 from contextlib import suppress
 from typing import Final
 
@@ -19,6 +19,7 @@ from cluster.features.backups.rules.snapshot_restores import node_for, snapshot_
 from cluster.features.backups.rules.stack_runs import are_peers
 from cluster.features.volumes.leader.control import VolumeControl
 from cluster.features.volumes.leader.transfers import Report
+from cluster.locality.homes import homes_of
 from cluster.locality.restored import await_reports
 from cluster.model.node import Node
 from cluster.model.offsite import (
@@ -27,6 +28,7 @@ from cluster.model.offsite import (
     Destination,
     OffsiteSnapshot,
 )
+from cluster.model.units import Timestamp
 from cluster.replication.backup_file import decrypt_backup
 from cluster.store.state import ClusterState
 from cluster.store.transaction import ClusterStore, Transaction
@@ -70,32 +72,43 @@ class OffsiteFetches:
         self._turns = control.runs.turns
 
     async def bring_back(self, names: tuple[str, ...]) -> None:
-        """Fetch the newest snapshots of volumes that a restored cluster lacks, as a job."""
-        url = rules.the_offsite(self._store.view()).destination.url
+        """Fetch the newest snapshots of volumes that a restored cluster lacks, as a job.
 
-        def check(tx: Transaction) -> None:
-            if names not in offsite_jobs.awaited(tx.state):
-                raise FailedPrecondition(f"volume {names[0]} was replaced meanwhile")
+        A volume without a snapshot holds up no other. Unless no task had made it, it stays awaited,
+        and the next attempt says why.
+        """
+        node_for(self._store.view(), names)  # raises before the wait for a turn if no node fits
+        async with self._turns.uploads.turn(names):
+            newest = await self._repositories.newest(names)
+            unsaved = [name for name in names if name not in newest]
+            await self._store.update(lambda tx: offsite_jobs.forget_unmade(tx, unsaved))
+            lacking = [name for name in unsaved if name in homes_of(self._store.view())]
+            if newest or lacking:
+                await self._fetch(tuple(newest or lacking), newest)
+
+    async def _fetch(self, names: tuple[str, ...], newest: Mapping[str, Timestamp]) -> None:
+        url = rules.the_offsite(self._store.view()).destination.url
 
         def end(tx: Transaction) -> None:
             await_reports(tx, names)
             for name, snapshot in chosen.items():
                 rules.note(tx, url, name, at=snapshot.at, error="", is_dump=snapshot.is_dump)
+                rules.note(tx, url, name, newer_at=newest.get(name, 0))
 
         async def work(report: Report) -> None:
             plan = RestorePlan(snapshot_parts(self._store.view(), chosen, node))
             try:
-                await self._restores.replace(plan, report, check, end)
+                await self._restores.replace(
+                    plan, report, lambda tx: _check_awaited(tx, names), end
+                )
             except ClusterError as error:  # drop the hint, which is for a user's command
                 raise FailedPrecondition(error_text([error])) from error
 
-        node_for(self._store.view(), names)  # raises before the wait for a turn if no node fits
-        async with self._turns.uploads.turn(names):
-            chosen = await self._of_last_run(names)
-            node = await self._store.update(lambda tx: _begin_restore(tx, names))
-            job_id = self._volumes.start(names, work)
-            while not (job := self._volumes.job(job_id)).is_done:  # noqa: ASYNC110
-                await asyncio.sleep(_POLL_S)
+        chosen = await self._of_last_run(names)
+        node = await self._store.update(lambda tx: _begin_restore(tx, names))
+        job_id = self._volumes.start(names, work)
+        while not (job := self._volumes.job(job_id)).is_done:  # noqa: ASYNC110
+            await asyncio.sleep(_POLL_S)
         if job.error:
             raise FailedPrecondition(job.error)
 
@@ -114,8 +127,12 @@ class OffsiteFetches:
 
 def _begin_restore(tx: Transaction, names: Sequence[str]) -> Node:
     """Choose a node, and record that what a failure leaves there is not the volumes' data."""
-    if tuple(names) not in offsite_jobs.awaited(tx.state):
-        raise FailedPrecondition(f"volume {names[0]} was replaced meanwhile")
+    _check_awaited(tx, names)
     node = node_for(tx.state, names)
     expect_data(tx, names, node)
     return node
+
+
+def _check_awaited(tx: Transaction, names: Sequence[str]) -> None:
+    if not any(set(names).issubset(group) for group in offsite_jobs.awaited(tx.state)):
+        raise FailedPrecondition(f"volume {names[0]} was replaced meanwhile")

@@ -24,6 +24,7 @@ from cluster.features.backups.rules.snapshot_restores import choose_for_peers
 from cluster.features.volumes.leader.pipes import TRANSFER_TIMEOUT_S
 from cluster.model.node import Node
 from cluster.model.offsite import CLUSTER, Destination, Offsite, OffsiteSnapshot
+from cluster.model.units import Timestamp
 from cluster.store.transaction import ClusterStore
 
 
@@ -45,6 +46,17 @@ class Repositories:
         except NotFound:
             await self.restic(destination, CLUSTER).open()
             raise NotFound(f"{destination.url} has no volume {name}") from None
+
+    async def newest(self, names: Sequence[str]) -> dict[str, Timestamp]:
+        """Return the moment of the newest snapshot, for those of some volumes that have one."""
+        moments = {}
+        for name in names:
+            with suppress(NotFound):
+                if snapshots := await self.snapshots(name):
+                    moments[name] = snapshots[-1].at
+        if len(moments) < len(names):  # a share may not be mounted
+            await self.restic(rules.the_offsite(self._store.view()).destination, CLUSTER).open()
+        return moments
 
     async def choose(self, names: Sequence[str], wanted: str) -> dict[str, OffsiteSnapshot]:
         """Return the snapshot to restore for each volume, as `offsite_choice.choose` does."""

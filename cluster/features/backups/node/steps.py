@@ -10,17 +10,18 @@ that it is quickly updated, and is *lent* to one run at a time.
 import asyncio
 import contextlib
 from collections import defaultdict
+from functools import partial
 from pathlib import Path
 from typing import Final
 
 from msgspec.structs import replace
 
-from cluster.engine.directory_trees import remove_tree
+from cluster.engine.directory_trees import remove_tree, write_out
 from cluster.engine.engine import Engine
 from cluster.engine.volume_directory import mark_of
 from cluster.errors import DiskFull, FailedPrecondition, NotFound, PermissionDenied, Unavailable
 from cluster.executor.volumes.volume_contents import content_now
-from cluster.features.backups import steps
+from cluster.features.backups import restore_steps, steps
 from cluster.features.backups.node import block_transfer
 from cluster.features.backups.node.block_store import own_bytes, remove_backup
 from cluster.features.backups.node.block_transfer import Messages
@@ -33,6 +34,7 @@ from cluster.features.backups.node.checksums import (
 )
 from cluster.features.backups.node.command_processes import kill_command
 from cluster.features.backups.node.directories import BackupDirectories
+from cluster.features.backups.node.disk_room import measure_restored, measure_room
 from cluster.features.backups.node.dumps import check_dump, stage_dump, why_failed
 from cluster.features.backups.node.large_files import create_empty
 from cluster.features.backups.node.mirror_digests import MirrorDigests
@@ -40,7 +42,9 @@ from cluster.features.backups.node.recovery import set_aside, take_backup
 from cluster.features.backups.node.relay import relayed
 from cluster.features.backups.node.repairs import examine
 from cluster.features.backups.node.restic import Restic, check_restic
+from cluster.features.backups.node.resting_data import RestingData, describe_resting, lend_resting
 from cluster.features.backups.node.restore_tests import fetch_for_test
+from cluster.features.backups.node.run_numbers import last_run, note_run
 from cluster.features.backups.node.segments import LARGE_BYTES
 from cluster.features.backups.node.stored_backup import FILES, TREE, StoredBackup
 from cluster.features.volumes.node.files import disk_usage, in_thread, room_at
@@ -84,12 +88,18 @@ class BackupSteps:
         self._mirror_digests: dict[str, MirrorDigests] = {}
         self._mirror_expiry_s: dict[str, float] = {}
         self._mirror_locks: defaultdict[str, asyncio.Lock] = defaultdict(asyncio.Lock)
+        self._run_number_lock = asyncio.Lock()
+        volumes.give_way.provide(self.directories.make_room)
         volumes.cleanups.append(self.directories.tidy)
         volumes.handle(
             streaming(steps.LendMirror, self._lend),
             plain(steps.RemoveMirror, lambda step: self._remove_mirror_when_free(step.volume)),
+            streaming(restore_steps.LendResting, partial(lend_resting, volumes)),
+            plain(restore_steps.MeasureRoom, partial(measure_room, volumes, self.directories)),
+            plain(restore_steps.MeasureRestored, partial(measure_restored, self.directories)),
             plain(steps.Dump, self._dump),
             plain(steps.Describe, self._describe),
+            plain(steps.NoteRun, self._note_run),
             streaming(steps.SendBlocks, self._send_blocks),
             streaming(steps.SaveOffsite, self._save_offsite),
             plain(steps.CheckRestic, lambda _: in_thread(check_restic)),
@@ -100,6 +110,7 @@ class BackupSteps:
             plain(steps.PublishBackup, self._publish),
             plain(steps.RenewBackup, self._renew),
             plain(steps.DropBackup, lambda step: self.directories.remove(step.record)),
+            plain(steps.MarkBackup, lambda step: self.directories.mark(step.record)),
             plain(steps.MeasureBackups, self._measure),
             plain(steps.ExamineBackup, self._examine),
             streaming(steps.FetchForTest, self._fetch_for_test),
@@ -137,6 +148,7 @@ class BackupSteps:
             if name not in self._lasting_mirrors:
                 if not await in_thread(can_clone, root):
                     size_bytes = await in_thread(disk_usage, root)
+                    await self.directories.make_room(size_bytes)
                     if size_bytes > room_at(root):
                         await self._volumes.room.make_room()
                     _check_room(f"a mirror of {name}", size_bytes, root)
@@ -208,6 +220,8 @@ class BackupSteps:
     async def _describe(self, step: steps.Describe) -> FrozenVolume:
         """Return the digest and size of a run's mirror; a lasting one's checksums are cached."""
         mirror = self._volumes.mirror(step.transfer_id, step.volume)
+        if isinstance(mirror, RestingData):
+            return await describe_resting(self._volumes, mirror, allows_blocks=step.allows_blocks)
         name = step.volume
         is_lasting = mirror is self._lasting_mirrors.get(name)
         await in_thread(mirror.tidy)
@@ -223,20 +237,28 @@ class BackupSteps:
             listing = await in_thread(list_files, mirror.files, known, is_written=True)
             if is_lasting:
                 self._known_checksums[name] = listing.known
-        if mirror.mark != mark_of(await self._volumes.root(name)):
+        root = await self._volumes.root(name)
+        if mirror.mark != mark_of(root):
             raise Unavailable(f"volume {name} was replaced meanwhile")
         return FrozenVolume(
             mark=mirror.mark,
             digest=listing.blockwise_digest if has_large_files else listing.digest,
             size_bytes=listing.size_bytes,
             is_empty=not (listing.known or has_large_files),
+            last_run=await in_thread(last_run, root),
         )
 
+    async def _note_run(self, step: steps.NoteRun) -> None:
+        async with self._run_number_lock:  # an off-site run may be under way too
+            await in_thread(note_run, await self._volumes.root(step.volume), step.number)
+
     async def _send_blocks(self, step: steps.SendBlocks, received: Received, send: Send) -> None:
-        self._volumes.mirror(step.transfer_id, step.volume)  # raises if the run has ended
-        if step.volume not in self._mirror_digests:
+        mirror = self._volumes.mirror(step.transfer_id, step.volume)  # raises if the run has ended
+        digests = self._mirror_digests.get(step.volume)
+        if isinstance(mirror, RestingData):
+            digests = mirror.digests
+        if digests is None:
             raise Unavailable(f"the mirror of volume {step.volume} has no checksums")
-        digests = self._mirror_digests[step.volume]
         await block_transfer.send_changes(digests, Messages(received, send))
 
     async def _save_offsite(self, step: steps.SaveOffsite, received: Received, send: Send) -> None:
@@ -342,7 +364,10 @@ class BackupSteps:
     # -- restores ----------------------------------------------------------------------------
 
     async def _restore(self, step: steps.RestoreBackup) -> None:
-        await take_backup(self.directories, step, await self._volumes.staged(step))
+        staged = await self._volumes.staged(step)
+        await self.directories.make_room_for_clone(step.record.size_bytes, staged)
+        await take_backup(self.directories, step, staged)
+        await in_thread(write_out, staged)  # or the exchange would, while the services are stopped
 
     async def _send_large_files(
         self, step: steps.SendLargeFiles, received: Received, send: Send
@@ -375,6 +400,7 @@ class BackupSteps:
             )
         if step.record.is_dump:
             await in_thread(stage_dump, staged, step.service)
+        await in_thread(write_out, staged)
 
     async def _fetch(self, step: steps.FetchOffsite, received: Received, send: Send) -> None:
         async with relayed(received, send) if step.is_relayed else _DIRECT as relay:
@@ -382,6 +408,7 @@ class BackupSteps:
             staged = await self._volumes.fill(step, lambda into: restic.fetch(step.snapshot, into))
         if step.snapshot.is_dump:
             await in_thread(stage_dump, staged, step.service)
+        await in_thread(write_out, staged)
 
     async def _set_aside(self, step: steps.SetAside) -> None:
         await self._volumes.pauses.check_unused([step.volume])

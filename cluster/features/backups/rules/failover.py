@@ -7,6 +7,9 @@ requested before the log entry that marked the node down. A leader that has seen
 waits on its own monotonic clock for longer than a lease lasts, and a new leader begins that wait
 anew. No wall clock counts. `leader.recovery` acts on these decisions.
 
+A service with only anonymous volumes has no lease, and waits only for as long as a reboot takes
+(`lost_volumes.is_cache`).
+
 A failover *begins* before it is *due*: the backup is copied and checked at the end of that wait.
 
 A *lease* is the leader's permission to run those containers for a limited time. A volume is *set
@@ -21,7 +24,12 @@ from typing import Final, Literal
 from cluster.errors import FailedPrecondition
 from cluster.features.backups.rules.anonymous import holds_no_data
 from cluster.features.backups.rules.groups import BackupSet, backup_sets
-from cluster.features.backups.rules.lost_volumes import choose_backups, lost_with, stops_after_s
+from cluster.features.backups.rules.lost_volumes import (
+    choose_backups,
+    is_cache,
+    lost_with,
+    stops_after_s,
+)
 from cluster.features.backups.rules.obstacles import lacking_with
 from cluster.features.backups.rules.own_backups import plan_lost
 from cluster.features.backups.rules.restore_plan import USUAL_OPTIONS, RestorePlan
@@ -29,13 +37,14 @@ from cluster.features.backups.rules.stack_runs import were_together
 from cluster.features.volumes.rules import users_on, why_not_on
 from cluster.locality.exchanges import exchanges_in, exchanges_on
 from cluster.locality.homes import home_node, homes_of
+from cluster.locality.renewal import REBOOT_NS
 from cluster.locality.restored import doubt_about
 from cluster.locality.storage import Storage, storage_map
 from cluster.model.hooks import runs_of
 from cluster.model.ids import NodeId
 from cluster.model.node import Node
 from cluster.model.task_state import TaskState
-from cluster.model.units import Timestamp
+from cluster.model.units import SECOND_NS, Timestamp
 from cluster.model.volume_mounts import mounts_of, volumes_of
 from cluster.model.volume_recovery import LeftVolume
 from cluster.store.state import ClusterState
@@ -66,7 +75,8 @@ def seen_down(state: ClusterState, before: SeenDown, now_s: float) -> SeenDown:
 
 def volumes_to_begin(state: ClusterState, seen: SeenDown, now_s: float) -> list[str]:
     """Return the volumes for which a task waits, and whose failover may begin."""
-    waiting = state.tasks.find("state", TaskState.PENDING.name) if seen else ()
+    is_any_lost = seen or any(home_node(state, name) is None for name in homes_of(state))
+    waiting = state.tasks.find("state", TaskState.PENDING.name) if is_any_lost else ()
     names = {volume.name for task in waiting if task.is_wanted for volume in volumes_of(task)}
     return [name for name in sorted(names) if may_begin(state, name, seen, now_s)]
 
@@ -101,9 +111,14 @@ def is_due(state: ClusterState, name: str, seen: SeenDown, now_s: float) -> bool
 def due_in_s(state: ClusterState, name: str, seen: SeenDown, now_s: float) -> float:
     """Return the time until a failover is due: 0 if it is, and infinity if there will be none."""
     node = home_node(state, name)
-    if node is None or node.status.state != "down" or doubt_about(state, name):
+    if doubt_about(state, name) or (node is not None and node.status.state != "down"):
         return math.inf
+    if node is None:
+        is_removed = name in homes_of(state) and not homes_of(state)[name].is_awaited
+        return 0.0 if is_removed and is_cache(state, name) else math.inf
     down_s = now_s - seen.get((node.id, node.status.since), now_s)
+    if is_cache(state, name):
+        return max(0.0, REBOOT_NS / SECOND_NS - down_s)
     try:
         lease_s = stops_after_s(state, name)
     except FailedPrecondition:  # the task that waits says why

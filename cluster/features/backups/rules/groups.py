@@ -161,6 +161,15 @@ def group_of(state: ClusterState, name: str) -> BackupGroup | None:
     return groups.by_volume.get(name)
 
 
+def is_unmade(state: ClusterState, name: str) -> bool:
+    """Whether a volume has never had data, as far as the cluster knows."""
+    home = homes_of(state).get(name)
+    if home is None:
+        return True
+    node = state.node(home.node_id)
+    return home.may_create and not (node is not None and node.has_volume(name))
+
+
 def by_run(groups: Iterable[BackupGroup]) -> list[list[BackupGroup]]:
     """Divide groups into those that share a backup run: of one stack, with the same interval."""
     runs: dict[object, list[BackupGroup]] = {}
@@ -254,6 +263,11 @@ def current_backups(state: ClusterState, name: str) -> list[VolumeBackup]:
     return sorted(current, key=lambda backup: backup.taken_at)
 
 
+def last_backup_at(state: ClusterState, name: str) -> Timestamp:
+    """Return the moment of the newest of the `current_backups`, 0 if there are none."""
+    return max((one.taken_at for one in current_backups(state, name)), default=Timestamp(0))
+
+
 def backups_of(state: ClusterState, name: str) -> list[VolumeBackup]:
     """Return the backups of a volume on all nodes, stale ones too."""
     kept = (backup for node in state.nodes.find("copy", name) for backup in node.backups)
@@ -291,9 +305,10 @@ def restorable_sets(
     """Return the `backup_sets` of all these volumes, or if there are none, of the essential ones.
 
     Anonymous volumes are not essential, because they may have got their first data only after the
-    last backup. Neither are renewable volumes, which need no backup.
+    last backup. Neither are renewable volumes, which need no backup. A volume that has never got a
+    backup does not keep the others from being restored.
     """
-    needed = essential_volumes(state, names)
+    needed = [name for name in essential_volumes(state, names) if backups_of(state, name)]
     found = backup_sets(state, names, former=former) or backup_sets(state, needed, former=former)
     return [with_anonymous(state, backups) for backups in found]
 

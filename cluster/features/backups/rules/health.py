@@ -5,7 +5,7 @@ A volume's *home* records the node with its data. The `line` of the off-site set
 which this cluster began to write there, and is 0 after a restore until it resumes.
 """
 
-from collections.abc import Iterator
+from collections.abc import Iterator, Sequence
 from typing import Final, NamedTuple
 
 from msgspec.structs import replace
@@ -20,7 +20,11 @@ from cluster.features.backups.rules.groups import (
     below_dumps,
     group_of,
     groups_of,
+    is_unmade,
+    last_backup_at,
+    volumes_in,
 )
+from cluster.features.backups.rules.partial_runs import is_ahead
 from cluster.locality.homes import homes_of
 from cluster.model.ids import NodeId
 from cluster.model.offsite import CLUSTER, Offsite, Saved
@@ -33,6 +37,9 @@ GRACE_NS: Final = 60 * SECOND_NS
 """A backup is too old when `MISSED_RUNS` more should have been made, and this time has passed."""
 
 INCOMPLETE: Final = "has incomplete backups"
+PARTIAL: Final = "was last backed up without other volumes of its service"
+_NOT_SAVED: Final = "was not backed up off-site last time"
+_PARTLY_SAVED: Final = "last went off-site without other volumes of its service"
 LATE: Final = "`stack cluster doctor` shows why"
 
 
@@ -45,6 +52,7 @@ class Health(NamedTuple):
     sets: list[BackupSet]  # see `good_sets`
     own_sets: list[BackupSet]
     gap: str  # see `gap_in`
+    is_partial: bool = False  # its newest backup is of a run that lacks others of its group
 
     @property
     def max_age_ns(self) -> int:
@@ -54,6 +62,8 @@ class Health(NamedTuple):
     def trouble(self, now: Timestamp) -> str:
         """Return what is wrong, as the words that follow the volume's name; "" if nothing is."""
         fresh = [backups for backups in self.sets if now - backups.taken_at <= self.max_age_ns]
+        if self.is_partial:
+            return PARTIAL
         if self.sets and not fresh:
             return "has only backups that are too old"
         # Missing backups are no trouble just after the service or the volume's data has changed.
@@ -92,7 +102,11 @@ def healths(state: ClusterState) -> Iterator[Health]:
             sets = good_sets(state, group)
             own = own_sets(state, group)
             for name in group.names:
-                yield Health(name, group, homes_of(state)[name], sets, own, gap_in(state, name))
+                home = homes_of(state)[name]
+                is_partial = bool(home.backup_error) and is_ahead(
+                    state, group, name, last_backup_at
+                )
+                yield Health(name, group, home, sets, own, gap_in(state, name), is_partial)
 
 
 def is_untested(state: ClusterState, health: Health) -> bool:
@@ -118,7 +132,7 @@ def backed_up_group(state: ClusterState, name: str) -> BackupGroup:
             "add `x-stack: {volumes: {backups: 1}}` at the top of the compose file, or"
             " `x-stack: {backups: 1}` to this volume",
         )
-    if name not in homes_of(state):
+    if name not in with_data(state, group).members:
         raise FailedPrecondition(f"no task has used volume {name} yet")
     return with_data(state, group)
 
@@ -126,7 +140,22 @@ def backed_up_group(state: ClusterState, name: str) -> BackupGroup:
 def with_data(state: ClusterState, group: BackupGroup) -> BackupGroup:
     """Return a group without the volumes that no task has made yet."""
     homes = homes_of(state)
-    return BackupGroup({name: desired for name, desired in group.members.items() if name in homes})
+    placed = [name for name in group.names if name in homes]
+    # A task gets the homes with its node, and may then fail before it has made a volume.
+    made = [name for name in placed if homes[name].generation or not is_unmade(state, name)]
+    return group.only(made or placed)
+
+
+def groups_to_save(state: ClusterState, names: Sequence[str]) -> list[BackupGroup]:
+    """Return the `offsite.groups_with` some names, each `with_data`.
+
+    Raises:
+        ClusterError: a name is in none.
+    """
+    groups = [with_data(state, group) for group in offsite.groups_with(state, names)]
+    if unmade := set(names).difference(volumes_in(groups)):
+        raise FailedPrecondition(f"no task has used volume {min(unmade)} yet")
+    return [group for group in groups if group.names]
 
 
 def good_sets(state: ClusterState, group: BackupGroup) -> list[BackupSet]:
@@ -169,7 +198,13 @@ def offsite_statuses(state: ClusterState, now: Timestamp) -> Iterator[OffsiteSta
     for group in offsite.groups_with(state, ()):
         for name, desired in group.members.items():
             asked_at = desired.service.meta.updated_at
-            yield _offsite_status(state, setting, name, group.every_ns, asked_at, now)
+            status = _offsite_status(state, setting, name, group.every_ns, asked_at, now)
+            has_failed = status.trouble == _NOT_SAVED
+            if has_failed and is_ahead(
+                state, with_data(state, group), name, offsite.last_snapshot_at
+            ):
+                status = status._replace(trouble=_PARTLY_SAVED)
+            yield status
 
 
 def _offsite_status(
@@ -192,7 +227,7 @@ def _offsite_status(
     if name != CLUSTER and not setting.line and not is_awaited:
         # The error is from fetching the volume after a restore. A user has chosen other data since.
         saved = replace(saved, error="")
-    has_data = name == CLUSTER or home is not None
+    has_data = name == CLUSTER or not is_unmade(state, name)
     waiting_since = saved.at or max(asked_at, setting.line)
     trouble = ""
     reason = saved.error
@@ -202,7 +237,7 @@ def _offsite_status(
         trouble = "is not backed up off-site"
         reason = offsite.PAUSED
     elif saved.error:
-        trouble = "was not backed up off-site last time"
+        trouble = _NOT_SAVED
     elif has_data and now - waiting_since > max_age_ns:
         trouble = "has no recent off-site backup"
         reason = LATE

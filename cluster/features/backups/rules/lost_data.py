@@ -17,8 +17,9 @@ from cluster.features.backups.rules.loss_trial import Trial
 from cluster.features.backups.rules.lost_volumes import (
     age_of,
     choose_backups,
+    fails_over_after_s,
+    is_cache,
     lost_with,
-    stops_after_s,
 )
 from cluster.features.backups.rules.obstacles import shown_name
 from cluster.features.backups.rules.offsite import offsite_of
@@ -105,13 +106,15 @@ def _failovers(trial: Trial, names: Sequence[str], now: Timestamp) -> Mapping[st
     found: dict[str, _Failover] = {}
     for name in names:
         group = groups.group_of(state, name)
-        if group is None or not group.members[name].policy.failover_after_s:
+        if group is None or not (
+            group.members[name].policy.failover_after_s or is_cache(state, name)
+        ):
             continue
         if not trial.managers.have_majority:
             found[name] = _Failover(obstacle="the managers have no majority")
             continue
         try:
-            after_s = stops_after_s(state, name)
+            after_s = fails_over_after_s(state, name)
             chosen = choose_backups(state, name, None, now)
             check_target(state, chosen)
         except (FailedPrecondition, NotFound) as error:

@@ -17,10 +17,12 @@ from cluster.features.backups.rules.anonymous import anonymous_with
 from cluster.features.backups.rules.health import max_age_ns, with_data
 from cluster.features.backups.rules.lease_limits import limits_of
 from cluster.features.backups.rules.obstacles import shown_name, stranded
+from cluster.features.backups.rules.partial_runs import about_newer
 from cluster.features.backups.rules.restore_plan import DAMAGE_HINT
 from cluster.features.backups.rules.stack_runs import common_moment, sets_at, were_together
 from cluster.features.volumes.rules import nodes_with_front, why_not_on
 from cluster.locality.homes import check_free, home_node, homes_of
+from cluster.locality.renewal import REBOOT_NS, has_only_anonymous_data, is_renewable
 from cluster.locality.storage import Storage, storage_map
 from cluster.model.node import Node
 from cluster.model.task import Task
@@ -169,6 +171,28 @@ def _of_common_run(state: ClusterState, name: str, names: Sequence[str]) -> list
     return sets_at(state, names, moment) if moment else []
 
 
+def is_cache(state: ClusterState, name: str) -> bool:
+    """Whether a volume comes back from its backup although it has no `failover_after`.
+
+    Its service would start empty on another node if it had no backups (`locality.renewal`). It does
+    not wait for its old task either way. A node that was drained is down on purpose.
+    """
+    group = groups.group_of(state, name)
+    if group is None or not group.backups or name not in homes_of(state):
+        return False
+    if any(desired.policy.failover_after_s for desired in group.members.values()):
+        return False
+    node = home_node(state, name)
+    if is_renewable(state, name) or (node is not None and node.spec.availability == "drain"):
+        return False
+    return has_only_anonymous_data(state, storage_map(state).group_of(Storage("volume", name)))
+
+
+def fails_over_after_s(state: ClusterState, name: str) -> int:
+    """Return about how long a failover waits, 0 if there is none; raises as `stops_after_s`."""
+    return REBOOT_NS // SECOND_NS if is_cache(state, name) else stops_after_s(state, name)
+
+
 def stops_after_s(state: ClusterState, name: str) -> int:
     """Return after how many seconds without a manager nothing writes to a volume on its node.
 
@@ -214,7 +238,8 @@ def offer_for(state: ClusterState, name: str, now: Timestamp) -> Offer | None:
     offsite = _offsite_offer(state, name, now) if is_lost_too else None
     if offsite is not None:
         return offsite
-    text = f"the newest backup is {age.text} old, on {newest.node.shown_name}"
+    which = "backup with the service's other volumes" if about_newer(state, newest) else "backup"
+    text = f"the newest {which} is {age.text} old, on {newest.node.shown_name}"
     if obstacle:
         return Offer(f"{text}, {obstacle}: see {RESTORE_COMMAND}{name}`", age.until)
     text += f": {RESTORE_COMMAND}{name}` restores it"
@@ -259,7 +284,7 @@ def _offsite_offer(state: ClusterState, name: str, now: Timestamp) -> Offer | No
 def _about_failover(state: ClusterState, name: str) -> str:
     """Return the end of an offer, which says whether the volume is restored automatically."""
     try:
-        limit_s = stops_after_s(state, name)
+        limit_s = fails_over_after_s(state, name)
     except FailedPrecondition as reason:
         return f"; there is no automatic failover, as {reason}"
     if not limit_s:

@@ -1,4 +1,4 @@
-"""Validates and stores the off-site destination, and decides what is backed up and restored.
+"""Validates and stores the off-site destination, and says which volumes go there.
 
 A cluster that was restored from any backup is paused, because it may be a trial beside the real
 one, or have older data. When an administrator lets it write again, it begins a new line. A line is
@@ -9,8 +9,8 @@ line at the destination has been replaced, and stops writing.
 from __future__ import annotations
 
 import re
-from collections.abc import Iterator, Mapping, Sequence, Set
-from typing import Any, Final, NamedTuple
+from collections.abc import Mapping, Sequence
+from typing import Any, Final
 
 from msgspec.structs import replace
 
@@ -18,17 +18,11 @@ from cluster.errors import FailedPrecondition, InvalidArgument, NotFound
 from cluster.features.backups.rules.anonymous import anonymous_with
 from cluster.features.backups.rules.groups import (
     BackupGroup,
-    by_run,
     desired_backups,
     groups_of,
-    is_starting,
-    volumes_in,
+    is_unmade,
 )
-from cluster.features.backups.rules.pauses import delays_retry, last_pause
-from cluster.locality.exchanges import unfinished_volumes
 from cluster.locality.homes import homes_of, set_home
-from cluster.locality.paths import path_homes
-from cluster.locality.restored import doubt_about, unreported_nodes
 from cluster.model.ids import NodeId
 from cluster.model.node import Node
 from cluster.model.offsite import (
@@ -37,7 +31,6 @@ from cluster.model.offsite import (
     RELAY_FEATURE,
     Destination,
     Offsite,
-    OffsiteSnapshot,
     Saved,
 )
 from cluster.model.spec_struct import Labels
@@ -51,13 +44,7 @@ from stack.engine_api.backup_policy import without_policy
 
 DEFAULT_KEEP: Final = {"last": 3, "hourly": 24, "daily": 7, "weekly": 4, "monthly": 6}
 BACKUP_EVERY_NS: Final = 3600 * SECOND_NS
-BACKUP_AFTER_CHANGE_NS: Final = 30 * SECOND_NS
-RETURN_NS: Final = 15 * SECOND_NS
-"""Workers have so long to return to a restored cluster, before it fetches any volume."""
-
 SHORTEST_PASSWORD: Final = 16
-RETRY_S: Final = 30.0
-LONGEST_RETRY_S: Final = 600.0
 NOT_SET: Final = "there is no destination: run `stack backup offsite set`"
 PAUSED: Final = (
     "off-site backups are paused, as after a restore: unless another cluster writes there, run"
@@ -78,47 +65,6 @@ _OF_SFTP: Final = ("SSH_KEY", "SSH_KNOWN_HOSTS")
 _MOST_URL_CHARACTERS: Final = 500
 _MOST_CHARACTERS: Final = 65_536  # of the password and the credentials together
 _MOST_KEPT: Final = 10_000  # snapshots by one rule
-_SHOWN_ID_CHARACTERS: Final = 64  # of what a user has typed; no snapshot's ID is longer
-_OVERDUE_INTERVALS: Final = 2  # after so many, a backup no longer waits for a task that starts
-
-
-class ClusterBackup(NamedTuple):
-    """The job that backs up the cluster's state and its images."""
-
-    names: tuple[str, ...] = (CLUSTER,)
-
-
-class Fetch(NamedTuple):
-    """The job that brings volumes back to a restored cluster."""
-
-    names: tuple[str, ...]
-
-
-class Save(NamedTuple):
-    """The job that backs up groups of one stack in one run."""
-
-    groups: tuple[BackupGroup, ...]
-
-    @property
-    def names(self) -> tuple[str, ...]:
-        """The names of the volumes."""
-        return volumes_in(self.groups)
-
-
-Job = Save | ClusterBackup | Fetch
-"""Work on the repositories of some `names`."""
-
-
-class Retry(NamedTuple):
-    """The wait after a failure, and the monotonic time at which it ends."""
-
-    wait_s: float = 0
-    until_s: float = 0
-
-    def after_failure(self, now_s: float) -> Retry:
-        """Return the next wait. It doubles, as each attempt pauses a service."""
-        wait_s = min(2 * self.wait_s, LONGEST_RETRY_S) if self.wait_s else RETRY_S
-        return Retry(wait_s, now_s + wait_s)
 
 
 def check_destination(destination: Destination, keep: Mapping[str, int]) -> None:
@@ -172,6 +118,11 @@ def saved_of(state: ClusterState, name: str) -> Saved:
     """Return the record of a volume's newest snapshot; its `at` is 0 if there is none."""
     setting = offsite_of(state)
     return setting.saved.get(name, Saved()) if setting is not None else Saved()
+
+
+def last_snapshot_at(state: ClusterState, name: str) -> Timestamp:
+    """Return the moment of a volume's newest snapshot, 0 if there is none."""
+    return saved_of(state, name).at
 
 
 def the_offsite(state: ClusterState, *, writes: bool = False) -> Offsite:
@@ -261,7 +212,10 @@ def after_restore(tx: Transaction, source: Destination | None) -> None:
         return
     for name, desired in desired_backups(tx.state).items():
         if desired.policy.offsite:
-            set_home(tx, name, VolumeHome(node_id=NodeId(""), node_name="", is_awaited=True))
+            # A task may have made the volume since the state was saved, so it is looked for anyway.
+            may_create = is_unmade(tx.state, name)
+            home = VolumeHome(node_id=NodeId(""), node_name="", is_awaited=True)
+            set_home(tx, name, replace(home, may_create=may_create))
 
 
 def note(tx: Transaction, url: str, name: str, **outcome: Any) -> None:
@@ -284,83 +238,6 @@ def _of_removed_stacks(state: ClusterState) -> set[str]:
     return {mount.source for spec in specs for mount in mounts_of(spec.task_template)}
 
 
-def due_jobs(
-    state: ClusterState,
-    retries: Mapping[str, Retry],
-    busy: Set[str],
-    now: Timestamp,
-    now_s: float,
-    saved_places: object = None,
-) -> list[Job]:
-    """Return the jobs that are to begin; no two have the same name, and none a `busy` one.
-
-    `saved_places` is the result of `places_of` for the state that was saved last, if the leader
-    knows it.
-    """
-    jobs: list[Job] = [*_due_saves(state, retries, busy, now, now_s)]
-    expected = (node.status for node in unreported_nodes(state) if not node.status.has_left)
-    may_nodes_return = any(0 <= now - status.since < RETURN_NS for status in expected)
-    if not may_nodes_return:
-        jobs += (Fetch(names) for names in awaited(state))
-    if is_backup_due(state, now, saved_places):
-        jobs.append(ClusterBackup())
-    free = (job for job in jobs if busy.isdisjoint(job.names))
-    return [job for job in free if retries.get(job.names[0], Retry()).until_s <= now_s]
-
-
-def units_of(job: Job) -> list[tuple[str, ...]]:
-    """Return the names of a job, divided into those that fail and are retried together."""
-    return [group.names for group in job.groups] if isinstance(job, Save) else [job.names]
-
-
-def _due_saves(
-    state: ClusterState, retries: Mapping[str, Retry], busy: Set[str], now: Timestamp, now_s: float
-) -> Iterator[Save]:
-    """Yield the runs that are due. Groups that have failed are retried apart from the others."""
-    due = [group for group in due_groups(state, now) if busy.isdisjoint(group.names)]
-    failed = [group for group in due if group.names[0] in retries]
-    for peers in by_run(one for one in failed if retries[one.names[0]].until_s <= now_s):
-        yield Save(tuple(peers))
-    if len(due) == len(failed):
-        return
-    ready = (one for one in _ready_groups(state, now) if busy.isdisjoint(one.names))
-    for peers in by_run(group for group in ready if group.names[0] not in retries):
-        if any(group in due for group in peers):
-            yield Save(tuple(peers))
-
-
-def circumstances(state: ClusterState) -> object:
-    """Return a value that changes when a job that has failed may work, as with a new node."""
-    if (setting := offsite_of(state)) is None:
-        return None
-    usable = [(n.id, n.spec) for n in state.nodes if n.volumes is not None and n.accepts_tasks]
-    return usable, setting.destination, awaited(state)
-
-
-def places_of(state: ClusterState) -> object:
-    """Return a value that changes when data gets a node, is moved or is replaced; None if none."""
-    volumes = {(name, home.node_id, home.generation) for name, home in homes_of(state).items()}
-    paths = {(home.service, home.path, home.node_id) for home in path_homes(state)}
-    return (volumes | paths) or None
-
-
-def is_backup_due(state: ClusterState, now: Timestamp, saved_places: object = None) -> bool:
-    """Whether the off-site backup of the cluster's state must be renewed.
-
-    That is so if it has failed or is old, or if a user has changed something or data has moved
-    since.
-    """
-    setting = offsite_of(state)
-    if setting is None or setting.is_paused:
-        return False
-    last = setting.saved.get(CLUSTER, Saved())
-    if last.error or not 0 <= now - last.at < BACKUP_EVERY_NS:
-        return True
-    is_changed = any(entry.meta.created_at >= last.at for entry in state.audit)
-    is_changed |= places_of(state) != saved_places
-    return is_changed and now - last.at >= BACKUP_AFTER_CHANGE_NS
-
-
 def groups_with(state: ClusterState, names: Sequence[str]) -> list[BackupGroup]:
     """Return the groups of volumes that go off-site: all, or those with one of the names.
 
@@ -380,54 +257,6 @@ def groups_with(state: ClusterState, names: Sequence[str]) -> list[BackupGroup]:
     return groups
 
 
-def due_groups(state: ClusterState, now: Timestamp) -> Iterator[BackupGroup]:
-    """Yield the groups that are to be saved."""
-    for group in _ready_groups(state, now):
-        saved = [the_offsite(state).saved.get(name, Saved()) for name in group.names]
-        if not all(not last.error and 0 <= now - last.at < group.every_ns for last in saved):
-            yield group
-
-
-def _ready_groups(state: ClusterState, now: Timestamp) -> Iterator[BackupGroup]:
-    """Yield the groups that could be saved now; those that no task has made yet cannot."""
-    setting = offsite_of(state)
-    homes = homes_of(state)
-    if setting is None or setting.is_paused:
-        return
-    for group in groups_with(state, ()):
-        places = [homes.get(name) for name in group.names]
-        nodes = [home.node_id for home in places if home and home.node_id and not home.hold]
-        are_all_in_place = len(nodes) == len(places)
-        if not are_all_in_place or any(doubt_about(state, name) for name in group.names):
-            continue
-        saved = [setting.saved.get(name, Saved()) for name in group.names]
-        has_failed = any(last.error for last in saved)
-        if has_failed and delays_retry(last_pause(state, group), group.every_ns, now):
-            continue
-        overdue_before = now - _OVERDUE_INTERVALS * group.every_ns
-        is_overdue = all(0 < last.at < overdue_before for last in saved)
-        if not is_overdue and is_starting(state, group, nodes[0]):
-            continue  # a database that is half set up makes no good backup
-        if unfinished_volumes(state).isdisjoint(group.names):
-            yield group
-
-
-def awaited(state: ClusterState) -> list[tuple[str, ...]]:
-    """Return the volumes that a restored cluster still lacks, by group.
-
-    There are none until some node has reported its volumes.
-    """
-    lacking = {name for name, home in homes_of(state).items() if home.is_awaited}
-    if not lacking or offsite_of(state) is None:
-        return []
-    if all(node.volumes is None for node in state.nodes.each("state", "ready")):
-        return []
-    by_group = (
-        tuple(name for name in group.names if name in lacking) for group in groups_with(state, ())
-    )
-    return [names for names in by_group if names]
-
-
 def labels_of(state: ClusterState, name: str) -> Labels:
     """Return the labels with which a task would create a volume."""
     if anonymous := anonymous_with(state, name).get(name):
@@ -438,59 +267,3 @@ def labels_of(state: ClusterState, name: str) -> Labels:
         if mount.source == name and mount.volume_options is not None:
             return without_policy(mount.volume_options.labels)
     return {}
-
-
-def choose(
-    found: Mapping[str, Sequence[OffsiteSnapshot]], wanted: str
-) -> dict[str, OffsiteSnapshot]:
-    """Return a snapshot for each name, all of one moment; `found` has them with the newest last.
-
-    `wanted` is the beginning of the ID of a snapshot of the first name. If it is empty, the newest
-    moment that all names have is chosen.
-
-    Raises:
-        NotFound: there is none.
-    """
-    first = next(iter(found))
-    if lacking := [name or "the cluster" for name in found if not found[name]]:
-        hint = "" if first == CLUSTER else ": `stack volume use` begins with an empty one"
-        raise NotFound(f"the destination has no snapshot of {lacking[0]}{hint}")
-    candidates = [snapshot for snapshot in found[first] if snapshot.id.startswith(wanted)]
-    if wanted and len(candidates) != 1:
-        shown = wanted[:_SHOWN_ID_CHARACTERS]
-        raise NotFound(f"{first or 'the cluster'} has {len(candidates)} snapshots {shown!r}")
-    by_time = {name: {snapshot.at: snapshot for snapshot in found[name]} for name in found}
-    for candidate in reversed(candidates):
-        if all(candidate.at in snapshots for snapshots in by_time.values()):
-            chosen = {name: snapshots[candidate.at] for name, snapshots in by_time.items()}
-            chosen[first] = candidate  # it may have several snapshots of that moment
-            return chosen
-    raise NotFound(
-        f"the destination has no matching snapshot of {', '.join(found)} together: restore them"
-        " one by one, with `stack backup restore --offsite`"
-    )
-
-
-def choose_to_delete(
-    state: ClusterState, name: str, found: Sequence[OffsiteSnapshot], wanted: Sequence[str]
-) -> list[OffsiteSnapshot]:
-    """Return the snapshots whose IDs begin with one of `wanted`, or all if it is empty.
-
-    `found` has the snapshots of a volume or of `CLUSTER`, the newest last.
-
-    Raises:
-        NotFound: there are none, or an ID is not that of exactly one snapshot.
-        FailedPrecondition: a restore of the cluster would need one of them.
-    """
-    subject = f"volume {name}" if name else "the cluster"
-    if not found:
-        raise NotFound(f"the destination has no snapshot of {subject}")
-    named = {choose({name: found}, beginning)[name] for beginning in wanted}
-    chosen = [snapshot for snapshot in found if snapshot in named or not wanted]
-    is_in_use = name == CLUSTER or any(name in group.names for group in groups_with(state, ()))
-    if is_in_use and found[-1] in chosen:
-        raise FailedPrecondition(
-            f"{subject} is still backed up off-site, so its newest snapshot must stay",
-            "name only older ones with --snapshot",
-        )
-    return chosen

@@ -14,15 +14,20 @@ from cluster.features.backups.rules.groups import (
     is_starting,
     volumes_in,
 )
+from cluster.features.backups.rules.health import groups_to_save
 from cluster.features.backups.rules.offsite import (
     BACKUP_EVERY_NS,
     groups_with,
+    last_snapshot_at,
+    note,
     offsite_of,
+    saved_of,
     the_offsite,
 )
-from cluster.features.backups.rules.pauses import delays_retry, last_pause
+from cluster.features.backups.rules.partial_runs import may_retry
+from cluster.features.backups.rules.shrinking import before_shrinking, offsite_sizes, size_of
 from cluster.locality.exchanges import unfinished_volumes
-from cluster.locality.homes import homes_of
+from cluster.locality.homes import forget_home, homes_of
 from cluster.locality.paths import path_homes
 from cluster.locality.restored import doubt_about, unreported_nodes
 from cluster.model.offsite import (
@@ -30,7 +35,9 @@ from cluster.model.offsite import (
     Saved,
 )
 from cluster.model.units import SECOND_NS, Timestamp
+from cluster.model.volume import VolumeBackup
 from cluster.store.state import ClusterState
+from cluster.store.transaction import Transaction
 
 BACKUP_AFTER_CHANGE_NS: Final = 30 * SECOND_NS
 RETURN_NS: Final = 15 * SECOND_NS
@@ -93,7 +100,7 @@ def due_jobs(
     `saved_places` is the result of `places_of` for the state that was saved last, if the leader
     knows it.
     """
-    jobs: list[Job] = [*_due_saves(state, retries, busy, now, now_s)]
+    jobs: list[Job] = []
     expected = (node.status for node in unreported_nodes(state) if not node.status.has_left)
     may_nodes_return = any(0 <= now - status.since < RETURN_NS for status in expected)
     if not may_nodes_return:
@@ -101,7 +108,8 @@ def due_jobs(
     if is_backup_due(state, now, saved_places):
         jobs.append(ClusterBackup())
     free = (job for job in jobs if busy.isdisjoint(job.names))
-    return [job for job in free if retries.get(job.names[0], Retry()).until_s <= now_s]
+    due = (job for job in free if retries.get(job.names[0], Retry()).until_s <= now_s)
+    return [*_due_saves(state, retries, busy, now, now_s), *due]
 
 
 def units_of(job: Job) -> list[tuple[str, ...]]:
@@ -115,7 +123,7 @@ def _due_saves(
     """Yield the runs that are due. Groups that have failed are retried apart from the others."""
     due = [group for group in due_groups(state, now) if busy.isdisjoint(group.names)]
     failed = [group for group in due if group.names[0] in retries]
-    for peers in by_run(one for one in failed if retries[one.names[0]].until_s <= now_s):
+    for peers in by_run(one for one in failed if _retry_at_s(state, one, retries) <= now_s):
         yield Save(tuple(peers))
     if len(due) == len(failed):
         return
@@ -123,6 +131,40 @@ def _due_saves(
     for peers in by_run(group for group in ready if group.names[0] not in retries):
         if any(group in due for group in peers):
             yield Save(tuple(peers))
+
+
+def _retry_at_s(state: ClusterState, group: BackupGroup, retries: Mapping[str, Retry]) -> float:
+    """Return when a group that has failed is saved again; a part that works keeps its interval."""
+    retry = retries[group.names[0]]
+    is_partial = len({last_snapshot_at(state, name) for name in group.names}) > 1
+    failed_s = retry.until_s - retry.wait_s
+    next_run_s = failed_s + group.every_ns / SECOND_NS
+    return min(retry.until_s, next_run_s) if is_partial else retry.until_s
+
+
+def note_snapshots(
+    tx: Transaction, url: str, group: BackupGroup, records: Sequence[VolumeBackup], at: Timestamp
+) -> None:
+    """Store that some or all volumes of a group have got a snapshot of the moment `at`."""
+    is_whole = len(records) == len(group.names)
+    for record in records:
+        last = saved_of(tx.state, record.volume)
+        new = replace(size_of(record), at=at)
+        earlier = offsite_sizes(last) if last.at >= record.generation else []
+        note(
+            tx,
+            url,
+            record.volume,
+            at=at,
+            error="",
+            size_bytes=new.size_bytes,
+            is_dump=new.is_dump,
+            stamp=record.stamp,
+            before_shrinking=tuple(before_shrinking([*earlier, new])),
+            shrunk_at=0,
+            newer_at=0,
+            whole_at=0 if is_whole else last.whole_at or last.at,
+        )
 
 
 def circumstances(state: ClusterState) -> object:
@@ -166,12 +208,12 @@ def due_groups(state: ClusterState, now: Timestamp) -> Iterator[BackupGroup]:
 
 
 def _ready_groups(state: ClusterState, now: Timestamp) -> Iterator[BackupGroup]:
-    """Yield the groups that could be saved now; those that no task has made yet cannot."""
+    """Yield the groups that could be saved now."""
     setting = offsite_of(state)
     homes = homes_of(state)
     if setting is None or setting.is_paused:
         return
-    for group in groups_with(state, ()):
+    for group in groups_to_save(state, ()):
         places = [homes.get(name) for name in group.names]
         nodes = [home.node_id for home in places if home and home.node_id and not home.hold]
         are_all_in_place = len(nodes) == len(places)
@@ -179,7 +221,7 @@ def _ready_groups(state: ClusterState, now: Timestamp) -> Iterator[BackupGroup]:
             continue
         saved = [setting.saved.get(name, Saved()) for name in group.names]
         has_failed = any(last.error for last in saved)
-        if has_failed and delays_retry(last_pause(state, group), group.every_ns, now):
+        if has_failed and not may_retry(state, group, last_snapshot_at, now):
             continue
         overdue_before = now - _OVERDUE_INTERVALS * group.every_ns
         is_overdue = all(0 < last.at < overdue_before for last in saved)
@@ -203,3 +245,11 @@ def awaited(state: ClusterState) -> list[tuple[str, ...]]:
         tuple(name for name in group.names if name in lacking) for group in groups_with(state, ())
     )
     return [names for names in by_group if names]
+
+
+def forget_unmade(tx: Transaction, unsaved: Sequence[str]) -> None:
+    """Stop awaiting those of some volumes without snapshots that no task had made."""
+    for name in unsaved:
+        home = homes_of(tx.state).get(name)
+        if home is not None and home.is_awaited and home.may_create:
+            forget_home(tx, name, home.node_id)

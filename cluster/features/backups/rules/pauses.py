@@ -26,8 +26,11 @@ LONG_PAUSE_S: Final = 2.0
 WARNING_SHARE: Final = 1 / 3
 """A pause of this share of `max_pause` gets a warning: a busy disk easily doubles the next one."""
 
-RETRY_DELAYS_S: Final = (5 * 60, 3600, 18 * 3600)
-"""The waits after timeouts in a row. The last one repeats, and so meets different times of day."""
+RETRY_DELAYS_S: Final = (5 * 60, 3600)
+"""The waits after the first timeouts in a row. Later ones are `every`, but no shorter."""
+
+MAX_RETRY_DELAY_S: Final = 18 * 3600
+"""The retries of a daily backup meet different times of day."""
 
 _RETRY_PAUSES: Final = 10
 """After a backup has failed for another reason, containers run for so many times its pause."""
@@ -87,9 +90,11 @@ def last_pause(state: ClusterState, group: BackupGroup) -> BackupPause | None:
 
 def retry_at(pause: BackupPause, every_ns: int) -> Timestamp:
     """Return when the schedule may repeat a backup that has failed in or after this pause."""
+    if pause.timeouts > len(RETRY_DELAYS_S):
+        delay_ns = max(RETRY_DELAYS_S[-1] * SECOND_NS, every_ns)
+        return after(pause.at, min(delay_ns, MAX_RETRY_DELAY_S * SECOND_NS))
     if pause.timeouts:
-        delay_s = RETRY_DELAYS_S[min(pause.timeouts, len(RETRY_DELAYS_S)) - 1]
-        return after(pause.at, delay_s * SECOND_NS)
+        return after(pause.at, RETRY_DELAYS_S[pause.timeouts - 1] * SECOND_NS)
     return after(pause.at, min(round(_RETRY_PAUSES * pause.length_s * SECOND_NS), every_ns))
 
 

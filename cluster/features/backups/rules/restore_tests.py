@@ -10,6 +10,7 @@ from msgspec.structs import replace
 
 from cluster.features.backups.rules import groups, offsite
 from cluster.features.backups.rules.anonymous import anonymous_with, unadopted_volumes
+from cluster.features.backups.rules.health import groups_to_save, with_data
 from cluster.features.backups.rules.obstacles import adoption_advice
 from cluster.locality.homes import homes_of, set_home
 from cluster.locality.places import suits
@@ -68,7 +69,7 @@ def _is_due(state: ClusterState, group: groups.BackupGroup, name: str, now: Time
 
 def _can_be_tested(state: ClusterState, group: groups.BackupGroup) -> bool:
     """Whether a ready node has reported a backup; a test without one would only fail and pause."""
-    sets = groups.backup_sets(state, group.names)
+    sets = groups.backup_sets(state, with_data(state, group).names)
     return any(backups.node.status.state == "ready" for backups in sets)
 
 
@@ -89,7 +90,7 @@ def next_restore_test(
 
 def due_offsite_tests(state: ClusterState, now: Timestamp) -> list[str]:
     """Return a volume of each group whose off-site snapshots are to be tested."""
-    saved = offsite.groups_with(state, ())
+    saved = groups_to_save(state, ())
     return [group.names[0] for group in saved if 0 < next_offsite_test(state, group, now) <= now]
 
 

@@ -97,7 +97,8 @@ def shrinkage_after(state: ClusterState, new: VolumeBackup) -> Shrinkage | None:
 
 def shrink_warning(state: ClusterState, group: BackupGroup, name: str) -> VolumeWarning | None:
     """Return a warning for `keep_days`, and at least a day, after backups on nodes have shrunk."""
-    backups = [backup for backup in current_backups(state, name) if not backup.is_damaged]
+    lasting = (backup for backup in current_backups(state, name) if not backup.is_extra)
+    backups = [backup for backup in lasting if not backup.is_damaged]
     if not backups:
         return None
     sizes = [size_of(backup) for backup in backups]

@@ -10,6 +10,7 @@ from collections.abc import Sequence, Set
 from cluster.features.backups.rules.groups import (
     BackupGroup,
     BackupSet,
+    backups_of,
     essential_volumes,
     group_of,
     groups_of,
@@ -61,9 +62,13 @@ def dependencies_first(state: ClusterState, groups: Sequence[BackupGroup]) -> li
 def sets_at(state: ClusterState, names: Sequence[str], moment: Timestamp) -> list[BackupSet]:
     """Return the backups that show a group's volumes at a moment, a set for each node.
 
-    As in `groups.restorable_sets`, a set may lack volumes that are not essential.
+    As in `groups.restorable_sets`, a set may lack volumes that are not essential, and those
+    whose backups had not begun by then.
     """
-    essential = essential_volumes(state, names) or names
+    begun = [name for name in names if _had_backups(state, name, moment)]
+    if not begun:
+        return []
+    essential = essential_volumes(state, begun) or begun
     found = []
     for node in state.nodes.find("copy", essential[0]):
         sent = (one for one in node.backups if one.volume in names and one.generation)
@@ -127,6 +132,10 @@ def were_together(state: ClusterState, name: str) -> list[BackupGroup]:
         return home.node_id == lost.node_id or has_come_from_there
 
     return [peer for peer in peers_of(state, group) if was_there(homes[peer.names[0]])]
+
+
+def _had_backups(state: ClusterState, name: str, moment: Timestamp) -> bool:
+    return any(backup.generation <= moment for backup in backups_of(state, name))
 
 
 def _is_kept(state: ClusterState, names: Sequence[str], moment: Timestamp) -> bool:

@@ -69,7 +69,7 @@ async def test_only_changes_travel_and_nothing_for_an_unchanged_volume(lab: Lab)
     lab.a.engine.run("db")
     assert await lab.back_up() == ""
     assert lab.newest() == lab.present()
-    assert lab.a.engine.calls == ["pause db", "unpause db"], "one pause for both"
+    assert lab.a.engine.pauses == ["db"], "one pause for both"
     lab.change()
     assert await lab.back_up() == ""
     assert 8192 < lab.sent < 200_000
