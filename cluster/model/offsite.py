@@ -52,8 +52,8 @@ class Destination(SpecStruct, frozen=True, kw_only=True, gc=False):
 class Saved(ObjectStruct, frozen=True, kw_only=True, gc=False):
     """The newest snapshot of a volume, and why the last attempt to save or fetch one failed.
 
-    `before_shrinking` has the far larger snapshots that stay. Leaders up to 0.6.0 store instead that
-    the snapshot of `shrunk_at` was a fraction of the one before it, which had `larger_bytes`.
+    `before_shrinking` has the far larger snapshots that stay. Leaders up to 0.6.0 store instead
+    that the snapshot of `shrunk_at` was a fraction of the one before it, which had `larger_bytes`.
     `is_dump` is None if a still older leader has stored the record.
     """
 

@@ -98,6 +98,7 @@ _CAPABILITIES = (
     *(one.FEATURE for one in (container_request, hooks, offsite, volume, volume_recovery)),
     volume.BACKUPS_FEATURE,
     volume.STACK_BACKUPS_FEATURE,
+    volume.EXTRAS_FEATURE,
     EXCHANGES,
     ANNOUNCES_RESTART,
     ONE_OFF,

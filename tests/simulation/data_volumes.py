@@ -399,6 +399,9 @@ class HostVolumes:
             case backup_steps.RenewBackup() if key in self._records:
                 self._records[key] = step.record
                 self._host.report_soon()
+            case backup_steps.MarkBackup() if key in self._records:
+                self._records[key] = replace(self._records[key], is_extra=step.record.is_extra)
+                self._host.report_soon()
             case backup_steps.DropBackup():
                 self._records.pop(key, None)
                 self._ledger.drop_backup(*key, self._host.name)
@@ -409,6 +412,7 @@ class HostVolumes:
                 self._send(step, self._backups[name, step.record.id])
             case (
                 backup_steps.RenewBackup()
+                | backup_steps.MarkBackup()
                 | backup_steps.RestoreBackup()
                 | backup_steps.SendBackup()
             ):

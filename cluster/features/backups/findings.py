@@ -195,7 +195,8 @@ def _setback_findings(state: ClusterState, now: Timestamp) -> Iterator[Finding]:
                 )
             elif is_only_offsite and now - setback.at < _OFFSITE_SETBACK_NS:
                 remedy = (
-                    f"if data was lost, restore the snapshot of {time_text(setback.last_snapshot_at)}:"
+                    "if data was lost, restore the snapshot of"
+                    f" {time_text(setback.last_snapshot_at)}:"
                     f" `stack backup offsite snapshots {name}`"
                 )
             else:

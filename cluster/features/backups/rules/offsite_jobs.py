@@ -5,8 +5,10 @@
 
 from __future__ import annotations
 
-from collections.abc import Iterator, Mapping, Set
+from collections.abc import Iterator, Mapping, Sequence, Set
 from typing import Final, NamedTuple
+
+from msgspec.structs import replace
 
 from cluster.features.backups.rules.groups import (
     BackupGroup,
