@@ -151,7 +151,7 @@ async def test_a_worker_saves_and_restores_without_credentials(site: Site, data:
     for second in (1, 2):
         await site.save(data, snapshot(second))
     assert sum(map(len, site.files().values())) < 3_100_000, "only changes are sent"
-    await site.restic.forget(snapshot(0).line, {"last": 1}, prunes=True)
+    await site.restic.forget((await site.restic.snapshots())[:-1], prunes=True)
     [saved] = await site.restic.snapshots()
     await site.check_restore(saved, data)
     await site.restic.inspect("check", "--read-data")
@@ -235,7 +235,7 @@ async def test_the_leader_refuses_all_that_could_harm_a_snapshot(site: Site, dat
     await site.serve(
         sending(pack, site.index("a" * 64, supersedes=[index.name]), *many), snapshot(1)
     )
-    await site.restic.forget(snapshot(0).line, {"last": 2}, prunes=True)
+    await site.restic.forget((await site.restic.snapshots())[:-2], prunes=True)
     saved, _ = await site.restic.snapshots()
     assert saved.at == snapshot(0).at
     await site.check_restore(saved, data)

@@ -15,7 +15,6 @@ from cluster.errors import FailedPrecondition, NotFound, Unauthenticated
 from cluster.features.backups.node.restic import Restic, check_restic
 from cluster.features.volumes.node.files import digest
 from cluster.model.offsite import Destination
-from cluster.model.units import Timestamp
 from cluster.runtime.task_group import TaskGroup
 from tests.integration.restic_places import (
     PASSWORD,
@@ -82,7 +81,7 @@ async def test_a_killed_run_blocks_nothing_and_only_the_own_line_is_forgotten(
     assert list(directory.glob("locks/*"))
     for second in (2, 3):
         await restic.save(data, snapshot(second, line=2))
-    await restic.forget(Timestamp(2), {"last": 1}, prunes=True)
+    await restic.forget((await restic.snapshots())[1:-1], prunes=True)
     left = [replace(one, id="") for one in await restic.snapshots()]
     assert left == [snapshot(9, line=1), snapshot(3, line=2)]
 
@@ -169,5 +168,5 @@ async def test_an_old_restic_is_named_and_goes_on_with_a_repository_of_its_own(
     await old._run("backup", "--tag=line=1,cluster=c", "/etc/passwd")  # as earlier releases did
     for second in (0, 1):
         await old.save(data, snapshot(second, line=2))
-    await old.forget(Timestamp(2), {}, prunes=False)
+    await old.forget((await old.snapshots())[1:-1], prunes=False)
     assert [one.line for one in await old.snapshots()] == [1, 2]

@@ -34,8 +34,8 @@ def tasks_do_not_wait_for_an_exchange(monkeypatch: pytest.MonkeyPatch) -> None:
 def damaged_backups_are_not_needed(monkeypatch: pytest.MonkeyPatch) -> None:
     unneeded = retention._unneeded
 
-    def with_damaged(state, group, own, others):
-        return [one for one in own if one.is_damaged or one in unneeded(state, group, own, others)]
+    def with_damaged(state, group, own, *rest):
+        return [one for one in own if one.is_damaged or one in unneeded(state, group, own, *rest)]
 
     monkeypatch.setattr(retention, "_unneeded", with_damaged)
 

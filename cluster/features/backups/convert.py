@@ -9,19 +9,21 @@ from typing import Any
 
 from cluster.api.convert.objects import rfc3339
 from cluster.features.backups.rules.anonymous import anonymous_with
+from cluster.features.backups.rules.expiry import expiry_of
+from cluster.features.backups.rules.extras import extra_moments
 from cluster.features.backups.rules.groups import desired_backups, group_of, left_backups
 from cluster.features.backups.rules.health import Health, healths, is_untested, offsite_statuses
 from cluster.features.backups.rules.obstacles import obstacles, owner_name
 from cluster.features.backups.rules.pins import kept_as, pins_of_backup
 from cluster.features.backups.rules.retention import (
-    VolumeWarning,
     reasons_of,
     room_warnings,
-    shrink_warning,
 )
+from cluster.features.backups.rules.shrinking import VolumeWarning, shrink_warning
 from cluster.locality.homes import homes_of
 from cluster.metrics import of_managers
 from cluster.metrics.page import MetricsPage
+from cluster.model.cron import time_text
 from cluster.model.ids import NodeId
 from cluster.model.node import Node
 from cluster.model.offsite import Saved
@@ -47,7 +49,7 @@ def backups_json(state: ClusterState, now: Timestamp) -> list[dict[str, Any]]:
     lacked_room = room_warnings(state, now)
     for health in healths(state):
         if health.name == health.group.names[0]:  # once for each group
-            reasons |= reasons_of(state, health.group)
+            reasons |= reasons_of(state, health.group, extra_moments(state, health.group))
         items[health.name] |= _health_json(state, health, lacked_room.get(health.name), now)
     _add_obstacles(state, items)
     _add_kept(state, reasons, items)
@@ -124,6 +126,11 @@ def _add_kept(state: ClusterState, reasons: _Reasons, items: _Items) -> None:
         is_older = series in begun or (usual_reasons and KEPT_AS_NEWEST not in usual_reasons)
         begun.add(series)
         pins = pins_of_backup(state, backup)
+        until = expiry_of(state, backup) if is_stale and not pins else None
+        if until is not None:
+            usual_reasons = [
+                f"{'extra' if backup.is_extra else 'replaced'} until {time_text(until)}"
+            ]
         shown = {
             "ID": backup.id,
             "KeptAs": [*usual_reasons, *kept_as(pins)],
@@ -151,6 +158,8 @@ def _lacks_anonymous(state: ClusterState, node: Node, backup: VolumeBackup) -> b
     """Whether a backup predates the first backup of some anonymous volume of its group."""
     group = group_of(state, backup.volume)
     anonymous = anonymous_with(state, backup.volume).keys() & set(group.names if group else ())
+    if not anonymous:
+        return False
     begun_by_then = {other.volume for other in node.backups if other.same_since <= backup.taken_at}
     return bool(anonymous - begun_by_then)
 

@@ -56,10 +56,14 @@ class GetSizes(NodeStep, frozen=True, kw_only=True, tag="sizes"):
 
 
 class Measure(NodeStep, frozen=True, kw_only=True, tag="measure"):
-    """Returns the `Measures` of volumes; for a move, it also checks that rsync is installed."""
+    """Returns the `Measures` of volumes; for a move, it also checks that rsync is installed.
+
+    Before that, the node removes extra backups if this makes room for `needed_bytes`.
+    """
 
     volumes: tuple[str, ...]
     is_move: bool = False
+    needed_bytes: int = 0
 
 
 class MakeRoom(NodeStep, frozen=True, kw_only=True, tag="make-room"):

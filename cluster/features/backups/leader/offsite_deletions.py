@@ -5,17 +5,23 @@
 
 from collections import defaultdict
 from collections.abc import Sequence
+from contextlib import suppress
 from typing import Final
 
-from cluster.errors import FailedPrecondition
+from cluster.errors import ClusterError, FailedPrecondition
 from cluster.features.backups.leader.repositories import Repositories
 from cluster.features.backups.rules import offsite as rules
+from cluster.features.backups.rules.offsite_retention import (
+    choose_to_delete,
+    peer_names,
+    unkept_snapshots,
+)
 from cluster.features.volumes.leader.transfers import Report
 from cluster.model.offsite import (
     CLUSTER,
     Offsite,
 )
-from cluster.model.units import Timestamp
+from cluster.model.units import SECOND_NS, Timestamp
 from cluster.runtime.clock import Clock
 from cluster.store.transaction import ClusterStore
 
@@ -30,6 +36,7 @@ class OffsiteDeletions:
         self._repositories = repositories
         self._clock = clock
         self._pruned_s: defaultdict[str, float] = defaultdict(lambda: -PRUNE_EVERY_S)
+        self._times: dict[str, set[int]] = {}  # of the snapshots, by volume, as last listed
 
     async def delete(self, name: str, wanted: Sequence[str], report: Report) -> None:
         """Delete the snapshots that `choose_to_delete` returns."""
@@ -37,8 +44,10 @@ class OffsiteDeletions:
         await self.pause_if_replaced(setting)
         restic = self._repositories.restic(setting.destination, name)
         found = await restic.snapshots()
-        chosen = rules.choose_to_delete(self._store.view(), name, found, wanted)
-        await restic.delete(chosen)
+        chosen = choose_to_delete(self._store.view(), name, found, wanted)
+        await restic.unlock()
+        await restic.forget(chosen, prunes=True)
+        self._times.pop(name, None)
         if found[-1] in chosen and name in setting.saved:  # the record is of the newest
             left_at = [snapshot.at for snapshot in found if snapshot not in chosen]
             at = max(left_at, default=0)
@@ -66,8 +75,27 @@ class OffsiteDeletions:
         prunes = not is_ordered and now_s - self._pruned_s[name] >= PRUNE_EVERY_S
         if prunes and name != CLUSTER:
             await self.pause_if_replaced(setting)
-        await self._repositories.restic(setting.destination, name).forget(
-            line, setting.keep, prunes=prunes
-        )
+        restic = self._repositories.restic(setting.destination, name)
+        found = await restic.list_again()
+        peers = peer_names(self._store.view(), name)
+        of_peers = [await self._times_of(setting, peer) for peer in peers]
+        state = self._store.view()
+        present = rules.offsite_of(state)
+        if present is None or present.destination.url != setting.destination.url:
+            return
+        now = self._clock.now()
+        unkept = unkept_snapshots(state, name, found, line=line, of_peers=of_peers, now=now)
+        await restic.forget(unkept, prunes=prunes)
+        self._times[name] = {snapshot.at for snapshot in set(found) - set(unkept)}
         if prunes:
             self._pruned_s[name] = now_s
+
+    async def _times_of(self, setting: Offsite, name: str) -> set[int]:
+        """Return the times of a volume's snapshots; a repository that cannot be read has none."""
+        newest_at = rules.saved_of(self._store.view(), name).at
+        if newest_at and name not in self._times:
+            self._times[name] = set()
+            with suppress(ClusterError):
+                found = await self._repositories.restic(setting.destination, name).snapshots()
+                self._times[name] = {snapshot.at for snapshot in found}
+        return {*self._times.get(name, ()), newest_at - newest_at % SECOND_NS}

@@ -18,6 +18,7 @@ from cluster.features.backups.leader.restore_tests import RestoreTests
 from cluster.features.backups.leader.turns import Turns, silent
 from cluster.features.backups.rules import offsite, restore_tests
 from cluster.features.backups.rules.groups import BackupGroup
+from cluster.features.backups.rules.health import groups_to_save
 from cluster.features.backups.rules.restore_test_orders import fetched_set
 from cluster.features.volumes.leader.pipes import NODE_TIMEOUT_S
 from cluster.features.volumes.leader.transfers import Report
@@ -90,7 +91,7 @@ class OffsiteTests:
             ClusterError: the test has failed, or could not take place.
         """
         url = offsite.the_offsite(self._store.view()).destination.url
-        [group] = offsite.groups_with(self._store.view(), [name])
+        [group] = groups_to_save(self._store.view(), [name])
         async with self._turns.tests.turn(group.names, report):
             node = await self._node_for(group)
             test = await self._test(group, node, report)
@@ -107,9 +108,8 @@ class OffsiteTests:
             saved.get(name, Saved()).size_bytes for name in group.names
         )
         for node in restore_tests.nodes_for_offsite_test(state, group):
-            found = await self._requests.ask(
-                node, Measure(volumes=()), Measures, timeout_s=NODE_TIMEOUT_S
-            )
+            step = Measure(volumes=(), needed_bytes=needed_bytes)
+            found = await self._requests.ask(node, step, Measures, timeout_s=NODE_TIMEOUT_S)
             if found.room_bytes >= needed_bytes:
                 return node
         raise FailedPrecondition(

@@ -13,6 +13,8 @@ from typing import Final
 from cluster.errors import ClusterError
 from cluster.features.backups.leader.runs import BackupRuns
 from cluster.features.backups.rules import data_rollbacks, deployments, pins
+from cluster.features.backups.rules.groups import group_of, volumes_in
+from cluster.features.backups.rules.stack_runs import peers_of
 from cluster.features.volumes.leader.transfers import Report
 from cluster.model.backup_pin import BackupPin, Occasion
 from cluster.model.cron import time_text
@@ -61,7 +63,7 @@ class PinnedRuns:
             await asyncio.sleep(_LOOK_EVERY_S)
 
     async def run_manual(self, names: Sequence[str], keep_s: int | None, report: Report) -> None:
-        """Back up volumes for a user, and keep the backup for `keep_s`.
+        """Back up volumes for a user, and keep the whole run for `keep_s`.
 
         Without `keep_s` it is kept for the default time if that is possible, and else only made.
 
@@ -86,9 +88,19 @@ class PinnedRuns:
         until = after(now, (keep_s or DEFAULT_KEEP_S) * SECOND_NS)
         pin = BackupPin(id=self._new_id(), occasion="manual", made_at=now, until=until)
         could_go_back = format_of(self._store.view()) < pins.FORMAT
-        await self._runs.run_now(names, report, partial(self._pin, pin))
+        try:
+            await self._runs.run_now(names, report, partial(self._pin, pin, names))
+        except ClusterError:
+            stored = pins.find_pin(self._store.view(), pin.id)
+            if stored is not None and stored.moments.keys() == set(stored.unnamed):
+                with contextlib.suppress(ClusterError):  # the pin expires anyway
+                    await self._store.update(lambda tx: pins.drop_pins(tx, [pin.id]))
+            raise
         if could_go_back:
             report(_NO_DOWNGRADE)
+        if left_out := self._left_out(pin.id, names):
+            command = " ".join(("stack backup run", *names, *left_out))
+            report(f"note: the kept backup lacks {', '.join(left_out)}: `{command}` asks for all")
         report(f"the backup is kept until {time_text(until)}")
 
     async def run_for_revision(
@@ -111,12 +123,27 @@ class PinnedRuns:
         )
         try:
             if names:
-                await self._runs.run_now(names, report, partial(self._pin, pin))
+                await self._runs.run_now(names, report, partial(self._pin, pin, names))
         except ClusterError:
             with contextlib.suppress(ClusterError):  # the pin expires anyway
                 await self._store.update(lambda tx: pins.drop_pins(tx, [pin_id]))
             raise
         await self._store.update(lambda tx: pins.complete_pin(tx, pin_id, revision.id))
 
-    async def _pin(self, pin: BackupPin, names: Sequence[str], moment: Timestamp) -> None:
-        await self._store.update(lambda tx: pins.pin_volumes(tx, pin, names, moment))
+    async def _pin(
+        self, pin: BackupPin, named: Sequence[str], names: Sequence[str], moment: Timestamp
+    ) -> None:
+        """Pin a group of a run if it has a `named` volume; a manual backup keeps all of them."""
+        group = group_of(self._store.view(), names[0])
+        if not set(named).isdisjoint(group.names if group is not None else names):
+            await self._store.update(lambda tx: pins.pin_volumes(tx, pin, names, moment))
+        elif pin.occasion == "manual":
+            await self._store.update(lambda tx: pins.pin_unnamed(tx, pin, names, moment))
+
+    def _left_out(self, pin_id: str, named: Sequence[str]) -> list[str]:
+        """Return the volumes that share the runs of the `named` ones, and that a pin lacks."""
+        state = self._store.view()
+        pin = pins.find_pin(state, pin_id)
+        groups = filter(None, (group_of(state, name) for name in named))
+        peers = volumes_in(peer for group in groups for peer in peers_of(state, group))
+        return sorted(set(peers).difference(pin.moments)) if pin is not None else []

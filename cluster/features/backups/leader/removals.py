@@ -1,13 +1,24 @@
-"""Removes backups from nodes: for a user, after a run, or for room; runs on the leader."""
+"""Removes backups from nodes: for a user, after a run, by age, or for room; runs on the leader.
 
+`rules.retention`, `rules.extras` and `rules.expiry` decide. The leader marks some backups as
+*extra* instead, and their node removes those when it needs the room.
+"""
+
+import asyncio
 import contextlib
 from collections.abc import Sequence
 from functools import partial
+from typing import Final
+
+from msgspec.structs import replace
 
 from cluster.dispatcher.node_requests import NodeRequests
 from cluster.errors import ClusterError, NotFound
 from cluster.features.backups import steps
 from cluster.features.backups.rules import generations, retention
+from cluster.features.backups.rules.expiry import expired_backups
+from cluster.features.backups.rules.extra_room import giving_way
+from cluster.features.backups.rules.extras import MadeByGroup, after_run
 from cluster.features.backups.rules.groups import (
     BackupGroup,
     BackupSet,
@@ -21,13 +32,20 @@ from cluster.features.volumes.leader.transfers import Report
 from cluster.features.volumes.steps import MAKES_ROOM, MakeRoom, Measure
 from cluster.model.audit import CLUSTER_ITSELF
 from cluster.model.node import Node
+from cluster.model.units import Timestamp
 from cluster.model.volume import (
+    EXTRAS_FEATURE,
     Measures,
     VolumeBackup,
 )
+from cluster.runtime.clock import Clock
+from cluster.runtime.computation import compute
 from cluster.runtime.log import log
 from cluster.store.audit_log import record_volume
+from cluster.store.state import ClusterState
 from cluster.store.transaction import ClusterStore, Transaction
+
+EXPIRY_LOOK_S: Final = 30.0  # an expired backup costs only disk space meanwhile
 
 
 class Removals:
@@ -37,6 +55,67 @@ class Removals:
         self._store = store
         self._requests = requests
         self.being_read: list[BackupSet] = []  # by a restore or its test, so they stay
+
+    async def run(self, clock: Clock) -> None:
+        """Remove the stale backups that expire, until cancelled."""
+        while True:
+            await asyncio.sleep(EXPIRY_LOOK_S)
+            if any(node.backups for node in self._store.view().nodes):
+                await self.expire(clock.now())
+
+    async def expire(self, now: Timestamp) -> None:
+        """Remove the stale backups that have expired; a failure is only logged."""
+        tried: set[tuple[str, str, str]] = set()
+
+        def next_due(state: ClusterState) -> tuple[Node, VolumeBackup] | None:
+            for node, backup in expired_backups(state, now):
+                if (node.id, backup.volume, backup.id) not in tried:
+                    return node, backup
+            return None
+
+        # A removal can take long, and a restore may meanwhile make the next backup current again.
+        while due := await compute(partial(next_due, self._store.view())):
+            node, backup = due
+            tried.add((node.id, backup.volume, backup.id))
+            if self._is_being_read(node, backup):
+                continue
+            with log.warning_on(ClusterError, event="cannot remove a backup", volume=backup.volume):
+                await self._drop(node, backup)
+                log.info("stale backup expired", volume=backup.volume, node=node.shown_name)
+
+    async def thin_out(self, group: BackupGroup, made: MadeByGroup, before: Timestamp) -> None:
+        """Remove or mark those backups of a group from `before` a run that it has replaced."""
+        state = self._store.view()
+        for node, backup, becomes in await compute(lambda: list(after_run(state, group, made))):
+            if backup.taken_at >= before or self._is_being_read(node, backup):
+                continue
+            if becomes == "removed":
+                await self._drop(node, backup)
+            else:
+                await self._mark(node, backup, is_extra=becomes == "extra")
+
+    async def protect(self, read: BackupSet) -> None:
+        """Keep a node from giving up backups that are `being_read`, at least until the next run."""
+        node = self._store.view().node(read.node.id) or read.node
+        for backup in node.backups:
+            if (
+                backup.is_extra
+                and backup.volume in read.names
+                and self._is_being_read(node, backup)
+            ):
+                await self._mark(node, backup, is_extra=False)
+
+    async def extra_bytes(self, node: Node, but: Sequence[VolumeBackup] = ()) -> int:
+        """Return the room that `make_room` could gain on a node, if some backups must stay."""
+        staying = {(backup.volume, backup.id) for backup in but}
+        extras = (backup for run in giving_way(node.backups) for backup in run)
+        going = [backup for backup in extras if (backup.volume, backup.id) not in staying]
+        return await self.held_by(node, going)
+
+    async def make_room(self, node: Node, needed_bytes: int) -> None:
+        """Have a node remove extra backups until so much fits; none if it would not even then."""
+        step = Measure(volumes=(), needed_bytes=needed_bytes)
+        await self._requests.ask(node, step, Measures, timeout_s=NODE_TIMEOUT_S)
 
     async def remove(self, name: str, *, only_left: bool, backup_id: str = "") -> list[Node]:
         """Remove a volume's backups, one of them, or those that no run renews; return their nodes.
@@ -60,7 +139,7 @@ class Removals:
             generations.check_replaced(state, name)
         # Nodes that are ready come first, because a failure ends the work.
         for node, backup in sorted(found, key=lambda kept: kept[0].status.state != "ready"):
-            await self.drop(node, backup)
+            await self._drop(node, backup)
         return list({node.id: node for node, _ in found}.values())
 
     async def free_full_disks(self, group: BackupGroup, report: Report) -> None:
@@ -75,9 +154,11 @@ class Removals:
                         await self.drop_for_room(node, older[0], report)
 
     async def clean_up(self, node: Node) -> None:
+        """Have a node remove the images and the build cache that it no longer needs."""
         await self._requests.carry_out(node, MakeRoom(), timeout_s=NODE_TIMEOUT_S)
 
     async def room_on(self, node: Node) -> int:
+        """Return how many bytes of new data fit on a node."""
         found = await self._requests.ask(
             node, Measure(volumes=()), Measures, timeout_s=NODE_TIMEOUT_S
         )
@@ -85,7 +166,7 @@ class Removals:
 
     async def held_by(self, node: Node, backups: Sequence[VolumeBackup]) -> int:
         """Return the room that a node would gain without these backups, or else a bound of it."""
-        if not any(backup.is_blockwise for backup in backups):
+        if not any(backup.is_blockwise or backup.is_extra for backup in backups):
             return sum(backup.size_bytes for backup in backups)
         step = steps.MeasureBackups(records=tuple(backups))
         return await self._requests.ask(node, step, int, timeout_s=NODE_TIMEOUT_S)
@@ -93,23 +174,33 @@ class Removals:
     async def drop_for_room(
         self, node: Node, backups: Sequence[VolumeBackup], report: Report
     ) -> None:
-        """Remove backups from a full disk, and record that in the audit log."""
+        """Remove backups from a full disk, and record the regular ones in the audit log."""
         there = node.shown_name
         for backup in backups:
-            if self.is_being_read(node, backup):
+            if self._is_being_read(node, backup):
+                continue
+            if backup.is_extra:
+                await self._drop(node, backup)
                 continue
             name = backup.volume
             await self._store.update(partial(_record_full_disk, name, node))
-            await self.drop(node, backup)
+            await self._drop(node, backup)
             log.warning("oldest backup removed from a full disk", volume=name, node=there)
             report(f"warning: removed the oldest backup of {name} on {there}, as its disk is full")
 
-    def is_being_read(self, node: Node, backup: VolumeBackup) -> bool:
+    def _is_being_read(self, node: Node, backup: VolumeBackup) -> bool:
         on_node = (kept for kept in self.being_read if kept.node.id == node.id)
         in_use = {(read.volume, read.id) for kept in on_node for read in kept.backups}
         return (backup.volume, backup.id) in in_use
 
-    async def drop(self, node: Node, backup: VolumeBackup) -> None:
+    async def _mark(self, node: Node, backup: VolumeBackup, *, is_extra: bool) -> None:
+        if not node.supports(EXTRAS_FEATURE):  # it has got an earlier release again
+            return
+        record = replace(backup, is_extra=is_extra)
+        step = steps.MarkBackup(volume=backup.volume, transfer_id=backup.id, record=record)
+        await self._requests.carry_out(node, step, timeout_s=NODE_TIMEOUT_S)
+
+    async def _drop(self, node: Node, backup: VolumeBackup) -> None:
         step = steps.DropBackup(volume=backup.volume, transfer_id=backup.id, record=backup)
         await self._requests.carry_out(node, step, timeout_s=NODE_TIMEOUT_S)
 

@@ -12,7 +12,7 @@ A *turn* is a place in one of the queues of `turns`, which limit how much work r
 import asyncio
 import contextlib
 from collections import Counter, defaultdict
-from collections.abc import AsyncIterator, Awaitable, Callable, Mapping, Sequence
+from collections.abc import AsyncIterator, Awaitable, Callable, Mapping, Sequence, Set
 from contextlib import AsyncExitStack, asynccontextmanager
 from functools import partial
 from typing import Final
@@ -24,19 +24,21 @@ from cluster.features.backups.leader.deliveries import SPARE_TARGETS, Deliveries
 from cluster.features.backups.leader.freezes import Failures, Freezer, Frozen
 from cluster.features.backups.leader.removals import Removals
 from cluster.features.backups.leader.turns import Turns, silent
-from cluster.features.backups.rules import generations, keepers, plans, retention
+from cluster.features.backups.rules import generations, keepers, plans
+from cluster.features.backups.rules.extras import whole_groups
 from cluster.features.backups.rules.groups import (
     BackupGroup,
+    last_backup_at,
     volumes_in,
 )
 from cluster.features.backups.rules.health import INCOMPLETE, gap_in
-from cluster.features.backups.rules.pauses import long_pause
-from cluster.features.backups.rules.stack_runs import last_whole_run
+from cluster.features.backups.rules.partial_runs import due_volumes, source_of_group
+from cluster.features.backups.rules.pauses import long_pauses
+from cluster.features.backups.rules.shrinking import shrink_warning
 from cluster.features.volumes.leader.pipes import (
     NODE_TIMEOUT_S,
 )
 from cluster.features.volumes.leader.transfers import Report
-from cluster.features.volumes.rules import common_source
 from cluster.model.ids import NewId, NodeId
 from cluster.model.units import Timestamp
 from cluster.runtime.clock import Clock
@@ -75,6 +77,7 @@ class BackupRuns:
         self._last.clear()  # of an earlier term
         self.deliveries.begin_term()
         async with TaskGroup() as tasks:
+            tasks.create_task(self.removals.run(self._clock), name="expiry of backups")
             while True:
                 for due in await self._due_runs():
                     tasks.create_task(self._run_due(due), name="backup run")
@@ -86,45 +89,37 @@ class BackupRuns:
         """Back up the groups of volumes in one run, after any run of theirs that is under way.
 
         The rest of their stack joins the run if it can, but its failure is no error. `pin` is
-        called for each named group once a node has its backups, before another run could replace
-        them.
+        called for each group once a node has its backups, before another run could replace them.
 
         Raises:
             ClusterError: no run can begin, or it has failed.
         """
         asked = plans.groups_to_back_up(self._store.view(), names, self._clock.now())
         volumes = volumes_in(asked)
-
-        async def pin_asked(group: Sequence[str], moment: Timestamp) -> None:
-            if pin is not None and group[0] in volumes:
-                await pin(group, moment)
-
         async with self.suspended(volumes, report), self.turns.runs.turn(volumes, report):
             await self._until_reported(asked)  # this run builds on the backups of the last one
             asked = plans.groups_to_back_up(self._store.view(), names, self._clock.now())
             if volumes_in(asked) != volumes:
                 raise Unavailable("the volumes of the service have changed meanwhile", RUN_AGAIN)
             async with self._with_peers(asked) as groups:
-                errors = await self._run_and_record(
-                    groups, report, keepers.requested_targets, pin_asked
-                )
+                errors = await self._run_and_record(groups, report, keepers.requested_targets, pin)
                 for group in asked:
                     if error := errors[group.names]:
                         name = next(name for name in names if name in group.members)
                         raise FailedPrecondition(f"the backup of volume {name} failed: {error}")
                 # The user's next command must see them.
                 await self._until_reported([one for one in groups if not errors[one.names]])
+        for pause in long_pauses(self._store.view(), asked):
+            report(f"warning: {pause.text}: {pause.remedy}")
         for group in asked:
             self._warn(group, report)
 
     def _warn(self, group: BackupGroup, report: Report) -> None:
         state = self._store.view()
-        if pause := long_pause(state, group):
-            report(f"warning: {pause.text}: {pause.remedy}")
         for volume in group.names:
             if gap := gap_in(state, volume):
                 report(f"warning: volume {volume} {INCOMPLETE}: {gap}")
-            if warning := retention.shrink_warning(state, group, volume):
+            if warning := shrink_warning(state, group, volume):
                 report(f"warning: volume {volume} {warning.problem}: {warning.remedy}")
 
     async def add_backup(self, name: str, report: Report) -> str:
@@ -204,7 +199,8 @@ class BackupRuns:
             )
             # A deployment may have changed the groups while they waited.
             if groups := plans.still_wanted(self._store.view(), due):
-                await self._run_and_record(groups, silent, keepers.targets)
+                late = due_volumes(self._store.view(), groups, last_backup_at, self._clock.now())
+                await self._run_and_record(groups, silent, keepers.targets, due=late)
 
     @asynccontextmanager
     async def _with_peers(self, asked: Sequence[BackupGroup]) -> AsyncIterator[list[BackupGroup]]:
@@ -226,10 +222,11 @@ class BackupRuns:
         report: Report,
         targets: Targets,
         pin: Pin | None = None,
+        due: Set[str] | None = None,
     ) -> dict[tuple[str, ...], str]:
         state = self._store.view()
         began_at = max(plans.next_moment(state, group, self._clock.now()) for group in groups)
-        errors = await self._back_up(groups, report, targets, pin)
+        errors = await self._back_up(groups, report, targets, pin, due)
         ended_s = self._clock.monotonic_s()
         for group in groups:
             lacks_nodes = not keepers.has_targets(state, group)
@@ -253,19 +250,20 @@ class BackupRuns:
         report: Report,
         targets: Targets = keepers.targets,
         pin: Pin | None = None,
+        due: Set[str] | None = None,
     ) -> dict[tuple[str, ...], str]:
         """Renew the backups of groups; return what has gone wrong with each, "" if nothing has."""
         failures = Failures()
         for group in groups:
             with failures.of(group):
                 state = self._store.view()
-                if not targets(state, group, common_source(state, group.names, self._clock.now())):
+                if not targets(state, group, source_of_group(state, group, self._clock.now())):
                     raise FailedPrecondition(keepers.lack_of_nodes(state, group, 0))
         if possible := failures.spared(groups):
             turn = self.turns.transfers.turn(volumes_in(possible), report)
             async with AsyncExitStack() as held:  # keeps the turn once the freezer has taken it
                 take_turn = partial(held.enter_async_context, turn)
-                async with self.freezer.frozen(possible, failures, take_turn) as run:
+                async with self.freezer.frozen(possible, failures, take_turn, due=due) as run:
                     made = await self.deliveries.deliver_run(run, failures, report, targets)
                 for frozen in run:
                     with failures.of(frozen.group):
@@ -282,19 +280,13 @@ class BackupRuns:
     ) -> None:
         """Pin the new backups of a group, and remove the earlier ones that are not needed."""
         group = frozen.group
-        if pin is not None and made[group.names]:
+        if pin is not None and group.names in whole_groups(made):
             await pin(group.names, frozen.taken_at)
         state = self._store.view()
         # Remove nothing if a volume was moved meanwhile, perhaps to a node with its backup.
         for name, record in frozen.records.items():
             generations.check_home(state, name, frozen.source.id, record.generation)
-        whole_run = last_whole_run(state, group, {names for names in made if made[names]})
-        for node, backup in retention.surplus(state, group, made[group.names]):
-            is_in_use = self.removals.is_being_read(node, backup) or (
-                whole_run and backup.shows(whole_run)
-            )
-            if backup.taken_at < frozen.taken_at and not is_in_use:
-                await self.removals.drop(node, backup)
+        await self.removals.thin_out(group, made, frozen.taken_at)
         await self.removals.free_full_disks(group, report)
 
     async def _remove_mirror(self, name: str, node_id: NodeId) -> None:

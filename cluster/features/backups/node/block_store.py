@@ -235,7 +235,10 @@ def own_bytes(backups: Collection[Path]) -> int:
     for backup in backups:
         for parent, _, names in os.walk(backup):
             for name in names:
-                status = Path(parent, name).lstat()
+                try:
+                    status = Path(parent, name).lstat()
+                except FileNotFoundError:  # the backup is removed meanwhile
+                    continue
                 found[status.st_ino] += 1
                 if found[status.st_ino] == status.st_nlink:
                     freed += status.st_blocks * _DISK_BLOCK_BYTES

@@ -143,6 +143,10 @@ class Restic:
     async def snapshots(self) -> list[OffsiteSnapshot]:
         """Return all snapshots, the one that counts as the newest last; raises as `open`."""
         await self.open()
+        return await self.list_again()
+
+    async def list_again(self) -> list[OffsiteSnapshot]:
+        """Return the `snapshots` of a repository that has just responded."""
         listed = await self._run("snapshots", "--json", "--no-lock")
         try:
             found = map(_parsed, msgspec.json.decode(listed, type=list[_Snapshot]))
@@ -182,18 +186,11 @@ class Restic:
                     await self._run("forget", "--quiet", saved.id)
             raise
 
-    async def forget(self, line: Timestamp, keep: Mapping[str, int], *, prunes: bool) -> None:
-        """Remove the snapshots of a line that no rule keeps; `prunes` frees their room."""
-        rules = {"last": 1, **keep}  # the newest snapshot always stays
-        options = [f"--keep-{rule}={count}" for rule, count in rules.items()]
-        if prunes:
-            options.append("--prune")
-        await self._run("forget", "--quiet", f"--tag=line={line}", *options)
-
-    async def delete(self, snapshots: Sequence[OffsiteSnapshot]) -> None:
-        """Remove these snapshots, and free their room."""
-        await self.unlock()
-        await self._run("forget", "--quiet", "--prune", "--", *(one.id for one in snapshots))
+    async def forget(self, snapshots: Sequence[OffsiteSnapshot], *, prunes: bool) -> None:
+        """Remove these snapshots; `prunes` frees their room, and that of earlier ones."""
+        if snapshots:
+            options = ["--prune"] if prunes else []
+            await self._run("forget", "--quiet", *options, "--", *(one.id for one in snapshots))
 
     async def fetch(
         self, snapshot: OffsiteSnapshot, directory: Path, *, is_test: bool = False
@@ -380,7 +377,7 @@ class Restic:
 def is_snapshot(shown: bytes, new: OffsiteSnapshot) -> bool:
     """Whether the output of `restic cat snapshot` describes the snapshot `new`.
 
-    It compares all the members by which `restic forget` groups and keeps snapshots.
+    It compares all the members by which snapshots are chosen and kept.
     """
     found = msgspec.json.decode(shown, type=dict)
     expected = {

@@ -193,6 +193,8 @@ class RestoreTests:
                     dumps[volume] = opened.enter_context(_within(stored.tree, DUMP_FILE).open("rb"))
                 else:
                     sources[volume] = stored
+            size_bytes = sum(held.record.size_bytes for held in tested.values())
+            await self._directories.make_room_for_clone(size_bytes, await self._directories.top())
             await self._clone(order.task, sources, dumps)
         return dumps
 

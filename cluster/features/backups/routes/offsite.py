@@ -251,6 +251,7 @@ def _saved_json(state: ClusterState, name: str, saved: Saved, *, is_awaited: boo
     return {
         "Volume": name,
         "Time": rfc3339(whole_second) if saved.at else "",
+        "NewerTime": rfc3339(saved.newer_at) if saved.newer_at > saved.at else "",
         "Size": saved.size_bytes,
         "Error": saved.error,
         "IsAwaited": is_awaited,

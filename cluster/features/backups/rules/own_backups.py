@@ -17,6 +17,7 @@ from cluster.features.backups.rules import groups, lost_volumes, stack_runs
 from cluster.features.backups.rules.data_rollbacks import Target, parts_of
 from cluster.features.backups.rules.groups import BackupSet
 from cluster.features.backups.rules.obstacles import lacking_with, shown_name
+from cluster.features.backups.rules.partial_runs import about_newer
 from cluster.features.backups.rules.restore_plan import (
     DAMAGE_HINT,
     USUAL_OPTIONS,
@@ -208,7 +209,7 @@ def _plan_in_place(
     for volume in chosen.names:
         check_certain(state, volume)
     notes = about_replacement(chosen.names, home, chosen.taken_at)
-    notes.append("Later backups stay, as stale ones.")
+    notes.append("Later backups stay for some days, as stale ones.")
     notes += about_unchanged(
         state, plan, storage_map(state).group_of(Storage("volume", name)).volumes
     )
@@ -225,7 +226,15 @@ def _moment_of(
             found += [backup for _, backup in groups.backups_with_id(state, name, backup_id)]
     if len({backup.id for backup in found}) != 1:
         raise NotFound(f"stack {stack} has no single backup {backup_id}: see `stack backup ls`")
-    return min(backup.taken_at for backup in found)
+    last = min(backup.taken_at for backup in found)
+    # The other volumes may have kept only an earlier one of the moments that this backup shows.
+    every = [one for name in groups.volumes_in(own) for one in groups.backups_of(state, name)]
+    moments = {one.taken_at for one in every if found[0].same_since <= one.taken_at <= last}
+
+    def merit(at: Timestamp) -> tuple[int, Timestamp]:
+        return len({backup.volume for backup in every if backup.shows(at)}), at
+
+    return max(moments, key=merit, default=last)
 
 
 def _last_sets(
@@ -280,6 +289,7 @@ def _about_loss(state: ClusterState, chosen: BackupSet, target: Node, now: Times
     sentences = [
         f"The backup on {keeper} dates from {at}, {age} old. What was written since is not in it."
     ]
+    sentences += about_newer(state, chosen)
     old = state.node(home.node_id) if home is not None else None
     if old is not None and old.status.state == "down":
         sentences.append(

@@ -16,7 +16,7 @@ from cluster.model.cron import time_text
 from cluster.model.ids import RevisionId
 from cluster.model.units import SECOND_NS, Timestamp, after
 from cluster.model.volume import VolumeBackup
-from cluster.store.backup_pins import data_rollback_of, has_backups, keeps, pins_in
+from cluster.store.backup_pins import data_rollback_of, has_backups, keeps, pinned_backups, pins_in
 from cluster.store.formats import use_format
 from cluster.store.state import ClusterState
 from cluster.store.transaction import Transaction
@@ -46,8 +46,8 @@ def check_manual_pin(state: ClusterState, name: str, now: Timestamp) -> None:
         ClusterError: a manager is too old or away, or the volume has too many such backups.
     """
     use_format(Transaction(state, now), FORMAT, "kept backups")
-    manual = (pin for pin in pins_in(state) if pin.occasion == "manual" and name in pin.moments)
-    if sum(has_backups(state, pin) for pin in manual) >= MOST_MANUAL_BACKUPS:
+    named = (_named_part(pin) for pin in _manual_pins(state, name) if name not in pin.unnamed)
+    if sum(has_backups(state, pin) for pin in named) >= MOST_MANUAL_BACKUPS:
         raise FailedPrecondition(
             f"volume {name} already has {MOST_MANUAL_BACKUPS} manual backups that are kept: remove"
             f" one with `stack backup rm {name} --id ID`"
@@ -59,6 +59,20 @@ def pin_volumes(tx: Transaction, pin: BackupPin, names: Sequence[str], moment: T
     stored = find_pin(tx.state, pin.id) or pin
     moments = {**stored.moments, **dict.fromkeys(names, moment)}
     _write(tx, [*_without(tx.state, {pin.id}), replace(stored, moments=moments)])
+
+
+def pin_unnamed(tx: Transaction, pin: BackupPin, names: Sequence[str], moment: Timestamp) -> None:
+    """Add to a manual pin a group that has only joined its run.
+
+    Such backups count apart, so that they never make the cluster refuse one that a user names.
+    """
+    stored = find_pin(tx.state, pin.id) or pin
+    joined = (one for one in _manual_pins(tx.state, names[0]) if names[0] in one.unnamed)
+    count = sum(bool(pinned_backups(tx.state, one, names[0])) for one in joined)
+    if count < MOST_MANUAL_BACKUPS:
+        moments = {**stored.moments, **dict.fromkeys(names, moment)}
+        whole = replace(stored, moments=moments, unnamed=(*stored.unnamed, *names))
+        _write(tx, [*_without(tx.state, {pin.id}), whole])
 
 
 def complete_pin(tx: Transaction, pin_id: str, revision_id: RevisionId) -> None:
@@ -114,6 +128,15 @@ def kept_as(pins: Iterable[BackupPin]) -> list[str]:
     """Return for a listing why and until when these pins keep a backup."""
     longest = {pin.occasion: pin.until for pin in sorted(pins, key=lambda pin: pin.until)}
     return [f"{_LABELS[occasion]} until {time_text(until)}" for occasion, until in longest.items()]
+
+
+def _manual_pins(state: ClusterState, name: str) -> Iterator[BackupPin]:
+    return (pin for pin in pins_in(state) if pin.occasion == "manual" and name in pin.moments)
+
+
+def _named_part(pin: BackupPin) -> BackupPin:
+    named = {name: at for name, at in pin.moments.items() if name not in pin.unnamed}
+    return replace(pin, moments=named)
 
 
 def _in_use(state: ClusterState) -> Iterator[str]:

@@ -47,6 +47,7 @@ from cluster.features.volumes.node.transfer_source import TransferSource
 from cluster.features.volumes.node.transfer_target import TransferTarget
 from cluster.model.node_step import NodeStep
 from cluster.model.volume import Measures
+from cluster.runtime.extension_point import ExtensionPoint
 from cluster.runtime.log import log
 
 RETRY_S: Final = 1.0
@@ -71,6 +72,8 @@ class VolumeSteps:
         self.cleanups: list[Callable[[], Awaitable[None]]] = []
         self.report_change: Callable[[], None] = lambda: None
         self.room = RoomMaker()
+        # Removes what is kept only while there is room, until so many bytes fit.
+        self.give_way = ExtensionPoint[Callable[[int], Awaitable[None]] | None](None)
         self._former_records = state_dir / "copied-volumes"  # of tar, in earlier releases
         self.pauses = ContainerPauses(engine, state_dir / "paused-containers")
         self._is_recovered = asyncio.Event()
@@ -151,6 +154,8 @@ class VolumeSteps:
     async def _measure(self, step: steps.Measure) -> Measures:
         if step.is_move:
             check_rsync()
+        if step.needed_bytes and self.give_way.value is not None:
+            await self.give_way.value(step.needed_bytes)
         roots = {
             str(one["Name"]): data_directory(one)
             for one in await self._engine.list_volumes()

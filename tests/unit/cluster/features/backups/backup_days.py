@@ -10,7 +10,8 @@ from msgspec.structs import replace
 from cluster.features.backups.convert import backups_json
 from cluster.features.backups.findings import backup_findings
 from cluster.features.backups.rules.groups import backup_sets
-from cluster.features.backups.rules.retention import DAY_NS, SHRUNK_FROM_BYTES
+from cluster.features.backups.rules.shrinking import SHRUNK_FROM_BYTES
+from cluster.features.backups.rules.thinning import DAY_NS, HOUR_NS
 from cluster.locality.homes import homes_of, set_home
 from cluster.model.container_request import FEATURE as CONTAINERS
 from cluster.model.ids import NodeId
@@ -22,8 +23,6 @@ from cluster.runtime.clock import SystemClock
 from cluster.store.formats import FORMAT_FEATURES
 from tests.unit.cluster.features.backups.backup_lab import NAMES, Lab
 from tools.support.builders import make_node
-
-HOUR_NS = DAY_NS // 24
 
 
 class Days(SystemClock):

@@ -5,7 +5,7 @@ from __future__ import annotations
 import pytest
 
 from cluster.errors import FailedPrecondition
-from cluster.features.backups.rules.offsite import choose_to_delete
+from cluster.features.backups.rules.offsite_retention import choose_to_delete
 from cluster.model.offsite import CLUSTER, OffsiteSnapshot
 from tests.unit.cluster.features.backups.backup_lab import Lab
 
