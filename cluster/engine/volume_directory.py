@@ -1,8 +1,8 @@
 """Finds the directory with the files of a volume of the local engine.
 
 A volume that has taken over a directory of the host has a symbolic link in place of its data. The
-engine mounts what the link leads to, and refuses to remove it. Whatever replaces or removes the
-volume's data acts on the link, so the directory stays as it is.
+engine mounts what the link leads to, and refuses to remove it. Removing the volume removes only the
+link. What changes the directory's files gets it from `own_directory`.
 
 A single file cannot be linked so. It is copied, and a link beside the data names the original
 until the first task starts: a task with the former bind mount may write to it until then.
@@ -19,15 +19,28 @@ from collections.abc import Iterator, Mapping
 from pathlib import Path
 from typing import Any, Final
 
+from cluster.engine.directory_trees import held_open
 from cluster.errors import FailedPrecondition
-from cluster.system.durable_files import closing_descriptor
+from cluster.system.durable_files import closing_descriptor, replace_file
 from stack.engine_api.sqlite_files import LOG_SUFFIXES
+
+KEPT_PREFIX: Final = ".stackyard-kept-"
+"""Begins the name of a directory with data that was set aside on another disk (`aside_volumes`).
+Beside the link to it is a directory with just this name."""
+
+_EXCHANGING: Final = ".stackyard-exchanging"
+"""Beside the link while a restore replaces the directory's files. It holds a random text."""
+
+_EXCHANGED: Final = ".stackyard-restored"
+"""What `_EXCHANGING` is renamed to at the end."""
+
+_RANDOM_BYTES: Final = 4
 
 _ORIGINAL: Final = ".stackyard-original"
 """Beside the data: a directory with one link, which has the copy's name and leads to the file."""
 
 _MARK: Final = ".stackyard-directory"
-"""Beside the link: the `mark_of` the directory when it was taken over."""
+"""Beside the link: the inode number and generation of the directory when it was taken over."""
 
 _COPY: Final = ".stackyard-copy"
 _DETACHED: Final = ".stackyard-detached"
@@ -45,8 +58,15 @@ def data_directory(volume: Mapping[str, Any]) -> Path:
 def source_of(top: Path) -> str:
     """Return the directory or file of the host in which a volume's data lives, "" for none."""
     with contextlib.suppress(OSError):
-        return str((_original_link(top) or top).readlink())
+        if data_of_aside(top) == top:
+            return str((_original_link(top) or top).readlink())
     return ""
+
+
+def data_of_aside(top: Path) -> Path:
+    """Return where data that was set aside is: at its volume's `top`, or on its former disk."""
+    is_kept = top.is_symlink() and top.readlink().parent.name.startswith(KEPT_PREFIX)
+    return top.readlink() if is_kept and top.with_name(KEPT_PREFIX).is_dir() else top
 
 
 def prepare_for_task(top: Path) -> None:
@@ -67,27 +87,47 @@ def check_directory(top: Path) -> None:
     """Check that the directory which a volume has taken over is still there.
 
     Raises:
-        FailedPrecondition: it is missing, or an empty one has its place.
+        FailedPrecondition: it is missing, an empty one has its place, or it is partly restored.
     """
     if not top.is_symlink():
         return
-    if not top.is_dir():
-        problem = "is missing"
-    elif not any(top.iterdir()) and _first_mark(top) not in ("", mark_of(top)):
-        problem = "was replaced by an empty one"
-    else:
-        return
-    name = top.parent.name
-    raise FailedPrecondition(
-        f"the data of volume {name} is in directory {top.readlink()}, which {problem}",
-        "bring it back or mount its disk; if the project was moved on this node, deploy from its"
-        f" new place; to give the data up, run `stack volume rm {name}`",
-    )
+    _check_present(top)
+    if top.with_name(_EXCHANGING).exists():
+        raise FailedPrecondition(
+            f"the restore of volume {top.parent.name} into {top.readlink()} is unfinished",
+            "see `stack cluster doctor`; if it names no such restore, restore the volume again",
+        )
+
+
+@contextlib.contextmanager
+def own_directory(top: Path) -> Iterator[Path]:
+    """Yield a path by which root may change the directory that a volume has taken over.
+
+    Raises:
+        FailedPrecondition: it is gone, or a link on its path leads elsewhere than at first.
+    """
+    _check_present(top)
+    with held_open(top.resolve()) as directory:
+        if directory.resolve() != top.readlink() and _identity(directory) != _first_mark(top):
+            raise FailedPrecondition(f"{top.readlink()} now leads to another directory")
+        yield directory
+
+
+def begin_exchange(top: Path) -> None:
+    """Have `check_directory` refuse a volume's directory, whose files are about to be replaced."""
+    replace_file(top.with_name(_MARK), [_identity(top).encode()])
+    replace_file(top.with_name(_EXCHANGING), [os.urandom(_RANDOM_BYTES).hex().encode()])
+
+
+def end_exchange(top: Path) -> None:
+    """Let the directory be used again, with a new `mark_of`."""
+    top.with_name(_EXCHANGING).rename(top.with_name(_EXCHANGED))
+    _write_out(top.parent)
 
 
 def note_directory(top: Path) -> None:
     """Remember which directory a volume's link leads to now."""
-    top.with_name(_MARK).write_text(mark_of(top))
+    top.with_name(_MARK).write_text(_identity(top))
 
 
 def copy_file(top: Path, original: Path, name: str) -> None:
@@ -107,6 +147,7 @@ def renew_copy(top: Path) -> None:
 def forget_source(top: Path) -> None:
     """Forget what is noted about the directory or file of a volume that gets other data."""
     top.with_name(_MARK).unlink(missing_ok=True)
+    top.with_name(_EXCHANGING).unlink(missing_ok=True)
     with _locked_original(top) as link:
         if link is not None:
             _forget(link)
@@ -124,7 +165,30 @@ def attach_again(top: Path) -> None:
         top.with_name(_DETACHED).rename(top)
 
 
-def mark_of(directory: Path) -> str:
+def mark_of(top: Path, opened: Path | None = None) -> str:
+    """Return a text that changes if a volume's data is replaced, which may be `opened` already."""
+    mark = _identity(opened or top)
+    if top.is_symlink() and top.with_name(_EXCHANGED).exists():
+        return f"{mark}-{top.with_name(_EXCHANGED).read_text()}"
+    return mark
+
+
+def _check_present(top: Path) -> None:
+    if not top.is_dir():
+        problem = "is missing"
+    elif not any(top.iterdir()) and _first_mark(top) not in ("", _identity(top)):
+        problem = "was replaced by an empty one"
+    else:
+        return
+    name = top.parent.name
+    raise FailedPrecondition(
+        f"the data of volume {name} is in directory {top.readlink()}, which {problem}",
+        "bring it back or mount its disk; if the project was moved on this node, deploy from its"
+        f" new place; to give the data up, run `stack volume rm {name}`",
+    )
+
+
+def _identity(directory: Path) -> str:
     """Return a directory's inode number and generation, which change if it is replaced."""
     version = bytearray(8)
     with closing_descriptor(_opened(directory)) as descriptor:

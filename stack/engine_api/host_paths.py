@@ -29,6 +29,15 @@ DIRECTORY_LABEL: Final = "com.stackyard.directory"
 It is for those who look at the engine. Nothing is decided by it, and nodes do not report it.
 """
 
+OUTDATED_FILES: Final = "stackyard-outdated"
+"""In a directory that a volume's data has left: the subdirectory with its former files."""
+
+OUTDATED_NOTE: Final = "STACKYARD-OUTDATED.txt"
+"""In a directory that a volume's data has left: the file that says so."""
+
+PLACEHOLDERS: Final = frozenset({".gitkeep", ".gitignore", ".keep"})
+"""The names of files that only keep a directory in git."""
+
 _OF_THE_HOST: Final = (
     *("/dev", "/proc", "/sys", "/run", "/var/run"),
     *("/etc/localtime", "/etc/timezone", "/etc/machine-id", "/lib/modules"),

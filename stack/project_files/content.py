@@ -8,13 +8,11 @@ from typing import Final, Literal, Protocol
 
 import msgspec
 
+from stack.engine_api.host_paths import PLACEHOLDERS
 from stack.engine_api.packs import MOST_PATH_BYTES, MOST_PATH_ENTRIES
 from stack.engine_api.project_files import MOST_BYTES, MOST_ENTRIES, Entry, Overwrite
 
 Kind = Literal["missing", "file", "directory", "special"]
-
-PLACEHOLDERS: Final = frozenset({".gitkeep", ".gitignore", ".keep"})
-"""The names of files that only keep a directory in git."""
 
 _OF_DESKTOPS: Final = frozenset({".DS_Store", "Thumbs.db", "desktop.ini"})
 

@@ -19,12 +19,11 @@ import msgspec
 from msgspec.structs import replace
 
 from stack.compose.variables import is_utf8
-from stack.engine_api.host_paths import is_within
+from stack.engine_api.host_paths import OUTDATED_FILES, OUTDATED_NOTE, PLACEHOLDERS, is_within
 from stack.engine_api.project_files import Entry
 from stack.project_files.access import Checkout
 from stack.project_files.content import (
     NOTHING_WRITTEN,
-    PLACEHOLDERS,
     Content,
     Kind,
     Limits,
@@ -332,6 +331,7 @@ class _Walk(msgspec.Struct):
         At most one name more than the limit is listed, which is enough to exceed it.
         """
         never = {".git", _CACHE} if self.limits.for_volume else {".git"}
+        never |= {OUTDATED_FILES, OUTDATED_NOTE}
         listed = self.files.names_in(place)
         wanted = (name for name in listed if self._is_wanted(os.path.join(place, name)))
         sent = (name for name in wanted if name not in never and not is_of_desktop(name))

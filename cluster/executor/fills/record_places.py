@@ -98,6 +98,12 @@ class RecordPlace:
         return True
 
 
+def forget_deliveries(top: Path) -> None:
+    """Drop the record of a user's own directory, whose files are replaced by others."""
+    for stored in top.parent.glob(f"{RECORD_FILE}-*"):
+        stored.unlink()
+
+
 def _write_file(tree: VolumeTree, name: str, data: bytes) -> None:
     """Replace a file at the top in one step; it gets the top's owner, who may want to copy it."""
     remove(tree, NEW_RECORD_FILE)

@@ -224,7 +224,7 @@ def _try_shared_lock(lock: int) -> bool:
 @contextlib.contextmanager
 def _opened(top: Path, root: Owner) -> Iterator[VolumeFiles]:
     with closing_descriptor(os.open(top, os.O_RDONLY | os.O_DIRECTORY)) as descriptor:
-        place = mark_of(Path(name_of(descriptor)))
+        place = mark_of(top, Path(name_of(descriptor)))
         tree = VolumeTree(descriptor, place=place, is_users_own=top.is_symlink())
         yield VolumeFiles(tree, RecordPlace(top, tree), root)
 

@@ -15,14 +15,16 @@ from dataclasses import dataclass
 from pathlib import Path
 from typing import ParamSpec, TypeVar
 
+from cluster.engine.aside_volumes import create_aside, set_aside
 from cluster.engine.engine import Engine
 from cluster.engine.volume_directory import data_directory
 from cluster.executor.slots import slot_files
+from cluster.locality.left_volumes import aside_name
 from cluster.model.spec_struct import Json
 from cluster.model.stack import stack_of
-from cluster.model.volume_recovery import ASIDE_LABEL
+from cluster.model.units import Timestamp
 from cluster.runtime.log import log
-from stack.engine_api.well_known import NAMESPACE_LABEL, TASK_ID_LABEL
+from stack.engine_api.well_known import TASK_ID_LABEL
 
 T = TypeVar("T")
 P = ParamSpec("P")
@@ -82,10 +84,10 @@ class SlotDirectory:
         if not await self.users() and not await self.is_written():
             await to_end(slot_files.trade, self.top, other)
             return
-        aside = f"{self.name}-aside-{time.strftime('%Y%m%d-%H%M%S', time.gmtime())}"
+        aside = aside_name(self.name, Timestamp(time.time_ns()))
         stack = stack_of(self.volume.get("Labels"))
-        await self.engine.create_volume(aside, {ASIDE_LABEL: self.name, NAMESPACE_LABEL: stack})
-        await to_end(slot_files.trade, data_directory(await self.engine.volume(aside)), other)
+        aside_top = await create_aside(self.engine, aside, former=self.name, stack=stack)
+        await to_end(set_aside, other, aside_top, disk=self.top.parent)
         log.warning("set aside what a replaced task has written", volume=self.name, aside=aside)
 
     async def _running(self) -> list[Json]:

@@ -22,6 +22,7 @@ from typing import Any, Final, NamedTuple, NoReturn
 from msgspec.structs import replace
 
 from cluster.engine.engine import Engine
+from cluster.engine.outdated_directories import bring_back
 from cluster.engine.volume_directory import check_directory, data_directory, source_of
 from cluster.errors import FailedPrecondition, NotFound
 from cluster.executor.payloads.create_payload import CLUSTER_LABEL
@@ -29,6 +30,7 @@ from cluster.executor.slots.adoptions import Adoptions
 from cluster.executor.volumes.volume_contents import VolumeContents
 from cluster.model.units import SECOND_NS, Timestamp
 from cluster.model.volume import NodeVolume, is_own
+from cluster.model.volume_recovery import ASIDE_LABEL
 from cluster.runtime.log import log
 from stack.engine_api.host_paths import DIRECTORY_LABEL, may_hold_data, normal_path, overlap
 from stack.engine_api.redaction import redacted_option
@@ -278,6 +280,8 @@ async def check_volumes(
         except NotFound:
             continue
         if is_own(volume["Driver"], volume["Options"]):
+            if ASIDE_LABEL not in (volume["Labels"] or ()):  # `volume use` may choose an old copy
+                await asyncio.to_thread(bring_back, data_directory(volume))
             # The engine would copy the image's files into the mount point of a missing disk.
             await asyncio.to_thread(check_directory, data_directory(volume))
         actual = VolumeSettings(volume["Driver"], volume["Options"] or {}, volume["Labels"] or {})

@@ -11,7 +11,7 @@ from typing import Final, NamedTuple
 from cluster.errors import RUN_AGAIN, FailedPrecondition, NotFound, Unavailable
 from cluster.locality.exchanges import exchanges_in, exchanges_on
 from cluster.locality.homes import left_volumes
-from cluster.locality.left_volumes import aside_stem
+from cluster.locality.left_volumes import aside_name, aside_stem
 from cluster.model.ids import VOLUME_NAME, NodeId
 from cluster.model.node import Node
 from cluster.model.spec_struct import Labels
@@ -20,6 +20,7 @@ from cluster.model.units import SECOND_NS, Timestamp
 from cluster.model.volume_exchange import EXCHANGES, KEPT_UNTIL_LABEL, TOGETHER_LABEL
 from cluster.model.volume_mounts import volumes_of_service
 from cluster.model.volume_recovery import ASIDE_LABEL
+from cluster.store.backup_pins import pins_in
 from cluster.store.state import ClusterState
 from cluster.store.table import Table
 from stack.engine_api.well_known import NAMESPACE_LABEL
@@ -89,7 +90,7 @@ def asides_on(nodes: Table[Node]) -> Sequence[Aside]:
 
 
 def expired_asides(state: ClusterState, now: Timestamp) -> list[Aside]:
-    """Return the asides that are to be deleted now; none that a service or a restore uses."""
+    """Return the asides that are to be deleted now; none that a service, restore or pin needs."""
     expired: list[Aside] = []
     places = {(aside.former, aside.node.id) for aside in asides_on(state.nodes) if aside.until}
     exchanged = {exchange.volume for exchange in exchanges_in(state)}
@@ -101,7 +102,8 @@ def expired_asides(state: ClusterState, now: Timestamp) -> list[Aside]:
     if not expired:
         return []
     mounted = {name for service in state.services for name in volumes_of_service(service)}
-    unused = (aside for aside in expired if aside.name not in mounted)
+    pinned = {aside_name(name, at) for pin in pins_in(state) for name, at in pin.moments.items()}
+    unused = (aside for aside in expired if aside.name not in mounted | pinned)
     return [aside for aside in unused if aside.node.status.state == "ready"]
 
 

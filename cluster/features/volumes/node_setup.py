@@ -1,10 +1,12 @@
 """Sets up the steps for volumes on every node."""
 
 from cluster.features.interface import NodeContext
+from cluster.features.volumes.directory_steps import KEEPS_DIRECTORIES
 from cluster.features.volumes.node.comparisons import Comparisons
 from cluster.features.volumes.node.direct_links import DirectLinks
 from cluster.features.volumes.node.directories import Directories
 from cluster.features.volumes.node.exchanges import Exchanges
+from cluster.features.volumes.node.host_directories import HostDirectories
 from cluster.features.volumes.node.steps import VolumeSteps
 from cluster.features.volumes.steps import COMPARES, MAKES_ROOM, TAKES_OVER
 from cluster.model.volume import FEATURE
@@ -22,7 +24,8 @@ def set_up(node: NodeContext) -> None:
     node.capabilities += (FEATURE, COMPARES, EXCHANGES, MAKES_ROOM)
     if "host-binds" not in node.forbidden:
         steps.handle(*directories.taking)
-        node.capabilities.append(TAKES_OVER)
+        HostDirectories(steps, node.engine)
+        node.capabilities += (TAKES_OVER, KEEPS_DIRECTORIES)
     node.loops.append(steps.recover)
     links = DirectLinks(steps.carry_out, node.credentials, node.listening_host)
     node.steps.append((steps.kinds, links.carry_out))

@@ -13,6 +13,7 @@ from collections.abc import Iterable
 from pathlib import Path
 from typing import Final
 
+from stack.engine_api.host_paths import OUTDATED_FILES, OUTDATED_NOTE
 from stack.errors import StackError
 
 _RSYNC: Final = ("rsync", "-aHAXS", "--numeric-ids", "--checksum", "--backup")
@@ -54,6 +55,23 @@ def copy_back(top: Path, local: str, *, is_file: bool, without: Iterable[str]) -
         return kept
     kept.rmdir()
     return None
+
+
+def unmark(local: str) -> None:
+    """Undo what the node did to a directory when the data left it, so that it is as it was then.
+
+    `copy_back` then copies only what has changed, and finds the owners and modes of that time.
+    """
+    directory = Path(local)
+    outdated = directory / OUTDATED_FILES
+    if outdated.is_dir() and not outdated.is_symlink():
+        for entry in list(outdated.iterdir()):
+            if not os.path.lexists(directory / entry.name):
+                entry.rename(directory / entry.name)
+        if not any(outdated.iterdir()):
+            outdated.rmdir()
+    if (directory / OUTDATED_NOTE).is_file():
+        (directory / OUTDATED_NOTE).unlink()
 
 
 def _pattern_for(path: str) -> str:

@@ -17,13 +17,13 @@ from stack.console.terminal import say
 from stack.engine.client import EngineClient
 from stack.engine.connection import Connection
 from stack.engine.payloads import Json
-from stack.engine_api.host_paths import PATH_LABEL, is_within, normal_path
+from stack.engine_api.host_paths import OUTDATED_FILES, PATH_LABEL, is_within, normal_path
 from stack.engine_api.project_files import Archive, pack_archive
 from stack.engine_api.wording import format_size
 from stack.errors import NotFound, StackError
 from stack.features.migrate.anonymous_data import directory_of
 from stack.features.migrate.containers import carried_files
-from stack.features.migrate.path_copy import copy_back
+from stack.features.migrate.path_copy import copy_back, unmark
 from stack.features.migrate.record import Record
 from stack.features.migrate.sqlite_logs import copy_logs_back, return_logs
 from stack.features.volumes.transfers import move_volume
@@ -87,6 +87,13 @@ class ReturnedData:
         """Give the project's paths what containers have written to their volumes."""
         # The repository of the project itself is the user's, even if a volume has an older one.
         others = [f"{self._record.directory}/.git", *(one.local for one in self._path_volumes())]
+        containers = self._record.containers
+        paths = {
+            mount.source for each in containers for mount in each.mounts if not mount.is_volume
+        }
+        bound = {source for mounts in self._record.mounts.values() for source in mounts.values()}
+        for path in sorted(paths - bound):
+            unmark(path)
         for volume, top in self._to_copy():
             without = [
                 one for one in others if one != volume.local and is_within(one, volume.local)
@@ -96,11 +103,6 @@ class ReturnedData:
                 copy_logs_back(top / posixpath.basename(volume.local), volume.local)
             remark = f"; the replaced files are in {kept}" if kept else ""
             say(f"{volume.local}: copied from {volume.name}{remark}")
-        containers = self._record.containers
-        paths = {
-            mount.source for each in containers for mount in each.mounts if not mount.is_volume
-        }
-        bound = {source for mounts in self._record.mounts.values() for source in mounts.values()}
         return_logs(self._engine, carried_files(containers, paths - bound))
 
     def remove_volumes(self) -> None:
@@ -128,7 +130,8 @@ class ReturnedData:
         """Yield the written volumes that are not the paths themselves, each with its directory."""
         for volume in self._path_volumes():
             top = directory_of(self._engine, volume.name)
-            is_in_place = top is not None and top.resolve() == Path(volume.local).resolve()
+            local = Path(volume.local).resolve()
+            is_in_place = top is not None and top.resolve() in (local, local / OUTDATED_FILES)
             if top is not None and not is_in_place and self._is_written_here(volume):
                 yield volume, top
 

@@ -1,4 +1,4 @@
-"""A directory of a node becomes a volume in place, and nothing done to the volume changes it."""
+"""A directory of a node becomes a volume in place, and is the data or visibly outdated."""
 
 from __future__ import annotations
 
@@ -6,7 +6,7 @@ import json
 from pathlib import Path
 from typing import Any
 
-from stack.engine_api.host_paths import DIRECTORY_LABEL
+from stack.engine_api.host_paths import DIRECTORY_LABEL, OUTDATED_FILES, OUTDATED_NOTE
 from tools.lab.cluster import MANAGER, Cluster, lean, wait_for
 from tools.lab.host import ROOT
 from tools.workloads.deploying_machines import Machine, laptop, manager
@@ -66,6 +66,11 @@ def files(directory: Path) -> dict[str, str]:
     return {str(one.relative_to(directory)): one.read_text() for one in found}
 
 
+def outdated_files(directory: Path) -> dict[str, str]:
+    assert {one.name for one in directory.iterdir()} == {OUTDATED_FILES, OUTDATED_NOTE}
+    return files(directory / OUTDATED_FILES)
+
+
 def test_a_directory_is_a_volume_like_any_other_and_is_never_changed_by_that(
     cluster: Cluster, tmp_path: Path
 ) -> None:
@@ -87,19 +92,30 @@ def test_a_directory_is_a_volume_like_any_other_and_is_never_changed_by_that(
         cluster.stack("volume", "save", VOLUME, "-o", str(tmp_path / "data.tar"))
         assert "LeftAt" not in record(cluster)
 
+        run(cluster, "echo wrong > /data/rows; touch /data/late")
+        planned = cluster.stack("backup", "restore", "--dry-run", VOLUME)
+        assert f"{project}/data on h1 gets the new data" in planned.stdout + planned.stderr
+        cluster.stack("backup", "restore", "--yes", VOLUME)
+        run(cluster, "echo again >> /logs/log", "kept_log")
+        before["logs/log"] += "again\n"
+        assert files(project / "data") == before
+
         moved = cluster.stack("volume", "move", VOLUME, "h2").stdout
-        assert f"{project}/data on h1 stays as it is" in moved
+        assert f"{project}/data on h1 is outdated" in moved
         assert run(cluster, "echo 3 >> /data/rows; cat /data/rows") == "1\n2\n3\n"
         assert DIRECTORY_LABEL not in cluster.lab.engine(2, "GET", f"/volumes/{VOLUME}")["Labels"]
         assert record(cluster)["LeftAt"]
+        with cluster.unchanged("kept_db"):
+            machine.deploy(project)
+        assert "would delete" in machine.deploy(project, "--overwrite", "./data", is_refused=True)
         cluster.stack("volume", "move", VOLUME, "h1")
         assert run(cluster, "echo 4 >> /data/rows; cat /data/rows") == "1\n2\n3\n4\n"
-        assert files(project / "data") == before
+        assert outdated_files(project / "data") == before
         machine.remove(project, "kept")
         cluster.stack("backup", "rm", "--yes", VOLUME)
 
 
-def test_a_load_and_a_removal_leave_the_directory_and_a_missing_one_starts_nothing(
+def test_a_load_and_a_removal_keep_the_directory_and_a_missing_one_starts_nothing(
     cluster: Cluster, tmp_path: Path
 ) -> None:
     with manager(cluster) as machine:
@@ -108,9 +124,11 @@ def test_a_load_and_a_removal_leave_the_directory_and_a_missing_one_starts_nothi
         cluster.stack("volume", "save", VOLUME, "-o", str(tmp_path / "data.tar"))
         run(cluster, "echo 2 >> /data/rows")
         loaded = cluster.stack("volume", "load", VOLUME, "-i", str(tmp_path / "data.tar")).stdout
-        assert f"{project}/data on h1 stays as it is" in loaded
+        assert f"{project}/data on h1 gets the data" in loaded
         assert run(cluster, "echo 9 >> /data/rows; cat /data/rows") == "1\n9\n"
-        wait_for("the record to follow", lambda: "LeftAt" in record(cluster))
+        assert files(project / "data") == {"rows": "1\n9\n"}
+        cluster.stack("backup", "restore", "--undo", "--yes", VOLUME)
+        cluster.stack("volume", "rm", *(name for name in contents(cluster) if "-aside-" in name))
 
         machine.remove(project, "kept")
         cluster.stack("volume", "rm", VOLUME)
@@ -239,16 +257,21 @@ def test_a_directory_on_a_disk_of_its_own_is_waited_for_after_a_reboot(
     assert not any(data.iterdir())
     lab.enter(2, *mount)
     assert run(cluster, "echo 2 >> /etc/rows; cat /etc/rows") == "1\n2\n"
+    cluster.stack("volume", "save", VOLUME, "-o", str(tmp_path / "data.tar"))
+    run(cluster, "echo wrong > /etc/rows")
+    cluster.stack("volume", "load", VOLUME, "-i", str(tmp_path / "data.tar"))
+    assert lab.enter(2, "cat", f"{data}/rows").stdout == "1\n2\n"
+    cluster.stack("volume", "rm", *(name for name in contents(cluster) if "-aside-" in name))
     cluster.stack("volume", "move", VOLUME, "h3")
     assert run(cluster, "cat /etc/rows") == "1\n2\n"
     uninstalling = f"{STEPS.read_text()}\ndocker container prune -f >&2; remove_volumes {VOLUME}"
-    assert lab.enter(2, "sh", "-ec", uninstalling).stdout == f"{data}\n"
+    assert lab.enter(2, "sh", "-ec", uninstalling).stdout == f"{data}/{OUTDATED_FILES}\n"
     assert not lab.engine(2, "GET", "/volumes")["Volumes"]
-    assert lab.enter(2, "cat", f"{data}/rows").stdout == "1\n2\n"
+    assert lab.enter(2, "cat", f"{data}/{OUTDATED_FILES}/rows").stdout == "1\n2\n"
     lab.enter(2, "umount", str(data))
 
 
-def test_a_restore_without_the_node_sets_the_directory_aside_as_it_is(
+def test_a_restore_without_the_node_sets_the_directorys_files_aside_until_its_undo(
     cluster: Cluster, tmp_path: Path
 ) -> None:
     (data := tmp_path / "data").mkdir()
@@ -285,7 +308,10 @@ def test_a_restore_without_the_node_sets_the_directory_aside_as_it_is(
         return [one["Name"] for one in listed if one.get("Aside") == "set aside"]
 
     [aside] = wait_for("the directory to be set aside", asides)
-    assert f"{data} stays as it is" in cluster.stack("volume", "rm", aside).stdout
-    assert files(data) == {"rows": "1\n2\n"}
+    assert outdated_files(data) == {"rows": "1\n2\n"}
+    undo = ("backup", "restore", "--undo", "--yes", aside)
+    wait_for("the undo", lambda: not cluster.stack(*undo, code=None).returncode)
+    run(cluster, "echo 3 >> /data/rows")
+    assert files(data) == {"rows": "1\n2\n3\n"}
     cluster.stack("rm", "kept")
     cluster.stack("backup", "rm", "--yes", VOLUME)

@@ -24,6 +24,7 @@ from cluster.features.backups import steps
 from cluster.features.backups.leader.restores import Restores
 from cluster.features.backups.rules import failover, lost_volumes
 from cluster.features.backups.rules.restore_plan import RestorePlan, joined
+from cluster.features.volumes.leader.host_directories import leave_directory
 from cluster.features.volumes.leader.transfers import Report
 from cluster.locality.homes import home_node, homes_of, left_volumes, set_home
 from cluster.model.audit import CLUSTER_ITSELF
@@ -177,6 +178,7 @@ class VolumeRecovery:
             if not await self._requests.ask(node, discard, bool, timeout_s=ASIDE_TIMEOUT_S):
                 fate = "set aside"
         if fate == "set aside":
+            await leave_directory(self._store.view(), self._requests, node, left.name)
             step = steps.SetAside(volume=left.name, new_name=left.aside)
             await self._requests.carry_out(node, step, timeout_s=ASIDE_TIMEOUT_S)
 

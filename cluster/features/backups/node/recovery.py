@@ -13,7 +13,7 @@ from typing import Final
 
 from msgspec.structs import replace
 
-from cluster.engine.directory_trees import exchange, write_out
+from cluster.engine import aside_volumes
 from cluster.engine.engine import Engine
 from cluster.engine.volume_directory import data_directory
 from cluster.errors import RUN_AGAIN, FailedPrecondition, NotFound
@@ -23,9 +23,8 @@ from cluster.features.backups.node.stored_backup import StoredBackup
 from cluster.features.backups.steps import RestoreBackup
 from cluster.features.volumes.node.files import in_thread
 from cluster.model.stack import stack_of
-from cluster.model.volume_recovery import ASIDE_LABEL
 from stack.engine_api.phrases import IS_DAMAGED
-from stack.engine_api.well_known import NAMESPACE_LABEL, TASK_ID_LABEL
+from stack.engine_api.well_known import TASK_ID_LABEL
 from stack.engine_api.wording import name_some
 
 _SHOWN_NAME_CHARACTERS: Final = 200  # a container chooses the names of files
@@ -76,10 +75,9 @@ async def set_aside(
 ) -> None:
     """Move the data of the unused volume `name` to a new volume `aside`, and `remove` the old.
 
-    It may be repeated after a failure.
+    A volume with a disk of its own stays, empty. This may be repeated after a failure.
 
     Raises:
-        OSError: the volume has a disk of its own.
         FailedPrecondition: the container of a task is still being removed; try again.
     """
     try:
@@ -88,9 +86,10 @@ async def set_aside(
         return
     root = data_directory(volume)
     stack = stack_of(volume.get("Labels"))
-    owner = {NAMESPACE_LABEL: stack} if stack else {}
-    await engine.create_volume(aside, {ASIDE_LABEL: name, **owner})
-    await in_thread(_hand_over, root, data_directory(await engine.volume(aside)))
+    aside_top = await aside_volumes.create_aside(engine, aside, former=name, stack=stack)
+    await in_thread(aside_volumes.set_aside, root, aside_top, disk=root.parent)
+    if await in_thread(aside_volumes.keeps_asides, root):
+        return
     users = await engine.list_containers({"volume": [name]})
     of_tasks = [user for user in users if TASK_ID_LABEL in (user.get("Labels") or ())]
     try:
@@ -99,11 +98,3 @@ async def set_aside(
         # If a user's own container blocks the removal, the emptied volume may stay.
         if users == of_tasks:
             raise
-
-
-def _hand_over(root: Path, aside: Path) -> None:
-    if not any(aside.iterdir()):
-        exchange(root, aside)
-        write_out(aside)
-    elif any(root.iterdir()):
-        raise FailedPrecondition(f"{aside} has data already")

@@ -15,7 +15,8 @@ from collections.abc import Mapping
 from pathlib import Path
 from typing import Any, Final
 
-from cluster.engine import volume_directory
+from cluster.engine import outdated_directories, volume_directory
+from cluster.engine.aside_volumes import create_aside, set_aside
 from cluster.engine.directory_trees import exchange, remove_tree, write_out
 from cluster.engine.engine import Engine
 from cluster.engine.volume_directory import data_directory, source_of
@@ -24,12 +25,18 @@ from cluster.executor.fills import volume_files
 from cluster.features.volumes import steps
 from cluster.features.volumes.node.files import in_thread
 from cluster.features.volumes.node.handlers import Action, plain
-from cluster.features.volumes.node.steps import STAGED_PREFIX, VolumeSteps
+from cluster.features.volumes.node.local_volumes import STAGED_PREFIX
+from cluster.features.volumes.node.steps import VolumeSteps
 from cluster.model.stack import stack_of
 from cluster.model.volume import DUMP_FILE, PENDING_DUMP, is_own
 from cluster.model.volume_recovery import ASIDE_LABEL
-from stack.engine_api.host_paths import DIRECTORY_LABEL, may_hold_data, overlap
-from stack.engine_api.well_known import NAMESPACE_LABEL
+from stack.engine_api.host_paths import (
+    DIRECTORY_LABEL,
+    OUTDATED_FILES,
+    is_within,
+    may_hold_data,
+    overlap,
+)
 
 _REPLACED: Final = f"{STAGED_PREFIX}directory"
 """A temporary name beside the data. Its prefix has leftovers removed like those of a transfer."""
@@ -86,23 +93,28 @@ class Directories:
             if holding == "same":
                 await in_thread(_refresh, top, step)
             elif holding == "data":
-                await in_thread(_set_aside, top, await self._make_aside(step), step)
+                stack = stack_of(step.labels)
+                aside = await create_aside(
+                    self._engine, step.aside, former=step.volume, stack=stack
+                )
+                await in_thread(_set_aside, top, aside, step)
             else:
                 await in_thread(_replace, top, step)
+            await in_thread(outdated_directories.bring_back, top)
             self._volumes.report_change()
 
     async def _remove_former_links(self, step: steps.TakeDirectory) -> None:
         """Remove volumes that were set aside with this very directory, which is in use again."""
         for one in await self._engine.list_volumes():
-            is_aside = (one.get("Labels") or {}).get(ASIDE_LABEL) == step.volume
-            if is_aside and await in_thread(source_of, data_directory(one)) == step.directory:
+            former = (one.get("Labels") or {}).get(ASIDE_LABEL)
+            if former is None:
+                continue
+            source = await in_thread(source_of, data_directory(one))
+            # Containers could redirect a link that leads to outdated files within the directory.
+            is_inside = Path(source).name == OUTDATED_FILES and is_within(source, step.directory)
+            if is_inside or (former == step.volume and source == step.directory):
                 with contextlib.suppress(FailedPrecondition):  # a container of the user mounts it
                     await self._volumes.remove(one["Name"])
-
-    async def _make_aside(self, step: steps.TakeDirectory) -> Path:
-        labels = {ASIDE_LABEL: step.volume, NAMESPACE_LABEL: stack_of(step.labels)}
-        await self._engine.create_volume(step.aside, labels)
-        return await self._volumes.top(step.aside)
 
 
 def _check_source(
@@ -153,6 +165,8 @@ def _holding_for(top: Path, directory: str) -> steps.Holding:
     """Return what a volume contains, given that `directory` of this node is to replace it."""
     if source_of(top) == directory:
         return "same"
+    if source_of(top) == f"{directory}/{OUTDATED_FILES}":  # those files stay in the directory
+        return "spare"
     if top.is_symlink():
         is_same = top.exists() and top.samefile(directory)
         if is_same or not top.exists():  # as after the project was moved
@@ -180,27 +194,29 @@ def _replace(top: Path, step: steps.TakeDirectory) -> None:
     """Put the directory in the place of data that nobody needs."""
     replaced = top.with_name(_REPLACED)
     remove_tree(replaced)
-    _swap_in(top, replaced, step)
+    volume_directory.forget_source(top)
+    if step.file_name:
+        replaced.mkdir()
+    else:
+        replaced.symlink_to(step.directory)
+    exchange(top, replaced)
+    _note_source(top, step)
     remove_tree(replaced)
 
 
 def _set_aside(top: Path, aside: Path, step: steps.TakeDirectory) -> None:
     """Put the directory in the place of data, which goes to the new, empty volume `aside`."""
-    aside.rmdir()
-    if top.with_name(PENDING_DUMP).exists():
-        top.with_name(PENDING_DUMP).rename(aside.with_name(PENDING_DUMP))
-    _swap_in(top, aside, step)
-
-
-def _swap_in(top: Path, free: Path, step: steps.TakeDirectory) -> None:
-    """Prepare the new data at a `free` path, and exchange it with the volume's in one step."""
+    if top.is_symlink() and not outdated_directories.is_put_away(top):
+        with contextlib.suppress(FailedPrecondition, OSError):
+            outdated_directories.write_note(top)
     volume_directory.forget_source(top)
+    set_aside(top, aside, disk=top.parent, link_to="" if step.file_name else step.directory)
+    _note_source(top, step)
+
+
+def _note_source(top: Path, step: steps.TakeDirectory) -> None:
     if step.file_name:
-        free.mkdir()
-        exchange(top, free)
         volume_directory.copy_file(top, Path(step.directory), step.file_name)
     else:
-        free.symlink_to(step.directory)
-        exchange(top, free)
         volume_directory.note_directory(top)
     write_out(top.parent)

@@ -10,14 +10,15 @@ import stat
 from functools import partial
 from pathlib import Path
 
+from cluster.engine.aside_volumes import has_files
 from cluster.engine.engine import Engine
+from cluster.engine.outdated_directories import check_way_back
+from cluster.engine.volume_directory import data_of_aside
 from cluster.errors import RUN_AGAIN, FailedPrecondition, NotFound
 from cluster.features.volumes import steps
 from cluster.features.volumes.node.exchange_files import (
     ExchangePlan,
     ReadyDirectory,
-    data_of_aside,
-    has_files,
 )
 from cluster.features.volumes.node.files import in_thread
 from cluster.features.volumes.node.handlers import plain
@@ -44,13 +45,14 @@ class Exchanges:
         if any(one["Name"] == step.aside for one in await self._engine.list_volumes()):
             raise FailedPrecondition(f"a volume {step.aside} exists already", RUN_AGAIN)
         top = await self._volumes.top(step.volume)
-        data = await self._volumes.staged(step)
+        staged = await self._volumes.staged(step)
+        data = staged
         dump = staged_dump(data)
         if step.source:
             await self._volumes.pauses.check_unused([step.source])
             data = await in_thread(data_of_aside, await self._volumes.root(step.source))
             dump = data.with_name(PENDING_DUMP)
-        await self._volumes.change(step.volume, partial(_prepare, step, top, data, dump))
+        await self._volumes.change(step.volume, partial(_prepare, step, top, staged, data, dump))
 
     async def _settle(self, step: steps.SettleExchange) -> None:
         try:
@@ -85,9 +87,10 @@ class Exchanges:
         await self._volumes.change(name, partial(ready.hand_over, await self._volumes.top(aside)))
 
 
-def _prepare(step: steps.PrepareExchange, top: Path, data: Path, dump: Path) -> None:
+def _prepare(step: steps.PrepareExchange, top: Path, staged: Path, data: Path, dump: Path) -> None:
     if not data.exists():
         raise NotFound(f"nothing was received for volume {step.volume}")
+    check_way_back(data)
     if step.is_emptied:
         status = top.stat()
         os.chown(data, status.st_uid, status.st_gid)
@@ -99,4 +102,4 @@ def _prepare(step: steps.PrepareExchange, top: Path, data: Path, dump: Path) -> 
         aside_labels=step.aside_labels,
         source=step.source,
     )
-    ReadyDirectory(top, step.transfer_id).prepare(plan, data, dump)
+    ReadyDirectory(top, step.transfer_id).prepare(plan, staged, data, dump)

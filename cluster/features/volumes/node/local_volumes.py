@@ -9,12 +9,13 @@ from pathlib import Path
 from typing import Any, Final
 
 from cluster.engine import volume_directory
+from cluster.engine.aside_volumes import keeps_asides
 from cluster.engine.directory_trees import remove_tree
 from cluster.engine.engine import Engine
-from cluster.engine.volume_directory import data_directory
+from cluster.engine.volume_directory import data_directory, data_of_aside
 from cluster.errors import FailedPrecondition, NotFound
 from cluster.features.volumes import steps
-from cluster.features.volumes.node.exchange_files import data_of_aside
+from cluster.features.volumes.node.directory_exchange import HOLDER_SUFFIX, remove_holder
 from cluster.features.volumes.node.files import (
     in_thread,
 )
@@ -74,6 +75,11 @@ class LocalVolumes:
             await self._engine.remove_volume(volume)
             return
         top = data_directory(inspected)
+        if await in_thread(keeps_asides, top):
+            raise FailedPrecondition(
+                f"the disk of volume {volume} also has data that was set aside from it",
+                "first remove those volumes, which `stack volume ls` shows",
+            )
         data = await in_thread(data_of_aside, top)
         try:
             await in_thread(volume_directory.detach, top)
@@ -108,5 +114,7 @@ def beside(root: Path, prefix: str, step: steps.TransferStep | steps.Digest) -> 
 
 def remove_left(root: Path, prefix: str) -> None:
     """Remove what lost leaders and earlier processes have left beside a volume."""
+    for holder in root.parent.glob(f"{prefix}*{HOLDER_SUFFIX}"):
+        remove_holder(holder)
     for left in root.parent.glob(f"{prefix}*"):
         remove_tree(left)

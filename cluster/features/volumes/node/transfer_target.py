@@ -18,6 +18,7 @@ from cluster.errors import RUN_AGAIN, ClusterError, FailedPrecondition, NotFound
 from cluster.features.volumes import steps
 from cluster.features.volumes.node.confinement import closed_directory
 from cluster.features.volumes.node.container_pauses import ContainerPauses
+from cluster.features.volumes.node.directory_exchange import remove_holder, staged_holder
 from cluster.features.volumes.node.exchange_files import READY_PREFIX
 from cluster.features.volumes.node.files import (
     in_thread,
@@ -38,7 +39,7 @@ from cluster.features.volumes.node.local_volumes import (
     remove_left,
 )
 from cluster.features.volumes.node.mirror import apply_patches
-from cluster.features.volumes.node.pending_dumps import place_dump, staged_dump
+from cluster.features.volumes.node.pending_dumps import place_dump
 from cluster.features.volumes.node.programs import Send, take, unpack
 from cluster.features.volumes.node.transfer_source import compares_content
 from cluster.runtime.log import log
@@ -210,7 +211,8 @@ class TransferTarget:
         staged = beside(root, STAGED_PREFIX, step)
         with self._changing.setdefault(step.volume, Lock()):
             remove_tree(staged)
-            remove_tree(staged_dump(staged))
+            remove_holder(staged_holder(staged))
+            remove_left(root, f"{staged.name}.")  # such as its dump
 
 
 async def _patch(staged: Path, batches: Received) -> None:

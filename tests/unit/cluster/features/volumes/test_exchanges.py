@@ -12,38 +12,15 @@ from unittest.mock import Mock
 
 import pytest
 
+from cluster.engine.volume_directory import data_of_aside
 from cluster.errors import FailedPrecondition
+from cluster.features.backups.steps import SetAside
 from cluster.features.volumes import steps
-from cluster.features.volumes.node import exchange_files
 from cluster.features.volumes.node.pending_dumps import staged_dump
 from cluster.model.volume import PENDING_DUMP
 from tests.support.root_mark import needs_root
+from tests.unit.cluster.features.volumes.deaths import dying_at
 from tests.unit.cluster.features.volumes.volume_nodes import FakeNode
-
-
-class Death(Exception):
-    pass
-
-
-@contextlib.contextmanager
-def dying_at(number: int) -> Iterator[list[Death]]:
-    calls = itertools.count()
-    deaths = []
-
-    def mortal(change):
-        def call(*arguments, **options):
-            if next(calls) >= number:
-                deaths.append(Death())
-                raise deaths[-1]
-            return change(*arguments, **options)
-
-        return call
-
-    with pytest.MonkeyPatch.context() as patch, contextlib.suppress(Death):
-        for name in ("rename", "mkdir", "unlink", "symlink_to"):
-            patch.setattr(Path, name, mortal(getattr(Path, name)))
-        patch.setattr(exchange_files, "exchange", mortal(exchange_files.exchange))
-        yield deaths
 
 
 def put(data: Path, dump: Path, text: str) -> None:
@@ -53,7 +30,7 @@ def put(data: Path, dump: Path, text: str) -> None:
 
 
 def found(node: FakeNode, name: str) -> set[str]:
-    data = exchange_files.data_of_aside(node.data(name))
+    data = data_of_aside(node.data(name))
     return {(one / "file").read_text() for one in (data, data.with_name(PENDING_DUMP))}
 
 
@@ -110,6 +87,30 @@ async def test_a_restore_and_its_undo_survive_death_at_each_change(
             if not await restore_and_undo(node, number):
                 break
     assert number > 5
+
+
+@needs_root
+@pytest.mark.parametrize("place", ["the engine's disk", "its own disk", "a directory of the host"])
+async def test_a_node_that_returns_sets_its_data_aside_with_its_unread_dump(
+    tmp_path: Path, monkeypatch: pytest.MonkeyPatch, place: str
+) -> None:
+    monkeypatch.setattr("cluster.system.libc.syncfs", lambda *_: None)  # no power fails here
+    step = SetAside(volume="data", new_name="aside")
+    for number in itertools.count():
+        node = FakeNode(f"n{number}", tmp_path, Mock())
+        await node.steps.recover()
+        do = partial(node.steps.carry_out, received=Mock(), send=Mock())
+        with volume_on(node, place):
+            with dying_at(number) as deaths:
+                await do(step)
+            if deaths:
+                await do(step)
+            if place == "its own disk":
+                with pytest.raises(FailedPrecondition, match="also has data that was set aside"):
+                    await do(steps.Remove(volume="data"))
+            assert found(node, "aside") == {"former"}
+        if not deaths:
+            break
 
 
 async def restore_and_undo(node: FakeNode, number: int) -> bool:

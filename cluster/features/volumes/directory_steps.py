@@ -1,0 +1,34 @@
+"""Defines the steps for a directory that a volume has taken over, when its data is to change.
+
+`leader.host_directories` orders them, and `node.host_directories` carries them out.
+"""
+
+from typing import Final
+
+from cluster.features.volumes.steps import TransferStep
+from cluster.model.node_step import NodeStep
+
+KEEPS_DIRECTORIES: Final = "restores into directories"
+"""What a node reports if it accepts these steps; one that forbids host-binds does not."""
+
+UNCHANGED: Final = "stays as it is, and will no longer be used"
+"""What is said of a single file, and of a directory on a node without these steps."""
+
+
+class KeepDirectory(TransferStep, frozen=True, kw_only=True, tag="keep directory"):
+    """Arranges that a transfer's exchange puts the new data into the volume's directory.
+
+    The new data is staged, or in the aside `source`. It returns a line for the user.
+    """
+
+    source: str = ""
+
+
+class LeaveDirectory(NodeStep, frozen=True, kw_only=True, tag="leave directory"):
+    """Marks the directory of an old copy as outdated, and returns a line for the user.
+
+    Its files stay in their places if a service has a bind mount of them: that is the `user`.
+    """
+
+    volume: str
+    user: str = ""
