@@ -46,6 +46,7 @@ from cluster.daemon.roles.worker_role import RoleContext, WorkerRole
 from cluster.daemon.settings.config import DEFAULT_LISTEN_ADDR, DaemonConfig
 from cluster.engine.directory_trees import remove_tree
 from cluster.engine.engine import Engine
+from cluster.engine.freezes import freezes
 from cluster.engine.network_process import NetworkProcessClient
 from cluster.errors import (
     ClusterError,
@@ -144,6 +145,7 @@ class NodeProcess:
         """
         with self._state_dir.lock():
             log.info("stackd is starting", version=package_version())
+            freezes.recover(self._config.run_dir)  # even if it is locked, or has no engine
             membership = self._state_dir.load()
             if membership is None:
                 self._archive.resume()

@@ -11,7 +11,6 @@ import asyncio
 import io
 import posixpath
 import tarfile
-import time
 from collections.abc import AsyncGenerator, AsyncIterator, Awaitable, Callable, Mapping, Sequence
 from contextlib import AbstractAsyncContextManager, AsyncExitStack, asynccontextmanager
 from datetime import datetime
@@ -31,6 +30,7 @@ from cluster.engine.client import EngineClient, RunningEngine, lines_of
 from cluster.engine.disk_usage import read_usage, usage_path
 from cluster.engine.errors import EngineFailure, response_error
 from cluster.engine.exchange import upgraded_exchange
+from cluster.engine.freezes import engine_time_s, freezes
 from cluster.engine.log_reader import LogReader
 from cluster.engine.sdk_calls import CALL_TIMEOUT_S, SdkCalls
 from cluster.errors import ClusterError, InvalidArgument, NotFound, Unavailable
@@ -51,9 +51,6 @@ _STOPPING_S: Final = 3.0  # systemd's socket accepts connections for an engine t
 
 _CACHE_TIMEOUT_S: Final = 600.0  # engines before 23 add up all volumes to list their build cache
 _CACHE_ENTRIES_PER_CALL: Final = 200
-
-KEPT_EVENTS: Final = 256
-"""An engine remembers only so many of its latest events."""
 
 PULLS: Final = 3
 """Image pulls at a time."""
@@ -201,6 +198,7 @@ class Engine:
             raise response_error(created.status, created.body)
         exec_id = created.json()["Id"]
         on_created(exec_id)
+        await freezes.admit_command(self._client, exec_id, limit_s=None)
         path = f"/exec/{exec_id}"
         output = b""
         headers = {"Content-Type": "application/json"}
@@ -486,8 +484,8 @@ class Engine:
             yield _events(chunks)
 
     async def past_events(self, since_s: float) -> list[Json]:
-        """Return the events since a Unix time, as far as they are among the `KEPT_EVENTS`."""
-        now_s = time.time()  # noqa: TID251 - the engine dates its events by this clock
+        """Return the events since a Unix time; an engine remembers only its latest 256."""
+        now_s = engine_time_s()
         query = urlencode({"since": f"{min(since_s, now_s):.6f}", "until": f"{now_s:.6f}"})
         response = await self._client.request("GET", f"/events?{query}", timeout_s=CALL_TIMEOUT_S)
         if response.status != _OK:

@@ -18,6 +18,7 @@ import msgspec
 from cluster.engine.client import EngineClient
 from cluster.engine.errors import response_error
 from cluster.engine.exchange import Answer, exchange, raw_exchange, upgraded_exchange
+from cluster.engine.freezes import freezes
 from cluster.errors import InvalidArgument, NotFound, PermissionDenied
 from cluster.executor.forwarded_ports import EnterNetwork, connect_inside
 from cluster.executor.payloads.create_payload import CLUSTER_LABEL
@@ -70,6 +71,8 @@ class ContainerAccess:
             if _HEADERS.fullmatch(name) and _VALUE.fullmatch(value)
         ]
         body = self._checked_body(request)
+        if request.exec_id and request.action == "start":
+            await freezes.admit_command(self._client, request.exec_id)
         if request.action == "port-forward":
             opening = await self._forward(request, sent)
         elif request.upgrade:

@@ -6,6 +6,10 @@ The event stream is opened first and the containers are listed after that, so th
 missed in between. The same happens after each break, because an engine does not repeat the events
 of the time without a stream. While the engine cannot be reached, the last state stands, as the
 containers may well be running.
+
+A container is *in doubt* while the engine calls it unhealthy only because it was paused or frozen.
+If it then really fails, the engine sees no change and sends no event. So it is inspected again and
+again until both agree.
 """
 
 import asyncio
@@ -15,9 +19,11 @@ from collections.abc import Callable, Mapping
 from msgspec.structs import replace
 
 from cluster.engine.engine import Engine
+from cluster.engine.freezes import freezes
 from cluster.errors import ClusterError, NotFound
 from cluster.executor.observed_container import (
     OUT_OF_MEMORY,
+    engine_health,
     inspected_container,
     is_up_to_date,
     listed_container,
@@ -35,6 +41,7 @@ MAX_PAUSE_S = 1.0
 MAX_PAUSE_AFTER_BREAK_S = 10.0  # while streams open and break again at once
 STABLE_AFTER_S = 5.0  # a stream that lasted this long resets the pauses
 SETTLE_S = 0.1  # by then a container that this node started has been inspected already
+DOUBT_PAUSE_S = 1.0
 _HEALTH_ACTION = "health_status: "
 
 
@@ -56,6 +63,8 @@ class ContainerMonitor:
         self._is_unreachable = asyncio.Event()
         self._started: dict[TaskId, str] = {}  # containers to inspect, by task
         self._inspection_due = asyncio.Event()
+        self._in_doubt: set[TaskId] = set()
+        self._has_doubts = asyncio.Event()
 
     async def run(self) -> None:
         """Follow the engine until cancelled."""
@@ -63,6 +72,7 @@ class ContainerMonitor:
             group.create_task(self._follow())
             group.create_task(self._list_when_due())
             group.create_task(self._inspect_started())
+            group.create_task(self._inspect_doubted())
 
     async def wait_synced(self) -> None:
         """Wait until all containers have been listed since the event stream was last opened."""
@@ -123,19 +133,23 @@ class ContainerMonitor:
         """
         change = self._last_change.setdefault(task_id, 0)
         try:
-            inspected = inspected_container(await self._engine.inspect(container))
+            response = await self._engine.inspect(container)
         except NotFound:
             if self._last_change.get(task_id) == change:
                 self._mark_removed(task_id)
             return
+        known = self._containers.get(task_id)
+        inspected = inspected_container(response, known.health if known else "starting")
         if self._last_change.get(task_id) != change:
-            known = self._containers.get(task_id)
             if known is None:
                 if task_id in self._last_change:  # the event had no state to apply to
                     await self.refresh(task_id, container)
                 return
             inspected = _merged(inspected, known)
         self._put(task_id, inspected)
+        is_disputed = engine_health(response) == "unhealthy" and inspected.health != "unhealthy"
+        if is_disputed and response["State"]["Status"] == "running":
+            self._doubt(task_id)
 
     async def _follow(self) -> None:
         filters = {"type": ["container"], "label": [self._label]}
@@ -234,6 +248,26 @@ class ContainerMonitor:
                 if not await self._inspect(task_id, container_id):
                     self._listing_due.set()
 
+    def _doubt(self, task_id: TaskId) -> None:
+        self._in_doubt.add(task_id)
+        self._has_doubts.set()
+
+    async def _inspect_doubted(self) -> None:
+        while True:
+            await self._has_doubts.wait()
+            self._has_doubts.clear()
+            doubted = self._in_doubt
+            self._in_doubt = set()
+            for task_id in doubted:
+                container = self._containers.get(task_id)
+                if container is None or container.phase != "running":
+                    continue
+                if freezes.is_reserved(container.container_id):  # Docker 20.10 may not respond
+                    self._doubt(task_id)
+                elif not await self._inspect(task_id, container.container_id):
+                    self._listing_due.set()
+            await asyncio.sleep(DOUBT_PAUSE_S)
+
     def _on_event(self, event: Json) -> None:
         actor = event.get("Actor") or {}
         attributes: Mapping[str, str] = actor.get("Attributes") or {}
@@ -259,10 +293,16 @@ class ContainerMonitor:
             self._inspection_due.set()
         elif action == "destroy":
             self._mark_removed(task_id)
+        elif action == "unpause":
+            self._doubt(task_id)
         elif action.startswith(_HEALTH_ACTION):
-            health = action.removeprefix(_HEALTH_ACTION)
-            if container.phase != "ended" and health in {"healthy", "unhealthy", "starting"}:
-                self._put(task_id, replace(container, health=health))
+            self._on_health(task_id, container, action.removeprefix(_HEALTH_ACTION))
+
+    def _on_health(self, task_id: TaskId, container: ObservedContainer, health: str) -> None:
+        if health == "unhealthy" and freezes.spans(container.container_id):
+            self._doubt(task_id)
+        elif container.phase != "ended" and health in {"healthy", "unhealthy", "starting"}:
+            self._put(task_id, replace(container, health=health))
 
     def _end(self, task_id: TaskId, container: ObservedContainer, exit_code: int) -> None:
         cause = OUT_OF_MEMORY if exit_code and task_id in self._out_of_memory else ""

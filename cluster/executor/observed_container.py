@@ -1,10 +1,14 @@
-"""Reads the state of a container from the engine's responses; `container_monitor` keeps it."""
+"""Reads the state of a container from the engine's responses; `container_monitor` keeps it.
+
+This module matches text of the container runtimes.
+"""
 
 from collections.abc import Iterable
 from datetime import datetime
 from itertools import takewhile
 from typing import Any, get_args
 
+from cluster.engine.freezes import freezes
 from cluster.model.endpoint import PortConfig, Protocol
 from cluster.model.network_view import GATEWAY_OPTION
 from cluster.model.observed_container import Health, ObservedContainer, Phase
@@ -24,16 +28,18 @@ _PHASES: dict[str, Phase] = {
 _PROTOCOLS: dict[str, Protocol] = {"tcp": "tcp", "udp": "udp", "sctp": "sctp"}
 _HEALTH: dict[str, Health] = {one: one for one in get_args(Health)}
 _RETRIES = 3  # the engine's default
+_NOT_STARTED = (-1, 126, 128)  # the engine's codes for a check that the runtime has refused
+_FROZEN_SHARE = 0.5  # a check that hangs by itself may span a short freeze too
 _CANNOT_RUN = (126, 127)  # a shell's exit codes
 _SHORTEST_SECRET = 4  # shorter values are part of any text
 OUT_OF_MEMORY = str(phrases.OUT_OF_MEMORY)
 
 
-def inspected_container(response: dict[str, Any]) -> ObservedContainer:
-    """Read ``GET /containers/ID/json``."""
+def inspected_container(response: dict[str, Any], known: Health = "starting") -> ObservedContainer:
+    """Read ``GET /containers/ID/json``; `known` is the health that it has had so far."""
     state = response["State"]
     phase = _PHASES[state["Status"]]
-    health = _health(response)
+    health = _health(response, known)
     config = response.get("Config", {})
     mounts = response.get("Mounts") or ()
     has_ended = phase == "ended"
@@ -63,15 +69,51 @@ def _is_socket(mount: dict[str, Any]) -> bool:
     return mount.get("Type") == "bind" and str(mount.get("Source")).endswith(".sock")
 
 
-def _health(response: dict[str, Any]) -> str:
-    """Return what the checks have found; a pause alone makes the engine say "unhealthy"."""
-    health = response["State"].get("Health") or {}
-    status = str(health.get("Status", ""))
-    retries = (response.get("Config", {}).get("Healthcheck") or {}).get("Retries") or _RETRIES
-    if status == "unhealthy" and health.get("FailingStreak", retries) < retries:
-        has_passed = any(check.get("ExitCode") == 0 for check in health.get("Log") or ())
-        return "healthy" if has_passed else "starting"
-    return status
+def engine_health(response: dict[str, Any]) -> str:
+    """Return the health that the engine shows, "" without a check."""
+    return str((response["State"].get("Health") or {}).get("Status", ""))
+
+
+def failures_left(response: dict[str, Any]) -> int:
+    """Return how many more checks must fail for the engine to call a container unhealthy."""
+    retries = _retries(response)
+    return retries - int(response["State"]["Health"].get("FailingStreak", retries))
+
+
+def _retries(response: dict[str, Any]) -> int:
+    return (response.get("Config", {}).get("Healthcheck") or {}).get("Retries") or _RETRIES
+
+
+def _health(response: dict[str, Any], known: Health) -> str:
+    """Return what the checks have found.
+
+    The engine also says "unhealthy" after ``docker pause``, and counts the checks that have failed
+    because a backup had frozen the container.
+    """
+    status = engine_health(response)
+    if status != "unhealthy":
+        return status
+    checks = response["State"]["Health"].get("Log") or ()
+    failed = list(takewhile(lambda check: check.get("ExitCode"), reversed(checks)))
+    excused = sum(_has_met_freeze(response["Id"], check) for check in failed)
+    # The log has only five checks, and those before them may have met the same freeze.
+    is_evident = not excused or len(failed) - excused >= min(_retries(response), _RETRIES)
+    if is_evident and failures_left(response) + excused <= 0:
+        return status
+    if len(failed) < len(checks):
+        return "healthy"
+    return "starting" if known == "none" else known
+
+
+def _has_met_freeze(container_id: str, check: dict[str, Any]) -> bool:
+    """Whether a failed check could not start in a frozen container, or has mostly stood still."""
+    if check["ExitCode"] in _NOT_STARTED and "paused" in str(check.get("Output")):
+        return True
+    if not freezes.spans(container_id):
+        return False
+    began_s = datetime.fromisoformat(check["Start"]).timestamp()
+    ended_s = datetime.fromisoformat(check["End"]).timestamp()
+    return freezes.frozen_s(container_id, began_s, ended_s) > _FROZEN_SHARE * (ended_s - began_s)
 
 
 def failed_check(response: dict[str, Any]) -> str:

@@ -7,8 +7,6 @@ A server here is a service that has ports or runs its image's own command. A wor
 command in the same image, so it inherits a HEALTHCHECK that was written for the server.
 """
 
-import contextlib
-import math
 import posixpath
 import re
 from collections import defaultdict
@@ -18,7 +16,6 @@ from typing import Final
 from stack.check.project import Project, Section, ServicePart
 from stack.check.rule import Found, FoundInService, RuleTable, Severity
 from stack.compose.tree import EMPTY
-from stack.engine_api.backup_policy import BackupPolicy
 from stack.engine_api.durations import duration_ns
 from stack.engine_api.rollout_rules import FIRST_START_S
 from stack.errors import ComposeError
@@ -26,7 +23,6 @@ from stack.errors import ComposeError
 _SHORT_START_S: Final = 60  # what a database may need to create or recover its files
 _DEFAULT_INTERVAL_S: Final = 30  # these two are the engine's
 _DEFAULT_RETRIES: Final = 3
-_DEFAULT_EVERY: Final = f"{BackupPolicy().every_s}s"
 _DATABASES: Final = frozenset((
     "cassandra", "clickhouse-server", "elasticsearch", "mariadb", "mongo", "mysql", "mysql-server",
     "neo4j", "opensearch", "percona", "pgvector", "postgis", "postgres", "postgresql",
@@ -130,46 +126,6 @@ def _short_start(service: ServicePart) -> FoundInService:
         if not _seconds(check, "start_period"):
             text += ", unless its image declares a volume"
         yield "healthcheck", text
-
-
-@RULES.add(
-    "healthcheck-backups",
-    Severity.WARNING,
-    "Health check that backups keep from running",
-    "A backup of files pauses the container, and Docker then waits a whole interval before the "
-    "next check. If the next backup comes first, the check never runs and no failure is noticed.",
-    "make healthcheck.interval shorter than the volume's x-stack.every",
-    in_deploy=True,
-)
-def _starved_by_backups(project: Project) -> Found:
-    for service in project.services:
-        check = service.below("healthcheck")
-        test = [text for text, _ in check.texts("test")]
-        if not test or test == ["NONE"] or check.is_true("disable"):
-            continue
-        interval_s = _seconds(check, "interval") or _DEFAULT_INTERVAL_S
-        every_s = min(_pause_intervals_s(project, service), default=math.inf)
-        if every_s <= interval_s:
-            text = (
-                f"{service.name} is checked every {interval_s:g} s, but paused for a backup every "
-                f"{every_s:g} s, so its health check may never run"
-            )
-            yield check.at("interval"), text
-
-
-def _pause_intervals_s(project: Project, service: ServicePart) -> Iterator[float]:
-    """Yield how often each volume of a service is backed up as files."""
-    defaults = project.root.below("x-stack").below("volumes")
-    for mount in service.items("volumes"):
-        keys = project.volumes.get(mount.text("source"), mount).below("x-stack")
-        is_exempt = mount.is_true("read_only") or keys.is_true("scratch") or keys.has("backups")
-        places = (keys,) if is_exempt or mount.text("type") == "tmpfs" else (keys, defaults)
-        is_on_nodes = any(one.number("backups") or one.number("copies") for one in places)
-        is_offsite = any(one.is_true("offsite") or one.is_true("elsewhere") for one in places)
-        every = keys.text("every") or defaults.text("every") or _DEFAULT_EVERY
-        if (is_on_nodes or is_offsite) and not keys.has("dump"):
-            with contextlib.suppress(ValueError):  # the loader reports it
-                yield duration_ns(every) / 1e9
 
 
 def is_database(service: ServicePart) -> bool:

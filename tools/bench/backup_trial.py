@@ -36,7 +36,7 @@ _FILES_VANISHED = 3  # restic's exit code, as when PostgreSQL renames a file of 
 _PATIENT_HEARTBEAT = "10s"  # all hosts share one real disk, which a large copy keeps busy
 _CUT_EARLY_S = 0.5
 _LOOK_S = 0.1
-_PAUSE = re.compile(r'event="containers paused".* seconds=([\d.]+)')
+_PAUSE = re.compile(r'event="(?:containers paused|no pause needed)".* seconds=([\d.]+)')
 _START = '[ -s "$$PGDATA/PG_VERSION" ] || cp -a /generated/. "$$PGDATA"'
 
 

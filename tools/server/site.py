@@ -11,7 +11,6 @@ from typing import Any, Final
 from tools.lab.cluster import wait_for
 from tools.lab.host import LabError, environment
 from tools.lab.lab import Lab
-from tools.lab.pauses import retry_while_paused
 from tools.lab.real_server import PATIENCE_S, RealServer
 from tools.lab.ssh_hosts import SshHosts
 
@@ -20,6 +19,7 @@ SERVER: Final = 2
 DEPLOY: Final = f"stack deploy --resolve-image never --timeout {PATIENCE_S}"
 _SETTLING_S: Final = 600
 """A server that has booted runs its containers within this time."""
+_STACKD: Final = "unix:///run/stackyard/stackd.sock"
 _POLL_S: Final = 3
 
 
@@ -69,9 +69,9 @@ class Site:
     def in_container(self, host: int, service: str, script: str) -> str:
         """Return the output of a script in a host's container of a service."""
         container = f"docker ps -q -f label=com.docker.swarm.service.name={service} | head -n 1"
-        command = f'docker exec "$({container})" sh -ec {shlex.quote(script)}'
+        command = f'docker -H {_STACKD} exec "$({container})" sh -ec {shlex.quote(script)}'
         run = self.server.run if host == SERVER else partial(self.hosts.run, host)
-        return retry_while_paused(lambda: run(command), PATIENCE_S)
+        return run(command)
 
     def get(self, *, through: int, served_by: int, path: str = "") -> str:
         """Request a page of one host's web server at the published port of any host."""

@@ -17,7 +17,7 @@ from typing import Final
 from tools.lab.ending import until_signal
 from tools.lab.host import ROOT, LabError, missing_requirement
 from tools.lab.lab import Lab
-from tools.server import file_tests, installation, networks, nfs_share, outages, services
+from tools.server import file_tests, installation, networks, nfs_share, outages, pauses, services
 from tools.server.site import Site
 
 Step = Callable[[Site], None]
@@ -45,6 +45,7 @@ PARTS: Final[Mapping[str, Sequence[Step]]] = {
         installation.create_cluster,
         services.deploy,
         networks.traffic,
+        pauses.freeze,
         outages.power_cut,
         nfs_share.nfs,
         services.apparmor,

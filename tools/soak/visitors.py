@@ -67,7 +67,7 @@ def main() -> int:
 
 
 def _options() -> argparse.Namespace:
-    listed = "".join(f"\n  {name:<15}{event.__doc__}" for name, event in _EVENTS.items())
+    listed = "".join(f"\n  {name:<17}{event.__doc__}" for name, event in _EVENTS.items())
     parser = argparse.ArgumentParser(
         "scripts/soak visitors",
         description=__doc__,

@@ -11,10 +11,10 @@ from typing import NamedTuple
 
 from tools.lab.host import LabError
 from tools.visitors import rules
-from tools.visitors.events import Event, name_of
+from tools.visitors.events import BEHIND_TRAEFIK, Event, name_of
 from tools.visitors.reports import Reports
 from tools.visitors.servers import Servers
-from tools.visitors.sides import ClusterSide, ComposeSide
+from tools.visitors.sides import ClusterSide, ComposeSide, TraefikSide
 from tools.visitors.site import Site
 from tools.visitors.times import Times
 from tools.visitors.watch import wait_for_green, watching
@@ -41,7 +41,10 @@ class Comparison:
         self._together = threading.Barrier(2)
         shared = (case.form, case.times, self._together)
         self.compose = Site(ComposeSide(servers, self.name, compose_port), *shared)
-        self.cluster = Site(ClusterSide(servers, self.name), *shared)
+        if case.event in BEHIND_TRAEFIK:
+            self.cluster = Site(TraefikSide(servers, self.name, compose_port), *shared)
+        else:
+            self.cluster = Site(ClusterSide(servers, self.name), *shared)
 
     def run(self) -> None:
         """Fill the records of both sites, and remove the sites."""

@@ -6,6 +6,7 @@ judging, come after it.
 
 from collections.abc import Callable
 
+from tools.lab.host import LabError
 from tools.visitors.project import CAPACITY_PER_S, Release
 from tools.visitors.site import FIRST_RELEASE, Site
 from tools.visitors.traffic import USUAL_RATE_PER_S
@@ -13,8 +14,10 @@ from tools.visitors.traffic import USUAL_RATE_PER_S
 Event = Callable[[Site], None]
 
 PEAK_SHARE = 4 / 3
+BACKUPS = 50
 CHECK_RETRIES = 3
-"""Docker's default."""
+CHECK_INTERVAL_S = 30
+"""These two are Docker's defaults."""
 
 
 def good_release(site: Site) -> None:
@@ -80,9 +83,49 @@ def slow_recovery(site: Site) -> None:
     site.wait(site.times.recovery_s)
 
 
+def backups(site: Site) -> None:
+    """The database and the web server's uploads are backed up 50 times."""
+    site.launch(Release(uploads_check_s=CHECK_INTERVAL_S))
+    for _ in range(BACKUPS):
+        with site.lasting(site.times.backup_s):
+            site.side.back_up()
+    site.meet()
+
+
+def traefik_backups(site: Site) -> None:
+    """The same, while the cluster's visitors come through Traefik."""
+    backups(site)
+
+
+def break_at_backup(site: Site) -> None:
+    """A replica breaks just before a backup. The cluster replaces it; under Compose the owner does."""
+    site.launch(Release(uploads_check_s=site.times.check_s))
+    site.record.notice_s += (CHECK_RETRIES + 1) * site.times.check_s  # one may meet the pause
+    replica = site.strike("web", "USR1")
+    with site.lasting(site.times.repair_s):
+        site.side.back_up()
+    if replica in site.containers("web"):
+        if site.side.replaces_unhealthy:
+            raise LabError(f"{site.side.name}: the broken replica was not replaced")
+        site.signal(replica, "KILL")
+
+
 def name_of(event: Event) -> str:
     return event.__name__.replace("_", "-")
 
 
-EVENTS = (slow_recovery, hang, deaf_release, slow_import, database_away, peak, good_release, crash)
+BEHIND_TRAEFIK = (traefik_backups,)
+EVENTS = (
+    backups,
+    traefik_backups,
+    break_at_backup,
+    slow_recovery,
+    hang,
+    deaf_release,
+    slow_import,
+    database_away,
+    peak,
+    good_release,
+    crash,
+)
 """The longest come first, so that a run ends early."""

@@ -23,6 +23,7 @@ IMPORTED_ORDERS = ("first", "last")
 
 _GUIDE_REPLICAS = 3
 _DATABASE_CHECK = "pg_isready -h 127.0.0.1"
+_WEB_CHECK = f"wget -qO /dev/null http://127.0.0.1:{WEB_PORT}/"
 _INIT = """\
 create table orders (name text);
 insert into orders values ('first');
@@ -37,12 +38,16 @@ _RECOVER = (
 
 
 class Release(NamedTuple):
-    """A version of the project. Each answer of the site carries its `name`."""
+    """A version of the project. Each answer of the site carries its `name`.
+
+    With `uploads_check_s`, the web server has a volume with backups, and a check of that interval.
+    """
 
     name: str = "1"
     listens: bool = True
     import_s: int = 0
     recovery_s: int = 0
+    uploads_check_s: int = 0
 
 
 def write_project(directory: Path, form: str, domain: str, release: Release, times: Times) -> None:
@@ -56,6 +61,8 @@ def write_project(directory: Path, form: str, domain: str, release: Release, tim
     }
     if form == "guide":
         _follow_guide(file, times)
+    if release.uploads_check_s:
+        _add_uploads(file, release, times)
     shutil.copy(Path(__file__).with_name("web.py"), directory)
     (directory / "init.sql").write_text(_INIT.format(import_s=release.import_s))
     (directory / "compose.yaml").write_text(json.dumps(file, indent=1))
@@ -98,8 +105,7 @@ def _follow_guide(file: Json, times: Times) -> None:
     web = file["services"]["web"]
     db = file["services"]["db"]
     limits = {"resources": {"limits": {"memory": "256M"}}}
-    fetch = f"wget -qO /dev/null http://127.0.0.1:{WEB_PORT}/"
-    web["healthcheck"] = _check(fetch, times)
+    web["healthcheck"] = _check(_WEB_CHECK, times)
     web["depends_on"] = {"db": {"condition": "service_healthy"}}
     web["deploy"] = {"replicas": _GUIDE_REPLICAS, "update_config": {"order": "start-first"}}
     web["deploy"] |= limits
@@ -108,6 +114,16 @@ def _follow_guide(file: Json, times: Times) -> None:
     db["deploy"] = limits
     backups = {"backups": 1, "every": "5m", "before_deploy": True, "failover_after": "2m"}
     file["x-stack"] = {"volumes": backups}
+
+
+def _add_uploads(file: Json, release: Release, times: Times) -> None:
+    web = file["services"]["web"]
+    web["volumes"] = ["uploads:/tmp"]
+    web["environment"]["UPLOADS"] = "/tmp"
+    web["healthcheck"] = _check(_WEB_CHECK, times) | {"interval": f"{release.uploads_check_s}s"}
+    file["services"]["db"].setdefault("healthcheck", _check(_DATABASE_CHECK, times))
+    file["volumes"]["uploads"] = {"x-stack": {"shared": True}}
+    file.setdefault("x-stack", {"volumes": {"backups": 1}})
 
 
 def _check(command: str, times: Times) -> Json:

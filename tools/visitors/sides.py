@@ -7,8 +7,9 @@ from collections.abc import Iterator, Sequence
 from urllib.parse import quote
 
 from tools.lab.cluster import HOSTS, Container
+from tools.lab.programs import tool
 from tools.visitors.project import WEB_PORT
-from tools.visitors.servers import NO_REGISTRY, ZONE, Done, Servers, compose, stack
+from tools.visitors.servers import NO_REGISTRY, ZONE, Done, Servers, compose, output_of, stack
 from tools.workloads.proxy_lab import IMAGE
 
 HTTPS_PORT = 443
@@ -23,6 +24,8 @@ _CADDYFILE = """\
 class Side(ABC):
     """A project, whose visitors connect to `port` of `hosts`."""
 
+    replaces_unhealthy = False
+
     def __init__(self, servers: Servers, name: str, hosts: Sequence[int], port: int) -> None:
         self.servers = servers
         self.name = name
@@ -35,6 +38,10 @@ class Side(ABC):
     @abstractmethod
     def deploy(self, timeout_s: int) -> Done:
         """Deploy the files of the directory."""
+
+    @abstractmethod
+    def back_up(self) -> None:
+        """Back the project's volumes up."""
 
     def command(self, *arguments: str) -> Done:
         """Run `stack` or Compose in the directory, and keep what it prints there."""
@@ -80,6 +87,9 @@ class ComposeSide(Side):
         """Compose rolls nothing back, so it has no use for the time limit."""
         return self.command("up", "-d", "--pull", "never")
 
+    def back_up(self) -> None:
+        """Compose has no backups, so its visitors are not disturbed at all."""
+
     def _run(self, *arguments: str) -> Done:
         return compose(self.servers.lab, *arguments, host=self.hosts[0], directory=self.directory)
 
@@ -90,15 +100,68 @@ class ComposeSide(Side):
 class ClusterSide(Side):
     """Three nodes with the built-in proxy."""
 
+    replaces_unhealthy = True
+    _ignored: tuple[str, ...] = ()
+
     def __init__(self, servers: Servers, name: str) -> None:
         super().__init__(servers, name, HOSTS, HTTPS_PORT)
 
     def deploy(self, timeout_s: int) -> Done:
         options = ("--atomic", "--strict", "--timeout", str(timeout_s))
-        return self.command("deploy", *options, *NO_REGISTRY)
+        return self.command("deploy", *options, *self._ignored, *NO_REGISTRY)
+
+    def back_up(self) -> None:
+        output_of(
+            self.command(
+                "backup", "run", "--keep", "0", f"{self.name}_uploads", f"{self.name}_data"
+            )
+        )
 
     def _run(self, *arguments: str) -> Done:
         return stack(self.servers.lab, *arguments, directory=self.directory)
 
     def _labels(self, service: str) -> list[str]:
         return [f"com.docker.swarm.service.name={self.name}_{service}"]
+
+
+class TraefikSide(ClusterSide):
+    """The same nodes, where visitors come through the project's Traefik, which asks the engine."""
+
+    _ignored = ("--ignore", "engine-socket")
+
+    def __init__(self, servers: Servers, name: str, port: int) -> None:
+        super().__init__(servers, name)
+        self.port = port
+        socket = servers.lab.host(HOSTS[0]).directory.parent / "{{.Node.Hostname}}/docker.sock"
+        # All on one node, so that the database's checks make Traefik look at the web server.
+        together = {"deploy": {"placement": {"constraints": [f"node.hostname == h{HOSTS[-1]}"]}}}
+        traefik = {
+            "image": IMAGE,
+            "entrypoint": ["/tools/bin/traefik", "--global.checknewversion=false"],
+            "command": [
+                f"--entrypoints.secure.address=:{HTTPS_PORT}",
+                "--providers.docker.exposedbydefault=false",
+                "--providers.file.filename=/tls.yaml",
+            ],
+            "ports": [f"{port}:{HTTPS_PORT}"],
+            "volumes": [
+                {"type": "bind", "source": str(socket), "target": "/var/run/docker.sock"},
+                f"{tool('traefik')}:/tools:ro",
+                f"{servers.certificate}:/site.pem:ro",
+                "./tls.yaml:/tls.yaml:ro",
+            ],
+        }
+        labels = {
+            "traefik.enable": "true",
+            f"traefik.http.routers.{name}.rule": f"Host(`{self.domain}`)",
+            f"traefik.http.routers.{name}.tls": "true",
+            f"traefik.http.services.{name}.loadbalancer.server.port": str(WEB_PORT),
+        }
+        services = {
+            "traefik": traefik | together,
+            "web": {"labels": labels} | together,
+            "db": together,
+        }
+        (self.directory / "compose.override.yaml").write_text(json.dumps({"services": services}))
+        tls = {"certificates": [{"certFile": "/site.pem", "keyFile": "/site.pem"}]}
+        (self.directory / "tls.yaml").write_text(json.dumps({"tls": tls}))

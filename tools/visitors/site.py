@@ -41,8 +41,12 @@ class Site:
 
     def open(self) -> None:
         """Wait for the other side, and count failed requests from then on."""
-        self._together.wait()
+        self.meet()
         self.record.opened_s = time.monotonic()
+
+    def meet(self) -> None:
+        """Wait until the other side has come as far."""
+        self._together.wait()
 
     def deploy(self, release: Release, timeout_s: int = DEPLOY_LIMIT_S) -> None:
         """Deploy a release, and write the exit code down."""

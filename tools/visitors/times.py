@@ -18,6 +18,7 @@ class Times(NamedTuple):
         away_s: the database is stopped for so long.
         import_s: the database's init script takes so long.
         recovery_s: the database needs so long to start after a crash.
+        backup_s: from one backup to the next, which leaves room for a check of the database.
     """
 
     start_s: int = 15
@@ -30,3 +31,4 @@ class Times(NamedTuple):
     away_s: int = 60
     import_s: int = 120
     recovery_s: int = 180
+    backup_s: int = 7

@@ -5,7 +5,8 @@
     POST /orders/NAME   stores an order
     GET /               for the health check, which waits its turn and needs the database
 
-The server works on one request at a time, and sleeps where a real one would compute.
+The server works on one request at a time, and sleeps where a real one would compute. It copies
+orders to the directory $UPLOADS, if that is set. After SIGUSR1 it answers only with errors.
 """
 
 import os
@@ -17,12 +18,14 @@ import time
 from contextlib import suppress
 from http import HTTPStatus
 from http.server import BaseHTTPRequestHandler, ThreadingHTTPServer
+from pathlib import Path
 
 import psycopg2
 
 PORT = 8000
 WORK_S = float(os.environ["WORK_S"])
 DATABASE_LIMIT_S = 3
+IS_BROKEN = threading.Event()
 
 
 class Worker:
@@ -82,6 +85,8 @@ class Handler(BaseHTTPRequestHandler):
     def do_POST(self) -> None:
         self.worker.work(WORK_S)
         name = self.path.removeprefix("/orders/")
+        if uploads := os.environ.get("UPLOADS"):
+            Path(uploads, name).write_text(name)
         self._send_rows("insert into orders values (%s) returning name", name)
 
     def log_message(self, *_: object) -> None:
@@ -94,6 +99,8 @@ class Handler(BaseHTTPRequestHandler):
             self._send(HTTPStatus.INTERNAL_SERVER_ERROR, str(error))
 
     def _send(self, status: HTTPStatus, text: str) -> None:
+        if IS_BROKEN.is_set():
+            status = HTTPStatus.INTERNAL_SERVER_ERROR
         body = text.encode()
         with suppress(ConnectionError):  # the client has given up
             self.send_response(status)
@@ -110,6 +117,7 @@ class Server(ThreadingHTTPServer):
 
 def main() -> None:
     signal.signal(signal.SIGTERM, lambda *_: sys.exit())
+    signal.signal(signal.SIGUSR1, lambda *_: IS_BROKEN.set())
     time.sleep(float(os.environ["START_S"]))
     with Server(("0.0.0.0", PORT), Handler) as server:
         server.serve_forever()

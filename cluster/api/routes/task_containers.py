@@ -30,6 +30,7 @@ from cluster.api.transport.engine_relay import EngineRelay
 from cluster.api.transport.remote_relay import RemoteRelay, StreamNotices
 from cluster.commands.access.token_scope import check_service, denied
 from cluster.commands.task_containers import FoundContainer, find_by_id, find_container
+from cluster.engine.freezes import freezes
 from cluster.errors import ClusterError, InvalidArgument, NotFound, PermissionDenied, Unavailable
 from cluster.model import container_request
 from cluster.model.audit import AuditedChange
@@ -129,10 +130,11 @@ async def handle_exec(api: RequestContext, request: ApiRequest) -> web.StreamRes
     state = None if node_id is None else _state(api)
     if api.is_limited and state is None:
         raise NotFound(f"No such exec instance: {exec_id}")
-    if node_id is not None and node_id == api.node.info().node_id and not api.is_limited:
-        return await _on_engine(api, request, f"/exec/{exec_id}/{action}")
-    if node_id is None or state is None:
-        return await _on_engine(api, request)
+    is_here = node_id is not None and node_id == api.node.info().node_id and not api.is_limited
+    if is_here or node_id is None or state is None:
+        if action == "start":
+            await freezes.admit_command(api.engine, exec_id)
+        return await _on_engine(api, request, f"/exec/{exec_id}/{action}" if is_here else "")
     node = api.node.replica().view().node(node_id)
     if node is None:
         raise NotFound(f"No such exec instance: {exec_id}: its node was removed")

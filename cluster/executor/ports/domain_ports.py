@@ -6,6 +6,7 @@ import time
 from ipaddress import IPv4Interface
 
 from cluster.engine.engine import Engine
+from cluster.engine.freezes import engine_time_s, freezes
 from cluster.errors import ClusterError
 from cluster.executor.engine_networks import NetworkSource
 from cluster.executor.ports.port_check import PortCheck, may_hide_listeners
@@ -22,6 +23,8 @@ class DomainPorts:
         self._networks = networks
         self._check: PortCheck | None = None
         self._may_hide_listeners: bool | None = None  # known once a port was closed
+        self._looked_at_s = engine_time_s()
+        self._frozen_s = 0.0
 
     async def states(self, container: ObservedContainer, checks: Checks) -> list[PortState]:
         """Return the states of the ports, as far as they can be known."""
@@ -29,8 +32,9 @@ class DomainPorts:
         if self._check is None:
             return []
         pid = container.pid
+        now_s = self._advance_clock(container)
         try:
-            states = await asyncio.to_thread(self._check.look, pid, checks.ports, time.monotonic())
+            states = await asyncio.to_thread(self._check.look, pid, checks.ports, now_s)
         except OSError as error:
             if error.filename is None:  # the kernel cannot list sockets
                 return []
@@ -40,6 +44,13 @@ class DomainPorts:
         if certain != states and await self._may_hide(container):
             return certain
         return states
+
+    def _advance_clock(self, container: ObservedContainer) -> float:
+        """Return the time on a clock that stands still while a backup has frozen the container."""
+        now_s = engine_time_s()
+        self._frozen_s += freezes.frozen_s(container.container_id, self._looked_at_s, now_s)
+        self._looked_at_s = now_s
+        return time.monotonic() - self._frozen_s
 
     async def _new_check(self) -> PortCheck | None:
         """Return a check of the address at which visitors arrive; None if the task has none."""

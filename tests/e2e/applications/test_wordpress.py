@@ -12,7 +12,6 @@ import yaml
 from tools.applications.catalogue import write_wordpress
 from tools.applications.installation import PROJECTS
 from tools.lab.cluster import WORKERS, Cluster, wait_for
-from tools.lab.pauses import retry_while_paused
 from tools.workloads.checkouts import Checkout
 from tools.workloads.deploying_machines import laptop
 
@@ -54,9 +53,7 @@ def describe(blog: Checkout, block: dict[str, object], **wordpress: object) -> N
 
 def run(blog: Checkout, service: str, *command: str, options: tuple[str, ...] = ()) -> str:
     [container] = blog.cluster.wait_running(f"blog_{service}", 1, limit_s=300)
-    inside = ("docker", "exec", *options, container.id, *command)
-    lab = blog.cluster.lab
-    return retry_while_paused(lambda: lab.enter(container.host, *inside, timeout_s=120).stdout)
+    return blog.cluster.docker("exec", *options, container.id, *command, host=container.host).stdout
 
 
 def posts(blog: Checkout) -> list[str]:

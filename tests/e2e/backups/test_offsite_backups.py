@@ -428,9 +428,7 @@ def test_a_rehearsal_says_what_one_command_brings_back(
         return done.stdout + done.stderr
 
     def write(service: str, text: str) -> None:
-        """Try again if the pause of a scheduled backup begins while the command starts."""
-        command = ("exec", service, "sh", "-c", f"echo {text} > /data/file")
-        wait_for("a write", lambda: cluster.stack(*command, code=None).returncode == 0)
+        cluster.stack("exec", service, "sh", "-c", f"echo {text} > /data/file")
 
     stack(f"cluster init --advertise-addr {cluster.address(OLD_MANAGER)}")
     import_small(lab, OLD_MANAGER)

@@ -67,21 +67,14 @@ def restore(cluster: Cluster, volume: str, stack: str, *options: str, code: int 
 
 
 def production(cluster: Cluster) -> Any:
-    """What must not change: its container, which a pause would give an event, and its backups."""
+    """What must not change: its container, the snapshots of its node, and its backups."""
     [container] = cluster.containers("shop_db")
-    events = cluster.lab.enter(
-        2,
-        "docker",
-        "events",
-        "--since=1",
-        "--until=0s",
-        f"--filter=container={container.id}",
-        "--filter=event=pause",
-    )
-    assert events.stdout, "its own backup has paused it"
+    log = cluster.lab.host(2).log("stackd").read_text().splitlines()
+    freezes = [line for line in log if "step=freeze" in line and "shop_" in line]
+    assert freezes, "those of its own backup"
     listed = cluster.api("GET", "/stackyard/volumes")["Copies"]
     backups = [item["Kept"] for item in listed if item["Name"].startswith("shop_")]
-    return container.id, events.stdout, backups, read(cluster, "shop", "/files", "/rows")
+    return container.id, freezes, backups, read(cluster, "shop", "/files", "/rows")
 
 
 def as_token(cluster: Cluster, stack: str) -> subprocess.CompletedProcess[str]:

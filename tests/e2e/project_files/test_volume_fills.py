@@ -21,7 +21,7 @@ def is_reported(cluster: Cluster, volume: str, node: str) -> bool:
 
 def test_edits_arrive_and_written_files_stay_through_transfers(cluster: Cluster) -> None:
     def inside(script: str) -> str:
-        """As the container's user; an `exec` would fail while a backup pauses the container."""
+        """Run a script as the container's user."""
         [container] = cluster.wait_running("filled_app", 1)
         as_nobody = ("busybox", "nsenter", "-S", "65534", "-G", "65534")
         return cluster.enter(container, *as_nobody, "sh", "-c", script).stdout

@@ -2,21 +2,16 @@
 
 from __future__ import annotations
 
-import asyncio
 import json
 import shlex
-import time
 from functools import partial
-from pathlib import Path
 from typing import Any
 
 import pytest
 
-from cluster.engine.engine import Engine
-from cluster.features.volumes.node import route_refresh
-from cluster.features.volumes.node.container_pauses import ContainerPauses
 from tools.lab.cluster import HOSTS, Cluster, wait_for
 from tools.lab.programs import tool
+from tools.workloads.held_pause import BALLAST, held_pause
 
 SITES = ("blog", "static", "ported")
 VOLUMES = {"data": {}, "orders": {}, "saved": {"x-stack": {"backups": 1, "failover_after": "1m"}}}
@@ -107,43 +102,18 @@ def test_sites_stay_with_traefik_or_the_cluster_says_how_they_return(cluster: Cl
     wait_for_sites(cluster, *SITES)
 
 
-async def test_a_site_returns_if_traefik_has_dropped_it_during_a_pause(
-    cluster: Cluster, tmp_path: Path, monkeypatch: pytest.MonkeyPatch
-) -> None:
-    """The test pauses as a backup does, so that it can act in the middle of the pause."""
+def test_traefik_keeps_a_site_if_it_looks_during_a_pause(cluster: Cluster) -> None:
     start_traefik(cluster)
-    check = {"test": ["CMD", "true"], "interval": "1s"}
-    sites = {
-        "blog": site("blog", expose=[8000], volumes=["data:/data"]),
-        "shop": site("shop", expose=[8000], volumes=["orders:/data"], healthcheck=check),
-    }
+    sites = {"blog": site("blog", expose=[8000], volumes=["data:/data"])}
     deploy(cluster, "web", sites, external=True)
-    wait_for_sites(cluster, *sites)
+    wait_for_sites(cluster, "blog")
     (blog,) = cluster.containers("web_blog")
-
-    async def drop(name: str) -> None:
-        run = ("run", "--rm", "--network", "none", "--entrypoint", "true", "stackyard/test:1")
-        cluster.docker(*run, host=blog.host)
-        wait_for("Traefik's 404", partial(answers, cluster, name, "404"))
-
-    async with Engine(cluster.lab.host(blog.host).directory / "docker.sock") as engine:
-        pauses = ContainerPauses(engine, tmp_path / "paused")
-        for name, volume in (("blog", "web_data"), ("shop", "web_orders")):
-            await pauses.run_paused([volume], 300, partial(drop, name))
-            wait_for_sites(cluster, name)
-
-        (tmp_path / "paused").write_text(json.dumps([blog.id]))  # as a killed stackd leaves it
-        cluster.docker("pause", blog.id, host=blog.host)
-        await drop("blog")
-        await pauses.recover()
-        wait_for_sites(cluster, "blog")
-        assert not await engine.list_containers({"name": ["route-refresh"]})
-
-        monkeypatch.setattr(route_refresh, "REACTION_S", 0)
-        quiet_since_s = time.time()  # noqa: TID251 - the engine dates its events by this clock
-        await pauses.run_paused(["web_data"], 300, partial(asyncio.sleep, 0))
-        actions = {one["Action"] for one in await engine.past_events(quiet_since_s)}
-        assert actions & {"pause", "start"} == {"pause"}
+    cluster.enter(blog, "sh", "-c", f"{BALLAST} >/data/ballast")
+    with held_pause(cluster, "web_data") as pause:
+        deploy(cluster, "other", {"new": site("new", expose=[8000])}, external=True)
+        wait_for_sites(cluster, "new")
+        assert not pause.finish()
+    assert answers(cluster, "blog")
 
 
 @pytest.mark.variant(of="test_a_proxy_without_data_follows_a_restored_volume")

@@ -1,228 +1,251 @@
-"""Finds the containers that use volumes, and pauses them while a snapshot is taken.
+"""Keeps containers from writing to volumes while a snapshot is taken.
 
-For each pause a separate process, the *guard* (`pause_guard`), pauses the containers and lets them
-continue. In case the guard dies together with ``stackd``, a file lists the paused containers, so
-that the next start can unpause them.
+For each pause a separate process, the *guard* (`cluster.engine.freeze_guard`), freezes the control
+groups of the containers that can write. A snapshot counts only if the guard has seen them frozen to
+the end, and no other writer has started. The engine is asked before and after a pause, never during
+it: Docker 20.10 does not inspect a container whose health check is frozen halfway.
 """
 
 import asyncio
 import contextlib
 import json
+import signal
 import sys
 import time
-from collections.abc import Awaitable, Callable, Collection, Iterable
+from collections.abc import Awaitable, Callable, Collection, Mapping
 from pathlib import Path
-from typing import Any, Final
+from typing import Final
 
+from cluster.engine import freeze_guard
 from cluster.engine.engine import Engine
-from cluster.engine.volume_directory import data_directory, source_of
-from cluster.errors import RUN_AGAIN, ClusterError, FailedPrecondition, NotFound, Unavailable
+from cluster.engine.freezes import POLL_S, engine_time_s, freezes
+from cluster.errors import RUN_AGAIN, ClusterError, FailedPrecondition, PauseTimeout, Unavailable
+from cluster.executor.early_checks import next_check_s
+from cluster.executor.observed_container import engine_health, failures_left
 from cluster.features.volumes.node.child_process import ChildProcess
 from cluster.features.volumes.node.files import in_thread
-from cluster.features.volumes.node.route_refresh import RouteRefresh
+from cluster.features.volumes.node.volume_users import (
+    inspect_all,
+    mounters_of,
+    users_of,
+    writers_of,
+)
+from cluster.model.network_view import SHORT_ID
+from cluster.model.spec_struct import Json
 from cluster.model.volume import MAX_PAUSE_HINT
 from cluster.runtime.log import log
-from stack.engine_api.host_paths import is_within, normal_path
+from cluster.runtime.task_group import run_beside
+
+Work = Callable[[], Awaitable[None]]
 
 UNUSED_TRIES: Final = 50
 UNUSED_PAUSE_S: Final = 0.1
 """How often and with which pause to look whether containers with a volume have ended."""
 
-_LIVE: Final = ["running", "paused", "restarting"]
-_GUARD: Final = (sys.executable, "-I", "-S", str(Path(__file__).with_name("pause_guard.py")))
+CHECK_GAP_S: Final = 3.0
+"""Most pauses are shorter, so a health check that is due within this time goes first."""
+
+_CHECK_POLL_S: Final = 0.1
+_MAX_CHECK_WAIT_S: Final = 2 * CHECK_GAP_S
+_MAX_FREEZING_S: Final = 10.0
+_LIVE: Final = ("running", "paused", "restarting")
+_NEVER: Final = "0001-01-01T00:00:00Z"
+_GUARD: Final = (sys.executable, "-I", "-S", freeze_guard.__file__)
 
 
 class ContainerPauses:
     """The pauses of one node."""
 
-    def __init__(self, engine: Engine, file: Path) -> None:
-        """Pause containers of `engine`; `file` survives a reboot."""
+    def __init__(self, engine: Engine, former_list: Path) -> None:
+        """Pause containers of `engine`; releases up to 0.6.0 kept theirs in `former_list`."""
         self._engine = engine
-        self._file = file
-        self._guards: dict[ChildProcess, list[str]] = {}
-        self._beginning = asyncio.Lock()
-        self._routes = RouteRefresh(engine)
+        self._former_list = former_list
 
     async def recover(self) -> None:
-        """Let the containers continue that an earlier process has paused.
+        """Let the containers continue that an earlier release has paused through the engine.
 
         Raises:
             Unavailable: the engine does not respond; retry.
         """
-        if self._file.exists():
-            # A power failure may have cut the file off, but it has ended the containers too.
-            with contextlib.suppress(ValueError):
-                paused = json.loads(self._file.read_text())
-                await self._unpause(paused)
-                await self._routes.after_pause(paused, self._file.stat().st_mtime)
-            self._file.unlink()
+        if not self._former_list.exists():
+            return
+        ids = []
+        with contextlib.suppress(ValueError):  # a power failure has ended the containers too
+            ids = json.loads(self._former_list.read_text())
+        for container_id, inspected in (await inspect_all(self._engine, ids)).items():
+            if inspected["State"]["Status"] == "paused":
+                await self._unpause(container_id, inspected["State"]["Pid"])
+        self._former_list.unlink()
 
     async def check_unused(self, volumes: Collection[str]) -> None:
-        """Check that no container can write to the volumes.
+        """Check that no container reads or writes the volumes.
 
         Raises:
             FailedPrecondition: such a container runs.
         """
         for volume in volumes:
-            await _wait_until_unused(volume, self._users)
+            await self._wait_until_unused(volume, users_of)
 
     async def check_unmounted(self, volume: str) -> None:
         """Check as `check_unused` does, but allow bind mounts of the volume's directory."""
-        await _wait_until_unused(volume, self._with_volume_mount)
+        await self._wait_until_unused(volume, mounters_of)
 
-    async def run_paused(
-        self, volumes: Collection[str], limit_s: float, work: Callable[[], Awaitable[None]]
-    ) -> float:
+    async def run_paused(self, volumes: Collection[str], limit_s: float, work: Work) -> float:
         """Run `work` while no container writes to the volumes; return the seconds of the pause.
 
         Raises:
-            FailedPrecondition: it has not ended within `limit_s`, or something could write.
+            PauseTimeout: it has not ended within `limit_s`.
+            FailedPrecondition: something could write, or a container was told to stop.
             ClusterError: from `work` or the engine.
         """
-        too_long = FailedPrecondition(
-            f"the pause has reached its limit of {limit_s:g} s, and the containers continue",
-            MAX_PAUSE_HINT,
-        )
-        guard, users, end_s = await self._start_guard(volumes, limit_s)
-        began_at_s = time.time()  # noqa: TID251 - the engine dates its events by this clock
-        try:
-            async with asyncio.timeout_at(end_s):
-                if (output := await guard.read()) != b"paused\n":
-                    raise Unavailable(f"containers cannot be paused: {output.decode().strip()}")
-                await self._check_paused(volumes, users)
-                await work()
-                await self._check_paused(volumes, users)
-        except TimeoutError:
-            raise too_long from None
-        finally:
-            with contextlib.closing(guard):
-                guard.end_input()
-                paused = self._guards.get(guard, ())
-                if await guard.wait():  # it was killed
-                    await self._unpause(paused)
-                output = await guard.read()
-            self._write_file()
-            await self._routes.after_pause(users, began_at_s)
-        pause_s = float(output or 0)
+        ids = await writers_of(self._engine, volumes)
+        while any(map(freezes.is_reserved, ids)):
+            await asyncio.sleep(UNUSED_PAUSE_S)
+            ids = await writers_of(self._engine, volumes)
+        with freezes.reserving(ids):
+            began_s = engine_time_s()
+            writers = await inspect_all(self._engine, ids)
+            for container_id, inspected in writers.items():
+                await self._let_commands_start(inspected)
+                await self._let_check_pass(container_id, inspected)
+            try:
+                async with asyncio.timeout(limit_s):
+                    pause_s = await _run_frozen(writers, limit_s, work)
+            except TimeoutError:
+                raise PauseTimeout(
+                    f"the pause has reached its limit of {limit_s:g} s,"
+                    " and the containers continue",
+                    MAX_PAUSE_HINT,
+                ) from None
+            if started := await self._started_writers(volumes, writers, began_s):
+                text = f"container {started[0]} was not paused all the time"
+                raise FailedPrecondition(text, RUN_AGAIN)
         log.info("containers paused", volumes=",".join(volumes), seconds=round(pause_s, 3))
-        return pause_s if users else 0.0
+        return pause_s
 
-    async def _start_guard(
-        self,
-        volumes: Collection[str],
-        limit_s: float,
-    ) -> tuple[ChildProcess, set[str], float]:
-        """Start a guard for the containers that use the volumes; return it, their IDs and a time.
+    async def _unpause(self, container_id: str, pid: int) -> None:
+        """End a pause of the engine, which refuses that unless the container is really frozen."""
+        freezer = None
+        try:
+            with contextlib.suppress(OSError):
+                if freezer := freeze_guard.freezer_of(container_id, pid):
+                    await in_thread(freezer.freeze, time.monotonic() + _MAX_FREEZING_S)
+            await self._engine.unpause(container_id)
+        except Unavailable:
+            raise
+        except ClusterError as error:  # it has ended, or the earlier guard was quicker
+            log.info("container not continued", container=container_id, error=str(error))
+        finally:
+            if freezer is not None:
+                with contextlib.suppress(OSError):
+                    freezer.thaw()
 
-        It first waits until no other guard has one of them paused. After that time on the loop's
-        clock, the guard may thaw containers that the engine still shows as paused.
-        """
-        while True:
-            async with self._beginning:
-                taken = self._guarded_containers()
-                users = await self._users(volumes)
-                ids = {str(one["Id"]) for one in users}
-                if not ids & taken:
-                    running = [str(one["Id"]) for one in users if one.get("State") != "paused"]
-                    self._write_file(running)
-                    arguments = (str(self._engine.socket), str(limit_s), *running)
-                    end_s = asyncio.get_running_loop().time() + limit_s
-                    guard = ChildProcess((*_GUARD, *arguments))
-                    self._guards[guard] = running
-                    return guard, ids, end_s
+    async def _wait_until_unused(
+        self, volume: str, find: Callable[[Engine, Collection[str]], Awaitable[dict[str, str]]]
+    ) -> None:
+        """Wait briefly until the containers that `find` returns have ended, or else raise."""
+        for tries_left in range(UNUSED_TRIES, -1, -1):  # the states lag behind the events
+            names = await find(self._engine, [volume])
+            users = await inspect_all(self._engine, names)
+            live = [names[key] for key, user in users.items() if user["State"]["Status"] in _LIVE]
+            if not live:
+                return
+            if not tries_left:
+                raise FailedPrecondition(f"container {live[0]} uses volume {volume}: stop it first")
             await asyncio.sleep(UNUSED_PAUSE_S)
 
-    def _guarded_containers(self) -> set[str]:
-        running = (ids for guard, ids in self._guards.items() if not guard.has_ended)
-        return {container_id for ids in running for container_id in ids}
+    async def _let_commands_start(self, inspected: Json) -> None:
+        """Wait for the commands that were admitted before the container was reserved."""
+        for exec_id in inspected.get("ExecIDs") or ():
+            while freezes.may_be_starting(exec_id):
+                if await self._engine.exec_pid(exec_id):
+                    break
+                await asyncio.sleep(POLL_S)
 
-    async def _check_paused(self, volumes: Collection[str], ids: Collection[str]) -> None:
-        for one in await self._users(volumes):
-            if one["Id"] not in ids or one.get("State") != "paused":
-                raise FailedPrecondition(
-                    f"container {_name(one)} was not paused all the time", RUN_AGAIN
-                )
+    async def _let_check_pass(self, container_id: str, inspected: Json) -> None:
+        """Wait for a health check that is due, if one failure makes the container unhealthy.
 
-    async def _users(self, volumes: Collection[str]) -> list[dict[str, Any]]:
-        """Return the containers that can write to the volumes, as the engine lists them."""
-        found = [*await self._with_volume_mount(volumes), *await self._with_bind_mount(volumes)]
-        return list({one["Id"]: one for one in found}.values())
-
-    async def _with_volume_mount(self, volumes: Collection[str]) -> list[dict[str, Any]]:
-        listed = await self._engine.list_containers({"volume": list(volumes), "status": _LIVE})
-        # The engine's filter also matches the targets of mounts, so the names are checked again.
-        return await self._live_with_mount(listed, lambda mount: mount.get("Name") in volumes)
-
-    async def _with_bind_mount(self, volumes: Collection[str]) -> list[dict[str, Any]]:
-        """Return the containers with a writable bind mount in a directory that is a volume's."""
-        directories = []
-        for name in volumes:
-            with contextlib.suppress(NotFound):
-                top = data_directory(await self._engine.volume(name))
-                directories.append(await in_thread(source_of, top))
-        if not any(directories):
-            return []
-
-        def writes(mount: dict[str, Any]) -> bool:
-            is_written = mount.get("Type") == "bind" and bool(mount.get("RW"))
-            source = normal_path(mount.get("Source") or "")
-            return is_written and any(one and is_within(source, one) for one in directories)
-
-        return await self._live_with_mount(
-            await self._engine.list_containers({"status": _LIVE}), writes
-        )
-
-    async def _live_with_mount(
-        self, listed: Iterable[dict[str, Any]], is_relevant: Callable[[dict[str, Any]], bool]
-    ) -> list[dict[str, Any]]:
-        """Return the listed containers that have not ended and have a relevant mount.
-
-        Each container is inspected for its state. On a full disk the engine cannot store a
-        container's state, so its list may be out of date.
+        Our own monitor would excuse that failure, but a proxy such as Traefik would not.
         """
-        users = []
-        for one in listed:
-            if any(map(is_relevant, one.get("Mounts") or ())):
-                with contextlib.suppress(NotFound):
-                    state = (await self._engine.inspect(one["Id"]))["State"]["Status"]
-                    if state in _LIVE:
-                        users.append({**one, "State": state})
-        return users
-
-    def _write_file(self, beginning: Iterable[str] = ()) -> None:
-        """Record the containers of all running guards, and those whose pause is `beginning`."""
-        self._guards = {one: ids for one, ids in self._guards.items() if not one.has_ended}
-        paused = [*beginning, *(one for ids in self._guards.values() for one in ids)]
-        with contextlib.suppress(OSError):  # backups must also work on a full disk
-            if paused:
-                self._file.write_text(json.dumps(paused))
-            else:
-                self._file.unlink(missing_ok=True)
-
-    async def _unpause(self, ids: Iterable[str]) -> None:
-        for container_id in ids:
-            try:
-                await self._engine.unpause(container_id)
-            except Unavailable:
-                raise
-            except ClusterError as error:  # it has ended, or was not paused yet
-                log.info("container not continued", container=container_id, error=str(error))
-
-
-async def _wait_until_unused(
-    volume: str, find: Callable[[Collection[str]], Awaitable[list[dict[str, Any]]]]
-) -> None:
-    """Wait briefly until `find` returns no container for a volume, or else raise."""
-    for tries_left in range(UNUSED_TRIES, -1, -1):  # the list lags behind the events
-        users = await find([volume])
-        if not users:
+        is_healthy = inspected["State"]["Pid"] and engine_health(inspected) == "healthy"
+        if not is_healthy or failures_left(inspected) > 1:
             return
-        if not tries_left:
-            raise FailedPrecondition(
-                f"container {_name(users[0])} uses volume {volume}: stop it first"
-            )
-        await asyncio.sleep(UNUSED_PAUSE_S)
+        version = (await self._engine.running()).newest
+        if next_check_s(inspected, version) > engine_time_s() + CHECK_GAP_S:
+            return
+        before = inspected["State"]["Health"]
+        with contextlib.suppress(TimeoutError):
+            async with asyncio.timeout(_MAX_CHECK_WAIT_S):
+                while inspected["State"]["Health"] == before:
+                    await asyncio.sleep(_CHECK_POLL_S)
+                    inspected = await self._engine.inspect(container_id)
+
+    async def _started_writers(
+        self, volumes: Collection[str], before: Mapping[str, Json], since_s: float
+    ) -> list[str]:
+        """Return the names of the writers that have started since they were as in `before`."""
+        names = await writers_of(self._engine, volumes)
+        now = await inspect_all(self._engine, names)
+        started = [names[key] for key in now if _start_of(now[key]) != _start_of(before.get(key))]
+        events = await self._engine.past_events(since_s)
+        removed = _writers_started_in(events, volumes).difference(now)
+        return started + [container_id[:SHORT_ID] for container_id in removed]
 
 
-def _name(container: dict[str, Any]) -> str:
-    return str((container.get("Names") or [container["Id"]])[0]).lstrip("/")
+async def _run_frozen(writers: Mapping[str, Json], limit_s: float, work: Work) -> float:
+    """Run `work` while a guard holds the writers that run; return the seconds of the freeze."""
+    targets = {
+        container_id: f"{container_id}:{inspected['State']['Pid']}:{_stop_signal(inspected)}"
+        for container_id, inspected in writers.items()
+        if inspected["State"]["Pid"]
+    }
+    if not targets:
+        await work()
+        return 0.0
+    is_frozen = asyncio.Event()
+
+    async def work_when_frozen() -> None:
+        await is_frozen.wait()
+        await work()
+        guard.end_input()
+
+    with freezes.recording(targets) as record:
+        async with ChildProcess((*_GUARD, record, str(limit_s), *targets.values())) as guard:
+            return await run_beside(_follow(guard, is_frozen), work_when_frozen())
+
+
+async def _follow(guard: ChildProcess, is_frozen: asyncio.Event) -> float:
+    """Read a guard's output to its end; return the seconds if the freeze has held, else raise."""
+    frozen = f"{freeze_guard.FROZEN}\n"
+    output = ""
+    while chunk := await guard.read():
+        output += chunk.decode(errors="replace")
+        if output == frozen:
+            is_frozen.set()
+    result = output.removeprefix(frozen).strip()
+    if result.startswith(freeze_guard.HELD):
+        return float(result.removeprefix(freeze_guard.HELD))
+    if result == freeze_guard.TOO_LONG:
+        raise TimeoutError
+    raise FailedPrecondition(f"the pause failed: {result or 'its guard was killed'}", RUN_AGAIN)
+
+
+def _stop_signal(inspected: Json) -> int:
+    """Return the number of a container's stop signal, given as 3, QUIT, SIGQUIT or SIGRTMIN+3."""
+    text = str(inspected["Config"].get("StopSignal") or "").upper().removeprefix("SIG")
+    if text.isdigit():
+        return int(text)
+    name, _, offset = text.replace("-", "+-").partition("+")
+    return signal.Signals.__members__.get(f"SIG{name}", signal.SIGTERM) + int(offset or 0)
+
+
+def _start_of(inspected: Json | None) -> str:
+    return _NEVER if inspected is None else str(inspected["State"]["StartedAt"])
+
+
+def _writers_started_in(events: Collection[Json], volumes: Collection[str]) -> set[str]:
+    """Return the containers that were started with a writable volume, as by ``docker run --rm``."""
+    started = {event["Actor"]["ID"] for event in events if event["Action"] == "start"}
+    mounted = (event["Actor"] for event in events if event["Action"] == "mount")
+    mounts = (volume["Attributes"] for volume in mounted if volume["ID"] in volumes)
+    return started & {mount["container"] for mount in mounts if mount["read/write"] == "true"}

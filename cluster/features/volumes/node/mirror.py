@@ -1,6 +1,6 @@
 """Keeps a mirror of a volume, a local snapshot on the same disk, and updates it quickly.
 
-`steps` updates the mirror while containers run, and once more while they are paused or stopped. In
+A step updates the mirror while containers run, and once more while they are paused or stopped. In
 that last update the volume is *quiet* (nothing writes to it), so the mirror is consistent. An
 update finds the files that may have changed, and `file_contents` clones or writes their changes.
 
@@ -107,6 +107,9 @@ class Mirror:
     Attributes:
         has_mostly_compared: the last update has spent its time on the unchanged blocks of files
             that are still being written. The next one reads them again, and will be no quicker.
+        is_settled: the last update has met only files and directories whose times can be trusted.
+        is_unchanged: it has also found them all as the update before it did. So the mirror shows
+            the volume as it was at any moment between the two.
     """
 
     def __init__(self, root: Path, directory: Path, *, notes_changes: bool) -> None:
@@ -114,6 +117,8 @@ class Mirror:
         self.files = directory / "files"
         self.mark = mark_of(root)
         self.has_mostly_compared = False
+        self.is_settled = False
+        self.is_unchanged = False
         self._root = root
         self._directory = directory
         self._notes_changes = notes_changes
@@ -141,6 +146,7 @@ class Mirror:
                 self._memory.unchanged = set()
                 self.files.mkdir()
             before = self._root.stat()
+            known = self._memory.unchanged
             with _closed_paths(self._root, self._directory) as (volume, directory):
                 update = _Update(volume, directory, self._memory, self._is_removed)
                 update.run(
@@ -150,6 +156,8 @@ class Mirror:
                 )
             if not os.path.samestat(before, self._root.stat()):
                 raise Unavailable("the volume was replaced meanwhile", RUN_AGAIN)
+            self.is_settled = update.is_settled
+            self.is_unchanged = update.is_settled and update.unchanged == known
             self._memory.unchanged = update.unchanged
             self._memory.maps = update.maps
             least_bytes = max(update.spared_bytes, SLOW_READING_BYTES)
@@ -259,6 +267,7 @@ class _Update:
     def __init__(self, volume: bytes, directory: bytes, memory: _Memory, is_removed: Event) -> None:
         self.unchanged: set[int] = set()
         self.maps: dict[int, Maps] = {}
+        self.is_settled = True
         self.repeated_bytes = 0
         self.spared_bytes = 0
         self.changes: dict[bytes, Blocks | None] = {}  # None: there is a new file in its place
@@ -306,6 +315,7 @@ class _Update:
 
     def _raise_unless_concurrent_change(self, error: OSError) -> None:
         """Ignore an error that a running container may have caused, and raise any other."""
+        self.is_settled = False
         if error.errno == errno.ENAMETOOLONG:
             raise FailedPrecondition(
                 "a path in the volume is longer than 4,096 bytes: remove it, or save the volume"
@@ -331,6 +341,7 @@ class _Update:
         status = os.lstat(self._volume + name)
         if stat.S_ISDIR(status.st_mode):
             self._set_attributes(name, status)
+        self._remember(_key(name, status), status)
 
     def _follow_renames(self, gone: list[bytes], new: Iterator[bytes]) -> None:
         """Rename large files of a directory that look renamed, such as the logs of a database.
@@ -372,14 +383,20 @@ class _Update:
                 self._remove(name, is_replaced=True)
                 os.link(first, self._mirror + name, follow_symlinks=False)
             return
-        key = hash((name, status.st_ino, status.st_ctime_ns, status.st_mtime_ns, status.st_size))
-        is_known = key in self._known
-        if not is_known:
+        key = _key(name, status)
+        if key not in self._known:
             self._copy(name, status)
-        if is_known or (status.st_ctime_ns < self._recent_ns and status.st_ino not in self._mapped):
-            self.unchanged.add(key)
+        self._remember(key, status)
         if status.st_nlink > 1:
             self._linked[status.st_ino] = name
+
+    def _remember(self, key: int, status: os.stat_result) -> None:
+        """Note a file or directory as unchanged, unless its times may hide a write."""
+        is_mapped = stat.S_ISREG(status.st_mode) and status.st_ino in self._mapped
+        if key in self._known or (status.st_ctime_ns < self._recent_ns and not is_mapped):
+            self.unchanged.add(key)
+        if is_mapped or key not in self.unchanged:
+            self.is_settled = False
 
     def _copy(self, name: bytes, status: os.stat_result) -> None:
         """Make the mirror's file, link or device equal to the volume's, with its attributes."""
@@ -526,6 +543,10 @@ def _closed_paths(root: Path, directory: Path) -> Iterator[tuple[bytes, bytes]]:
         if not os.path.samestat(os.lstat(volume), root.stat()):  # a disk or a link is there
             volume = path_of(stack.enter_context(closed_directory(root)))
         yield os.fsencode(volume), os.fsencode(f"{path_of(parent)}/{directory.name}")
+
+
+def _key(name: bytes, status: os.stat_result) -> int:
+    return hash((name, status.st_ino, status.st_ctime_ns, status.st_mtime_ns, status.st_size))
 
 
 def _check_not_removed(is_removed: Event) -> None:

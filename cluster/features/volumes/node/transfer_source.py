@@ -28,6 +28,7 @@ from cluster.features.volumes.node.local_volumes import (
 from cluster.features.volumes.node.mirror import MIRROR_PREFIX, Mirror
 from cluster.features.volumes.node.pending_dumps import check_restored
 from cluster.features.volumes.node.programs import Send, check_rsync, pack, push
+from cluster.runtime.log import log
 from cluster.system.heap import heap
 
 LIVE_UPDATES: Final = 4
@@ -68,7 +69,8 @@ class TransferSource:
         """Update the mirrors of the volumes, and return for how many seconds containers paused.
 
         The mirrors show one moment only if the step is final or allows a pause. Otherwise they
-        merely come close to the present state.
+        merely come close to the present state. The pause is left out if one round of updates finds
+        all volumes unchanged: their common moment is then the start of that round.
         """
         mirrors = [self.mirror(step.transfer_id, name) for name in step.volumes]
 
@@ -87,6 +89,11 @@ class TransferSource:
             took_s = time.monotonic() - begin_s
             for mirror in mirrors:
                 await in_thread(mirror.tidy)
+            if step.pause_s and all(mirror.is_unchanged for mirror in mirrors):
+                log.info("no pause needed", volumes=",".join(step.volumes), seconds=0)
+                return 0.0
+            if step.pause_s and all(mirror.is_settled for mirror in mirrors):
+                continue  # the next round may prove that
             is_getting_quicker = QUICK_S < took_s < last_s / 2
             if not is_getting_quicker or all(mirror.has_mostly_compared for mirror in mirrors):
                 break

@@ -26,7 +26,6 @@ SCRATCH = "volumes: {data: {x-stack: {scratch: true}}}"
 TMPFS = "volumes: {data: {driver_opts: {type: tmpfs, device: tmpfs}}}"
 CRON_DUMP = "  dump: {image: 'd:1', volumes: ['data:/d'], x-stack: {schedule: '@hourly'}}\n"
 BACKED_UP = "volumes: {data: {x-stack: {backups: 1%s}}}"
-CHECKED = "healthcheck: {test: a%s}"
 RESTORED = "volumes: {data: {x-stack: {backups: 1, dump: a, restore: %s}}}"
 SAME = "{type: bind, source: %s, target: /d, x-stack: {same_on_all_nodes: true}}"
 
@@ -133,9 +132,6 @@ FOUND = [  # rule, file, line
     ("healthcheck-replaces", web("healthcheck: {test: a}"), 4),
     ("healthcheck-replaces", web('build: {dockerfile_inline: "HEALTHCHECK CMD a"}'), 4),
     ("healthcheck-inherited", with_worker("image: 'shop/app:1'"), 5),
-    ("healthcheck-backups", web(CHECKED % "", "volumes: [data:/d]", top=BACKED_UP % ", every: 30s"), 4),
-    ("healthcheck-backups", web(CHECKED % ", interval: 1h", "volumes: [data:/d]", top=BACKED_UP % ""), 4),
-    ("healthcheck-backups", web(CHECKED % "", "volumes: [{type: bind, source: ./d, target: /d, x-stack: {offsite: true, every: 10s}}]"), 4),
     ("healthcheck-worker", with_worker(ASKS), 5),
     ("healthcheck-worker", with_worker("image: app", server=ASKS), 5),
     ("healthcheck-inherited", with_worker('build: {dockerfile_inline: "healthcheck CMD a"}'), 5),
@@ -261,10 +257,6 @@ QUIET = [
     ("healthcheck-worker", with_worker(ASKS, server=f"depends_on: {{worker: {COMPLETED}}}")),
     ("healthcheck-worker", with_worker(ASKS, "healthcheck: {disable: true}")),
     ("healthcheck-inherited", with_worker(ASKS)),
-    ("healthcheck-backups", web(CHECKED % "", "volumes: [data:/d]", top=BACKED_UP % ", every: 1m")),
-    ("healthcheck-backups", web(CHECKED % "", "volumes: [data:/d]", top=BACKED_UP % ", every: 1d")),
-    ("healthcheck-backups", web(CHECKED % "", "volumes: [data:/d]", top=RESTORED % "a, every: 9s")),
-    ("healthcheck-backups", web("volumes: [data:/d]", top=BACKED_UP % ", every: 10s")),
     ("image-latest", "services: {web: {image: 'nginx@sha256:" + "a" * 64 + "'}}"),
     ("healthcheck", web(ON_HOST, "healthcheck: {test: [CMD, 'true']}")),
     ("hostname", web("hostname: 'web-{{.Task.Slot}}'", MANY)),

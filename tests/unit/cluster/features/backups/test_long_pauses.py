@@ -168,3 +168,13 @@ async def test_a_common_pause_that_has_timed_out_is_not_tried_in_each_run(lab):
     deploy_stack(lab, max_pause_s=60)
     assert not await lab.back_up()
     assert len(attempts[-1]) == 2
+
+
+@needs_root
+async def test_a_common_pause_is_said_once(lab):
+    deploy_stack(lab)
+    pause_for(lab, 3.14)
+    assert not await lab.back_up()
+    [found] = findings(lab)
+    assert "data" in found.text
+    assert "logs" in found.text

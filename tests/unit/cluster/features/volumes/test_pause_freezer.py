@@ -2,19 +2,17 @@
 
 from __future__ import annotations
 
-import os
-import secrets
-import subprocess
 import sys
 import time
 from collections.abc import Iterator
+from contextlib import closing
 from pathlib import Path
 
 import pytest
 
-from cluster.features.volumes.node.pause_guard import _Container
+from cluster.engine.freeze_guard import Freezer
+from tests.support.control_groups import CAN_FREEZE, IS_V1, GroupedProcess
 
-FREEZERS = Path("/sys/fs/cgroup/freezer")
 LIKE_RUNC = """
 import _thread, os, sys, time
 for _ in range(200):
@@ -24,30 +22,18 @@ os.execv(sys.executable, sys.orig_argv)
 
 pytestmark = [
     pytest.mark.slow,
-    pytest.mark.skipif(not os.access(FREEZERS, os.W_OK), reason="needs root and cgroup v1"),
+    pytest.mark.skipif(not (CAN_FREEZE and IS_V1), reason="needs root and cgroup v1"),
 ]
 
 
 @pytest.fixture
-def state(monkeypatch: pytest.MonkeyPatch) -> Iterator[Path]:
-    """The freezer of a process that was caught in `execve`, and that the engine takes as running."""
-    group = FREEZERS / f"stackyard-test-{secrets.token_hex(8)}"
-    group.mkdir()
-    state = group / "freezer.state"
-    process = subprocess.Popen([sys.executable, "-I", "-S", "-c", LIKE_RUNC])
-    inspected = b'{"Pid":%d,"Paused":false}' % process.pid
-    monkeypatch.setattr(_Container, "_inspect", lambda *_: inspected)
-    try:
-        (group / "cgroup.procs").write_text(str(process.pid))
-        while not stays_freezing(state):
-            state.write_text("THAWED")
+def state() -> Iterator[Path]:
+    """The freezer of a process that was caught in `execve`."""
+    with closing(GroupedProcess("1", [sys.executable, "-I", "-S", "-c", LIKE_RUNC])) as process:
+        while not stays_freezing(process.state):
+            process.thaw()
             time.sleep(0.003)
-        yield state
-    finally:
-        state.write_text("THAWED")
-        process.kill()
-        process.wait()
-        group.rmdir()
+        yield process.state
 
 
 def stays_freezing(state: Path) -> bool:
@@ -59,9 +45,6 @@ def stays_freezing(state: Path) -> bool:
     return True
 
 
-def test_a_stuck_freeze_is_completed_and_ends_with_the_pause(state: Path) -> None:
-    container = _Container("", state.parent.name)
-    container.let_commands_start(time.monotonic() + 120)
+def test_a_stuck_freeze_is_completed(state: Path) -> None:
+    Freezer(str(state)).freeze(time.monotonic() + 120)
     assert state.read_text() == "FROZEN\n"
-    assert container.end_pause()
-    assert state.read_text() == "THAWED\n"

@@ -225,7 +225,7 @@ async def test_a_container_with_a_bind_mount_is_paused_and_waited_for_like_one_w
     lab.a.engine.users += [{"Id": "compose", "State": "running", "Mounts": [mount]}, reader]
     await take(lab, directory)
     await lab.a.steps.pauses.run_paused(["new"], 10, lambda: asyncio.sleep(0))
-    assert lab.a.engine.calls == ["pause compose", "unpause compose"]
+    assert lab.a.engine.pauses == ["compose"]
 
 
 async def test_a_volume_that_cannot_be_removed_keeps_its_directory(

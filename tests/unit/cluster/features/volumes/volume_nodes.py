@@ -3,11 +3,10 @@
 from __future__ import annotations
 
 import asyncio
-import json
 import os
 import shutil
 from collections.abc import AsyncIterator, Callable, Collection
-from contextlib import asynccontextmanager, closing
+from contextlib import asynccontextmanager
 from pathlib import Path
 from typing import Any
 from unittest.mock import Mock
@@ -16,6 +15,7 @@ from msgspec.structs import replace
 
 from cluster.agent.node_lines import NodeLines
 from cluster.dispatcher.node_requests import NodeRequests
+from cluster.engine.freezes import freezes
 from cluster.errors import NotFound
 from cluster.features.backups.node.steps import BackupSteps
 from cluster.features.volumes.node.exchanges import Exchanges
@@ -27,25 +27,35 @@ from cluster.rpc.multiplexer import open_multiplexer
 from cluster.rpc.server import RpcServer
 from cluster.rpc.settings import SESSION_OPTIONS
 from cluster.runtime.clock import SystemClock
+from tests.support.control_groups import CAN_FREEZE, GroupedProcess
 from tests.support.memory_store import MemoryStore
 from tools.support.identities import credentials
 
 
 class FakeEngine:
-    """The volumes of an engine, in a directory."""
+    """The volumes of an engine, in a directory. While it serves, containers are real processes."""
 
     def __init__(self, root: Path) -> None:
         self.root = root
-        self.socket = root.with_suffix(".sock")
         self.users: list[dict[str, Any]] = []
-        self.calls: list[str] = []
         self.labels: dict[str, object] = {}  # of the volumes that were created
-        self.failures = 0
-        self.pause_takes_s = 0.0
+        self._processes: dict[str, GroupedProcess] = {}
+        self._is_serving = False
 
     @property
     def paused(self) -> set[str]:
-        return {one["Id"] for one in self.users if one.get("State") == "paused"}
+        """The containers that the kernel has frozen."""
+        return {key for key, process in self._processes.items() if process.is_frozen}
+
+    @property
+    def pauses(self) -> list[str]:
+        """The ID of each container, once for each of its pauses."""
+        return [key for key in self._processes for _ in freezes.spans(key)]
+
+    def process(self, container_id: str) -> GroupedProcess:
+        if container_id not in self._processes:
+            self._processes[container_id] = GroupedProcess(container_id)
+        return self._processes[container_id]
 
     def run(self, *ids: str, volume: str = "data") -> None:
         self.users += [{"Id": one, "State": "running", "Mounts": [{"Name": volume}]} for one in ids]
@@ -73,41 +83,32 @@ class FakeEngine:
     async def list_volumes(self) -> list[dict[str, Any]]:
         return [await self.volume(one.name) for one in self.root.iterdir()]
 
-    async def unpause(self, container_id: str) -> None:
-        next(one for one in self.users if one["Id"] == container_id)["State"] = "running"
+    async def past_events(self, since_s: float) -> list[dict[str, Any]]:
+        return []
 
     async def list_containers(self, filters: object) -> list[dict[str, Any]]:
         return self.users
 
     async def inspect(self, container_id: str) -> dict[str, Any]:
         user = next(one for one in self.users if one["Id"] == container_id)
-        return {"State": {"Status": user.get("TrueState") or user.get("State", "running")}}
+        status = user.get("TrueState") or user.get("State", "running")
+        has_process = self._is_serving and CAN_FREEZE and status in ("running", "paused")
+        pid = self.process(container_id).process.pid if has_process else 0
+        state = {"Status": status, "Pid": pid, "StartedAt": user.get("StartedAt", "once")}
+        return {"State": state, "Config": {}}
 
     async def serve(self) -> None:
-        """Pause containers for the guard."""
-
-        async def connect(reader: asyncio.StreamReader, writer: asyncio.StreamWriter) -> None:
-            with closing(writer):
-                await respond(reader, writer)
-
-        async def respond(reader: asyncio.StreamReader, writer: asyncio.StreamWriter) -> None:
-            path = (await reader.readuntil(b"\r\n\r\n")).split()[1].decode()
-            *_, container_id, action = path.split("/")
-            if action == "json":
-                is_paused = json.dumps(container_id in self.paused).encode()
-                writer.write(b'HTTP/1.0 200 OK\r\n\r\n{"State":{"Paused":%b}}' % is_paused)
-            elif action == "unpause" and self.failures:
-                self.failures -= 1
-                writer.write(b"HTTP/1.0 500 Internal Server Error\r\n\r\n")
-            else:
-                await asyncio.sleep(self.pause_takes_s if action == "pause" else 0)
-                self.calls.append(f"{action} {container_id}")
-                user = next(one for one in self.users if one["Id"] == container_id)
-                user["State"] = "paused" if action == "pause" else "running"
-                writer.write(b"HTTP/1.0 204 No Content\r\n\r\n")
-
-        async with await asyncio.start_unix_server(connect, self.socket) as server:
-            await server.serve_forever()
+        """Let containers have processes, until cancelled."""
+        freezes.recover(self.root.parent.parent / "run")
+        self._is_serving = True
+        try:
+            await asyncio.Event().wait()
+        finally:
+            self._is_serving = False
+            while self._processes:
+                container_id, process = self._processes.popitem()
+                process.close()
+                freezes._spans.pop(container_id, None)  # other tests use the same IDs
 
 
 class FakeNode:
@@ -180,6 +181,6 @@ async def connected(
         yield f"{host}:{port}"
         for task in tasks:
             task.cancel()
-        await asyncio.wait(tasks)  # a pause guard ends only when its engine has responded
+        await asyncio.wait(tasks)  # the guards end before their containers
         for task in engines:
             task.cancel()
