@@ -46,6 +46,7 @@ from cluster.executor.fills import volume_files
 from cluster.features.backups.leader import recovery, runs
 from cluster.features.backups.leader.control import BackupControl
 from cluster.features.backups.leader.preview_data import PreviewData
+from cluster.features.backups.restore_steps import RESTING_FEATURE
 from cluster.features.backups.rules.groups import with_backups
 from cluster.features.previews import leader as preview_leader
 from cluster.features.run.leader import RunLeases
@@ -81,7 +82,7 @@ from tests.simulation.data_exchanges import ExchangeJudge
 from tests.simulation.data_hosts import Host
 from tests.simulation.data_ledger import Content, Ledger
 from tests.simulation.data_programs import Writer
-from tests.simulation.data_requests import HostRequests
+from tests.simulation.data_requests import STEP_S, HostRequests
 from tests.support.memory_store import MemoryStore
 from tests.support.virtual_time import VirtualClock
 from tools.support.builders import make_node
@@ -99,6 +100,7 @@ _CAPABILITIES = (
     volume.BACKUPS_FEATURE,
     volume.STACK_BACKUPS_FEATURE,
     volume.EXTRAS_FEATURE,
+    RESTING_FEATURE,
     EXCHANGES,
     ANNOUNCES_RESTART,
     ONE_OFF,
@@ -138,6 +140,7 @@ class DataCluster:
         self.manager = list(self.hosts.values())[-1]
         self.leader: Leader | None = None
         self._interrupt_at_s = math.inf
+        self._is_watched = False  # the user has a finger on Ctrl-C
         self._node = _Manager(self)
         self._use_store(MemoryStore(cluster_object(), *map(self._node_of, self.hosts.values())))
         parts: Any = {"engine": _Engine(), "events": None, "group": self.loop}
@@ -226,6 +229,14 @@ class DataCluster:
         printed = io.StringIO()
         with redirect_stdout(printed), redirect_stderr(printed):
             return run(list(arguments)), printed.getvalue()
+
+    def type_and_interrupt(self, arguments: Sequence[str], after_s: float) -> tuple[int, str]:
+        """Run ``stack``, and press Ctrl-C within one of the leader's steps after a time."""
+        self._is_watched = True
+        try:
+            return self.type(arguments, after_s)
+        finally:
+            self._is_watched = False
 
     def restore(self, backup: ClusterState, host: Host) -> None:
         """Make a host the only manager of the cluster in a backup."""
@@ -319,7 +330,7 @@ class DataCluster:
             return error_response(error)
 
     def _poll(self, seconds: float) -> None:
-        self.run_for(max(seconds, POLL_S))
+        self.run_for(STEP_S if self._is_watched else max(seconds, POLL_S))
 
     def _use_store(self, store: MemoryStore) -> None:
         self.store = self._node.memory = store

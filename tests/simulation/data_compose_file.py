@@ -57,7 +57,10 @@ class ComposeFile:
             name = self.name_of(kind)
             slot = {"name": f"{STACK}_{name}-{{{{.Task.Slot}}}}"} if kind == "slot" else {}
             volumes[name] = VOLUMES[kind] | slot
-        return {"name": STACK, "services": services, "volumes": dict(sorted(volumes.items()))}
+        content = {"name": STACK, "services": services, "volumes": dict(sorted(volumes.items()))}
+        if self._scenario.has_block:
+            content["x-stack"] = {"volumes": {**_BACKED_UP, "before_deploy": True}}
+        return content
 
     def __str__(self) -> str:
         shown = []

@@ -315,7 +315,7 @@ class Host:
     def _work(self, one: Container) -> None:
         """Let a container's program write once to each storage that it keeps data in."""
         for mount, use, _ in one.mounts:
-            if use.is_written and not _is_of_path(mount):
+            if use.is_written and not _is_of_path(mount) and not self.storage.is_emptied(use.name):
                 self.note_write(use)
         for path, program in PROGRAMS.items():
             place = one.place_of(path)

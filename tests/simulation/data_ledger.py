@@ -27,6 +27,7 @@ RESTLESS = "a repeated deployment changes something"
 NO_RETURN = "a service without data does not return"
 
 KEPT_BACKUP = "a backup is removed before its time"
+FALSE_ALARM = "the cluster says that data has gone back in time, and it has not"
 SET_ASIDE = "set aside"
 
 
@@ -88,6 +89,8 @@ class Ledger:
         self._accepted: defaultdict[str, dict[str, bool]] = defaultdict(dict)  # host: by a user
         self._given_up: defaultdict[str, set[str]] = defaultdict(set)  # hosts
         self._before_ruin: dict[str, Content] = {}
+        self._emptied: set[Content] = set()
+        self.put_back: set[str] = set()  # volumes whose disk has gone back to a snapshot
         self._writes = count(1)
 
     def holders(self, name: str) -> list[str]:
@@ -158,6 +161,18 @@ class Ledger:
         if not is_ruined(self.newest[name]):
             self._before_ruin[name] = self.newest[name]
         self.disks[host].data[name] = self.newest[name] = frozenset({-next(self._writes)})
+
+    def empty(self, name: str, host: str) -> None:
+        """Delete all files. That is a write too, so a host that still has them has older data."""
+        self.ruin(name, host)
+        self._emptied.add(self.newest[name])
+
+    def is_emptied(self, content: Content) -> bool:
+        return content in self._emptied
+
+    def replace(self, name: str, host: str, content: Content) -> None:
+        """Give the newest data another content, without the cluster's doing."""
+        self.disks[host].data[name] = self.newest[name] = content
 
     def stop(self, use: Use) -> None:
         self._running.remove(use)

@@ -136,6 +136,7 @@ class Scenario(NamedTuple):
         local_data: what the laptop has at first in the paths that hold data.
         server: the host that has a checkout of the project.
         look_s: how long a host takes to notice what a container has written.
+        has_block: all volumes of the stack get backups, also before deployments.
     """
 
     project: Project
@@ -147,6 +148,7 @@ class Scenario(NamedTuple):
     local_data: LocalData = "missing"
     server: str = "h1"
     look_s: float = 0.1
+    has_block: bool = False
 
     @property
     def sources(self) -> list[str]:

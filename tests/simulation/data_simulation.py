@@ -18,6 +18,7 @@ from unittest.mock import patch
 
 from cluster.daemon.feature_list import FEATURES
 from cluster.features.backups.findings import backup_findings
+from cluster.locality.homes import homes_of
 from cluster.locality.policies import policy_of
 from cluster.model.anonymous_volumes import anonymous_mounts
 from cluster.model.container import Mount
@@ -35,7 +36,7 @@ from tests.simulation.data_compose_file import IDLE, IMAGE_VOLUMES, STACK
 from tests.simulation.data_containers import name_of
 from tests.simulation.data_deployments import Deployments
 from tests.simulation.data_hosts import Host
-from tests.simulation.data_ledger import HIDDEN_DATA, NO_RETURN, Violation
+from tests.simulation.data_ledger import FALSE_ALARM, HIDDEN_DATA, NO_RETURN, Violation
 from tests.simulation.data_losses import Losses
 from tests.simulation.data_programs import FILES, LATE_WRITES, SOURCES, row_of
 from tests.simulation.data_scenarios import HOSTS, Scenario, Step
@@ -144,6 +145,10 @@ class DataSimulation:
             host.write()
         self._deployments.judge()
         self._losses.judge()
+        for name, home in homes_of(self.cluster.state).items():
+            has_gone_back = any(not setback.is_other_directory for setback in home.setbacks)
+            if has_gone_back and name not in self._ledger.put_back:
+                self._ledger.fail(FALSE_ALARM, name)
         for error in (*self._ledger.violations, *self.cluster.errors):
             raise error
 

@@ -22,6 +22,7 @@ from msgspec.structs import replace
 from cluster.engine.volume_directory import source_of
 from cluster.errors import FailedPrecondition, NotFound
 from cluster.executor.fills import volume_files
+from cluster.features.backups import restore_steps
 from cluster.features.backups import steps as backup_steps
 from cluster.features.previews.steps import FindRemains, Remains
 from cluster.features.volumes import steps
@@ -77,11 +78,15 @@ class HostVolumes:
         self._host = host
         self._ledger = cluster.ledger
         self._disk = cluster.ledger.disks[host.name]
-        self._marks: dict[str, str] = {}
+        self.marks: dict[str, str] = {}
+        self.last_runs: dict[str, int] = {}  # the number beside each volume
+        self.unreadable: set[str] = set()  # volumes whose mirror cannot be updated
+        self.too_large: set[str] = set()  # volumes for whose backups this host has no room
         self._removed: set[str] = set()
         self._looking: set[str] = set()
         self._receiving: dict[str, str] = {}  # the volume that each transfer stages at present
         self._mirrors: dict[tuple[str, str], Copy] = {}  # most of these by volume and transfer
+        self._resting: set[tuple[str, str]] = set()  # mirrors of data that was set aside
         self._staged: dict[tuple[str, str], Copy] = {}
         self._ready: dict[tuple[str, str], _Ready] = {}
         self._aside_files: dict[str, Path | None] = {}
@@ -101,11 +106,18 @@ class HostVolumes:
     def has_writes(self, name: str) -> bool:
         return bool(self._disk.data.get(name))
 
+    def is_emptied(self, name: str) -> bool:
+        return self._ledger.is_emptied(self._disk.data.get(name, EMPTY))
+
+    def lasting_backups(self) -> list[VolumeBackup]:
+        """Return the backups that the host may not remove by itself."""
+        return [record for record in self._records.values() if not record.is_extra]
+
     def create(self, name: str, labels: Mapping[str, str]) -> None:
         if name in self.volumes:
             return
         self.volumes[name] = NodeVolume(name=name, labels=labels)
-        self._marks[name] = self._cluster.new_id()
+        self.marks[name] = self._cluster.new_id()
         if self.is_of_path(name):
             self.top(name).mkdir(parents=True)
         self._host.report_soon()
@@ -116,6 +128,7 @@ class HostVolumes:
         self._ledger.remove(name, self._host.name, how)
         shutil.rmtree(self.top(name).parent, ignore_errors=True)
         del self.volumes[name]
+        self.last_runs.pop(name, None)
         self._removed.add(name)
         self._host.report_soon()
 
@@ -193,6 +206,8 @@ class HostVolumes:
                 for name in step.volumes:
                     if step.is_final:
                         self._check_unused(name)
+                    if name in self.unreadable:
+                        raise FailedPrecondition("Input/output error")
                     self._mirrors[name, step.transfer_id] = self._copy(name)
                 return 0.0
             case steps.Compare():
@@ -208,6 +223,14 @@ class HostVolumes:
                 self._set_aside(step)
             case backup_steps.DiscardUnwritten():
                 return self._discard(step.volume)
+            case backup_steps.NoteRun():
+                self.last_runs[step.volume] = max(step.number, self.last_runs.get(step.volume, 0))
+            case backup_steps.MeasureBackups():
+                return sum(record.size_bytes for record in step.records)
+            case restore_steps.MeasureRoom():
+                return restore_steps.VolumeRoom(room_bytes=1 << 30, is_exact=True)
+            case restore_steps.MeasureRestored():
+                return step.record.size_bytes
             case backup_steps.VerifyChecksums():
                 return ""
             case backup_steps.SetAside() | backup_steps.ExpectBackups():
@@ -224,7 +247,7 @@ class HostVolumes:
         )
 
     def _receive(self, step: steps.ReceiveArchive, archive: bytes) -> None:
-        """Unpack the files with which a deployment fills a new volume."""
+        """Unpack the files that a user loads, or with which a deployment fills a new volume."""
         reader = ArchiveReader()
         content = reader.feed(archive)
         reader.check()
@@ -234,7 +257,7 @@ class HostVolumes:
                 if (data := tar.extractfile(member)) is not None:
                     self._cluster.writer(b"").put(files / member.name, data.read())
         self._staged[step.volume, step.transfer_id] = Copy(
-            rows_in(files_in(files)), files, DEPLOYER
+            rows_in(files_in(files)), files, "" if self._cluster.is_user_restoring else DEPLOYER
         )
 
     def _discard(self, name: str) -> bool:
@@ -270,7 +293,7 @@ class HostVolumes:
         self._ledger.sent_files[name].clear()
         self.taken_over.add(name)
         self._ledger.adopted.add(name)
-        self._marks[name] = self._cluster.new_id()
+        self.marks[name] = self._cluster.new_id()
 
     def _directories(self) -> Directories:
         engine: Any = _Engine(self)
@@ -371,7 +394,7 @@ class HostVolumes:
             self._cluster.on_change(name, host, copy.content)
         self._disk.data[name] = copy.content
         self._put_files(name, copy.files)
-        self._marks[name] = self._cluster.new_id()
+        self.marks[name] = self._cluster.new_id()
         self._host.report_soon()
 
     def _back_up(self, step: steps.TransferStep, key: tuple[str, str]) -> object:
@@ -381,29 +404,34 @@ class HostVolumes:
                 self._content(name)
             case backup_steps.Describe():
                 mirror = self._mirrors[key]
+                has_files = mirror.content or (mirror.files and files_in(mirror.files))
                 return FrozenVolume(
-                    mark=self._marks[name],
+                    mark=self.marks[name],
                     digest=_digest(mirror),
                     size_bytes=3 if is_ruined(mirror.content) else 1 << 20,
-                    is_empty=not mirror.content and not (mirror.files and files_in(mirror.files)),
+                    is_empty=not has_files or self._ledger.is_emptied(mirror.content),
+                    last_run=None if key in self._resting else self.last_runs.get(name, 0),
                 )
+            case restore_steps.LendResting():
+                files = self._aside_files.get(step.source)
+                self._mirrors[key] = Copy(self._content(step.source), files, self._host.name)
+                self._resting.add(key)
+            case backup_steps.ReceiveBackup() if name in self.too_large:
+                raise FailedPrecondition("No space left on device")
             case backup_steps.ExamineBackup():
                 return backup_steps.Damage(count=1, files=("file",), digest=step.record.digest)
             case backup_steps.SumBackup():
                 return _digest(self._staged[key])
             case backup_steps.PublishBackup():
                 self._backups[key] = self._staged[key]
-                self._disk.backups[key] = self._staged[key].content
-                self._records[key] = step.record
-                self._host.report_soon()
+                self._keep(key, step.record)
             case backup_steps.RenewBackup() if key in self._records:
-                self._records[key] = step.record
-                self._host.report_soon()
+                self._keep(key, step.record)
             case backup_steps.MarkBackup() if key in self._records:
-                self._records[key] = replace(self._records[key], is_extra=step.record.is_extra)
-                self._host.report_soon()
+                self._keep(key, replace(self._records[key], is_extra=step.record.is_extra))
             case backup_steps.DropBackup():
-                self._records.pop(key, None)
+                if self._records.pop(key, None):  # an extra one is judged once more
+                    self._disk.backups[key] = self._backups[key].content
                 self._ledger.drop_backup(*key, self._host.name)
                 self._host.report_soon()
             case backup_steps.RestoreBackup() if (name, step.record.id) in self._records:
@@ -421,6 +449,14 @@ class HostVolumes:
                 known = backup_steps.ReceiveBackup | backup_steps.CheckRestored
                 assert isinstance(step, known), f"no host knows {step}"
         return None
+
+    def _keep(self, key: tuple[str, str], record: VolumeBackup) -> None:
+        """Store a backup's record. An extra one may go at any time, so it counts as removed."""
+        self._records[key] = record
+        self._disk.backups[key] = self._backups[key].content
+        if record.is_extra:
+            self._ledger.drop_backup(*key, self._host.name)
+        self._host.report_soon()
 
     # -- the data of a volume ----------------------------------------------------------------
 

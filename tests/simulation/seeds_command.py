@@ -7,6 +7,7 @@ scripts/simulate --seeds 0..23 --hours 1     groups that live for an hour of sim
 scripts/simulate --seeds 0..9999 --data      commands and faults, under which no data may be lost
 scripts/simulate --seeds 0..999 --previews   of these, only those with previews beside other stacks
 scripts/simulate --seeds 0..999 --restores   of these, only restores of stacks that faults interrupt
+scripts/simulate --seeds 0..999 --mishaps    of these, only emptied or failing volumes, and Ctrl-C
 """
 
 from __future__ import annotations
@@ -23,6 +24,7 @@ from concurrent.futures import ProcessPoolExecutor
 from pathlib import Path
 
 from cluster.runtime.log import log
+from tests.simulation.data_mishaps import MishapSimulation, mishap_scenario_of
 from tests.simulation.data_previews import PreviewSimulation, preview_scenario_of
 from tests.simulation.data_restores import RestoreSimulation, restore_scenario_of
 from tests.simulation.data_scenarios import scenario_of
@@ -33,7 +35,13 @@ from tests.simulation.store_simulation import StoreSimulation
 from tools.support.random_cases import seed_range
 
 STEPS = 600
-FAMILIES = ("group", "members", "storage", "store", "data", "previews", "restores")
+OF_DATA = {
+    "data": (DataSimulation, scenario_of),
+    "previews": (PreviewSimulation, preview_scenario_of),
+    "restores": (RestoreSimulation, restore_scenario_of),
+    "mishaps": (MishapSimulation, mishap_scenario_of),
+}
+FAMILIES = ("group", "members", "storage", "store", *OF_DATA)
 SILENT = logging.CRITICAL
 
 
@@ -48,18 +56,11 @@ def run(seed: int, family: str, steps: int, hours: float) -> tuple[str, Counter[
                 stores = StoreSimulation(seed)
                 seen = stores.seen
                 stores.play()
-            case "data":
-                data = DataSimulation(scenario_of(seed))
+            case _ if family in OF_DATA:
+                model, scenario_from = OF_DATA[family]
+                data = model(scenario_from(seed))
                 seen = data.seen
                 data.play()
-            case "previews":
-                previews = PreviewSimulation(preview_scenario_of(seed))
-                seen = previews.seen
-                previews.play()
-            case "restores":
-                restores = RestoreSimulation(restore_scenario_of(seed))
-                seen = restores.seen
-                restores.play()
             case "storage":
                 StorageSimulation(seed).play()
             case _:
@@ -71,14 +72,8 @@ def run(seed: int, family: str, steps: int, hours: float) -> tuple[str, Counter[
             error = error.exceptions[0]
         place = traceback.extract_tb(error.__traceback__)[-1]
         again = f"scripts/simulate --seeds {seed} --{family}"
-        if family == "data":
-            return f"seed {seed}; again: {again}\n{story_of(scenario_of(seed))}", seen
-        if family == "previews":
-            story = story_of(preview_scenario_of(seed), PreviewSimulation)
-            return f"seed {seed}; again: {again}\n{story}", seen
-        if family == "restores":
-            story = story_of(restore_scenario_of(seed), RestoreSimulation)
-            return f"seed {seed}; again: {again}\n{story}", seen
+        if family in OF_DATA:
+            return f"seed {seed}; again: {again}\n{story_of(scenario_from(seed), model)}", seen
         again += f" --hours {hours:g}" if hours else f" --steps {steps}"
         where = f"{Path(place.filename).name}:{place.lineno}"
         return f"seed {seed}: {repr(error)[:300]} ({where}); again: {again}", seen
@@ -101,12 +96,14 @@ def main() -> int:
     parser.add_argument("--data", action="store_true", help="only services with data")
     parser.add_argument("--previews", action="store_true", help="only previews; --data has them")
     parser.add_argument("--restores", action="store_true", help="only restores; --data has them")
+    parser.add_argument("--mishaps", action="store_true", help="only mishaps; --data has them")
     parser.add_argument("--steps", type=int, default=STEPS, help=f"of a group; {STEPS}")
     parser.add_argument("--hours", type=float, default=0.0, help="simulated time of a group; 0")
     parser.add_argument("--jobs", type=int, default=1, help="processes; 1")
     options = parser.parse_args()
     options.previews |= options.data
     options.restores |= options.data
+    options.mishaps |= options.data
     begin = time.monotonic()
     default = FAMILIES[:1] if options.hours else FAMILIES[:3]
     families = [family for family in FAMILIES if getattr(options, family)] or default
@@ -120,7 +117,7 @@ def main() -> int:
             print(line, flush=True)
         elif options.hours:
             print(f"seed {seed} --{family}: clean", flush=True)
-    if options.hours or options.store or options.previews or options.restores:
+    if options.hours or options.store or OF_DATA.keys() & families:
         print(", ".join(f"{total[name]} {name}" for name in sorted(total)))
     cpu_s = sum(os.times()[:4])
     print(f"{len(work)} runs, {failed} failed, {time.monotonic() - begin:.0f} s, CPU {cpu_s:.0f} s")

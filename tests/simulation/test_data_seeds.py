@@ -13,7 +13,7 @@ from msgspec.structs import replace
 from cluster.commands.deployments import stacks
 from cluster.dispatcher import assignments
 from cluster.executor.fills.container_writes import ContainerWrites
-from cluster.features.backups.rules import failover, lost_volumes, retention
+from cluster.features.backups.rules import failover, held_moments, lost_volumes
 from cluster.locality import anonymous, renewal, runs, storage
 from cluster.locality.storage import Storage
 from cluster.locality.task_places import TaskPlaces
@@ -207,7 +207,7 @@ def a_failover_leaves_other_storage_behind(monkeypatch: pytest.MonkeyPatch) -> N
 
 
 def a_ruin_replaces_all_backups(monkeypatch: pytest.MonkeyPatch) -> None:
-    monkeypatch.setattr(retention, "_before_shrinking", lambda _: None)
+    monkeypatch.setattr(held_moments, "before_shrinking", lambda _: [])
 
 
 def each_file_is_delivered_alone(monkeypatch: pytest.MonkeyPatch) -> None:

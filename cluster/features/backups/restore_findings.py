@@ -8,8 +8,8 @@ from cluster.features.backups.rules.health import groups_to_save
 from cluster.features.backups.rules.offsite import offsite_of, the_offsite
 from cluster.features.backups.rules.offsite_gaps import OFFSITE_ADVICE, forgotten_warnings
 from cluster.features.backups.rules.restore_tests import LATE_NS, next_offsite_test
-from cluster.features.backups.rules.retention import DAY_NS
 from cluster.features.backups.rules.stack_runs import peers_of
+from cluster.features.backups.rules.thinning import DAY_NS
 from cluster.locality.exchanges import exchanges_in, node_of_exchange
 from cluster.locality.homes import homes_of
 from cluster.locality.renewal import is_renewable

@@ -392,7 +392,14 @@ x-service: &service
 services:
   db: {<<: *service, volumes: [rows:/data]}
   web: {<<: *service, volumes: [uploads:/data]}
+  export:  # it never runs, so its second volume does not exist
+    image: stackyard/small:1
+    network_mode: none
+    command: 'true'
+    volumes: ['uploads:/data:ro', out:/out]
+    x-stack: {schedule: '0 0 29 2 *'}
 volumes:
+  out: {}
   uploads: {}
   rows:
     x-stack:
@@ -484,6 +491,7 @@ def test_a_rehearsal_says_what_one_command_brings_back(
         f"backup cluster restore --from {url} --all-lost --advertise-addr {cluster.address(spare)}"
     )
     assert "other_notes has no off-site backup" in said
+    assert "shop_out: no task had made it" in said
     assert stack("exec shop_db cat /data/file") == "whole\n", "the command has waited for the dump"
     for service in ("shop_web", "other_cache", "other_worker"):
         cluster.wait_running(service, 1)

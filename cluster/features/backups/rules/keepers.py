@@ -151,9 +151,9 @@ def is_lack_of_room(error: ClusterError) -> bool:
     return isinstance(error, DiskFull) or is_in_words
 
 
-def add_keeper(tx: Transaction, group: BackupGroup, node_id: NodeId) -> None:
+def add_keeper(tx: Transaction, names: Sequence[str], node_id: NodeId) -> None:
     """Record that a node is sent backups, so that its reports of them count."""
-    for name in group.names:
+    for name in names:
         home = homes_of(tx.state).get(name)
         if home and node_id not in home.keepers:
             set_home(tx, name, replace(home, keepers=(*home.keepers, node_id)[-_MOST_KEEPERS:]))

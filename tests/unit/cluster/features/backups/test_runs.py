@@ -150,18 +150,6 @@ async def test_a_whole_moment_remains_wherever_a_run_ends(
 
 
 @needs_root
-@pytest.mark.slow
-async def test_an_empty_or_missing_volume_replaces_no_copy(lab: Lab) -> None:
-    await lab.back_up()
-    before = lab.present()
-    (lab.a.data() / "file").unlink()
-    assert "volume data is empty, so its backups stay" in await lab.back_up()
-    lab.a.data().rmdir()
-    assert "No such file" in await lab.back_up()
-    assert lab.newest() == before
-
-
-@needs_root
 async def test_a_volume_whose_first_backup_fails_is_reported(lab: Lab) -> None:
     lab.a.data().rename(lab.a.data().with_name("moved"))
     assert "No such file" in await lab.back_up()
@@ -181,7 +169,7 @@ async def test_the_backup_of_a_volume_that_was_made_anew_stays_beside_the_new_on
     assert lab.newest() == lab.present()
     assert digest(lab.files(node, old)) == before
     [finding] = lab.findings()
-    assert "a stale backup of volume data is kept (the volume's data" in finding
+    assert "volume data has got another directory" in finding
     await lab.runs.removals.remove("data", only_left=True)
     await lab.report()
     assert (lab.findings(), lab.newest()) == ([], lab.present())

@@ -62,10 +62,10 @@ async def test_a_run_that_a_user_asks_for_waits_for_the_one_under_way(lab: Lab) 
 @pytest.mark.slow
 async def test_a_failed_run_tells_the_user_and_is_recorded(lab: Lab) -> None:
     await lab.run_now()
-    (lab.a.data() / "file").unlink()
-    with pytest.raises(FailedPrecondition, match="backup of volume data failed: volume data is em"):
+    lab.a.data().rename(lab.a.data().with_name("moved"))
+    with pytest.raises(FailedPrecondition, match="backup of volume data failed: data was left out"):
         await lab.run_now()
-    assert "is empty" in homes_of(lab.store.view())["data"].backup_error
+    assert "No such file" in homes_of(lab.store.view())["data"].backup_error
 
 
 @pytest.mark.parametrize(
