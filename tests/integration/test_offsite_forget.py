@@ -1,9 +1,11 @@
-"""`stack backup offsite forget`, from the command to the real restic."""
+"""Snapshots are deleted for a user and by their schedule, with the real restic."""
 
 from __future__ import annotations
 
 import asyncio
+import json
 import os
+import random
 from collections.abc import AsyncIterator
 from pathlib import Path
 from unittest.mock import Mock
@@ -15,6 +17,7 @@ from cluster.features.backups.leader.offsite import OffsiteBackups
 from cluster.features.backups.leader.repositories import Repositories
 from cluster.features.backups.node.restic import Restic
 from cluster.features.backups.rules.offsite import the_offsite, write_offsite
+from cluster.features.backups.rules.thinning import thin_out
 from cluster.features.volumes.leader.control import VolumeControl
 from cluster.model.offsite import Destination, Offsite, Saved
 from cluster.runtime.clock import SystemClock
@@ -86,3 +89,17 @@ async def test_snapshots_are_deleted_with_their_data(
     assert the_offsite(leader.store().view()).saved["gone"].at == 0
     files = (one for one in (tmp_path / "there").rglob("*") if one.is_file())
     assert sum(one.stat().st_size for one in files) < SIZE_BYTES
+
+
+async def test_the_schedule_keeps_what_the_rules_of_restic_keep(tmp_path: Path) -> None:
+    create_repository(tmp_path / "there", PASSWORD)
+    restic = Restic(Destination(url=str(tmp_path / "there"), password=PASSWORD), tmp_path / "state")
+    (data := tmp_path / "data").mkdir()
+    rng = random.Random(1)
+    for power in range(14):  # from ten minutes to years
+        await restic.save(data, snapshot(-int(600 * 2.5**power * rng.uniform(1, 1.5))))
+    times = {one.id: one.at for one in await restic.snapshots()}
+    for rule in ("last", "hourly", "daily", "weekly", "monthly", "yearly"):
+        said = await restic._run("forget", "--dry-run", "--json", f"--keep-{rule}=3")
+        theirs = [times[one["id"]] for one in json.loads(said)[0]["keep"]]
+        assert thin_out(dict.fromkeys(times.values(), 1), {rule: 3}) == {rule: theirs}

@@ -55,7 +55,6 @@ class BackupDirectories:
         self._locks = WeakValueDictionary[Path, asyncio.Lock]()
         self.on_change: Callable[[], None] = lambda: None
         self.may_have_extras = asyncio.Event()
-        self.may_have_extras.set()
         self._giving_way = asyncio.Lock()
 
     async def top(self) -> Path:

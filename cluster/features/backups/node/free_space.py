@@ -34,14 +34,14 @@ _RETRY_S: Final = 30.0
 async def keep_free(directories: BackupDirectories, images: Path) -> None:
     """Remove extra backups while the disk is tight, until cancelled; `images` has pushed ones."""
     while True:
-        await directories.may_have_extras.wait()
         directories.may_have_extras.clear()
         try:
             await _watch(directories, images)
         except (ClusterError, OSError) as error:
             log.warning("cannot look after the extra backups", error=str(error))
             await asyncio.sleep(_RETRY_S)
-            directories.may_have_extras.set()
+        else:
+            await directories.may_have_extras.wait()
 
 
 async def _watch(directories: BackupDirectories, images: Path) -> None:

@@ -14,7 +14,6 @@ from typing import Final, NamedTuple
 from cluster.commands.stack_revisions import services_of_stack
 from cluster.errors import FailedPrecondition, NotFound
 from cluster.features.backups.rules import groups, lost_volumes, stack_runs
-from cluster.features.backups.rules.data_rollbacks import Target, parts_of
 from cluster.features.backups.rules.groups import BackupSet
 from cluster.features.backups.rules.obstacles import lacking_with, shown_name
 from cluster.features.backups.rules.partial_runs import about_newer
@@ -93,19 +92,6 @@ def plan_stack(
             "choose one of `stack backup ls` with --id, or add --offsite",
         )
     return with_unchanged(state, joined(plans), stack)
-
-
-def plan_revision(state: ClusterState, target: Target) -> RestorePlan:
-    """Plan to restore the backups with which a revision of a stack has last run."""
-    services = {spec.name for spec in target.revision.services}
-    parts = []
-    for chosen, home in parts_of(state, target.pin):
-        for part in parts_from(chosen, home):
-            reader = groups.restoring_service(state, part.volume)
-            # If the rollback removes that service, another one must read a dump.
-            parts.append(part._replace(dump_reader=reader if reader in services else ""))
-    # An undo of the restore alone would give the new data to the old images.
-    return RestorePlan(parts, advises_undo=False)
 
 
 def plan_lost(

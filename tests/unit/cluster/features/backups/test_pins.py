@@ -12,9 +12,8 @@ from msgspec.structs import replace
 from cluster.errors import FailedPrecondition
 from cluster.features.backups.leader.pinned_runs import PinnedRuns
 from cluster.features.backups.rules import pins
-from cluster.features.backups.rules.data_rollbacks import Target
+from cluster.features.backups.rules.data_rollbacks import Target, plan_revision
 from cluster.features.backups.rules.groups import check_backups, removable_backups
-from cluster.features.backups.rules.own_backups import plan_revision
 from cluster.features.backups.rules.retention import DAY_NS, expendable
 from cluster.model.ids import NodeId, RevisionId
 from cluster.model.meta import Meta

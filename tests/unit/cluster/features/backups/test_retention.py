@@ -107,19 +107,23 @@ async def test_a_ruin_is_a_warning_and_its_remedy_undoes_it(lab: Lab, days: Days
     assert days.kept() == {("b", 0, 1): "before shrinking", ("b", 0, 3): "newest"}
     [finding] = days.findings()
     assert "volume data has shrunk from " in finding
-    assert f"`stack backup restore data --id {good}`" in finding
+    assert f"`stack backup restore data --id {good}" in finding
     assert "has shrunk" in backups_json(lab.store.view(), days.now())[0]["Trouble"]
 
     await days.restore(good)
     assert lab.present() == before
     assert {home.node_id for home in homes_of(lab.store.view()).values()} == {"a"}
     await days.run(0, 4)
-    assert days.kept() == {("b", 0, 1): "restored from", ("b", 0, 3): "", ("b", 0, 4): "newest"}
-    assert not any(" rm " in one or "shrunk" in one for one in days.findings())
-    await days.verified()
-    assert all("stack backup rm --stale" in one for one in days.findings())
+    reasons = [text.partition(" until ")[0] for text in days.kept().values()]
+    assert reasons == ["restored from", "replaced", "newest"]
+    assert days.findings() == []
     await days.restore(ruined)
     assert lab.present() == after, "a restore can be undone"
+    await days.run(8)
+    assert ("b", 0, 4) in days.kept()
+    await lab.runs.removals.expire(days.now())
+    await lab.report()
+    assert list(days.kept()) == [("b", 0, 1), ("b", 0, 3), ("b", 8, 12)]
 
 
 @needs_root
@@ -130,11 +134,11 @@ async def test_the_warning_ends_and_the_backup_from_before_stays(lab: Lab, days:
     ruin(lab)
     await days.run(1)
     assert days.findings()
-    await days.run(2, changes=False)
+    await days.run(3, changes=False)
     assert (days.findings(), days.kept()["b", 0, 12]) == ([], "before shrinking")
-    await lab.runs.remove("data", only_left=False, backup_id=good)
+    await lab.runs.removals.remove("data", only_left=False, backup_id=good)
     await lab.report()
-    assert list(days.kept()) == [("b", 2, 12)]
+    assert list(days.kept()) == [("b", 3, 12)]
 
 
 @needs_root
@@ -378,9 +382,9 @@ async def test_stale_backups_stay_while_a_volume_has_no_others(lab: Lab, days: D
     await lab.store.update(lambda tx: set_home(tx, "data", anew))
     assert not any(" rm " in one for one in days.findings())
     with pytest.raises(FailedPrecondition, match="the stale ones are its last"):
-        await lab.runs.remove("data", only_left=True)
+        await lab.runs.removals.remove("data", only_left=True)
     await days.run(1)
-    assert await lab.runs.remove("data", only_left=True)
+    assert await lab.runs.removals.remove("data", only_left=True)
 
 
 async def test_the_constraints_of_every_service_of_a_volume_hold(lab: Lab) -> None:
