@@ -1,12 +1,20 @@
 """The check of a domain's port, on real sockets of this process."""
 
+import asyncio
+import math
 import os
 import socket
 from ipaddress import IPv4Address
+from unittest.mock import Mock
 
 import pytest
 
+from cluster.engine.freezes import Span, engine_time_s, freezes
+from cluster.executor.ports import port_check
+from cluster.executor.ports.domain_ports import DomainPorts
 from cluster.executor.ports.port_check import PortCheck, may_hide_listeners
+from cluster.model.observed_container import ObservedContainer
+from cluster.model.task import Checks
 from tests.support.root_mark import needs_root
 
 pytestmark = needs_root
@@ -60,6 +68,26 @@ def test_a_busy_server_is_open_and_one_that_hangs_is_not(look):
         assert not look(port, 70).is_open
         server.accept()[0].close()
         assert look(port, 72).is_open
+
+
+async def test_connections_that_wait_for_a_frozen_server_do_not_close_its_port(monkeypatch):
+    monkeypatch.setattr(port_check, "MAX_ACCEPT_WAIT_S", 0.2)
+    monkeypatch.setattr(freezes, "_spans", {"c": [Span(0, math.inf)]})
+    ports = DomainPorts(Mock(networks=[Mock(address=ADDRESS)]), Mock(), Mock())
+    container = ObservedContainer(container_id="c", pid=os.getpid())
+    with socket.create_server((ADDRESS, 0)) as server:
+        port = server.getsockname()[1]
+        checks = Checks(ports=(port,), awaited_ports=(port,))
+        socket.create_connection((ADDRESS, port)).close()
+
+        async def stays_open():
+            await ports.states(container, checks)
+            await asyncio.sleep(0.25)
+            return (await ports.states(container, checks))[0].is_open
+
+        assert await stays_open()
+        freezes._spans["c"] = [Span(0, engine_time_s())]
+        assert not await stays_open()
 
 
 @pytest.mark.parametrize(

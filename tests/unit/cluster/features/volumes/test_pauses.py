@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import asyncio
+import copy
 import io
 import mmap
 import os
@@ -12,12 +13,14 @@ import sys
 import tarfile
 import time
 from pathlib import Path
+from unittest.mock import AsyncMock
 
 import pytest
 
 from cluster.engine.freezes import freezes
 from cluster.errors import ClusterError, FailedPrecondition
 from cluster.features.volumes.node import mirror
+from cluster.features.volumes.node.container_pauses import _run_frozen
 from cluster.model.node_step import NodeStep
 from cluster.model.volume import (
     SaveOptions,
@@ -175,6 +178,45 @@ async def test_only_writers_are_frozen_even_if_the_engine_calls_them_paused(lab:
 
     assert await lab.a.steps.pauses.run_paused(["data"], 30, work)
     assert not engine.paused
+
+
+@needs_root
+@pytest.mark.parametrize(
+    ("name", "number"), [("", 15), ("usr1", 10), ("12", 12), ("SIGRTMIN+3", 37)]
+)
+async def test_a_container_is_thawed_for_its_stop_signal(lab: Lab, name: str, number: int) -> None:
+    process = lab.a.engine.process("1").process
+    writers = {"1": {"State": {"Pid": process.pid}, "Config": {"StopSignal": name}}}
+
+    async def work() -> None:
+        process.send_signal(number)
+        await asyncio.Event().wait()
+
+    with pytest.raises(FailedPrecondition, match="container 1 was stopped"):
+        await _run_frozen(writers, 30, work)
+    assert not lab.a.engine.paused
+
+
+@needs_root
+@pytest.mark.parametrize(("retries", "waits"), [(1, True), (3, False)])
+async def test_a_due_check_that_must_not_fail_goes_first(
+    lab: Lab, retries: int, waits: bool
+) -> None:
+    engine = lab.a.engine
+    engine.run("1")
+    due = await engine.inspect("1")
+    due["Config"]["Healthcheck"] = {"Retries": retries}
+    due["State"]["StartedAt"] = "2020-01-01T00:00:00Z"
+    due["State"]["Health"] = {"Status": "healthy", "FailingStreak": 0, "Log": []}
+    passed = copy.deepcopy(due)
+    passed["State"]["Health"]["Log"].append({"ExitCode": 0})
+    engine.inspect = AsyncMock(side_effect=[due, due, passed, passed])
+    engine.running = AsyncMock()
+
+    async def work() -> None:
+        assert engine.inspect.await_count == (3 if waits else 1)
+
+    await lab.a.steps.pauses.run_paused(["data"], 30, work)
 
 
 @needs_root
