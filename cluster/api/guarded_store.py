@@ -114,6 +114,21 @@ class GuardedStore:
         with suppress(_Rehearsed):
             await self._update(work, is_rehearsal=True)
 
+    def add_to(self, tx: Transaction, work: Callable[[Transaction], object]) -> None:
+        """Run rehearsed work in a transaction that has changes of the leader's own, and record it.
+
+        The rehearsal has checked the images and charged the write rate. A token's other limits are
+        checked again, apart from the leader's changes.
+        """
+        before = tx.state
+        if self._limits is not None:
+            token = _current_token(before, self._limits.token, tx.now)
+            _as_token(work, Transaction(before, tx.now), token, self._limits.sizes)
+        work(tx)
+        for feature in before.admission:
+            feature.on_write(tx)
+        record(tx, before, self._author, self._action)
+
     async def _update(self, work: Callable[[Transaction], T], *, is_rehearsal: bool) -> T:
         limits = self._limits
 

@@ -3,7 +3,7 @@
 When the last service of a stack is removed, its revisions move to an archived name that no stack
 can have. The newest revision also stores the stack's secrets and configs, as the client removes
 these next. They are stored among its registry logins (`_FILE`). A new stack with the same name
-deletes the archive.
+deletes the archive, unless it continues with the removed stack's data (`continue_archive`).
 
 The name itself is reserved for longer: the stack's volumes are still on the nodes, and a deploy
 token for a stack with a similar name must not get them (`token_scope`).
@@ -20,7 +20,16 @@ from typing import Final
 import msgspec
 from msgspec.structs import replace
 
-from cluster.commands.files import File, ids_of_files
+from cluster.commands.files import (
+    File,
+    FileKind,
+    base_of,
+    digest_of,
+    files_of_kind,
+    ids_of_files,
+    kind_of,
+    with_references,
+)
 from cluster.model.ids import NewId, StackId, id_from_int
 from cluster.model.meta import Meta
 from cluster.model.registry_login import RegistryAuth
@@ -35,9 +44,12 @@ from cluster.model.stack import (
     stack_of,
 )
 from cluster.model.units import Timestamp, after
+from cluster.store.backup_pins import pins_in
 from cluster.store.change import NOTHING, Change, ChangePlan, Deleted
 from cluster.store.state import ClusterState
 from cluster.store.transaction import Transaction
+from stack.engine_api.content_digest import versioned_name
+from stack.engine_api.well_known import CONTENT_LABEL, VERSION_LABEL
 
 _ID_BYTES: Final = 16  # of the hash of a name, from which the reserving object gets its ID
 
@@ -75,21 +87,38 @@ def restore_archive(tx: Transaction, name: str) -> None:
         AlreadyExists: the name of a secret or config is taken.
     """
     revisions = tx.state.revisions_of(archived_name(name))
+    for item in _archived_files(revisions):
+        if item.id not in tx.state.table_of(item):
+            tx.create(item)
     for revision in revisions:
-        for login in revision.logins:
-            if login.service == _FILE:
-                item = _file_decoder.decode(base64.b64decode(login.auth.encoded))
-                if item.id not in tx.state.table_of(item):
-                    tx.create(item)
+        tx.update(_unarchived(revision, name))
+
+
+def continue_archive(tx: Transaction, name: str) -> None:
+    """Give a new stack the archived revisions, if it began with a backup of the last one's data.
+
+    A rollback with data can then return to them. The new stack may have made their secrets and
+    configs again. If one has another content now, the archived one comes back as an old version.
+    """
+    revisions = tx.state.revisions_of(archived_name(name))
+    resting = (pin for pin in pins_in(tx.state) if pin.is_of_resting_data)
+    if not revisions or all(pin.revision_id != revisions[-1].id for pin in resting):
+        return
+    stack = tx.state.stack_by_name(name)
+    if stack is None or tx.state.revisions_of(name):
+        return
+    present: dict[str, File] = {
+        item.id: _brought_back(tx, item) for item in _archived_files(revisions)
+    }
+
+    def refer(_: FileKind, file_id: str, file_name: str) -> tuple[str, str]:
+        item = present.get(file_id)
+        return (file_id, file_name) if item is None else (item.id, item.spec.name)
+
     for revision in revisions:
-        again = replace(
-            revision,
-            stack=name,
-            secrets=tuple(sorted(ids_of_files("secret", *revision.services))),
-            configs=tuple(sorted(ids_of_files("config", *revision.services))),
-            logins=tuple(one for one in revision.logins if one.service != _FILE),
-        )
-        tx.update(again)
+        specs = tuple(with_references(spec, refer) for spec in revision.services)
+        tx.update(_unarchived(replace(revision, services=specs), name))
+    tx.update(replace(stack, revision=revisions[-1].number))
 
 
 def delete_archive(tx: Transaction, name: str) -> None:
@@ -142,6 +171,46 @@ class RemovedStacks:
             else:
                 wake_at = due  # the last one is the oldest
         return ChangePlan(delete=tuple(surplus), wake_at=wake_at) if surplus or wake_at else NOTHING
+
+
+def _archived_files(revisions: Iterable[StackRevision]) -> list[File]:
+    logins = (login for revision in revisions for login in revision.logins)
+    encoded = (login.auth.encoded for login in logins if login.service == _FILE)
+    return [_file_decoder.decode(base64.b64decode(text)) for text in encoded]
+
+
+def _unarchived(revision: StackRevision, name: str) -> StackRevision:
+    return replace(
+        revision,
+        stack=name,
+        secrets=tuple(sorted(ids_of_files("secret", *revision.services))),
+        configs=tuple(sorted(ids_of_files("config", *revision.services))),
+        logins=tuple(one for one in revision.logins if one.service != _FILE),
+    )
+
+
+def _brought_back(tx: Transaction, item: File) -> File:
+    """Return an archived secret or config as the stack has it now; create it if necessary.
+
+    If others have taken both of its names, it stays missing, and a rollback to it is refused.
+    """
+    spec = item.spec
+    table = files_of_kind(tx.state, kind_of(spec))
+    if item.id in table:
+        return item
+    stack = stack_of(spec.labels)
+    digest = digest_of(spec)
+    labels = {**(spec.labels or {}), CONTENT_LABEL: digest, VERSION_LABEL: base_of(spec)}
+    as_version = replace(spec, name=versioned_name(base_of(spec), digest, stack), labels=labels)
+    for wanted in (spec, as_version):
+        namesakes: list[File] = table.find("name", wanted.name.lower())
+        if not namesakes:
+            made = replace(item, spec=wanted)
+            tx.create(made)
+            return made
+        if stack_of(namesakes[0].spec.labels) == stack and digest_of(namesakes[0].spec) == digest:
+            return namesakes[0]
+    return item
 
 
 def _files_as_logins(

@@ -10,7 +10,12 @@ from typing import Final
 from msgspec.structs import replace
 
 from cluster.commands.files import FILE_KINDS, File, files_of_kind, ids_of_files
-from cluster.commands.removed_stacks import archive_stack, delete_archive, reserve_name
+from cluster.commands.removed_stacks import (
+    archive_stack,
+    continue_archive,
+    delete_archive,
+    reserve_name,
+)
 from cluster.errors import InvalidArgument
 from cluster.model.ids import ConfigId, NewId, RevisionId, SecretId, StackId
 from cluster.model.meta import Meta
@@ -41,8 +46,10 @@ def record_revision(tx: Transaction, name: str, new_id: NewId, *, message: str, 
     Returns:
         The number of the newest revision.
     """
-    stack = stack_object(tx, name, new_id)
+    stack_object(tx, name, new_id)
+    continue_archive(tx, name)
     delete_archive(tx, name)
+    stack = stack_object(tx, name, new_id)
     revision = _revision_of_present_state(tx.state, name, stack.revision + 1, RevisionId(new_id()))
     revisions = tx.state.revisions_of(name)
     if revisions and revisions[-1].is_same_as(revision):
@@ -123,9 +130,9 @@ def check_stack_name(name: str) -> None:
 def archive_if_empty(tx: Transaction, name: str) -> None:
     """Archive a stack whose last service was removed, so that its secrets and configs can go too.
 
-    A first deployment that failed and is being rolled back has nothing worth archiving. Its stack
-    object stays, as clients wait for the outcome. A preview is never archived, and its object stays
-    until it is removed with its data.
+    A first deployment that failed and is being rolled back has nothing worth archiving, except
+    revisions with backups. Its stack object stays, as clients wait for the outcome. A preview is
+    never archived, and its object stays until it is removed with its data.
     """
     if not name or has_services(tx.state, name):
         return
@@ -134,7 +141,9 @@ def archive_if_empty(tx: Transaction, name: str) -> None:
     goes_back = rollout is not None and rollout.state == "going back"
     is_preview = stack is not None and stack.preview is not None
     stays = goes_back or is_preview
-    if stays:
+    pinned = {pin.revision_id for pin in pins_in(tx.state)}
+    has_backups = any(revision.id in pinned for revision in tx.state.revisions_of(name))
+    if is_preview or (goes_back and not has_backups):
         for revision in tx.state.revisions_of(name):
             tx.delete(revision)
     else:

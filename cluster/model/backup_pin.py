@@ -4,7 +4,7 @@
 """
 
 from collections.abc import Mapping
-from typing import Literal
+from typing import Final, Literal
 
 from cluster.model.ids import RevisionId
 from cluster.model.spec_struct import ObjectStruct
@@ -15,6 +15,9 @@ Occasion = Literal["manual", "deploy", "retry", "rollback"]
 
 A "retry" is a deployment that follows one that has not succeeded.
 """
+
+RESTING_PREFIX: Final = "resting-"
+"""Begins the ID of a pin whose backups are made of data that no container uses."""
 
 
 class BackupPin(ObjectStruct, frozen=True, kw_only=True, gc=False):
@@ -34,6 +37,12 @@ class BackupPin(ObjectStruct, frozen=True, kw_only=True, gc=False):
     stack: str = ""
     revision_id: RevisionId = RevisionId("")
     has_succeeded: bool = False
+    unnamed: tuple[str, ...] = ()  # volumes that have only joined the run of a manual backup
+
+    @property
+    def is_of_resting_data(self) -> bool:
+        """Whether its backups are generations of their own, which may not exist yet."""
+        return self.id.startswith(RESTING_PREFIX)
 
 
 class DataRollback(ObjectStruct, frozen=True, kw_only=True, gc=False):
@@ -43,3 +52,8 @@ class DataRollback(ObjectStruct, frozen=True, kw_only=True, gc=False):
     pin_id: str  # of the backups to restore
     undo_pin_id: str  # of the backups of the data that is replaced; they may not exist yet
     restore_version: int = 0  # of the state when a restore last began; 0 if none has
+
+    @property
+    def is_of_leader(self) -> bool:
+        """Whether the leader does all steps. It pins the former data only when it decides."""
+        return not self.undo_pin_id

@@ -39,6 +39,8 @@ def pinned_backups(
 def keeps(pin: BackupPin, backup: VolumeBackup) -> bool:
     """Whether a pin keeps a backup. A backup without a generation was sent by no leader."""
     moment = pin.moments.get(backup.volume)
+    if pin.is_of_resting_data:  # the volume itself may have had other data at that moment
+        return backup.generation == moment
     return moment is not None and bool(backup.generation) and backup.shows(moment)
 
 

@@ -28,9 +28,9 @@ from stack.deploy.after_restores import failures_before_stops
 from stack.deploy.converge import converge, list_ended
 from stack.deploy.data_rollback import (
     DataPlan,
-    DataRestore,
-    noting_way_to_finish,
+    RolledBack,
     plan_data_rollback,
+    roll_back_in_job,
 )
 from stack.deploy.deployment_status import last_rollout, stack_state
 from stack.deploy.events import WarningEvent
@@ -40,6 +40,7 @@ from stack.deploy.options import WaitOptions
 from stack.deploy.progress import past_rollback
 from stack.deploy.proxy_delivery import specs_of, wait_for_routes
 from stack.deploy.rollout import follow_rollout
+from stack.deploy.stepwise_rollback import DataRestore, noting_way_to_finish
 from stack.deploy.volume_backups import noting_way_back_with_data
 from stack.deploy.way_back import add_way_back, harmless_rollbacks
 from stack.engine.client import EngineClient
@@ -168,7 +169,7 @@ _data_options = option_group(
     click.option(
         "--no-backup",
         is_flag=True,
-        help="With --with-data: do not back up the present data first, so there is no undo.",
+        help="With --with-data: do not back up the present data, so there is no undo.",
     ),
     click.option(
         "--partial",
@@ -177,7 +178,9 @@ _data_options = option_group(
         help="With --with-data: go on if a volume with before_deploy has no backup of the "
         "revision, and leave its data as it is.",
     ),
-    click.option("--dry-run", is_flag=True, help="With --with-data: only say what would be lost."),
+    click.option(
+        "--dry-run", is_flag=True, help="With --with-data: only check, and say what would be lost."
+    ),
     yes_option,
 )
 
@@ -215,8 +218,8 @@ def rollback(
     stack deploy.
 
     Volumes keep their data unless you add --with-data. REVISION then defaults to the one from
-    before the last deployment that began with a backup, or before its first attempt. If such a
-    rollback is interrupted, run it again.
+    before the last deployment that began with a backup, or before its first attempt. The services
+    run until the backup is copied and checked.
     """
     with output.showing_errors():
         refuse_service(client, stack, "service", "rollback")
@@ -241,17 +244,20 @@ def rollback(
                 images = {service["Image"] for one in revisions for service in one["Services"]}
                 request["RegistryAuth"] = {image: logins.encoded(image) for image in images}
             if plan is not None:
-                DataRestore(client, plan, lease, output.show, waiting.timeout_s).run()
                 request["Revision"] = plan.revision
-            with noting_way_to_finish(plan):
-                earlier_failures = list_ended(client, stack)
-                response = client.roll_back_stack(stack, request)
-        for warning in response["Warnings"]:
+            if plan is not None and plan.has_job:
+                done = roll_back_in_job(client, plan, request, lease, output.show)
+            else:
+                if plan is not None:
+                    DataRestore(client, plan, lease, output.show, waiting.timeout_s).run()
+                with noting_way_to_finish(plan, output.show):
+                    done = _send_rollback(client, stack, request)
+        for warning in done.warnings:
             output.show(WarningEvent(message=warning))
         _warn_of_stopped(client, stack, output)
         if not waiting.is_detached:
             try:
-                ids = response["Services"]
+                ids, _, earlier_failures = done
                 converge(client, stack, ids, earlier_failures, waiting, output.show, lease.poller)
             except StackError as error:
                 add_way_back(error, client, stack, ())
@@ -261,6 +267,12 @@ def rollback(
     if with_login:
         pull_job_images(client, stack, waiting, output.show)
     output.end(is_detached=waiting.is_detached)
+
+
+def _send_rollback(client: EngineClient, stack: str, request: Json) -> RolledBack:
+    earlier_failures = list_ended(client, stack)
+    response = client.roll_back_stack(stack, request)
+    return RolledBack(response["Services"], response["Warnings"], earlier_failures)
 
 
 def _warn_of_stopped(client: EngineClient, stack: str, output: Output) -> None:

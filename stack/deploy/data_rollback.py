@@ -1,28 +1,29 @@
-"""Restores the data of a revision, as the first part of ``stack rollback --with-data``.
+"""Plans ``stack rollback --with-data``, and follows the leader's job that carries it out.
 
-It stops the services, backs up their present data, and has the managers restore the backups that
-`volume_backups` has made. The caller then sends the ordinary rollback, which starts the services.
-The managers remember an unfinished rollback, so that the same command can finish it.
+The rollback returns to the backups that `volume_backups` has made. Clusters of earlier releases
+have no such job, and `stepwise_rollback` leads them.
 """
 
 import contextlib
-from collections.abc import Callable, Collection, Iterator
+from collections.abc import Callable
+from datetime import datetime
 from typing import Final, NamedTuple
 from urllib.parse import quote
 
-from stack.deploy.events import AnyEvent, BackupEvent
-from stack.deploy.lease import StackLease, author
-from stack.deploy.plan import in_order
-from stack.deploy.service_stops import stop_services
+from stack.deploy.converge import list_ended
+from stack.deploy.events import AnyEvent, BackupEvent, WarningEvent
+from stack.deploy.job_interrupts import Outcome, cancelled_by_interrupt
+from stack.deploy.lease import StackLease
+from stack.deploy.task_status import has_ended
 from stack.deploy.volume_backups import follow_backup_job
 from stack.engine.client import EngineClient
 from stack.engine.payloads import Json
 from stack.engine_api.backup_policy import CAN_KEEP, data_rollback_command
-from stack.errors import NotFound, StackError
+from stack.errors import EngineError, EngineUnreachable, NotFound, StackError
 from stack.translate.object_names import stack_label
 
 _ABOUT_UNDO: Final = {
-    "needed": "The present data is backed up first, so that this can be undone.",
+    "needed": "The present data is backed up, so that this can be undone.",
     "made": "The interrupted rollback has backed up the data, so that this can be undone.",
     "impossible": "The present data is not backed up, so no rollback can undo this one.",
 }
@@ -39,6 +40,7 @@ class DataPlan(NamedTuple):
     consequences: list[str]
     no_backup: bool  # the present data is not backed up
     is_partial: bool = False  # volumes with `before_deploy` may stay as they are
+    has_job: bool = False  # the leader does all steps
 
     @property
     def command(self) -> str:
@@ -63,7 +65,7 @@ def plan_data_rollback(
     if not is_supported:
         raise StackError("--with-data needs this release of stackd on the managers: upgrade them")
     answer = client.request(
-        "GET", _path(stack), {"revision": revision, "partial": 1 if is_partial else None}
+        "GET", path_of(stack), {"revision": revision, "partial": 1 if is_partial else None}
     )
     undo = "impossible" if no_backup and answer["Undo"] == "needed" else answer["Undo"]
     return DataPlan(
@@ -74,106 +76,65 @@ def plan_data_rollback(
         consequences=[*answer["Consequences"], _ABOUT_UNDO[undo]],
         no_backup=undo == "impossible",
         is_partial=is_partial,
+        has_job=answer.get("HasJob", False),
     )
 
 
-class DataRestore:
-    """One attempt to restore the data of a plan, under the stack's lease."""
+class RolledBack(NamedTuple):
+    """A rollback that the managers have stored; its services may still be starting."""
 
-    def __init__(
-        self,
-        client: EngineClient,
-        plan: DataPlan,
-        lease: StackLease,
-        notify: Callable[[AnyEvent], None],
-        timeout_s: float,
-    ) -> None:
-        self._client = client
-        self._plan = plan
-        self._lease = lease
-        self._notify = notify
-        self._timeout_s = timeout_s
-        self._said_stopped: set[str] = set()
+    service_ids: list[str]
+    warnings: list[str]
+    earlier_failures: frozenset[str]  # as of `list_ended`
 
-    def run(self) -> None:
-        """Stop the services, back up their data and replace it; the services stay stopped.
 
-        Raises:
-            StackError: a step failed. Its notes say what state the stack is in.
-        """
-        plan = self._plan
-        request = {"Revision": plan.revision, "Backup": plan.backup_id, "NoBackup": plan.no_backup}
-        begun = self._post("", {**request, "Partial": plan.is_partial})
-        former = begun["FormerRevision"]
-        specs = [one["Spec"] for one in self._client.services({"label": stack_label(plan.stack)})]
-        if begun["NeedsBackup"]:
-            dumping = in_order(specs, begun["Dumping"]) if begun["Dumping"] else []
-            self._back_up(specs, set(begun["Stop"]) - {spec["Name"] for spec in dumping}, former)
-        with noting_way_to_finish(plan):
-            self._stop(specs, begun["Stop"])
-            self._follow(self._post("/restore", {}))
-        if not plan.no_backup:
-            self._say(f"`{data_rollback_command(plan.stack, former)}` undoes this rollback")
+def roll_back_in_job(
+    client: EngineClient,
+    plan: DataPlan,
+    request: Json,
+    lease: StackLease,
+    notify: Callable[[AnyEvent], None],
+) -> RolledBack:
+    """Have the leader carry out a plan; `request` is that of an ordinary rollback.
 
-    def _back_up(self, specs: list[Json], writers: Collection[str], former: int) -> None:
-        """Stop the services that may write, and back up; if that fails, start them again."""
+    Raises:
+        StackError: the job has failed, or its end is unknown. The cluster leaves nothing stopped.
+    """
+    body = {**request, "Backup": plan.backup_id, "NoBackup": plan.no_backup}
+    body["Partial"] = plan.is_partial
+    earlier_failures = list_ended(client, plan.stack)
+    begun: Json = {}
+
+    def begin() -> str:
+        begun.update(client.request("POST", f"{path_of(plan.stack)}/job", body=body))
+        return str(begun["ID"])
+
+    def tell(outcome: Outcome) -> None:
+        notify(WarningEvent(message=outcome.sentence))
+
+    with cancelled_by_interrupt(client, begin, tell) as job_id:
         try:
-            self._stop(specs, writers)
-            self._say("Backing up the present data")
-            self._follow(self._post("/backup", {}))
-        except StackError as error:
-            error.add_note(self._give_up(former))
+            follow_backup_job(client, job_id, notify, lease.poller)
+        except (EngineError, EngineUnreachable) as error:
+            error.add_note(
+                "The cluster finishes the rollback, or runs the services as before:"
+                f" `stack history {plan.stack}` shows which."
+            )
             raise
-
-    def _give_up(self, former: int) -> str:
-        """Start the services as they were, and return what the user can do next."""
-        request = {"Revision": former, "Author": author(), "Lease": self._lease.token}
-        try:
-            self._client.roll_back_stack(self._plan.stack, request)
-        except StackError:
-            return _way_to_finish(self._plan)
-        return (
-            f"no data was replaced, and the services of revision {former} start again;"
-            f" `{self._plan.command} --no-backup` rolls back without a way to undo that"
-        )
-
-    def _stop(self, specs: list[Json], names: Collection[str]) -> None:
-        chosen = [spec for spec in specs if spec["Name"] in names]
-        poller = self._lease.poller
-        stop_services(
-            self._client, chosen, self._say_stopped, poller, self._timeout_s, is_interim=True
-        )
-
-    def _post(self, step: str, request: Json) -> Json:
-        body = {**request, "Lease": self._lease.token}
-        return dict(self._client.request("POST", _path(self._plan.stack) + step, body=body))
-
-    def _follow(self, job: Json) -> None:
-        follow_backup_job(self._client, job["ID"], self._notify, self._lease.poller)
-
-    def _say_stopped(self, name: str) -> None:
-        if name not in self._said_stopped:  # both the backup and the restore stop the writers
-            self._said_stopped.add(name)
-            self._say(f"{name} stopped")
-
-    def _say(self, message: str) -> None:
-        self._notify(BackupEvent(message=message))
+    if begun["Undo"]:
+        notify(BackupEvent(message=f"`{begun['Undo']}` undoes this rollback"))
+    ids = [service["ID"] for service in client.services({"label": stack_label(plan.stack)})]
+    earlier_failures |= _ended_tasks_of_earlier_revisions(client, plan.stack)
+    return RolledBack(ids, begun["Warnings"], earlier_failures)
 
 
-@contextlib.contextmanager
-def noting_way_to_finish(plan: DataPlan | None) -> Iterator[None]:
-    """Add to an error between the stop and the start of the services how to go on, if planned."""
-    try:
-        yield
-    except StackError as error:
-        if plan is not None:
-            error.add_note(_way_to_finish(plan))
-        raise
+def _ended_tasks_of_earlier_revisions(client: EngineClient, stack: str) -> set[str]:
+    """Return their IDs: the bad release may have gone on failing while the data was copied."""
+    since = datetime.fromisoformat(client.stack_history(stack)[0]["CreatedAt"])
+    ended = filter(has_ended, client.tasks({"label": stack_label(stack)}))
+    return {task["ID"] for task in ended if datetime.fromisoformat(task["CreatedAt"]) < since}
 
 
-def _way_to_finish(plan: DataPlan) -> str:
-    return f"the rollback is unfinished, and services stay stopped: run `{plan.command}` again"
-
-
-def _path(stack: str) -> str:
+def path_of(stack: str) -> str:
+    """Return the route of a stack's rollbacks with data."""
     return f"/stacks/{quote(stack, safe='')}/data-rollback"

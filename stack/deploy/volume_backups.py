@@ -100,7 +100,7 @@ def back_up(
             )
             notify(WarningEvent(message=message))
         if job_id:
-            made = volumes._replace(optional=[])
+            made = AtRisk(answer.get("Volumes", volumes.required), [])
             notify(BackupEvent(message=f"Backing up {made} before the deployment"))
             follow_backup_job(client, job_id, notify, poller)
     except StackError as error:

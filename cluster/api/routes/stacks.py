@@ -1,7 +1,7 @@
 """Handles requests for stacks, an extension of the API (docs/design/stacks.md)."""
 
 import asyncio
-from collections.abc import Mapping
+from collections.abc import Callable, Mapping
 from http import HTTPStatus
 from typing import Any
 
@@ -276,6 +276,13 @@ async def return_to_revision(api: RequestContext, request: ApiRequest) -> web.St
     store = api.store
     name = request.parameter("name")
     wanted = await request.decoded(decode_body, RollbackRequest)
+    return _deployed(await store.update(rollback_work(api, name, wanted)))
+
+
+def rollback_work(
+    api: RequestContext, name: str, wanted: RollbackRequest
+) -> Callable[[Transaction], Deployed]:
+    """Return the change that a request for a rollback stands for."""
     logins = {image: decode_login(text) for image, text in wanted.registry_auth.items()}
 
     def roll_back(tx: Transaction) -> Deployed:
@@ -284,7 +291,7 @@ async def return_to_revision(api: RequestContext, request: ApiRequest) -> web.St
         renew_logins(tx, name, logins)
         return done
 
-    return _deployed(await store.update(roll_back))
+    return roll_back
 
 
 def _removal_action(query: Mapping[str, str]) -> str:

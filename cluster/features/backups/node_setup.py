@@ -3,14 +3,21 @@
 from functools import partial
 
 from cluster.features.backups.node.fences import ASK_TIMEOUT_S
+from cluster.features.backups.node.free_space import keep_free
 from cluster.features.backups.node.hooks import BackupHooks
 from cluster.features.backups.node.restore_tests import RestoreTests
 from cluster.features.backups.node.steps import BackupSteps
+from cluster.features.backups.restore_steps import RESTING_FEATURE
 from cluster.features.interface import NodeContext
 from cluster.features.volumes.node.steps import VolumeSteps
 from cluster.model.offsite import FEATURE as OFFSITE
 from cluster.model.offsite import RELAY_FEATURE
-from cluster.model.volume import BACKUPS_FEATURE, BLOCKS_FEATURE, STACK_BACKUPS_FEATURE
+from cluster.model.volume import (
+    BACKUPS_FEATURE,
+    BLOCKS_FEATURE,
+    EXTRAS_FEATURE,
+    STACK_BACKUPS_FEATURE,
+)
 from cluster.model.volume_recovery import FEATURE as RECOVERY
 from cluster.rpc import methods
 
@@ -29,5 +36,6 @@ def set_up(node: NodeContext) -> None:
     node.volume_reports.list_backups.provide(steps.directories.list)
     steps.directories.on_change = node.volume_reports.report_soon
     node.capabilities += OFFSITE, RELAY_FEATURE, BACKUPS_FEATURE, BLOCKS_FEATURE, RECOVERY
-    node.capabilities.append(STACK_BACKUPS_FEATURE)
+    node.capabilities += STACK_BACKUPS_FEATURE, RESTING_FEATURE, EXTRAS_FEATURE
     node.loops += steps.run, hooks.run
+    node.loops.append(partial(keep_free, steps.directories, node.directories.images))

@@ -42,7 +42,8 @@ def files(cluster: Cluster) -> list[str]:
 
 
 def test_an_atomic_release_is_undone_after_its_node_is_lost(cluster: Cluster) -> None:
-    cluster.stack("deploy", *release(cluster, "touch schema"), *QUICK)
+    first = cluster.stack("deploy", *release(cluster, "touch schema"), *QUICK)
+    assert "Backing up" not in first.stdout, "the volume has no data yet"
     [container] = cluster.wait_running("risky_app", 1)
     cluster.enter(container, "touch", "/rows/column")
     failing = release(cluster, "rm -f column; false")
@@ -56,9 +57,7 @@ def test_an_atomic_release_is_undone_after_its_node_is_lost(cluster: Cluster) ->
     assert "stack backup restore risky_rows" in cluster.stack(*ROLLBACK, code=1).stderr
     cluster.stack("backup", "restore", "--yes", "risky_rows")
     assert files(cluster) == ["schema"]
-    with cluster.unchanged("risky_app"):  # no other node can take the backup for the undo
-        assert "add --no-backup" in cluster.stack(*ROLLBACK, code=1).stderr
-    cluster.stack(*ROLLBACK, "--no-backup")
+    assert "the former data stays in" in cluster.stack(*ROLLBACK).stdout, "no node can back it up"
     assert files(cluster) == ["column", "schema"]
 
 
@@ -88,7 +87,12 @@ def test_up_and_a_plan_back_up_on_the_only_node_that_fits(cluster: Cluster, tmp_
     assert files(cluster) == ["first"]
 
     cluster.stack("rm", "risky")
-    assert "--no-backup deploys" in cluster.stack("deploy", *third, *QUICK, code=1).stderr
-    assert not cluster.service_names()
+    again = release(cluster, "mv first fourth", only, volume)
+    assert "Backing up risky_pages" in cluster.stack("deploy", *again, *QUICK).stdout
+    assert files(cluster) == ["fourth"]
+    cluster.stack(*ROLLBACK)
+    assert files(cluster) == ["first"]
+
+    cluster.stack("rm", "risky")
     cluster.stack("deploy", *release(cluster, "true", only, volume), *QUICK, "--no-backup")
     assert "has no backup" in cluster.stack(*ROLLBACK, "1", code=1).stderr

@@ -3,6 +3,8 @@
 from __future__ import annotations
 
 import json
+import os
+import signal
 import subprocess
 from collections.abc import Iterator
 from pathlib import Path
@@ -85,6 +87,21 @@ class Pipeline:
         assert code in (None, done.returncode), f"{arguments}\n{done.stdout}\n{done.stderr}"
         return done
 
+    def signal_while_copying(self, number: signal.Signals, *arguments: str) -> str:
+        """Send a signal to a rollback that has stopped nothing yet, and return its last words."""
+        with subprocess.Popen(
+            self.argv(*ROLLBACK, *arguments),
+            stdin=subprocess.DEVNULL,
+            stdout=subprocess.PIPE,
+            stderr=subprocess.STDOUT,
+            text=True,
+            process_group=0,
+        ) as run:
+            assert run.stdout is not None
+            assert any(line.startswith("copying and checking ") for line in run.stdout)
+            os.killpg(run.pid, number)
+            return run.stdout.read()
+
 
 @pytest.fixture
 def pipeline(group: ManagerGroup, tmp_path: Path) -> Iterator[Pipeline]:
@@ -122,13 +139,12 @@ def count_asides(group: ManagerGroup) -> int:
 def test_one_command_brings_back_the_column_and_the_image(
     group: ManagerGroup, pipeline: Pipeline
 ) -> None:
-    pipeline.describe("1", CREATE, before_deploy=True)
-    assert "Backing up" not in pipeline.run(*DEPLOY).stdout, "the volumes have no data yet"
+    pipeline.describe("1", CREATE)
+    pipeline.run(*DEPLOY)
     sql(group, "insert into items values (1, 'red')")
     containers = group.container_ids()
-    for keys in ({}, {"before_deploy": True}):
-        pipeline.describe("1", CREATE, **keys)
-        assert "Backing up" not in pipeline.run(*DEPLOY).stdout
+    pipeline.describe("1", CREATE, before_deploy=True)
+    assert "Backing up" not in pipeline.run(*DEPLOY).stdout
     assert group.container_ids() == containers, "the key restarts nothing"
     good = group.rows("history", "undo")[0]["Number"]
 
@@ -143,11 +159,8 @@ def test_one_command_brings_back_the_column_and_the_image(
     assert "(before deploy)" in history[3]
     released = group.rows("history", "undo")[0]["Number"]
 
-    for number in range(4):
-        sql(group, f"insert into items values ({number})")
-        group.stack("backup", "run", "--keep", "0", *VOLUMES)
-    for volume in VOLUMES:
-        assert len(group.rows("backup", "ls", volume)) <= 4, "the other backups were replaced"
+    sql(group, "insert into items values (2)")
+    assert "cancelled: no data was replaced" in pipeline.signal_while_copying(signal.SIGINT)
     leader = group.leader()
     group.hurt(leader, "kill")
     group.asked = group.leader([host for host in MANAGERS if host != leader])
@@ -163,34 +176,21 @@ def test_one_command_brings_back_the_column_and_the_image(
     assert "restore --undo" not in done.stdout
     assert "already rolled back" in pipeline.run(*ROLLBACK, code=1).stderr
 
-    # The undo follows a move, and is killed while the leader restores the volumes.
-    sql(group, "insert into items values (2, 'blue')")
-    [moving] = group.containers("undo_files")
-    [other] = set(WORKERS) - {moving.host}
-    group.stack("volume", "move", "undo_files", f"h{other}")
-    group.wait_running("undo_files", 1)
-    earlier_asides = count_asides(group)
-    undo = pipeline.argv(*ROLLBACK, str(released))
-    with subprocess.Popen(undo, stdin=subprocess.DEVNULL, stdout=subprocess.PIPE, text=True) as run:
-        assert run.stdout is not None
-        assert any(line.startswith("copying and checking ") for line in run.stdout)
-        run.kill()
-    wait_for("the restore", lambda: count_asides(group) >= earlier_asides + len(VOLUMES))
-    group.stack("unlock", "undo")
-    assert "was interrupted" in group.stack("cluster", "doctor", code=None).stdout
-    assert not group.containers()
-    assert "Backing up" not in pipeline.run(*ROLLBACK).stdout, "that would be of mixed data"
-    assert sql(group, "select count(*) from items") == ["5", "5"]
-    assert image_of_web(group) == f"{IMAGE}:2"
-    newest, left, *_ = group.rows("history", "undo")
-    assert newest["Message"] == f"rollback to {released}"
-    assert [backup["Occasion"] for backup in left["Backups"]] == ["rollback"]
+    assert not count_asides(group), "the former data has become a backup"
 
-    # Without its database, a dump fails. Then only --no-backup deploys.
+    # Without its database, a dump fails.
     pipeline.run("stop", "dumped")
-    pipeline.describe("1", CREATE, before_deploy=True)
     with group.unchanged("undo_web", "undo_files"):
         assert "--no-backup deploys without one" in pipeline.run(*DEPLOY, code=1).stderr
-        assert "add --no-backup" in pipeline.run(*ROLLBACK, str(good), code=1).stderr
-    pipeline.run(*DEPLOY, "--no-backup")
-    assert image_of_web(group) == f"{IMAGE}:1"
+
+    # The cluster finishes an undo whose command is killed.
+    pipeline.signal_while_copying(signal.SIGKILL, str(released), "--no-backup")
+
+    def newest_message() -> str:
+        return str(group.api("GET", "/stacks/undo/revisions")[0]["Message"])
+
+    wait_for("the undo", lambda: newest_message() == f"rollback to {released}", pause_s=0.5)
+    group.stack("unlock", "undo")
+    group.stack("wait", "undo", "--stable", "0")
+    assert sql(group, "select count(*) from items") == ["2", "2"]
+    assert image_of_web(group) == f"{IMAGE}:2"

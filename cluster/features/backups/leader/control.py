@@ -10,14 +10,16 @@ from cluster.features.backups.leader.offsite_tests import OffsiteTests
 from cluster.features.backups.leader.pinned_runs import PinnedRuns
 from cluster.features.backups.leader.recovery import VolumeRecovery
 from cluster.features.backups.leader.repositories import Repositories
+from cluster.features.backups.leader.resting_backups import RestingBackups
+from cluster.features.backups.leader.restore_room import RestoreRoom
 from cluster.features.backups.leader.restore_tests import RestoreTests
 from cluster.features.backups.leader.restores import Restores
+from cluster.features.backups.leader.rollbacks import Rollbacks
 from cluster.features.backups.leader.runs import BackupRuns
 from cluster.features.backups.leader.staging import Staging
-from cluster.features.backups.rules.data_rollbacks import Target
+from cluster.features.backups.rules.data_rollbacks import Target, plan_revision
 from cluster.features.backups.rules.groups import BackupGroup
 from cluster.features.backups.rules.lost_volumes import lost_with
-from cluster.features.backups.rules.own_backups import plan_revision
 from cluster.features.volumes.leader.control import VolumeControl
 from cluster.features.volumes.leader.transfers import Report
 from cluster.locality.homes import check_free
@@ -55,10 +57,15 @@ class BackupControl:
         self._offsite_tests = OffsiteTests(
             store, requests, repositories, self._tests, self.runs.turns, clock, new_id
         )
-        self.restores = Restores(store, volumes, self.runs, Staging(store, requests, repositories))
+        room = RestoreRoom(store, requests, self.runs.removals)
+        self.resting = RestingBackups(store, requests, self.runs, room, clock, new_id)
+        staging = Staging(store, requests, repositories)
+        self.restores = Restores(store, volumes, self.runs, staging, room, self.resting)
+        self.rollbacks = Rollbacks(store, volumes, self.restores, clock, new_id)
         self.recovery = VolumeRecovery(store, requests, self.restores, clock)
         volumes.loops += partial(self.recovery.run, self._fail_over), self._tests.run, self.runs.run
         volumes.loops += self._pinned_runs.run, self._offsite_tests.run
+        volumes.loops += self.resting.run, self.rollbacks.run
         volumes.listings.append(_listing)
 
     def back_up(self, names: Sequence[str], keep_s: int | None = None) -> str:
@@ -86,8 +93,16 @@ class BackupControl:
             purpose = f"back up {names} of {revision.id} for {token.id if token else ''}"
         return self._volumes.start(names, work, purpose, token=token)
 
+    def back_up_removed(
+        self, stack: str, names: Sequence[str], required: Sequence[str], token: DeployToken | None
+    ) -> str:
+        """Begin to back up the volumes of a removed stack, before it is deployed again."""
+        work = partial(self.resting.back_up_removed, stack, names, required)
+        purpose = f"back up {names} of {stack} with {required} for {token.id if token else ''}"
+        return self._volumes.start(tuple(names), work, purpose, token=token)
+
     def restore_revision(self, target: Target, token: DeployToken | None) -> str:
-        """Begin to restore the backups of a revision, whose stack the caller has stopped."""
+        """Begin to restore the backups of a revision, whose stack a client has stopped."""
 
         async def work(report: Report) -> None:
             await self.restores.replace(plan_revision(self._store.view(), target), report)

@@ -196,7 +196,7 @@ class Deliveries:
         With `renews`, the last backup of a volume that has not changed only gets the new time. No
         backup counts until all have arrived.
         """
-        await self._store.update(lambda tx: keepers.add_keeper(tx, group, node.id))
+        await self._store.update(lambda tx: keepers.add_keeper(tx, group.names, node.id))
         made: list[steps.RenewBackup | steps.PublishBackup] = []
         state = self._store.view()
         run_id = frozen.run_id
@@ -224,6 +224,19 @@ class Deliveries:
             for step in made:
                 await self._requests.carry_out(node, step, timeout_s=NODE_TIMEOUT_S)
         return [step.record for step in made]
+
+    async def add(self, source: Node, node: Node, record: VolumeBackup) -> None:
+        """Give a node a backup outside a run; it builds on the newest one of any generation."""
+        name = record.volume
+        await self._store.update(lambda tx: keepers.add_keeper(tx, [name], node.id))
+        intact = (one for one in node.backups if one.volume == name and not one.is_damaged)
+        basis = max(intact, key=lambda one: (not one.is_dump, one.taken_at), default=None)
+        expect = steps.ExpectBackups(volumes=(name,), transfer_id=record.id)
+        async with self._requests.begun(node, expect):
+            record = await self._record_for(node, basis, source, record)
+            sent = await self._send(source, node, record, (basis.id,) if basis else ())
+            publish = steps.PublishBackup(volume=name, transfer_id=record.id, record=sent)
+            await self._requests.carry_out(node, publish, timeout_s=NODE_TIMEOUT_S)
 
     async def _record_for(
         self, node: Node, basis: VolumeBackup | None, source: Node, record: VolumeBackup

@@ -1,25 +1,29 @@
 """Carries out the plan of a restore, whatever its sources and targets are; runs on the leader.
 
+`restore_room` finds room for the data, and `resting_backups` frees that of the former data.
 `staging` brings the data to the nodes, and `cluster.features.volumes.leader.replacements` exchanges
 it for all volumes or none. This module keeps backup runs out of the way, records where the data
 came from, and waits for dumps. A volume's *home* is the node with its data. The backups after the
-restored one become *stale*: no run renews or removes them.
+restored one become *stale*: no run renews them.
 """
 
 import asyncio
-from collections.abc import AsyncIterator, Mapping, Sequence
-from contextlib import ExitStack, asynccontextmanager
+from collections.abc import AsyncIterator, Callable, Mapping, Sequence
+from contextlib import AsyncExitStack, asynccontextmanager
 from functools import partial
-from typing import Final
+from typing import Final, NamedTuple
 
 from msgspec.structs import replace
 
 from cluster.errors import RUN_AGAIN, ClusterError, Unavailable
 from cluster.features.backups.leader.dump_waits import until_read
+from cluster.features.backups.leader.resting_backups import RestingBackups
+from cluster.features.backups.leader.restore_room import RestoreRoom
 from cluster.features.backups.leader.runs import BackupRuns
 from cluster.features.backups.leader.staging import Staging
 from cluster.features.backups.rules.groups import BackupSet, below_dumps, restoring_service
 from cluster.features.backups.rules.lost_volumes import check_lost, lost_with
+from cluster.features.backups.rules.resting import is_backed_up, pin_to_undo
 from cluster.features.backups.rules.restore_plan import (
     OnNode,
     RestorePart,
@@ -27,6 +31,7 @@ from cluster.features.backups.rules.restore_plan import (
     consequences_of,
 )
 from cluster.features.volumes.asides import Aside, older_nodes
+from cluster.features.volumes.leader.cancellation import cancellable
 from cluster.features.volumes.leader.control import VolumeControl
 from cluster.features.volumes.leader.replacements import (
     NewData,
@@ -40,6 +45,7 @@ from cluster.locality.homes import homes_of, set_home
 from cluster.locality.left_volumes import LEFT_FORMAT
 from cluster.model.ids import NodeId
 from cluster.model.node import Node
+from cluster.model.units import Timestamp
 from cluster.model.volume import VolumeBackup, VolumeHome
 from cluster.store.formats import use_format
 from cluster.store.state import ClusterState
@@ -50,16 +56,31 @@ _BACKUP_MINUTES: Final = 10
 """The backup of the present data may take so long. The dump of a broken database may never end."""
 
 
+class WithRevision(NamedTuple):
+    """What a rollback adds to a restore, whose `wait` stops the stack; see `Replacement`."""
+
+    undo: str
+    pin_former: Callable[[Transaction, Sequence[str], Timestamp], None] | None
+
+
 class Restores:
     """Replaces the data of volumes, between two backup runs."""
 
     def __init__(
-        self, store: ClusterStore, volumes: VolumeControl, runs: BackupRuns, staging: Staging
+        self,
+        store: ClusterStore,
+        volumes: VolumeControl,
+        runs: BackupRuns,
+        staging: Staging,
+        room: RestoreRoom,
+        resting: RestingBackups,
     ) -> None:
         self._store = store
         self._volumes = volumes
         self._runs = runs
         self._staging = staging
+        self._resting = resting
+        self.room = room
 
     def consequences(self, plan: RestorePlan) -> list[str]:
         """Return what a user must know before a restore, or raise if it could not begin now."""
@@ -85,7 +106,8 @@ class Restores:
         """
         async with self._undisturbed(plan, report):
             for name in _to_back_up_first(self._store.view(), plan):
-                await self._back_up_present(name, report)
+                async with cancellable():
+                    await self._back_up_present(name, report)
             await self._replace(plan, report, _nothing, _nothing)
             for part in plan.parts:
                 if part.is_dump and restoring_service(self._store.view(), part.volume):
@@ -99,6 +121,7 @@ class Restores:
         check: Settle | None = None,
         record: Settle | None = None,
         wait: Wait | None = None,
+        revision: WithRevision | None = None,
     ) -> None:
         """Restore as a part of other work, which starts the services or waits for them itself.
 
@@ -111,22 +134,24 @@ class Restores:
             finish.
         """
         async with self._undisturbed(plan, report):
-            await self._replace(plan, report, check or _nothing, record or _nothing, wait)
+            await self._replace(plan, report, check or _nothing, record or _nothing, wait, revision)
         report(plan.outcome)
 
     @asynccontextmanager
     async def _undisturbed(self, plan: RestorePlan, report: Report) -> AsyncIterator[None]:
         """Keep backup runs from removing the sources, and from reading the targets."""
-        with ExitStack() as reading:
+        async with AsyncExitStack() as held:
             for part in plan.parts:
                 if isinstance(part.source, OnNode):
                     kept = BackupSet(part.source.keeper, part.taken_at, (part.source.backup,))
                     self._runs.being_read.append(kept)
-                    reading.callback(self._runs.being_read.remove, kept)
+                    held.callback(self._runs.being_read.remove, kept)
+                    await self._runs.removals.protect(kept)
             # A lost volume must not wait for a run that goes on with the rest of its stack.
             present = [part.volume for part in plan.parts if not part.is_lost]
-            async with self._runs.suspended(present, report):
-                yield
+            async with cancellable():
+                await held.enter_async_context(self._runs.suspended(present, report))
+            yield
 
     async def _replace(
         self,
@@ -135,6 +160,7 @@ class Restores:
         check: Settle,
         record: Settle,
         wait: Wait | None = None,
+        revision: WithRevision | None = None,
     ) -> None:
         planned = homes_of(self._store.view())
         former: dict[str, VolumeHome] = {}
@@ -149,6 +175,7 @@ class Restores:
                 check(tx)
             _check_homes(tx.state, plan, planned)
             for part in plan.parts:
+                _check_source(tx.state, part)
                 if part.is_lost:
                     use_format(tx, LEFT_FORMAT, "recoveries")
                 if not part.node.has_volume(part.volume):
@@ -162,6 +189,8 @@ class Restores:
             record(tx)
 
         await self._store.update(begin)
+        async with cancellable():
+            await self.room.make_room(plan)
         wanted = Replacement(
             self._new_data(plan),
             plan.options.keeps_former,
@@ -170,7 +199,12 @@ class Restores:
             wait,
             advises_undo=plan.advises_undo,
         )
+        if revision is not None:
+            wanted = wanted._replace(
+                undo=revision.undo, pin_former=revision.pin_former, wait_stops_tasks=True
+            )
         await self._volumes.replacements.replace(wanted, report)
+        await self._resting.settle_asides(wanted.targets, report)
 
     def _new_data(self, plan: RestorePlan) -> list[NewData]:
         """Return what each volume gets. Those below a dump are emptied, as it has their data."""
@@ -233,6 +267,14 @@ def _to_back_up_first(state: ClusterState, plan: RestorePlan) -> list[str]:
         return []
     present = (part for part in plan.parts if not part.is_lost and _own_backup(part))
     return sorted({lost_with(state, part.volume)[0] for part in present})
+
+
+def _check_source(state: ClusterState, part: RestorePart) -> None:
+    """Check that data which was set aside has not become a backup while the restore waited."""
+    if isinstance(part.source, Aside):
+        pin = pin_to_undo(state, part.source.name)
+        if pin is not None and is_backed_up(state, pin, part.volume):
+            raise Unavailable(f"volume {part.source.name} has become a backup meanwhile", RUN_AGAIN)
 
 
 def _check_homes(state: ClusterState, plan: RestorePlan, planned: Mapping[str, VolumeHome]) -> None:

@@ -55,10 +55,10 @@ class _Place(NamedTuple):
 class MirrorDigests:
     """The digests of one mirror; its methods block."""
 
-    def __init__(self, mirror: Mirror) -> None:
+    def __init__(self, mirror: Mirror, directory: Path | None = None) -> None:
         """Begin without digests, so that the first listing reads everything."""
         self._mirror = mirror
-        self._directory = mirror.files.with_name("digests")
+        self._directory = directory or mirror.files.with_name("digests")
         self._known: Known = {}  # of the small files
         self._summed: dict[int, _Summed] = {}  # by inode
         self._unaudited: dict[_Place, None] = {}  # the one that has waited longest comes first

@@ -25,7 +25,7 @@ from cluster.features.backups.node.checksums import (
 from cluster.features.backups.node.clone_digests import CloneDigests
 from cluster.features.backups.node.clones import clone_tree
 from cluster.features.backups.node.large_files import LargeFile, filling, read_list
-from cluster.features.volumes.node.files import in_thread
+from cluster.features.volumes.node.files import disk_usage, in_thread
 from cluster.system import libc
 
 FILES: Final = "files"
@@ -62,6 +62,10 @@ class StoredBackup:
             return self.large_files()
         except OSError:
             return []
+
+    def restored_bytes(self) -> int:
+        """Return the room that a copy of the backup's files takes."""
+        return disk_usage(self.tree) + self._size_of(self.large_files())
 
     def present_listing(self) -> Listing:
         """Read the whole backup, and list what a restore of it would yield."""

@@ -1,8 +1,11 @@
 """Handles requests for the backups of a stack's revisions: before a deployment, and rollbacks.
 
-`rules.data_rollbacks` describes the steps of a rollback with data. Deploy tokens may send all these
-requests, but only for volumes of their own stacks. The handlers read the whole state, so they check
-that before an error could name a volume's node or another service.
+A rollback with data is one job, or with earlier releases a request for each step.
+`leader.rollbacks` and `rules.data_rollbacks` describe them.
+
+Deploy tokens may send all these requests, but only for volumes of their own stacks. The handlers
+read the whole state, so they check that before an error could name a volume's node or another
+service.
 """
 
 from collections.abc import Iterable
@@ -10,20 +13,24 @@ from functools import partial
 from typing import Any
 
 from aiohttp import web
+from msgspec.structs import replace
 
 from cluster.api.context import RequestContext
 from cluster.api.error_response import json_response
 from cluster.api.payloads.decoding import decode_body
+from cluster.api.payloads.stacks import RollbackRequest
 from cluster.api.query import lenient_flag, read_number
 from cluster.api.request import ApiRequest
+from cluster.api.routes.stacks import rollback_work
 from cluster.api.routing import Routes
 from cluster.commands.access.name_owners import OtherStacks
 from cluster.commands.access.token_scope import denied
-from cluster.commands.deployments.leases import check_lease
+from cluster.commands.deployments.leases import check_lease, held_lease
 from cluster.commands.deployments.stacks import find_revision, roll_back_stack
 from cluster.commands.stack_revisions import has_services, record_revision
 from cluster.errors import RUN_AGAIN, ClusterError, FailedPrecondition, Unavailable
 from cluster.features.backups.leader.control import BackupControl
+from cluster.features.backups.leader.rollbacks import RollbackOrder
 from cluster.features.backups.rules import data_rollbacks, deployments, plans
 from cluster.features.backups.rules.data_rollbacks import Target
 from cluster.features.backups.rules.groups import group_of, volumes_in
@@ -31,6 +38,7 @@ from cluster.features.volumes.routes import job_begun
 from cluster.features.volumes.rules import common_source
 from cluster.model.backup_pin import Occasion
 from cluster.model.spec_struct import SpecStruct
+from cluster.model.stack import StackRevision
 from cluster.runtime.computation import compute
 from cluster.store.backup_pins import data_rollback_of
 from cluster.store.state import ClusterState
@@ -47,11 +55,9 @@ class _BackupRequest(SpecStruct, frozen=True, kw_only=True, gc=False):
     lease: str = ""
 
 
-class _RollbackRequest(SpecStruct, frozen=True, kw_only=True, gc=False):
-    """A step of a rollback with data; only the first step needs more than the lease."""
+class _RollbackRequest(RollbackRequest, frozen=True, kw_only=True, gc=False):
+    """A rollback with data, or a step of one; later steps need only the lease."""
 
-    lease: str = ""
-    revision: int = 0
     backup: str = ""  # the ID in the plan that the user has confirmed
     no_backup: bool = False  # of the present data
     partial: bool = False  # volumes without a backup of the revision may stay as they are
@@ -68,22 +74,14 @@ async def back_up_stack(api: RequestContext, request: ApiRequest) -> web.StreamR
     anonymous = await compute(partial(deployments.protected_by_defaults, state, stack))
     names = await compute(partial(with_data, (*wanted.volumes, *anonymous)))
     passed_over = await compute(partial(with_data, wanted.optional))
+    if not has_services(state, stack):
+        return await _back_up_removed(api, state, stack, names, passed_over)
     more = {"PassedOver": passed_over} if passed_over else {}
     if not names:
         return json_response({"ID": "", **more})
-    if not has_services(state, stack):
-        raise FailedPrecondition(
-            f"volume {names[0]} has data, and cannot be backed up while stack {stack} is removed"
-        )
     groups = await compute(partial(deployments.groups_to_back_up, state, names))
-
-    def record_present(tx: Transaction) -> int:
-        check_lease(tx, stack, wanted.lease)
-        return record_revision(tx, stack, api.new_id, message="as it was found", author="")
-
-    number = await api.store.update(record_present)
+    revision = await _recorded_present(api, stack, wanted.lease)
     state = api.node.store().view()
-    revision = find_revision(state, stack, number)
     occasion: Occasion = "retry" if deployments.is_retry(state, stack) else "deploy"
     job_id = control.back_up_revision(revision, groups, occasion, api.new_id(), api.caller.token)
     return await job_begun(api, job_id, volumes_in(groups), None, more)
@@ -98,15 +96,47 @@ async def plan_data_rollback(api: RequestContext, request: ApiRequest) -> web.St
     target = _own_target(api, state, stack, number)
     if not lenient_flag(request.query, "partial"):
         data_rollbacks.check_is_whole(state, target)
+    plan = data_rollbacks.plan_revision(state, target)
+    consequences = data_rollbacks.consequences(state, stack, target, api.clock.now())
+    consequences += await api.node.leading_part(BackupControl).restores.room.check(plan)
     return json_response(
         {
             "Revision": target.revision.number,
             "Backup": target.pin.id,
             "Volumes": sorted(target.pin.moments),
             "Undo": data_rollbacks.undo_state(state, stack, target),
-            "Consequences": data_rollbacks.consequences(state, stack, target, api.clock.now()),
+            "Consequences": consequences,
+            "HasJob": data_rollbacks.can_leader_do_all(state, stack, plan),
         }
     )
+
+
+@ROUTES.add("POST", "/stacks/{name}/data-rollback/job", audit="stack rollback", tokens="stack")
+async def roll_back_with_data(api: RequestContext, request: ApiRequest) -> web.StreamResponse:
+    """Begin a whole rollback with data, if its plan says ``HasJob``. It outlasts its client."""
+    control = api.node.leading_part(BackupControl)
+    store = api.store
+    stack = request.parameter("name")
+    wanted = await request.decoded(decode_body, _RollbackRequest)
+    state = _leased_state(api, stack, wanted.lease)
+    target = _confirmed_target(api, state, stack, wanted)
+    plan = data_rollbacks.plan_revision(state, target)
+    if not data_rollbacks.can_leader_do_all(state, stack, plan):
+        raise Unavailable(f"stack {stack} or its nodes have changed meanwhile", RUN_AGAIN)
+    warnings: list[str] = []
+
+    def switch(tx: Transaction) -> None:
+        # The client may be gone by now, and a second run of its command may hold the lease.
+        lease = held_lease(tx.state.stack_by_name(stack), tx.now)
+        asked = replace(wanted, revision=target.revision.number, lease=lease.token if lease else "")
+        warnings[:] = rollback_work(api, stack, asked)(tx).warnings
+
+    await store.rehearse(switch)
+    left = await _recorded_present(api, stack, wanted.lease)
+    order = RollbackOrder(target, left, switch, store, can_be_undone=not wanted.no_backup)
+    more = {"Warnings": list(warnings), "Undo": order.undo}
+    job_id = control.rollbacks.begin(order, api.caller.token)
+    return await job_begun(api, job_id, target.pin.moments, None, more)
 
 
 @ROUTES.add("POST", "/stacks/{name}/data-rollback", audit="stack rollback", tokens="stack")
@@ -119,12 +149,8 @@ async def begin_data_rollback(api: RequestContext, request: ApiRequest) -> web.S
     stack = request.parameter("name")
     wanted = await request.decoded(decode_body, _RollbackRequest)
     state = _leased_state(api, stack, wanted.lease)
-    target = _own_target(api, state, stack, wanted.revision)
-    if target.pin.id != wanted.backup:
-        raise Unavailable(f"stack {stack} was deployed meanwhile", RUN_AGAIN)
+    target = _confirmed_target(api, state, stack, wanted)
     data_rollbacks.parts_of(state, target.pin)
-    if not wanted.partial:
-        data_rollbacks.check_is_whole(state, target)
     number = target.revision.number
     await store.rehearse(  # the last step must not be refused when the data is replaced
         lambda tx: roll_back_stack(tx, stack, number, api.new_id, author="", lease=wanted.lease)
@@ -165,11 +191,55 @@ async def restore_revision_data(api: RequestContext, request: ApiRequest) -> web
     wanted = await request.decoded(decode_body, _RollbackRequest)
     state = _leased_state(api, stack, wanted.lease)
     _, target = data_rollbacks.begun_target(state, stack)
-    _check_may_restore(api, state, target)
+    _check_own(api, state, target.pin.moments)
     await api.store.update(lambda tx: data_rollbacks.note_restore(tx, stack))
     await api.node.store().update(lambda tx: data_rollbacks.note_undo_backups(tx, stack))
     job_id = control.restore_revision(target, api.caller.token)
     return await job_begun(api, job_id, target.pin.moments, None)
+
+
+async def _back_up_removed(
+    api: RequestContext, state: ClusterState, stack: str, required: list[str], optional: list[str]
+) -> web.StreamResponse:
+    """Begin to back up the data that a stack has left, before it is deployed again."""
+    left = await compute(partial(deployments.left_by_stack, state, stack, optional))
+    _check_own(api, state, left)
+    names = sorted({*required, *left})
+    passed_over = [name for name in optional if name not in names]
+    more = {"PassedOver": passed_over} if passed_over else {}
+    if not names:
+        return json_response({"ID": "", **more})
+    control = api.node.leading_part(BackupControl)
+    try:
+        job_id = control.back_up_removed(stack, names, required, api.caller.token)
+    except FailedPrecondition:  # another job has the volumes
+        if required:
+            raise
+        return json_response({"ID": "", "PassedOver": optional})
+    return await job_begun(api, job_id, names, None, {**more, "Volumes": names})
+
+
+async def _recorded_present(api: RequestContext, stack: str, lease: str) -> StackRevision:
+    """Return the revision that has the present state of a stack, and make it if necessary."""
+
+    def record(tx: Transaction) -> int:
+        check_lease(tx, stack, lease)
+        return record_revision(tx, stack, api.new_id, message="as it was found", author="")
+
+    number = await api.store.update(record)
+    return find_revision(api.node.store().view(), stack, number)
+
+
+def _confirmed_target(
+    api: RequestContext, state: ClusterState, stack: str, wanted: _RollbackRequest
+) -> Target:
+    """Return the target of the plan that the user has confirmed."""
+    target = _own_target(api, state, stack, wanted.revision)
+    if target.pin.id != wanted.backup:
+        raise Unavailable(f"stack {stack} was deployed meanwhile", RUN_AGAIN)
+    if not wanted.partial:
+        data_rollbacks.check_is_whole(state, target)
+    return target
 
 
 def _leased_state(api: RequestContext, stack: str, lease: str) -> ClusterState:
@@ -190,15 +260,8 @@ def _own_volumes_with_data(
 
 def _own_target(api: RequestContext, state: ClusterState, stack: str, number: int) -> Target:
     target = data_rollbacks.choose_target(state, stack, number, api.clock.now())
-    _check_may_restore(api, state, target)
-    return target
-
-
-def _check_may_restore(api: RequestContext, state: ClusterState, target: Target) -> None:
-    """Check that a deploy token owns the volumes of a rollback, and may leave stale backups."""
     _check_own(api, state, target.pin.moments)
-    if api.is_limited:
-        data_rollbacks.check_stale_backups(state, target.revision.stack, target)
+    return target
 
 
 def _check_own(api: RequestContext, state: ClusterState, names: Iterable[str]) -> None:

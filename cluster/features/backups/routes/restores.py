@@ -45,7 +45,7 @@ ROUTES = Routes()
 @ROUTES.add("GET", "/stackyard/volumes/{name}/backups/{id}")
 async def plan_recovery(api: RequestContext, request: ApiRequest) -> web.StreamResponse:
     """Say which backups a restore would take, by default the newest, and what that means."""
-    return _shown(api, _plan_volumes(api, request))
+    return await _shown(api, _plan_volumes(api, request))
 
 
 @ROUTES.add("POST", "/stackyard/volumes/{name}/recover", audit="volume recover")
@@ -58,7 +58,7 @@ async def restore_backup(api: RequestContext, request: ApiRequest) -> web.Stream
 @ROUTES.add("GET", "/stackyard/elsewhere/restore", audit=NOT_AUDITED)
 async def plan_offsite_restore(api: RequestContext, request: ApiRequest) -> web.StreamResponse:
     """Say which off-site snapshots a restore would take, and what that means."""
-    return _shown(api, await _plan_offsite(api, request))
+    return await _shown(api, await _plan_offsite(api, request))
 
 
 @ROUTES.add("POST", "/stackyard/elsewhere/restore", audit="volume restore")
@@ -70,7 +70,7 @@ async def restore_offsite(api: RequestContext, request: ApiRequest) -> web.Strea
 @ROUTES.add("GET", "/stackyard/stack-restores/{name}", audit=NOT_AUDITED)
 async def plan_stack_restore(api: RequestContext, request: ApiRequest) -> web.StreamResponse:
     """Say which run a whole stack would go back to, and what that means."""
-    return _shown(api, await _plan_stack(api, request))
+    return await _shown(api, await _plan_stack(api, request))
 
 
 @ROUTES.add("POST", "/stackyard/stack-restores/{name}", audit="backup restore")
@@ -82,7 +82,9 @@ async def restore_stack(api: RequestContext, request: ApiRequest) -> web.StreamR
 @ROUTES.add("GET", "/stackyard/volumes/{name}/undo")
 async def plan_undo_restore(api: RequestContext, request: ApiRequest) -> web.StreamResponse:
     """Say which data the undo of a restore would bring back."""
-    return _shown(api, plan_undo(api.store.view(), request.parameter("name"), _options(request)))
+    return await _shown(
+        api, plan_undo(api.store.view(), request.parameter("name"), _options(request))
+    )
 
 
 @ROUTES.add("POST", "/stackyard/volumes/{name}/undo", audit="backup restore --undo")
@@ -99,7 +101,7 @@ async def plan_restore_to(api: RequestContext, request: ApiRequest) -> web.Strea
     The backup is the one with the ``id`` or else the newest, on the node ``from`` or ``offsite``.
     ``node`` is the place for a target that is new or lost.
     """
-    return _shown(api, await _plan_other_volume(api, request))
+    return await _shown(api, await _plan_other_volume(api, request))
 
 
 @ROUTES.add("POST", "/stackyard/volumes/{name}/restore-to/{target}", audit="backup restore --to")
@@ -116,14 +118,15 @@ async def restore_to(api: RequestContext, request: ApiRequest) -> web.StreamResp
     return await job_begun(api, job_id, names, plan.parts[0].node)
 
 
-def _shown(api: RequestContext, plan: RestorePlan) -> web.Response:
+async def _shown(api: RequestContext, plan: RestorePlan) -> web.Response:
+    restores = api.node.leading_part(BackupControl).restores
     first = plan.parts[0]
     shown = {
         "Volumes": list(plan.targets),
         "Target": ", ".join(sorted({part.node.shown_name for part in plan.parts})),
         "TakenAt": rfc3339(first.taken_at) if first.taken_at else "",
         "ReplacesData": other_volume.has_data(api.store.view(), plan),
-        "Consequences": api.node.leading_part(BackupControl).restores.consequences(plan),
+        "Consequences": restores.consequences(plan) + await restores.room.check(plan),
         "Choice": _choice_of(plan),
     }
     if isinstance(first.source, OnNode):

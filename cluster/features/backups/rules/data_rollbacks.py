@@ -1,6 +1,7 @@
 """Plans a rollback with data: the revision, its backups, and the services that must stop.
 
-The client leads such a rollback under the stack's lease (`stack.deploy.data_rollback`):
+`leader.rollbacks` carries it out. If the client or one of the nodes has an earlier release, the
+client leads instead, under the stack's lease (`stack.deploy.stepwise_rollback`):
 
 1. `begin` stores the intention in the stack, once nothing speaks against the whole rollback.
 2. The services stop, and their present data is backed up, so that the rollback can be undone.
@@ -15,33 +16,52 @@ A *pin* keeps the backups of a revision (`pins`). A volume's *home* is the node 
 """
 
 from collections import defaultdict
-from collections.abc import Iterator
+from collections.abc import Iterator, Sequence
 from typing import Final, Literal, NamedTuple
 
 from msgspec.structs import replace
 
 from cluster.commands.deployments.leases import check_lease, held_lease
 from cluster.commands.deployments.stacks import find_revision, was_removed
-from cluster.commands.stack_revisions import record_revision, services_of_stack, stack_object
+from cluster.commands.stack_revisions import (
+    has_services,
+    record_revision,
+    services_of_stack,
+    stack_object,
+)
 from cluster.errors import RUN_AGAIN, FailedPrecondition, NotFound, Unavailable
+from cluster.features.backups.rules import resting
 from cluster.features.backups.rules.deployments import (
     groups_to_back_up,
     has_data,
     revision_pins,
     volumes_named,
 )
-from cluster.features.backups.rules.groups import BackupSet, below_dumps, removable_backups
-from cluster.features.backups.rules.pins import drop_pins, find_pin, note_success
+from cluster.features.backups.rules.groups import (
+    below_dumps,
+    restoring_service,
+)
+from cluster.features.backups.rules.pins import (
+    complete_pin,
+    drop_pins,
+    find_pin,
+    note_success,
+    pin_volumes,
+)
+from cluster.features.backups.rules.restore_plan import DataSource, OnNode, RestorePart, RestorePlan
+from cluster.features.volumes.directory_rules import about_directories
+from cluster.features.volumes.rules import reported_labels
 from cluster.locality.homes import check_free, home_node, homes_of
 from cluster.locality.renewal import is_renewable
 from cluster.locality.restored import check_certain
-from cluster.model.backup_pin import BackupPin, DataRollback
+from cluster.model.backup_pin import RESTING_PREFIX, BackupPin, DataRollback
 from cluster.model.cron import time_text
 from cluster.model.diagnosis import Finding, finding
-from cluster.model.ids import NewId, NodeId
+from cluster.model.ids import NewId
 from cluster.model.mount_policy import policy_of
 from cluster.model.node import Node
 from cluster.model.service import Service
+from cluster.model.spec_struct import Labels
 from cluster.model.stack import Stack, StackRevision
 from cluster.model.units import SECOND_NS, Timestamp
 from cluster.model.volume import VolumeBackup
@@ -59,10 +79,6 @@ _ONE_RELEASE_NS: Final = 24 * 3600 * SECOND_NS
 _MOST_LOST_UNNAMED_NS: Final = 24 * 3600 * SECOND_NS
 """A rollback gives up the writes of a longer time only if the user names its revision."""
 
-MOST_STALE_GENERATIONS: Final = 5
-"""A deploy token begins no rollback of a volume that has unpinned stale backups of this many
-generations of its data. Each restore adds a generation, and only a user may delete its backups."""
-
 UndoState = Literal["needed", "made", "impossible"]
 """The state of the backup with which a rollback can be undone."""
 
@@ -72,13 +88,6 @@ class Target(NamedTuple):
 
     revision: StackRevision
     pin: BackupPin
-
-
-class RestoredSet(NamedTuple):
-    """Backups that are restored together, and the home of their volumes."""
-
-    backups: BackupSet
-    home: Node
 
 
 def choose_target(state: ClusterState, stack: str, number: int, now: Timestamp) -> Target:
@@ -216,25 +225,50 @@ def begun_target(state: ClusterState, stack: str) -> tuple[DataRollback, Target]
     raise Unavailable(f"stack {stack} has changed during the rollback", RUN_AGAIN)
 
 
-def parts_of(state: ClusterState, pin: BackupPin) -> list[RestoredSet]:
-    """Return the backups of a pin as they are restored, each from the best node that has it.
+def plan_revision(state: ClusterState, target: Target) -> RestorePlan:
+    """Plan to restore the data with which a revision of a stack has last run.
 
     Raises:
-        ClusterError: one of them cannot be restored now.
+        ClusterError: as `parts_of`.
     """
-    together = defaultdict[tuple[Timestamp, NodeId, NodeId], list[VolumeBackup]](list)
-    nodes: dict[NodeId, Node] = {}
+    services = {spec.name for spec in target.revision.services}
+    parts = []
+    for part in parts_of(state, target.pin):
+        reader = restoring_service(state, part.volume)
+        # If the rollback removes that service, another one must read a dump.
+        parts.append(part._replace(dump_reader=reader if reader in services else ""))
+    # An undo of the restore alone would give the new data to the old images.
+    return RestorePlan(parts, advises_undo=False)
+
+
+def parts_of(state: ClusterState, pin: BackupPin) -> list[RestorePart]:
+    """Return the data of a pin as it is restored, each backup from the best node that has it.
+
+    Raises:
+        ClusterError: one of the volumes cannot be restored now.
+    """
+    parts = []
     for name, moment in sorted(pin.moments.items()):
         check_free(state, name)
         check_certain(state, name)
-        keeper, backup = _best_copy(state, pin, name)
-        home = _home_for(state, pin, backup)
-        together[moment, keeper.id, home.id].append(backup)
-        nodes |= {keeper.id: keeper, home.id: home}
-    return [
-        RestoredSet(BackupSet(nodes[keeper_id], moment, tuple(backups)), nodes[home_id])
-        for (moment, keeper_id, home_id), backups in together.items()
-    ]
+        aside = resting.aside_of(state, pin, name)
+        source: DataSource
+        if aside is not None and not resting.is_backed_up(state, pin, name):
+            source = aside
+            labels = reported_labels(state, name)
+        else:
+            source = OnNode(*_best_copy(state, pin, name))
+            labels = source.backup.labels
+        parts.append(RestorePart(name, _home_for(state, pin, name, labels), labels, source, moment))
+    return parts
+
+
+def can_leader_do_all(state: ClusterState, stack: str, plan: RestorePlan) -> bool:
+    """Whether all nodes are new enough for that, and no client has begun to lead the rollback."""
+    begun = data_rollback_of(state, stack)
+    if begun is not None and not begun.is_of_leader:
+        return False
+    return resting.can_back_up_on(state, list(plan.targets.values()))
 
 
 def _best_copy(state: ClusterState, pin: BackupPin, name: str) -> tuple[Node, VolumeBackup]:
@@ -253,11 +287,10 @@ def _best_copy(state: ClusterState, pin: BackupPin, name: str) -> tuple[Node, Vo
     return min(ready, key=lambda copy: home is None or copy[0].id != home.id)
 
 
-def _home_for(state: ClusterState, pin: BackupPin, backup: VolumeBackup) -> Node:
+def _home_for(state: ClusterState, pin: BackupPin, name: str, labels: Labels) -> Node:
     """Return the node that gets a backup; a discarded anonymous volume follows its group."""
-    name = backup.volume
     candidates = [name]
-    if is_anonymous(name, backup.labels):
+    if is_anonymous(name, labels):
         candidates += (other for other, at in pin.moments.items() if at == pin.moments[name])
     homes = (home_node(state, one) for one in candidates if one in homes_of(state))
     node = next(homes, None)
@@ -278,14 +311,17 @@ def consequences(state: ClusterState, stack: str, target: Target, now: Timestamp
     parts = parts_of(state, target.pin)
     number = target.revision.number
     sentences = [
-        f"Stack {stack} stops until its data is restored, and returns to revision {number}."
+        f"Stack {stack} stops while its data is replaced, and returns to revision {number}."
     ]
+    by_moment = defaultdict[Timestamp, list[str]](list)
+    for part in parts:
+        by_moment[part.taken_at].append(part.volume)
     sentences += [
-        f"What was written to {', '.join(part.backups.names)} between"
-        f" {time_text(part.backups.taken_at)} and now ({time_text(now)}) is lost."
-        for part in parts
+        f"What was written to {', '.join(names)} between {time_text(moment)} and now"
+        f" ({time_text(now)}) is lost."
+        for moment, names in by_moment.items()
     ]
-    dumps = [name for part in parts for name in part.backups.dumps]
+    dumps = [part.volume for part in parts if part.is_dump]
     replaced = {*target.pin.moments, *below_dumps(state, dumps)}
     services = services_of_stack(state, stack)
     mounted = {name for service in services for name in volumes_of_service(service)}
@@ -294,7 +330,7 @@ def consequences(state: ClusterState, stack: str, target: Target, now: Timestamp
         for name in sorted(mounted - replaced)
         if not is_renewable(state, name)
     ]
-    return sentences
+    return sentences + about_directories(state, RestorePlan(parts).targets)
 
 
 def undo_state(state: ClusterState, stack: str, target: Target) -> UndoState:
@@ -341,30 +377,6 @@ def _has_stayed_down(state: ClusterState, service: Service, undo: BackupPin) -> 
         return service.spec.is_stopped or _has_ended(state, service)
     before_stop = service.lasting_spec
     return before_stop is not service.spec and INTERIM_STOP_LABEL not in before_stop.labels
-
-
-def check_stale_backups(state: ClusterState, stack: str, target: Target) -> None:
-    """Refuse a rollback of a deploy token that could fill a disk with stale backups.
-
-    They are not deleted instead, as they may have the only copy of the writes that a rollback has
-    given up. A rollback that has begun gets twice the limit, so that it can be finished.
-
-    Raises:
-        FailedPrecondition: a volume has too many.
-    """
-    most = MOST_STALE_GENERATIONS
-    if data_rollback_of(state, stack) is not None:
-        most *= 2
-    generations = defaultdict[str, set[int]](set)
-    for _, backup in removable_backups(state):
-        generations[backup.volume].add(backup.generation)
-    for name in sorted(target.pin.moments):
-        if len(generations[name]) >= most:
-            raise FailedPrecondition(
-                f"volume {name} has stale backups from {len(generations[name])} earlier restores,"
-                " and a deploy token may not add more: an administrator can roll back, or delete"
-                f" them with `stack backup rm --stale {name}`"
-            )
 
 
 def volumes_to_back_up(state: ClusterState, target: Target) -> list[str]:
@@ -420,6 +432,39 @@ def begin(tx: Transaction, stack: str, target: Target, lease: str, new_id: NewId
     return begun
 
 
+def begin_on_leader(tx: Transaction, left: StackRevision, target: Target, new_id: NewId) -> None:
+    """Store that the leader stops a stack for a rollback; no watched deployment goes on.
+
+    Raises:
+        Unavailable: the stack no longer has the revision `left`, or a client leads a rollback.
+    """
+    name = left.stack
+    begun = DataRollback(left_revision=left.number, pin_id=target.pin.id, undo_pin_id="")
+    if has_services(tx.state, name):
+        record_revision(tx, name, new_id, message="as it was found", author="")
+    newest = [revision.id for revision in tx.state.revisions_of(name)[-1:]]
+    if newest != [left.id] or data_rollback_of(tx.state, name) not in (None, begun):
+        raise Unavailable(f"stack {name} has changed during the rollback", RUN_AGAIN)
+    tx.update(replace(stack_object(tx, name, new_id), rollout=None, data_rollback=begun))
+
+
+def pin_former_data(
+    tx: Transaction, left: StackRevision, names: Sequence[str], stamp: Timestamp, new_id: str
+) -> None:
+    """Pin the data that a rollback sets aside at `stamp`, for the revision that it leaves."""
+    pin = BackupPin(
+        id=RESTING_PREFIX + new_id,
+        occasion="rollback",
+        made_at=tx.now,
+        until=tx.now,
+        stack=left.stack,
+        has_succeeded=True,
+    )
+    if names:
+        pin_volumes(tx, pin, names, stamp)
+        complete_pin(tx, pin.id, left.id)
+
+
 def note_restore(tx: Transaction, stack: str) -> None:
     """Store that the data of an unfinished rollback may be replaced from now on.
 
@@ -453,7 +498,9 @@ def is_abandoned(state: ClusterState, stack: Stack, now: Timestamp) -> bool:
     No client works on it, and the services that it had stopped were started or deployed again.
     """
     begun = stack.data_rollback
-    if begun is None or begun.restore_version or held_lease(stack, now) is not None:
+    if begun is None or begun.is_of_leader:
+        return False
+    if begun.restore_version or held_lease(stack, now) is not None:
         return False
     services = services_of_stack(state, stack.name)
     return all(service.lasting_spec is service.spec for service in services)
@@ -474,7 +521,9 @@ def interrupted_findings(state: ClusterState, now: Timestamp) -> Iterator[Findin
     """Yield the stacks that an interrupted rollback has left stopped, or with uncertain data."""
     for stack in state.stacks:
         begun = data_rollback_of(state, stack.name)
-        if begun is None or held_lease(stack, now) is not None or is_abandoned(state, stack, now):
+        if begun is None or begun.is_of_leader:
+            continue
+        if held_lease(stack, now) is not None or is_abandoned(state, stack, now):
             continue
         text = f"the rollback of stack {stack.name} with its data was interrupted"
         if begun.restore_version:

@@ -13,11 +13,12 @@ from cluster.features.backups.rules.anonymous import anonymous_with
 from cluster.features.backups.rules.groups import BackupGroup, group_of, groups_of
 from cluster.features.backups.rules.health import backed_up_group
 from cluster.features.backups.rules.lost_volumes import users_of
+from cluster.features.backups.rules.pins import FORMAT as PINS_FORMAT
 from cluster.locality.homes import home_node, homes_of
 from cluster.locality.storage import storage_map, uses_of
 from cluster.model.backup_pin import BackupPin
 from cluster.model.service import Service
-from cluster.model.stack import Rollout, StackRevision
+from cluster.model.stack import Rollout, StackRevision, archived_name
 from cluster.model.task_work import has_worked
 from cluster.model.units import SECOND_NS, Timestamp
 from cluster.orchestrator.outdated_tasks import present_tasks
@@ -25,6 +26,7 @@ from cluster.orchestrator.rollout_outcome import service_facts
 from cluster.orchestrator.scheduled_services import is_scheduled
 from cluster.orchestrator.update_failures import is_rollback
 from cluster.store.backup_pins import pins_in
+from cluster.store.formats import can_use_format
 from cluster.store.state import ClusterState
 
 STEADY_NS: Final = 10 * 60 * SECOND_NS
@@ -53,6 +55,23 @@ def protected_by_defaults(state: ClusterState, stack: str) -> list[str]:
     return [
         name for group in unnamed for name, one in group.members.items() if one.policy.before_deploy
     ]
+
+
+def left_by_stack(state: ClusterState, stack: str, named: Sequence[str]) -> list[str]:
+    """Return the volumes to back up before a stack without services is deployed.
+
+    They are those of the `named` volumes that a removed stack has left, and its anonymous volumes
+    that have had backups. A new stack has none, and nor has a cluster that cannot store pins.
+    """
+    if state.cluster is None or not can_use_format(state, PINS_FORMAT):
+        return []
+    anonymous = [
+        name for name, one in state.cluster.anonymous_volumes.items() if one.stack == stack
+    ]
+    found = {name for name in (*named, *anonymous) if state.nodes.count("copy", name)}
+    if state.revisions_of(archived_name(stack)):
+        found.update(named)
+    return sorted(name for name in found if has_data(state, name))
 
 
 def has_data(state: ClusterState, name: str) -> bool:

@@ -10,8 +10,9 @@ from typing import Final, NamedTuple
 from cluster.errors import FailedPrecondition
 from cluster.features.backups.rules.groups import BackupSet, below_dumps, desired_backups
 from cluster.features.volumes.asides import Aside, about_present_data
+from cluster.features.volumes.directory_rules import about_directories
 from cluster.locality.fronts.warnings import move_warnings
-from cluster.locality.homes import check_free, home_node
+from cluster.locality.homes import check_free
 from cluster.locality.renewal import is_renewable
 from cluster.locality.storage import Storage, storage_map
 from cluster.model.cron import exact_time, time_text
@@ -152,7 +153,7 @@ def consequences_of(state: ClusterState, plan: RestorePlan) -> list[str]:
     keeps_former = plan.options.keeps_former
     sentences += about_present_data(state, plan.targets, keeps_former=keeps_former)
     sentences += (f"The {warning}." for warning in move_warnings(state, plan.targets))
-    return sentences + _kept_directories(state, tuple(plan.targets))
+    return sentences + about_directories(state, plan.targets)
 
 
 def about_replacement(names: Iterable[str], node: Node, taken_at: Timestamp) -> list[str]:
@@ -183,19 +184,3 @@ def about_other_moment(names: Iterable[str], arguments: str) -> str:
         f"The data of {', '.join(names)} stays at a different moment, and may not match:"
         f" `stack backup restore {arguments}` restores the whole stack."
     )
-
-
-def _kept_directories(state: ClusterState, names: Sequence[str]) -> list[str]:
-    """Return a sentence for each directory that ceases to be the data of one of these volumes."""
-    sentences = []
-    for name in names:
-        node = home_node(state, name)
-        if node is None:
-            continue
-        sentences += [
-            f"The directory {volume.directory} on {node.shown_name} stays as it is, but is no"
-            f" longer the data of {name}."
-            for volume in node.volumes or ()
-            if volume.name == name and volume.directory
-        ]
-    return sentences

@@ -1,4 +1,4 @@
-"""When commands advise a rollback with data, and when a deploy token is refused one.
+"""When commands advise a rollback with data, and what the leader records for one.
 
 The command talks to a real API server, whose cluster is in memory. Each test plays the nodes.
 """
@@ -30,13 +30,9 @@ ADVICE = "`stack rollback shop 1 --with-data` brings back revision 1"
 TAKEN_AT = Timestamp(START - 1)
 
 
-def report_backups(shop: Shop, stale_generations: int = 0) -> None:
-    """Let a node report the pinned backup, and stale ones of earlier restores."""
+def report_backups(shop: Shop) -> None:
+    """Let a node report the pinned backup."""
     backups = [VolumeBackup(volume="shop_data", id="pinned", generation=99, taken_at=TAKEN_AT)]
-    backups += (
-        VolumeBackup(volume="shop_data", id=f"stale{number}", generation=number + 1)
-        for number in range(stale_generations)
-    )
     shop.node.memory.put(replace(make_node("keeper"), backups=tuple(backups)))
 
 
@@ -98,30 +94,3 @@ async def test_the_leader_ends_an_abandoned_rollback(shop: Shop) -> None:
     target = data_rollbacks.choose_target(store.view(), "shop", 0, START)
     await store.update(lambda tx: data_rollbacks.begin(tx, "shop", target, "", counting_ids()))
     await lead_until(shop, lambda: data_rollback_of(store.view(), "shop") is None)
-
-
-@pytest.mark.with_features
-async def test_a_token_cannot_pile_up_stale_backups(shop: Shop) -> None:
-    async def is_refused(method: str, step: str = "") -> bool:
-        body = {"Backup": "pin"} if method == "POST" else None
-        _, said = await shop.api(method, f"/stacks/shop/data-rollback{step}", body)
-        return "`stack backup rm --stale shop_data`" in said.get("message", "")
-
-    most = data_rollbacks.MOST_STALE_GENERATIONS
-    await release(shop)
-    report_backups(shop, most)
-    assert not await is_refused("GET"), "an administrator has no limit"
-    _, made = await shop.api("POST", "/stackyard/tokens/create", {"Name": "ci", "Stacks": ["shop"]})
-    shop.api.token = made["Token"]
-    assert await is_refused("GET")
-    assert await is_refused("POST")
-    report_backups(shop, most - 1)
-    assert not await is_refused("GET")
-
-    store = shop.node.store()
-    target = data_rollbacks.choose_target(store.view(), "shop", 0, START)
-    await store.update(lambda tx: data_rollbacks.begin(tx, "shop", target, "", counting_ids()))
-    report_backups(shop, most)
-    assert not await is_refused("GET"), "a rollback that has begun can be finished"
-    report_backups(shop, 2 * most)
-    assert await is_refused("POST", "/restore")

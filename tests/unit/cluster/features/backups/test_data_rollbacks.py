@@ -22,8 +22,10 @@ from cluster.commands.stack_revisions import archive_if_empty, record_revision
 from cluster.errors import FailedPrecondition, NotFound
 from cluster.features.backups.rules import data_rollbacks, deployments, pins
 from cluster.features.backups.rules.retention import DAY_NS
-from cluster.model.backup_pin import BackupPin, Occasion
+from cluster.model.backup_pin import RESTING_PREFIX, BackupPin, Occasion
+from cluster.model.container import FileTarget, SecretReference
 from cluster.model.ids import NodeId
+from cluster.model.secrets_configs import SecretSpec
 from cluster.model.stack import KEPT_REVISIONS
 from cluster.model.task_state import TaskState
 from cluster.model.timetable import Timetable
@@ -383,6 +385,35 @@ def test_a_new_stack_of_the_same_name_gets_no_data_of_the_removed_one(shop: Shop
         shop.target(1)
 
 
+@pytest.mark.parametrize("password", [b"old", b"new"])
+def test_a_stack_that_began_with_a_backup_of_a_removed_one_can_return_to_its_secrets(
+    shop: Shop, password: bytes
+) -> None:
+    def deploy(tx: Transaction, image: str, data: bytes) -> None:
+        labels = {NAMESPACE_LABEL: "shop"}
+        spec = make_service("shop_db", image=image, labels=labels).spec
+        used = SecretReference(secret_name="shop_key", file=FileTarget(name="key"))
+        container = replace(spec.task_template.container, secrets=(used,))
+        spec = replace(spec, task_template=replace(spec.task_template, container_spec=container))
+        secret = SecretSpec(name="shop_key", labels=labels, data=data)
+        wanted = Deployment(services=(WantedService(spec=spec),), secrets=(secret,))
+        deploy_stack(tx, "shop", wanted, shop.new_id)
+
+    def remove(tx: Transaction) -> None:
+        drop_services(tx, list(tx.state.services))
+        archive_if_empty(tx, "shop")
+        tx.delete(*tx.state.secrets)
+
+    shop.write(partial(deploy, image="first", data=b"old"))
+    shop.back_up("deploy", RESTING_PREFIX + "pin")
+    shop.write(remove)
+    shop.write(partial(deploy, image="second", data=password))
+    shop.roll_back(shop.target().revision.number)
+    container = shop.state.service_by_name("shop_db").spec.task_template.container
+    assert container.image == "first"
+    assert shop.state.secret(container.secrets[0].secret_id).spec.data == b"old"
+
+
 def test_an_unfinished_rollback_keeps_its_backups_and_records_no_stopped_state(shop: Shop) -> None:
     def stop(tx: Transaction) -> None:
         [service] = tx.state.services
@@ -426,6 +457,7 @@ def test_an_unfinished_rollback_keeps_its_backups_and_records_no_stopped_state(s
         ("POST", "/stacks/blog/backups", "shop_data"),
         ("GET", "/stacks/blog/data-rollback", ""),
         ("POST", "/stacks/blog/data-rollback", ""),
+        ("POST", "/stacks/blog/data-rollback/job", ""),
         ("POST", "/stacks/blog/data-rollback/backup", ""),
         ("POST", "/stacks/blog/data-rollback/restore", ""),
     ],

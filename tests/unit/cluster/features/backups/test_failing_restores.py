@@ -14,10 +14,10 @@ import pytest
 from msgspec.structs import replace
 
 from cluster.errors import ClusterError, FailedPrecondition, Unavailable
-from cluster.features.backups.rules.data_rollbacks import Target
+from cluster.features.backups.rules.data_rollbacks import Target, plan_revision
 from cluster.features.backups.rules.groups import backup_sets
 from cluster.features.backups.rules.other_volume import VolumePair, plan_pairs, source_on_node
-from cluster.features.backups.rules.own_backups import WantedBackup, plan_revision, plan_stack
+from cluster.features.backups.rules.own_backups import WantedBackup, plan_stack
 from cluster.features.backups.rules.restore_plan import USUAL_OPTIONS
 from cluster.features.backups.rules.snapshot_restores import plan_snapshots
 from cluster.features.backups.rules.undo import plan_undo
