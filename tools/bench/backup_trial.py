@@ -183,7 +183,11 @@ class Trial:
             self._database.transact(load_s * TRANSACTIONS_PER_S)
             self._back_up(*options)
         listed = self._listed()
-        kept = len(listed["Kept"]) + len(listed.get("Older", ()))
+        older = listed.get("Older", ())
+        extra = [one for one in older if one["KeptAs"] in (["recent"], ["hourly"])]
+        for backup in extra:  # they take only room that is left
+            self._cluster.stack("backup", "rm", "--yes", listed["Name"], "--id", backup["ID"])
+        kept = len(listed["Kept"]) + len(older) - len(extra)
         assert kept == 3, f"{kept} backups are kept: {listed}"
         figures = self.figures
         data = self.lab.path_in(SOURCE, self._data())

@@ -10,7 +10,6 @@ from typing import Any
 from cluster.api.convert.objects import rfc3339
 from cluster.features.backups.rules.anonymous import anonymous_with
 from cluster.features.backups.rules.expiry import expiry_of
-from cluster.features.backups.rules.extras import extra_moments
 from cluster.features.backups.rules.groups import desired_backups, group_of, left_backups
 from cluster.features.backups.rules.health import Health, healths, is_untested, offsite_statuses
 from cluster.features.backups.rules.obstacles import obstacles, owner_name
@@ -49,7 +48,7 @@ def backups_json(state: ClusterState, now: Timestamp) -> list[dict[str, Any]]:
     lacked_room = room_warnings(state, now)
     for health in healths(state):
         if health.name == health.group.names[0]:  # once for each group
-            reasons |= reasons_of(state, health.group, extra_moments(state, health.group))
+            reasons |= reasons_of(state, health.group)
         items[health.name] |= _health_json(state, health, lacked_room.get(health.name), now)
     _add_obstacles(state, items)
     _add_kept(state, reasons, items)

@@ -16,7 +16,6 @@ from typing import Final, Literal, NamedTuple
 
 from cluster.features.backups.rules import retention
 from cluster.features.backups.rules.groups import BackupGroup, current_backups, volumes_in
-from cluster.features.backups.rules.retention import Moment
 from cluster.features.backups.rules.stack_runs import last_whole_run, peers_of
 from cluster.features.backups.rules.thinning import DAY_NS, HOUR_NS, RECENT_NS, thin_out
 from cluster.model.ids import NodeId
@@ -26,8 +25,6 @@ from cluster.store.state import ClusterState
 
 LAST_RUNS: Final = 3
 """With the newest. Most mistakes are noticed within minutes, and then cost only one interval."""
-
-_SAME_RUN: Final = "same run"
 
 MadeByGroup = Mapping[tuple[str, ...], Mapping[NodeId, Sequence[VolumeBackup]]]
 """The backups that a run has made or renewed, by group and node; they may not be reported yet."""
@@ -49,7 +46,7 @@ def after_run(state: ClusterState, group: BackupGroup, made: MadeByGroup) -> Ite
     own = made[group.names]
     deliveries = (backups for by_node in made.values() for backups in by_node.values())
     new = [backup for backups in deliveries for backup in backups]
-    moments = [moment.at for moment in extra_moments(state, group, new)]
+    moments = _extra_moments(state, group, new)
     unwanted = {_key(*kept) for kept in retention.surplus(state, group, own, moments)}
     whole_run = last_whole_run(state, group, whole_groups(made))
     surplus = [
@@ -74,9 +71,9 @@ def whole_groups(made: MadeByGroup) -> set[tuple[str, ...]]:
     return {names for names in made if len(names) in map(len, made[names].values())}
 
 
-def extra_moments(
-    state: ClusterState, group: BackupGroup, new: Sequence[VolumeBackup] = ()
-) -> list[Moment]:
+def _extra_moments(
+    state: ClusterState, group: BackupGroup, new: Sequence[VolumeBackup]
+) -> list[int]:
     """Return the moments of a group's extra backups; the `new` backups may not be reported yet."""
     if not group.keep_days:  # the user wants no history
         return []
@@ -92,11 +89,11 @@ def extra_moments(
     first_day_at = (newest // DAY_NS - group.keep_days) * DAY_NS
     runs = _volumes_at(backups, [backup.taken_at for backup in backups])
     last = thin_out(runs, {"last": LAST_RUNS})["last"]
-    found = [Moment(at, "recent") for at in last if at > newest - HOUR_NS]
-    for rule, reason, period_ns, since in (
-        ("recent", "recent", RECENT_NS, newest - HOUR_NS),
-        ("hourly", "hourly", HOUR_NS, newest - DAY_NS),
-        ("daily", _SAME_RUN, DAY_NS, first_day_at),
+    found = [at for at in last if at > newest - HOUR_NS]
+    for rule, period_ns, since in (
+        ("recent", RECENT_NS, newest - HOUR_NS),
+        ("hourly", HOUR_NS, newest - DAY_NS),
+        ("daily", DAY_NS, first_day_at),
     ):
         # A run leaves no time of its own if nothing changes before the next one. The backups then
         # show the end of its period.
@@ -104,11 +101,11 @@ def extra_moments(
         ends = range(start + period_ns - 1, newest, period_ns)
         within = {at: count for at, count in runs.items() if at >= start}
         kept = thin_out(within | _volumes_at(backups, ends), {rule: len(ends) + 1})
-        found += (Moment(at, reason) for at in kept[rule])
+        found += kept[rule]
     for peer in peers:
         theirs = [backup for backup in backups if backup.volume in peer.members]
         regular = retention.kept_moments(state, peer, theirs)
-        found += (Moment(one.at, _SAME_RUN) for one in regular if one.at >= first_day_at)
+        found += (one.at for one in regular if one.at >= first_day_at)
     return found
 
 

@@ -27,7 +27,7 @@ from cluster.features.backups.rules.extra_room import giving_way
 from cluster.features.backups.rules.groups import BackupGroup, groups_of, is_current
 from cluster.features.backups.rules.health import home_nodes
 from cluster.features.backups.rules.shrinking import VolumeWarning
-from cluster.features.backups.rules.thinning import DAY_NS, thin_out
+from cluster.features.backups.rules.thinning import DAY_NS, HOUR_NS, RECENT_NS, thin_out
 from cluster.locality.homes import homes_of
 from cluster.model.ids import NodeId
 from cluster.model.node import Node
@@ -127,10 +127,8 @@ def expendable(state: ClusterState, group: BackupGroup, node: Node) -> list[list
     return [extras, *runs] if extras else runs
 
 
-def reasons_of(
-    state: ClusterState, group: BackupGroup, extra: Sequence[Moment]
-) -> dict[tuple[NodeId, str, str], list[str]]:
-    """Return why each backup of a group is kept, by its node, volume and ID; see also `extras`."""
+def reasons_of(state: ClusterState, group: BackupGroup) -> dict[tuple[NodeId, str, str], list[str]]:
+    """Return why each backup of a group is kept, by its node, volume and ID."""
     kept = {node.id: current_on(state, node, group.members) for node in _keepers(state, group)}
     freshest = max(kept.values(), key=lambda own: own[-1].taken_at if own else 0, default=[])
     found = {}
@@ -141,9 +139,18 @@ def reasons_of(
         for backup in own:
             reasons = [moment.reason for moment in moments if backup.shows(moment.at)]
             if backup.is_extra and not reasons:
-                reasons = [moment.reason for moment in extra if backup.shows(moment.at)][:1]
+                reasons = [_extra_reason(backup, freshest[-1].taken_at)]
             found[node_id, backup.volume, backup.id] = list(dict.fromkeys(reasons))
     return found
+
+
+def _extra_reason(backup: VolumeBackup, last_run_at: int) -> str:
+    """Return the word for an extra backup, which its age tells; see `extras`."""
+    if backup.taken_at // RECENT_NS >= (last_run_at - HOUR_NS) // RECENT_NS:
+        return "recent"
+    if backup.taken_at // HOUR_NS >= (last_run_at - DAY_NS) // HOUR_NS:
+        return "hourly"
+    return "same run"
 
 
 def kept_moments(
