@@ -34,6 +34,7 @@ from cluster.errors import (
 )
 from cluster.features.volumes.asides import about_present_data
 from cluster.features.volumes.convert import Sizes, paths_json, volumes_json
+from cluster.features.volumes.directory_rules import about_directories
 from cluster.features.volumes.first_fills import FirstFill
 from cluster.features.volumes.leader.control import Listing, VolumeControl
 from cluster.features.volumes.leader.replacements import NewData, Replacement
@@ -245,6 +246,7 @@ async def plan_load(api: RequestContext, request: ApiRequest) -> web.StreamRespo
     consequences = [
         f"Volume {name} on {node.shown_name} gets the data of the archive, and no other.",
         *about_present_data(state, {name: node}, keeps_former=True),
+        *about_directories(state, {name: node}),
         *(f"The {warning}." for warning in move_warnings(state, {name: node})),
     ]
     return json_response({"Target": node.shown_name, "Consequences": consequences})

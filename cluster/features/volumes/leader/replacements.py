@@ -27,18 +27,20 @@ from msgspec.structs import replace
 from cluster.dispatcher.node_requests import NodeRequests
 from cluster.errors import RUN_AGAIN, ClusterError, FailedPrecondition, Unavailable
 from cluster.features.volumes import asides, rules, steps
+from cluster.features.volumes.directory_steps import KeepDirectory
 from cluster.features.volumes.leader import cancellation
+from cluster.features.volumes.leader.host_directories import keep_directory, mark_old_copies
 from cluster.features.volumes.leader.pipes import TRANSFER_TIMEOUT_S
 from cluster.features.volumes.leader.transfers import (
     Report,
     VolumeTransfers,
     make_home,
-    report_directory,
 )
 from cluster.features.volumes.paused_updates import end_paused_updates
 from cluster.locality.exchanges import exchanges_in, node_of_exchange
 from cluster.locality.homes import check_free, claim_home, homes_of
 from cluster.locality.left_volumes import LEFT_FORMAT, aside_name, with_left
+from cluster.locality.replaced_data import note_replaced
 from cluster.model.cron import time_text
 from cluster.model.ids import NewId, NodeId
 from cluster.model.node import Node
@@ -140,8 +142,9 @@ class VolumeReplacements:
         self._last_stamp = Timestamp(0)
 
     async def run(self) -> None:
-        """Settle the exchanges that were interrupted, and delete old asides, until cancelled."""
-        await run_beside(self._settle_interrupted(), self._delete_expired())
+        """Finish what was interrupted, and delete old asides, until cancelled."""
+        marking = mark_old_copies(self._store, self._requests, self._clock)
+        await run_beside(self._settle_interrupted(), self._delete_expired(), marking)
 
     def check(self, wanted: Replacement) -> None:
         """Refuse a replacement that cannot begin now."""
@@ -182,6 +185,7 @@ class VolumeReplacements:
                 if part.fill is not None:
                     async with cancellation.cancellable():
                         await part.fill(report, create)
+                await self._keep_directory(part, transfer_id, report)
             if wanted.wait is not None:
                 await wanted.wait()
             try:
@@ -196,8 +200,12 @@ class VolumeReplacements:
                 )
         for name, node in (wanted.targets | kept).items():  # the next command must find them
             await self._transfers.until_reported(node, name, directory=None)
-        for part in wanted.parts:
-            report_directory(part.volume, part.node, report)
+
+    async def _keep_directory(self, part: NewData, transfer_id: str, report: Report) -> None:
+        step = KeepDirectory(volume=part.volume, transfer_id=transfer_id, source=part.aside)
+        async with cancellation.cancellable():
+            if line := await keep_directory(self._store.view(), self._requests, part.node, step):
+                report(line)
 
     async def _decide(
         self, wanted: Replacement, transfer_id: str, began_s: float, report: Report
@@ -297,7 +305,9 @@ class VolumeReplacements:
         step = steps.SettleExchange(
             volume=exchange.volume, transfer_id=exchange.id, is_decided=exchange.is_decided
         )
-        await self._requests.carry_out(node, step, timeout_s=SETTLE_TIMEOUT_S)
+        may_copy = rules.directory_of(node, exchange.volume)  # as it does for a mount point
+        timeout_s = TRANSFER_TIMEOUT_S if may_copy else SETTLE_TIMEOUT_S
+        await self._requests.carry_out(node, step, timeout_s=timeout_s)
         await self._store.update(
             lambda tx: _write(tx, (one for one in exchanges_in(tx.state) if one != exchange))
         )
@@ -374,6 +384,7 @@ def _decide(
     if not wanted.targets.keys() <= homes_of(tx.state).keys():
         raise Unavailable("another leader has ended the transfer", RUN_AGAIN)
     wanted.check(tx)
+    former = homes_of(tx.state)
     for node, names in wanted.by_node:
         leave_behind(tx, names, node, stamp)
         make_home(tx, names, holds[node.id], node)
@@ -386,6 +397,7 @@ def _decide(
         set_aside = [name for name in wanted.targets if aside_name(name, stamp) in kept]
         wanted.pin_former(tx, set_aside, stamp)
     wanted.record(tx)
+    note_replaced(tx, former, wanted.targets)
 
 
 def _write(tx: Transaction, exchanges: Iterable[VolumeExchange]) -> None:

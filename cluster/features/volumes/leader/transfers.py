@@ -25,6 +25,7 @@ from cluster.errors import RUN_AGAIN, ClusterError, FailedPrecondition, NotLeade
 from cluster.features.volumes import rules, steps
 from cluster.features.volumes.first_fills import begin_first_fill
 from cluster.features.volumes.leader import cancellation
+from cluster.features.volumes.leader.host_directories import leave_after_move
 from cluster.features.volumes.leader.pipes import TRANSFER_TIMEOUT_S, Pipes, Write, pass_on, relay
 from cluster.locality.fronts.warnings import move_warnings
 from cluster.locality.homes import (
@@ -143,7 +144,9 @@ class VolumeTransfers:
                 await self.until_reported(move.target, part.name)
             report(f"moved to {target_name}")
             for part in move.parts:
-                report_directory(part.name, part.source, report)
+                state = self._store.view()
+                if line := await leave_after_move(state, self._requests, part.source, part.name):
+                    report(line)
         finally:
             await self._release(move.names, transfer_id)
 
@@ -169,7 +172,7 @@ class VolumeTransfers:
                 self.check_can_hold(names, node)
             if is_mirrored:
                 otherwise = f"the containers are {options.when} until all data is read"
-                rules.check_mirror(node, await self.measure(node, names), otherwise)
+                await self._check_mirror(node, await self.measure(node, names), otherwise)
                 for name in names:
                     mirror = steps.KeepMirror(volume=name, transfer_id=transfer_id)
                     await stack.enter_async_context(self._requests.begun(node, mirror))
@@ -242,10 +245,12 @@ class VolumeTransfers:
                 if names not in known:
                     known[names] = await measure(node, names)
                 if is_mirrored:
-                    rules.check_mirror(node, known[names], "services stop until all data is read")
+                    await self._check_mirror(
+                        node, known[names], "services stop until all data is read"
+                    )
                 needed_bytes += sum(known[names].sizes.values())
             try:
-                room = await measure(move.target, move.freed_names)
+                room = await measure(move.target, move.freed_names, needed_bytes=needed_bytes)
                 refusal = rules.lack_of_room(needed_bytes, room)
             except ClusterError as error:
                 if target is not None:
@@ -376,11 +381,21 @@ class VolumeTransfers:
     # -- parts of all transfers --------------------------------------------------------------
 
     async def measure(
-        self, node: Node, names: tuple[str, ...], *, is_move: bool = False
+        self, node: Node, names: tuple[str, ...], *, is_move: bool = False, needed_bytes: int = 0
     ) -> Measures:
-        """Return the sizes of those volumes that a node has, and the room on its disk."""
-        step = steps.Measure(volumes=names, is_move=is_move)
+        """Return the sizes of those volumes that a node has, and the room on its disk.
+
+        The node first gives up extra backups, if that makes room for `needed_bytes`.
+        """
+        step = steps.Measure(volumes=names, is_move=is_move, needed_bytes=needed_bytes)
         return await self._requests.ask(node, step, Measures, timeout_s=TRANSFER_TIMEOUT_S)
+
+    async def _check_mirror(self, node: Node, found: Measures, otherwise: str) -> None:
+        """Check that a node has room for a mirror, if need be in place of its extra backups."""
+        needed_bytes = sum(found.sizes.values())
+        if not found.can_clone and needed_bytes > found.room_bytes:
+            found = await self.measure(node, tuple(found.sizes), needed_bytes=needed_bytes)
+        rules.check_mirror(node, found, otherwise)
 
     async def until_reported(self, node: Node, name: str, directory: str | None = "") -> None:
         """Wait a moment for a node to report a new volume, which its tasks would miss otherwise.
@@ -466,12 +481,6 @@ def _is_worth_another_pass(sent_bytes: int, previous_bytes: int | None) -> bool:
     """Whether a pass has sent much, yet at most half as much as any pass before it."""
     is_shrinking = previous_bytes is None or sent_bytes <= previous_bytes // 2
     return sent_bytes > SMALL_BYTES and is_shrinking
-
-
-def report_directory(name: str, before: Node, report: Report) -> None:
-    """Tell the user that a directory of the node `before` is no longer the volume's data."""
-    if directory := rules.directory_of(before, name):
-        report(f"{directory} on {before.shown_name} stays as it is, and is no longer used")
 
 
 def _undo_command(move: rules.Move) -> str:
