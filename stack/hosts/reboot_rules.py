@@ -117,6 +117,9 @@ def consequences(now: Snapshot, node: Node, *, moves_all: bool) -> Iterator[str]
     for service in sorted(now.services, key=_name):
         if effect := _effect_on(now, service, node, moving):
             yield f"{_name(service)} {effect}"
+    for volume in _binding_data(now, node["ID"]):
+        if volume["Name"] in moving and volume.get("Directory"):
+            yield f"{volume['Directory']} becomes outdated, and its files may be set aside in it"
     managers = [one for one in now.nodes if one.get("ManagerStatus")]
     if not node.get("ManagerStatus") or len(managers) >= SAFE_MANAGERS:
         return

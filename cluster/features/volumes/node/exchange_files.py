@@ -69,7 +69,8 @@ class ReadyDirectory:
         if not is_copied_already:
             exchange(data, self._data)  # this also proves that the file system can exchange
         if self._has_holder:
-            if self._top.exists() and not any(self._data.iterdir()):  # as for a dump
+            # A dump or a plain archive names no owner, and containers must go on writing.
+            if not plan.source and self._data.stat().st_uid == 0 and self._top.exists():
                 copy_access(self._top, self._data)
             write_out(self._holder)
         move_dump(dump, self._new_dump)

@@ -100,6 +100,9 @@ def test_a_database_is_down_unless_its_volume_moves() -> None:
     add_data(now, "data", "db")
     assert "db is down until h1 is back" in said(now)
     assert said(now, moves_all=True) == "db is interrupted while its data moves: data"
+    now.data.volumes[0]["Directory"] = "/srv/shop/data"
+    assert "/srv/shop/data becomes outdated" in said(now, moves_all=True)
+    assert "outdated" not in said(now)
 
 
 def test_volumes_stay_with_the_path_of_a_service_that_shares_one() -> None:

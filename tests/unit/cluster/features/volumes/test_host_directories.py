@@ -157,7 +157,7 @@ async def test_a_directory_stays_the_data_through_a_death_at_each_change(
                 volume_directory.prepare_for_task(host.top)
         await host.settle("first")
         volume_directory.prepare_for_task(host.top)
-        assert files(host.directory) == NEW
+        assert (files(host.directory), host.directory.stat().st_uid) == (NEW, 77)
         assert volume_directory.mark_of(host.top) != mark
 
         with dying_at(number) as in_undo:
