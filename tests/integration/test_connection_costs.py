@@ -118,7 +118,10 @@ def cases() -> Iterator[object]:
     query = bytes(DNSRecord.question("web", qclass="CH").pack())
     found["dns: long query"] = Case("dns", b"\xff\xff" + bytes(65_000), PLAIN_KIB)
     found["dns: unread"] = Case("dns", (len(query).to_bytes(2, "big") + query) * 20_000, PLAIN_KIB)
-    return (pytest.param(case, id=name) for name, case in found.items())
+    costly = {
+        "dns: unread": pytest.mark.variant(of="test_an_unauthenticated_connection_costs_little")
+    }
+    return (pytest.param(case, id=name, marks=costly.get(name, ())) for name, case in found.items())
 
 
 @pytest.fixture(scope="module")

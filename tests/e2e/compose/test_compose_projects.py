@@ -30,6 +30,7 @@ def test_projects_run_from_a_machine_that_is_no_node(cluster: Cluster) -> None:
         check(machine, "media bookmarks wiki checkout issuer access films inference escape")
 
 
+@pytest.mark.variant(of="test_projects_run_from_a_machine_that_is_no_node")
 def test_projects_run_from_a_manager(cluster: Cluster) -> None:
     with manager(cluster) as machine:
         check(machine, "certificates gateway assets")

@@ -6,6 +6,8 @@ import tempfile
 from pathlib import Path
 from typing import Any
 
+import pytest
+
 from tools.lab.cluster import HOSTS, Cluster, lean, wait_for
 from tools.workloads.probe_service import PORT, load, probe, server
 
@@ -97,6 +99,7 @@ def test_a_deployment_keeps_an_anonymous_volume_without_a_warning(cluster: Clust
     assert cluster.enter(after, "ls", "/data").stdout == "file\n"
 
 
+@pytest.mark.variant(of="test_replicas_write_to_one_volume_through_an_update_and_a_move")
 def test_replicas_share_a_volume_with_backups_and_are_updated_without_a_gap(
     cluster: Cluster,
 ) -> None:
