@@ -75,8 +75,8 @@ class Offsite(ObjectStruct, frozen=True, kw_only=True, gc=False):
 
     A line is a series of snapshots, identified by the time at which it began. `line` is when this
     cluster began to write to the destination, and 0 after a restore. A snapshot carries that time,
-    or the later time at which its volume's data was replaced. Only snapshots of the present line
-    are ever removed. `keep` has restic's rules, such as {"daily": 7}. `older_nodes` still get the
+    or the later time at which its volume's data was replaced. `rules.offsite_retention` there says
+    which are removed. `keep` has the schedule, such as {"daily": 7}. `older_nodes` still get the
     credentials, as their release needs them; the member is None if an older leader has stored the
     setting.
     """

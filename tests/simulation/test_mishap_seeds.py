@@ -1,6 +1,7 @@
 """No volume holds up another, Ctrl-C does what it says, and the simulation finds bugs in both."""
 
-from collections.abc import Callable
+from collections.abc import Callable, Iterator
+from itertools import count, islice
 from typing import NamedTuple
 
 import pytest
@@ -89,23 +90,36 @@ def a_decided_job_counts_as_cancelled(monkeypatch: pytest.MonkeyPatch) -> None:
 
 
 class Bug(NamedTuple):
-    """A bug, the invariant that it breaks, and the first seed that has shown it."""
+    """A bug, the invariant that it breaks, the steps that it needs in their order, and a seed."""
 
     put_in: Callable[[pytest.MonkeyPatch], None]
     invariant: str
+    needs: str
     first: int = 0
+
+    def seeds(self) -> Iterator[int]:
+        for seed in count(self.first):
+            kinds = (step.kind for step in mishap_scenario_of(seed).steps)
+            if all(kind in kinds for kind in self.needs.split()):
+                yield seed
 
 
 BUGS = (
-    Bug(an_empty_volume_is_refused, HELD_UP),
-    Bug(an_empty_volume_replaces_all_backups, LAST_COPY),
-    Bug(a_small_file_replaces_the_last_full_backup, LAST_COPY),
-    Bug(an_unreadable_volume_stops_its_group, HELD_UP),
-    Bug(partial_runs_replace_the_whole_one, NO_WHOLE_MOMENT),
-    Bug(older_data_replaces_a_newer_backup, KEPT_BACKUP),
-    Bug(a_move_counts_as_going_back, FALSE_ALARM),
-    Bug(an_interrupt_cancels_nothing, NOT_CANCELLED),
-    Bug(a_decided_job_counts_as_cancelled, NOT_CANCELLED),
+    Bug(an_empty_volume_is_refused, HELD_UP, "empty", 2),
+    Bug(an_empty_volume_replaces_all_backups, LAST_COPY, "empty", 1),
+    Bug(a_small_file_replaces_the_last_full_backup, LAST_COPY, "empty refill back_up empty"),
+    Bug(
+        an_unreadable_volume_stops_its_group, HELD_UP, "break_volume expect_backups expect_backups"
+    ),
+    Bug(
+        partial_runs_replace_the_whole_one,
+        NO_WHOLE_MOMENT,
+        "break_volume break_volume break_volume",
+    ),
+    Bug(older_data_replaces_a_newer_backup, KEPT_BACKUP, "put_disk_back"),
+    Bug(a_move_counts_as_going_back, FALSE_ALARM, "move"),
+    Bug(an_interrupt_cancels_nothing, NOT_CANCELLED, "interrupt_restore"),
+    Bug(a_decided_job_counts_as_cancelled, NOT_CANCELLED, "interrupt_restore"),
 )
 
 
@@ -113,7 +127,7 @@ BUGS = (
 @pytest.mark.timeout(1200)
 @pytest.mark.parametrize("bug", BUGS, ids=lambda bug: bug.put_in.__name__)
 def test_the_simulation_finds_a_bug(bug: Bug) -> None:
-    for seed in range(bug.first, bug.first + BUDGET):
+    for seed in islice(bug.seeds(), BUDGET):
         scenario = mishap_scenario_of(seed)
         with pytest.MonkeyPatch.context() as monkeypatch:
             bug.put_in(monkeypatch)

@@ -281,7 +281,7 @@ class Freezer:
         try:
             await self._freeze_alone(run, group)
             return
-        except ClusterError as error:
+        except FailedPrecondition as error:  # a node that is away is no volume's fault
             if len(names) > 1:
                 await self._blame(run, group, error)
             if run.to_pause(group) == names:

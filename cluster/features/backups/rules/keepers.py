@@ -19,6 +19,7 @@ from cluster.errors import ClusterError, DiskFull
 from cluster.features.backups.rules.groups import (
     BackupGroup,
 )
+from cluster.features.backups.rules.partial_runs import ready_home
 from cluster.features.backups.rules.retention import current_on
 from cluster.locality.homes import home_node, homes_of, set_home
 from cluster.locality.storage import Storage, storage_map
@@ -67,7 +68,7 @@ def targets(state: ClusterState, group: BackupGroup, source: Node) -> list[Node]
         newest = max(
             (backup.taken_at for backup in current_on(state, node, group.members)), default=0
         )
-        kept_bytes = sum(backup.size_bytes for backup in node.backups)
+        kept_bytes = sum(backup.size_bytes for backup in node.backups if not backup.is_extra)
         is_old = has_files and not node.supports(FILES)  # it could not take the services over
         return bool(node.full_disks), is_old, -newest, kept_bytes, node.id
 
@@ -78,7 +79,7 @@ def targets(state: ClusterState, group: BackupGroup, source: Node) -> list[Node]
 
 def has_targets(state: ClusterState, group: BackupGroup) -> bool:
     """Whether another node can keep the backups of a group now."""
-    source = home_node(state, group.names[0])
+    source = ready_home(state, group) or home_node(state, group.names[0])
     return source is not None and bool(targets(state, group, source))
 
 

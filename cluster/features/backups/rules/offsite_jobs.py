@@ -13,7 +13,6 @@ from msgspec.structs import replace
 from cluster.features.backups.rules.groups import (
     BackupGroup,
     by_run,
-    is_starting,
     volumes_in,
 )
 from cluster.features.backups.rules.health import groups_to_save
@@ -26,7 +25,7 @@ from cluster.features.backups.rules.offsite import (
     saved_of,
     the_offsite,
 )
-from cluster.features.backups.rules.partial_runs import may_retry
+from cluster.features.backups.rules.partial_runs import may_retry, waits_for_start
 from cluster.features.backups.rules.shrinking import before_shrinking, offsite_sizes, size_of
 from cluster.locality.exchanges import unfinished_volumes
 from cluster.locality.homes import forget_home, homes_of
@@ -47,7 +46,6 @@ RETURN_NS: Final = 15 * SECOND_NS
 
 RETRY_S: Final = 30.0
 LONGEST_RETRY_S: Final = 600.0
-_OVERDUE_INTERVALS: Final = 2  # after so many, a backup no longer waits for a task that starts
 
 
 class ClusterBackup(NamedTuple):
@@ -216,19 +214,18 @@ def _ready_groups(state: ClusterState, now: Timestamp) -> Iterator[BackupGroup]:
     if setting is None or setting.is_paused:
         return
     for group in groups_to_save(state, ()):
-        places = [homes.get(name) for name in group.names]
-        nodes = [home.node_id for home in places if home and home.node_id and not home.hold]
-        are_all_in_place = len(nodes) == len(places)
-        if not are_all_in_place or any(doubt_about(state, name) for name in group.names):
+        places = [homes[name] for name in group.names]
+        nodes = [home.node_id for home in places if home.node_id]
+        if not nodes or any(home.hold for home in places):
+            continue
+        if any(doubt_about(state, name) for name in group.names):
             continue
         saved = [setting.saved.get(name, Saved()) for name in group.names]
         has_failed = any(last.error for last in saved)
         if has_failed and not may_retry(state, group, last_snapshot_at, now):
             continue
-        overdue_before = now - _OVERDUE_INTERVALS * group.every_ns
-        is_overdue = all(0 < last.at < overdue_before for last in saved)
-        if not is_overdue and is_starting(state, group, nodes[0]):
-            continue  # a database that is half set up makes no good backup
+        if waits_for_start(state, group, nodes[0], last_snapshot_at, now):
+            continue
         if unfinished_volumes(state).isdisjoint(group.names):
             yield group
 

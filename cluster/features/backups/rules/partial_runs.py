@@ -6,16 +6,27 @@ take the last whole run, which `held_moments` keeps, and name the newer backups.
 """
 
 from collections.abc import Callable, Iterable, Mapping
+from typing import Final
 
-from cluster.errors import ClusterError, FailedPrecondition, NotFound, PauseTimeout
-from cluster.features.backups.rules.groups import BackupGroup, BackupSet, current_backups
+from cluster.errors import ClusterError, FailedPrecondition, NotFound, PauseTimeout, Unavailable
+from cluster.features.backups.rules.groups import (
+    BackupGroup,
+    BackupSet,
+    current_backups,
+    is_starting,
+)
 from cluster.features.backups.rules.pauses import WAYS_OUT, delays_retry, last_pause
 from cluster.features.volumes.rules import common_source, source_of
+from cluster.locality.homes import home_node
 from cluster.model.cron import exact_time
+from cluster.model.ids import NodeId
 from cluster.model.node import Node
 from cluster.model.units import Timestamp
 from cluster.store.state import ClusterState
 from stack.engine_api.backup_policy import ID_CHARACTERS
+
+_STARTING_INTERVALS: Final = 2
+"""For how many intervals after the last backup a starting service may put off the next one."""
 
 LastAt = Callable[[ClusterState, str], Timestamp]
 """Returns the moment of a volume's newest backup, either on nodes or off-site."""
@@ -24,12 +35,12 @@ LastAt = Callable[[ClusterState, str], Timestamp]
 def missing_volumes(
     state: ClusterState, group: BackupGroup, now: Timestamp
 ) -> dict[str, ClusterError]:
-    """Return the volumes of a group that have disappeared; raises otherwise as `source_of`."""
+    """Return the volumes of a group that no ready node has; raises otherwise as `source_of`."""
     missing: dict[str, ClusterError] = {}
     for name in group.names:
         try:
             source_of(state, name, now)
-        except NotFound as error:
+        except (NotFound, Unavailable) as error:
             missing[name] = error
     return missing
 
@@ -39,6 +50,21 @@ def source_of_group(state: ClusterState, group: BackupGroup, now: Timestamp) -> 
     missing = missing_volumes(state, group, now)
     present = [name for name in group.names if name not in missing]
     return common_source(state, present or group.names, now)
+
+
+def ready_home(state: ClusterState, group: BackupGroup) -> Node | None:
+    """Return the node of the first volume of a group that is not lost with its node."""
+    nodes = (home_node(state, name) for name in group.names)
+    return next((node for node in nodes if node and node.status.state == "ready"), None)
+
+
+def waits_for_start(
+    state: ClusterState, group: BackupGroup, node_id: NodeId, last_at: LastAt, now: Timestamp
+) -> bool:
+    """Whether a scheduled run waits, as a database that is half set up makes no good backup."""
+    newest_at = max(last_at(state, name) for name in group.names)
+    is_overdue = 0 < newest_at <= now - _STARTING_INTERVALS * group.every_ns
+    return not is_overdue and is_starting(state, group, node_id)
 
 
 def slow_volumes(

@@ -28,7 +28,13 @@ from cluster.features.backups.rules.keepers import (
     requested_targets,
     targets,
 )
-from cluster.features.backups.rules.partial_runs import may_retry, source_of_group, stored_text
+from cluster.features.backups.rules.partial_runs import (
+    may_retry,
+    ready_home,
+    source_of_group,
+    stored_text,
+    waits_for_start,
+)
 from cluster.features.backups.rules.stack_runs import peers_of
 from cluster.features.volumes.rules import common_source
 from cluster.locality.exchanges import unfinished_volumes
@@ -57,9 +63,6 @@ _MOST_DOUBLINGS: Final = 8
 
 _ERROR_CHARACTERS: Final = 600
 """How much of a run's errors is stored; every volume of the group has a copy."""
-
-_STARTING_INTERVALS: Final = 2
-"""For how many intervals after the last backup a starting service may put off the next one."""
 
 _BACKUPS_FORMAT: Final = 2
 """The first stored format that has the records of backups."""
@@ -237,8 +240,8 @@ def error_text(errors: Iterable[ClusterError]) -> str:
 def is_due(state: ClusterState, group: BackupGroup, now: Timestamp) -> bool:
     """Whether a run is to begin; a backup on a node that is away counts until it is old."""
     homes = [homes_of(state)[name] for name in group.names]
-    source = state.node(homes[0].node_id)
-    if source is None or source.status.state != "ready" or any(home.hold for home in homes):
+    source = ready_home(state, group)
+    if source is None or any(home.hold for home in homes):
         return False
     if not unfinished_volumes(state).isdisjoint(group.names):
         return False
@@ -246,12 +249,11 @@ def is_due(state: ClusterState, group: BackupGroup, now: Timestamp) -> bool:
         return False
     if any(doubt_about(state, name) for name in group.names):  # this may be an outdated copy
         return False
-    ages = [now - kept.taken_at for kept in good_sets(state, group)]
-    is_overdue = bool(ages) and ages[0] >= _STARTING_INTERVALS * group.every_ns
-    if is_starting(state, group, source.id) and not is_overdue:
-        return False  # a database that is half set up makes no good backup
+    if waits_for_start(state, group, source.id, last_backup_at, now):
+        return False
     if any(home.backup_error for home in homes):
         return may_retry(state, group, last_backup_at, now)
+    ages = [now - kept.taken_at for kept in good_sets(state, group)]
     fresh = sum(0 <= age < group.every_ns for age in ages)
     return fresh < group.backups and (not fresh or fresh < len(targets(state, group, source)))
 

@@ -14,11 +14,13 @@ from cluster.features.backups.rules.stack_runs import sets_at
 from cluster.features.backups.steps import Describe, NoteRun, SumBackup
 from cluster.features.volumes.node.handlers import plain
 from cluster.features.volumes.steps import Freeze
-from cluster.locality.homes import forget_home, homes_of
-from cluster.model.volume import NodeVolume
+from cluster.locality.homes import forget_home, homes_of, set_home
+from cluster.model.task_state import TaskState
+from cluster.model.volume import NodeVolume, VolumeHome
 from stack.engine_api.backup_policy import BackupPolicy
 from tests.support.root_mark import needs_root
 from tests.unit.cluster.features.backups.backup_days import HOUR_NS, days, size_bytes
+from tools.support.builders import make_task
 
 __all__ = ["days", "size_bytes"]
 
@@ -170,6 +172,20 @@ async def test_a_volume_that_no_task_has_made_prevents_no_restore_or_test(lab, d
     state = lab.store.view()
     assert sets_at(state, lab.names, days.at) == backup_sets(state, ["data"]) != []
     assert due_restore_tests(state, {}, days.at + 48 * HOUR_NS, 0) == ["data"]
+
+
+async def test_a_new_volume_on_a_lost_node_and_a_starting_task_stop_no_schedule(lab, days):
+    await lab.store.update(lambda tx: forget_home(tx, "data", "a"))
+    await lab.run_now("logs")
+    await lab.store.update(lambda tx: set_home(tx, "data", VolumeHome(node_id="c", node_name="c")))
+    lab.c.mark("down")
+    [service] = lab.store.view().services
+    lab.store.put(make_task("t", service, node="a", state=TaskState.STARTING))
+    assert not plans.is_due(lab.store.view(), lab.group, days.at + HOUR_NS)
+    days.at += 2 * HOUR_NS
+    assert plans.is_due(lab.store.view(), lab.group, days.at)
+    assert "data was left out" in await lab.back_up()
+    assert last_backup_at(lab.store.view(), "logs") == days.at
 
 
 def snapshot_of(lab):

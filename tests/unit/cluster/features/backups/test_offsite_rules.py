@@ -11,7 +11,6 @@ from cluster.features.backups.rules import offsite as rules
 from cluster.features.backups.rules import offsite_choice, offsite_jobs
 from cluster.features.backups.rules.groups import desired_backups
 from cluster.features.backups.rules.health import offsite_statuses
-from cluster.features.backups.rules.retention import offsite_shrinking
 from cluster.locality.homes import homes_of, report_volumes, set_home, use_volume
 from cluster.model.container import ContainerSpec, Mount, VolumeOptions
 from cluster.model.node import Node, NodeDescription
@@ -27,7 +26,7 @@ from cluster.model.offsite import (
 from cluster.model.task_state import TaskState
 from cluster.model.timetable import Timetable
 from cluster.model.units import Timestamp
-from cluster.model.volume import BackupPause, NodeVolume, VolumeHome
+from cluster.model.volume import BackupPause, NodeVolume, VolumeBackup, VolumeHome
 from cluster.orchestrator.restored_state import begin_restored
 from cluster.rules.storage import backup_problems
 from cluster.store.transaction import Transaction
@@ -264,17 +263,28 @@ def shrink_findings(now_s: float, saved: Saved, generation_s: float = 0) -> list
     return [one.text for one in found if "shrunk" in one.text]
 
 
-def test_the_doctor_warns_for_three_days_of_a_volume_that_has_shrunk() -> None:
-    last = Saved(at=seconds(10), size_bytes=8_000_000, is_dump=False)
-    new = OffsiteSnapshot(at=seconds(20), line=seconds(1))
-    saved = replace(last, at=new.at, size_bytes=1000, **offsite_shrinking(last, new, 1000))
+def saved_after_8_mb(size_bytes: int, **facts) -> Saved:
+    tx = cluster_with_volume(20, Saved(at=seconds(10), size_bytes=8_000_000, is_dump=False))
+    [group] = rules.groups_with(tx.state, ())
+    record = VolumeBackup(volume="data", id="run", size_bytes=size_bytes, **facts)
+    offsite_jobs.note_snapshots(tx, THERE.url, group, [record], tx.now)
+    return rules.saved_of(tx.state, "data")
+
+
+@pytest.mark.parametrize("is_of_older_leader", [False, True])
+def test_the_doctor_warns_for_three_days_of_a_volume_that_has_shrunk(
+    is_of_older_leader: bool,
+) -> None:
+    saved = saved_after_8_mb(1000)
+    if is_of_older_leader:
+        saved = replace(saved, before_shrinking=(), shrunk_at=saved.at, larger_bytes=8_000_000)
     assert shrink_findings(30, saved) == ["volume data has shrunk from 8 MB to 1 kB"]
     assert not shrink_findings(30 + 3 * 24 * 3600, saved)
     assert not shrink_findings(30, replace(saved, size_bytes=7_000_000)), "it has grown again"
     assert not shrink_findings(30, saved, generation_s=25), "it was restored"
-    assert not offsite_shrinking(last, new, 3_000_000)
-    assert not offsite_shrinking(last, replace(new, is_dump=True), 1000)
-    assert not offsite_shrinking(last, replace(new, line=seconds(15)), 1000), "other data"
+    assert not saved_after_8_mb(3_000_000).before_shrinking
+    assert not saved_after_8_mb(1000, is_dump=True).before_shrinking
+    assert not saved_after_8_mb(1000, generation=seconds(15)).before_shrinking, "other data"
 
 
 def test_a_pause_that_has_timed_out_delays_the_next_upload() -> None:

@@ -18,6 +18,7 @@ from msgspec.structs import replace
 from cluster.errors import (
     RUN_AGAIN,
     FailedPrecondition,
+    PauseTimeout,
     PermissionDenied,
     Unavailable,
 )
@@ -473,5 +474,5 @@ async def test_a_run_that_took_its_whole_interval_is_followed_once_it_is_reporte
 
 def test_a_stored_error_has_no_advice_for_the_command_line() -> None:
     again = Unavailable("it is gone", "run the command again")
-    text = plans.error_text([again, again, FailedPrecondition("too slow", MAX_PAUSE_HINT)])
+    text = plans.error_text([again, again, PauseTimeout("too slow", MAX_PAUSE_HINT)])
     assert text == f"it is gone; too slow: {WAYS_OUT}"
