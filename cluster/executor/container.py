@@ -41,6 +41,7 @@ import msgspec
 
 from cluster.engine.api_version import ApiVersion
 from cluster.engine.engine import Engine
+from cluster.engine.freezes import engine_time_s, freezes
 from cluster.errors import ClusterError, FailedPrecondition, InvalidArgument, NotFound, Unavailable
 from cluster.executor.container_monitor import ContainerMonitor
 from cluster.executor.early_checks import passes_early
@@ -543,7 +544,9 @@ class ContainerController:
         with contextlib.suppress(ClusterError):
             await wait_at_most(_MARKS_TIMEOUT_S, self._first_start.before_stop())
         await self._signal(container.stop_signal or DEFAULT_STOP_SIGNAL)
+        signalled_at_s = engine_time_s()
         await self._wait_for_grace_period()
+        await self._make_up_for_freezes(container.container_id, signalled_at_s)
         if self._runs():
             await self._signal("SIGKILL")
             await wait_at_most(KILL_GRACE_S, self.wait_end())
@@ -562,6 +565,16 @@ class ContainerController:
                     await self.wait_end()
         finally:
             self._grace_limit = None
+
+    async def _make_up_for_freezes(self, container_id: str, since_s: float) -> None:
+        """Give a container that is stopping the time again for which backups have frozen it."""
+        while self._runs():
+            now_s = engine_time_s()
+            lost_s = freezes.frozen_s(container_id, since_s, now_s)
+            if not lost_s:
+                return
+            await wait_at_most(lost_s, self.wait_end())
+            since_s = now_s
 
     def _grace_s(self) -> float:
         if self._stop_timeout is None:

@@ -18,6 +18,7 @@ from tools.workloads.held_pause import BALLAST, KILL_GUARD, held_pause
 WORKER = 2
 VOLUME = "cold_data"
 PAUSES = 10  # only some of them meet a command at the wrong moment
+GRACE_S = 15
 CHECK = {"test": "test ! -e /broken", "interval": "1s", "retries": 1}
 
 
@@ -149,3 +150,15 @@ def test_a_pause_that_an_earlier_release_has_left_ends(cluster: Cluster) -> None
         cluster.lab.start_stackd(WORKER)
     wait_for("its end", lambda: not cluster.inspect(app.container)["State"]["Paused"])
     assert app.is_thawed()
+
+
+@pytest.mark.variant(of="test_a_disturbed_pause_ends_and_its_snapshot_fails")
+def test_a_pause_does_not_use_up_the_grace_period(cluster: Cluster) -> None:
+    script = "trap 'touch /stopping' TERM; until [ -e /done ]; do sleep 0.2; done"
+    app = App(cluster, command=["sh", "-c", script], stop_grace_period=f"{GRACE_S}s")
+    cluster.stack("service", "scale", "--detach", "cold_app=0")
+    app.run("until [ -e /stopping ]; do sleep 0.1; done")
+    with held_pause(cluster, VOLUME) as pause:
+        app.run(f"touch /done; sleep {GRACE_S}")
+        assert not pause.finish()
+    cluster.wait_running("cold_app", 0)
