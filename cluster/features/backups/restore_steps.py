@@ -31,6 +31,7 @@ class MeasureRoom(NodeStep, frozen=True, kw_only=True, tag="measure room"):
     """Returns the `VolumeRoom` of a volume, which need not exist."""
 
     volume: str
+    ample_bytes: int | None = None  # with so much room, no files are counted
 
 
 class MeasureRestored(NodeStep, frozen=True, kw_only=True, tag="measure restored"):

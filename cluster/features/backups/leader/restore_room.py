@@ -7,7 +7,7 @@ is room.
 
 import contextlib
 from collections import defaultdict
-from collections.abc import Sequence
+from collections.abc import Mapping, Sequence
 from typing import Final
 
 from cluster.dispatcher.node_requests import NodeRequests
@@ -69,6 +69,8 @@ class RestoreRoom:
 
     async def make_room(self, plan: RestorePlan) -> None:
         """Free what a restore needs, as far as possible; the caller keeps backup runs out."""
+        if all(map(_is_failover, plan.parts)):  # no mirror is there, and clones make their own room
+            return
         with log.warning_on(ClusterError, event="cannot make room for a restore"):
             for disk in await self._disks(plan):
                 # The mirrors go even if the data would just fit, as the services still write.
@@ -83,26 +85,33 @@ class RestoreRoom:
     async def crowded(self, node: Node, names: Sequence[str]) -> set[str]:
         """Return those of a node's volumes whose disk lacks the room for their mirrors."""
         by_disk = defaultdict[int, dict[str, VolumeRoom]](dict)
+        found: set[str] = set()
         with contextlib.suppress(ClusterError):  # a failing backup leads to another look
             for name in names:
                 room = await self._measure(node, name)
                 by_disk[room.disk][name] = room
-        state = self._store.view()
-        found: set[str] = set()
-        for rooms in by_disk.values():
-            lacking_bytes = sum(
-                mirrors_bytes(state, name, room, room.data_bytes) - room.copies_bytes
-                for name, room in rooms.items()
-            )
-            if lacking_bytes > min(room.room_bytes for room in rooms.values()):
-                found.update(rooms)
+            for rooms in by_disk.values():
+                if await self._is_crowded(node, rooms):
+                    found.update(rooms)
         return found
+
+    async def _is_crowded(self, node: Node, rooms: Mapping[str, VolumeRoom]) -> bool:
+        state = self._store.view()
+        disk = next(iter(rooms.values()))
+        needed_bytes = sum(
+            mirrors_bytes(state, name, room, room.data_bytes) - room.copies_bytes
+            for name, room in rooms.items()
+        )
+        if needed_bytes > disk.room_bytes and disk.has_backups:  # they give way to a mirror
+            needed_bytes -= await self._removals.extra_bytes(node)
+        return needed_bytes > disk.room_bytes
 
     async def _disks(self, plan: RestorePlan) -> list[DiskNeeds]:
         state = self._store.view()
+        ample_bytes = restore_room.ample_bytes(state, plan.parts)
 
         async def need_of(part: RestorePart) -> Need:
-            room = await self._measure(part.node, part.volume)
+            room = await self._measure(part.node, part.volume, ample_bytes)
             return Need(part, room, restore_room.size_of(state, part))
 
         copied = (part for part in plan.parts if restore_room.size_of(state, part))
@@ -111,11 +120,12 @@ class RestoreRoom:
             by_disk[need.part.node.id, need.room.disk].append(need)
         return [DiskNeeds(needs[0].part.node, needs) for needs in by_disk.values()]
 
-    async def _measure(self, node: Node, name: str) -> VolumeRoom:
+    async def _measure(self, node: Node, name: str, ample_bytes: int | None = None) -> VolumeRoom:
         """Measure a volume's disk. An older node does not say if it has a mirror, so it may."""
         ask = self._requests.ask
         if node.supports(RESTING_FEATURE):
-            return await ask(node, MeasureRoom(volume=name), VolumeRoom, timeout_s=NODE_TIMEOUT_S)
+            step = MeasureRoom(volume=name, ample_bytes=ample_bytes)
+            return await ask(node, step, VolumeRoom, timeout_s=NODE_TIMEOUT_S)
         found = await ask(node, Measure(volumes=(name,)), Measures, timeout_s=NODE_TIMEOUT_S)
         size_bytes = found.sizes.get(name, 0)
         return VolumeRoom(
@@ -128,7 +138,7 @@ class RestoreRoom:
     async def _usable_bytes(self, disk: DiskNeeds) -> int:
         """Return the room after `make_room`; backups are measured only if they matter."""
         usable_bytes = disk.room.room_bytes + disk.copies_bytes
-        if disk.likely_bytes > usable_bytes and disk.room.has_backups:
+        if self._bytes_with_mirrors(disk) > usable_bytes and disk.room.has_backups:
             sources = (need.part.source for need in disk.needs)
             read = [source.backup for source in sources if isinstance(source, OnNode)]
             usable_bytes += await self._removals.extra_bytes(disk.node, but=read)
@@ -154,3 +164,10 @@ class RestoreRoom:
             for need in disk.needs
         )
         return disk.likely_bytes + sum(mirrors)
+
+
+def _is_failover(part: RestorePart) -> bool:
+    """Whether a lost volume comes back on the node that has its backup."""
+    return (
+        part.is_lost and isinstance(part.source, OnNode) and part.source.keeper.id == part.node.id
+    )

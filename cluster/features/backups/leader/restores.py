@@ -4,7 +4,7 @@
 `staging` brings the data to the nodes, and `cluster.features.volumes.leader.replacements` exchanges
 it for all volumes or none. This module keeps backup runs out of the way, records where the data
 came from, and waits for dumps. A volume's *home* is the node with its data. The backups after the
-restored one become *stale*: no run renews them.
+restored one become *stale*: no run renews them, and they expire (`rules.expiry`).
 """
 
 import asyncio

@@ -28,7 +28,7 @@ async def measure_room(
         top = await volumes.top(step.volume)
     except NotFound:
         top = None
-    return await in_thread(_measure, top, backups_top)
+    return await in_thread(_measure, top, backups_top, step.ample_bytes)
 
 
 async def measure_restored(backups: BackupDirectories, step: MeasureRestored) -> int:
@@ -37,7 +37,7 @@ async def measure_restored(backups: BackupDirectories, step: MeasureRestored) ->
         return await in_thread(held.stored.restored_bytes)
 
 
-def _measure(top: Path | None, backups_top: Path) -> VolumeRoom:
+def _measure(top: Path | None, backups_top: Path, ample_bytes: int | None) -> VolumeRoom:
     engine_root = backups_top.parent
     place = top.parent if top is not None else engine_root / "volumes"
     disk = place.stat().st_dev
@@ -47,6 +47,8 @@ def _measure(top: Path | None, backups_top: Path) -> VolumeRoom:
     copies = [copy for prefix in prefixes for copy in place.glob(f"{prefix}*")]
     status = os.statvfs(place)
     room_bytes = files.room_at(place)
+    if ample_bytes is not None and room_bytes >= ample_bytes:
+        return VolumeRoom(disk=disk, room_bytes=room_bytes)
     with closing_descriptor(os.open(place, os.O_RDONLY)) as directory:
         is_plain = libc.file_system_type(directory) in _PLAIN_FILE_SYSTEMS
     return VolumeRoom(

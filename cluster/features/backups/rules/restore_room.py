@@ -6,7 +6,7 @@ it may.
 """
 
 from collections.abc import Sequence
-from typing import NamedTuple
+from typing import Final, NamedTuple
 
 from cluster.errors import DiskFull
 from cluster.features.backups.restore_steps import VolumeRoom
@@ -15,6 +15,9 @@ from cluster.features.backups.rules.restore_plan import AtDestination, OnNode, R
 from cluster.model.node import Node
 from cluster.store.state import ClusterState
 from stack.engine_api.wording import format_size
+
+_AMPLE_COPIES: Final = 3
+"""The restored data and its two mirrors."""
 
 
 class Need(NamedTuple):
@@ -76,6 +79,13 @@ def size_of(state: ClusterState, part: RestorePart) -> int:
     if isinstance(source, AtDestination) and offsite is not None and source.volume in offsite.saved:
         return offsite.saved[source.volume].size_bytes
     return 0
+
+
+def ample_bytes(state: ClusterState, parts: Sequence[RestorePart]) -> int | None:
+    """Return the room with which nothing has to give way; None if dumps make that unknown."""
+    if any(part.is_dump for part in parts):
+        return None
+    return _AMPLE_COPIES * sum(size_of(state, part) for part in parts)
 
 
 def about_lack(disk: DiskNeeds, usable_bytes: int, least_bytes: int) -> str:

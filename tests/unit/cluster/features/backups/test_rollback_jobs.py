@@ -127,7 +127,7 @@ async def site(lab: Lab, monkeypatch: pytest.MonkeyPatch) -> AsyncIterator[Site]
         while True:
             await lab.report()
             await report_volumes(lab)
-            await asyncio.sleep(0.02)
+            await asyncio.sleep(0.1)
 
     monkeypatch.setattr("cluster.features.volumes.leader.transfers.REPORTING_S", 30)
     monkeypatch.setattr("cluster.features.backups.leader.resting_backups.LOOK_EVERY_S", 0.01)
