@@ -11,6 +11,8 @@ import random
 from collections.abc import Iterator
 from pathlib import Path
 
+import pytest
+
 from tests.support.built_project import BuiltProject
 from tools.lab.cluster import Cluster
 from tools.lab.programs import tool
@@ -20,6 +22,7 @@ from tools.support.small_image import import_small
 COMPOSE_HOST = 2
 LAPTOP = 3
 SEEDS = 2
+SECOND_SEED = pytest.mark.variant(of="test_the_same_code_runs_as_with_docker_compose")
 ROUNDS = 2
 
 RUN = "run --rm -T --build web cat /code"
@@ -97,10 +100,11 @@ def play(cluster: Cluster, project: BuiltProject, seed: int) -> None:
         compose("down")
 
 
+@pytest.mark.parametrize("nth", [0, pytest.param(1, marks=SECOND_SEED)])
 def test_the_same_code_runs_as_with_docker_compose(
-    cluster: Cluster, tmp_path: Path, only_seed: int | None
+    cluster: Cluster, tmp_path: Path, only_seed: int | None, nth: int
 ) -> None:
     import_small(cluster.lab, COMPOSE_HOST, LAPTOP)
-    for seed in seeds(SEEDS, only_seed):
+    for seed in seeds(SEEDS, only_seed)[nth::SEEDS]:
         name = f"played{seed}"
         play(cluster, BuiltProject(cluster, tmp_path / name, name, LAPTOP), seed)
