@@ -101,14 +101,14 @@ class ClusterSide(Side):
     """Three nodes with the built-in proxy."""
 
     replaces_unhealthy = True
-    _ignored: tuple[str, ...] = ()
+    _more_options: tuple[str, ...] = ()
 
     def __init__(self, servers: Servers, name: str) -> None:
         super().__init__(servers, name, HOSTS, HTTPS_PORT)
 
     def deploy(self, timeout_s: int) -> Done:
         options = ("--atomic", "--strict", "--timeout", str(timeout_s))
-        return self.command("deploy", *options, *self._ignored, *NO_REGISTRY)
+        return self.command("deploy", *options, *self._more_options, *NO_REGISTRY)
 
     def back_up(self) -> None:
         output_of(
@@ -127,14 +127,13 @@ class ClusterSide(Side):
 class TraefikSide(ClusterSide):
     """The same nodes, where visitors come through the project's Traefik, which asks the engine."""
 
-    _ignored = ("--ignore", "engine-socket")
+    # Traefik takes up to two seconds to apply what it has learned.
+    _more_options = ("--ignore", "engine-socket", "--stable", "5")
 
     def __init__(self, servers: Servers, name: str, port: int) -> None:
         super().__init__(servers, name)
         self.port = port
         socket = servers.lab.host(HOSTS[0]).directory.parent / "{{.Node.Hostname}}/docker.sock"
-        # All on one node, so that the database's checks make Traefik look at the web server.
-        together = {"deploy": {"placement": {"constraints": [f"node.hostname == h{HOSTS[-1]}"]}}}
         traefik = {
             "image": IMAGE,
             "entrypoint": ["/tools/bin/traefik", "--global.checknewversion=false"],
@@ -157,11 +156,11 @@ class TraefikSide(ClusterSide):
             f"traefik.http.routers.{name}.tls": "true",
             f"traefik.http.services.{name}.loadbalancer.server.port": str(WEB_PORT),
         }
-        services = {
-            "traefik": traefik | together,
-            "web": {"labels": labels} | together,
-            "db": together,
-        }
+        # Traefik waits for the engine's own first check, so a deployment has to as well.
+        web = {"labels": labels, "x-stack": {"early_checks": False}}
+        # This keeps the database on Traefik's node, where its health makes Traefik look again.
+        db = {"volumes": ["uploads:/uploads:ro"]}
+        services = {"traefik": traefik, "web": web, "db": db}
         (self.directory / "compose.override.yaml").write_text(json.dumps({"services": services}))
         tls = {"certificates": [{"certFile": "/site.pem", "keyFile": "/site.pem"}]}
         (self.directory / "tls.yaml").write_text(json.dumps({"tls": tls}))
