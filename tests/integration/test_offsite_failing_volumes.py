@@ -69,7 +69,7 @@ async def test_a_volume_that_fails_is_left_out_and_the_whole_run_stays(lab, days
 async def test_a_volume_goes_on_beside_an_unmade_one_and_after_its_disk_went_back(lab, days, save):
     await lab.store.update(lambda tx: forget_home(tx, "logs", "a"))
     assert not await save()
-    lab.a.data().with_name(".stackyard-runs").unlink()  # as in a snapshot from before any run
+    lab.a.data().with_name(".last-backup-run").unlink()  # as in a snapshot from before any run
     assert not await save()
     assert await hours_of(days, "data") == [1, 2]
     [finding] = [one for one in days.findings() if one.startswith("volume")]

@@ -107,19 +107,23 @@ class Bug(NamedTuple):
 BUGS = (
     Bug(an_empty_volume_is_refused, HELD_UP, "empty", 2),
     Bug(an_empty_volume_replaces_all_backups, LAST_COPY, "empty", 1),
-    Bug(a_small_file_replaces_the_last_full_backup, LAST_COPY, "empty refill back_up empty"),
+    Bug(a_small_file_replaces_the_last_full_backup, LAST_COPY, "empty refill back_up empty", 287),
     Bug(
-        an_unreadable_volume_stops_its_group, HELD_UP, "break_volume expect_backups expect_backups"
+        an_unreadable_volume_stops_its_group,
+        HELD_UP,
+        "break_volume expect_backups expect_backups",
+        7,
     ),
     Bug(
         partial_runs_replace_the_whole_one,
         NO_WHOLE_MOMENT,
         "break_volume break_volume break_volume",
+        45,
     ),
     Bug(older_data_replaces_a_newer_backup, KEPT_BACKUP, "put_disk_back"),
     Bug(a_move_counts_as_going_back, FALSE_ALARM, "move"),
-    Bug(an_interrupt_cancels_nothing, NOT_CANCELLED, "interrupt_restore"),
-    Bug(a_decided_job_counts_as_cancelled, NOT_CANCELLED, "interrupt_restore"),
+    Bug(an_interrupt_cancels_nothing, NOT_CANCELLED, "interrupt_restore", 3),
+    Bug(a_decided_job_counts_as_cancelled, NOT_CANCELLED, "interrupt_restore", 3),
 )
 
 

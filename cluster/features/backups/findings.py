@@ -25,7 +25,8 @@ from cluster.features.backups.rules.health import (
 from cluster.features.backups.rules.held_moments import backup_before
 from cluster.features.backups.rules.keepers import is_alone, lack_of_nodes, targets
 from cluster.features.backups.rules.lost_volumes import age_of
-from cluster.features.backups.rules.offsite import PAUSED
+from cluster.features.backups.rules.offsite import PAUSED, saved_of
+from cluster.features.backups.rules.pins import pins_of_backup
 from cluster.features.backups.rules.restore_tests import LATE_NS, next_restore_test
 from cluster.features.backups.rules.retention import room_warnings
 from cluster.features.backups.rules.shrinking import (
@@ -189,9 +190,12 @@ def _setback_findings(state: ClusterState, now: Timestamp) -> Iterator[Finding]:
             backup = backup_before(state, name, setback)
             is_only_offsite = setback.last_snapshot_at and not setback.last_backup_at
             if backup is not None:
+                which = f"--stale {name}"
+                if pins_of_backup(state, backup):  # --stale would leave it
+                    which = f"{name} --id {backup.id[:ID_CHARACTERS]}"
                 remedy = (
                     f"{restore_advice(state, backup)}; if the present data is right:"
-                    f" `stack backup rm {name} --id {backup.id[:ID_CHARACTERS]}`"
+                    f" `stack backup rm {which}`"
                 )
             elif is_only_offsite and now - setback.at < _OFFSITE_SETBACK_NS:
                 remedy = (
@@ -208,7 +212,10 @@ def _setback_findings(state: ClusterState, now: Timestamp) -> Iterator[Finding]:
                 f"volume {name} {event}: its last backup before {time_text(setback.at)} may have"
                 " newer data, and is kept"
             )
-            yield finding("warning", "volumes", home, text, remedy, f"setback {name} {setback.at}")
+            # Nothing ends the finding of a snapshot early, and a new disk is often meant.
+            may_be_meant = setback.is_other_directory and saved_of(state, name).size_bytes
+            severity: Severity = "note" if backup is None and may_be_meant else "warning"
+            yield finding(severity, "volumes", home, text, remedy, f"setback {name} {setback.at}")
 
 
 def volume_findings(state: ClusterState) -> Iterator[Finding]:

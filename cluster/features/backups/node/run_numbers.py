@@ -10,7 +10,7 @@ from typing import Final
 
 from cluster.system.durable_files import replace_file
 
-_FILE: Final = ".stackyard-runs"
+_FILE: Final = ".last-backup-run"  # with ".stackyard-", the volume would count as being transferred
 
 
 def last_run(top: Path) -> int:

@@ -137,7 +137,8 @@ def restore_advice(state: ClusterState, backup: VolumeBackup) -> str:
     command = f"stack backup restore {name} --id {backup.id[:ID_CHARACTERS]}"
     at = time_text(backup.taken_at)
     group = group_of(state, name)
-    others = ", ".join(other for other in group.names if other != name) if group else ""
+    together = group.only(homes_of(state)).names if group is not None else ()
+    others = ", ".join(other for other in together if other != name)
     if not others:
         return f"restore {at}: `{command}`"
     if backup.is_dump:

@@ -219,10 +219,11 @@ async def test_a_disk_that_goes_back_does_not_replace_the_newer_backup(lab, days
     await days.run(60)
     [finding] = days.findings()
     assert "volume data has gone back in time" in finding
-    assert f"`stack backup rm data --id {newer[:8]}" in finding
-    await lab.runs.removals.remove("data", only_left=False, backup_id=newer)
+    assert f"`stack backup restore data --id {newer[:8]}" in finding
+    assert "`stack backup rm --stale data`" in finding
+    await lab.runs.removals.remove("data", only_left=True)
     await lab.report()
-    assert not [one for one in days.findings() if "gone back" in one]
+    assert not days.findings()
 
 
 @one_volume

@@ -27,7 +27,6 @@ from cluster.features.backups.leader import deliveries
 from cluster.features.backups.leader.offsite import OffsiteBackups
 from cluster.features.backups.leader.runs import BackupRuns
 from cluster.features.backups.node.checksums import damaged_files
-from cluster.features.backups.node.steps import BackupSteps
 from cluster.features.backups.rules import keepers, offsite_jobs, plans
 from cluster.features.backups.rules import offsite as offsite_rules
 from cluster.features.backups.rules.groups import (
@@ -293,7 +292,7 @@ async def test_the_leader_begins_by_itself_and_removes_the_mirror_with_the_key(l
             await lab.report()
         assert homes_of(lab.store.view())["data"].generation
         lab.ask()
-        while lab.a.files() != {"_data", "_data/file"}:
+        while lab.a.files() != {"_data", "_data/file", ".last-backup-run"}:
             await asyncio.sleep(0.05)
     running.cancel()
     assert "no service asks for backups" in lab.findings()[0]
@@ -399,8 +398,8 @@ async def test_only_one_plain_file_is_kept_as_a_dump(lab: Lab, kind: str) -> Non
     )
 
 
-async def test_a_node_that_forbids_exec_runs_no_dump(lab: Lab, tmp_path: Path) -> None:
-    BackupSteps(lab.a.steps, lab.a.engine, tmp_path, frozenset({"exec"}))
+async def test_a_node_that_forbids_exec_runs_no_dump(lab: Lab) -> None:
+    lab.a.backups._forbidden = frozenset({"exec"})
     step = Dump(volume="data", transfer_id="t", task_id="t", command=("dump",))
     with pytest.raises(PermissionDenied, match="--forbid exec"):
         await lab.a.steps.carry_out(step, Mock(), Mock())

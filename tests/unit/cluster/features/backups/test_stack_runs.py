@@ -71,8 +71,7 @@ async def test_a_failing_volume_holds_no_other_back_and_the_last_whole_run_is_re
     write_texts(lab, "whole run")
     assert await lab.back_up() == ""
     write_texts(lab, "later")
-    for file in lab.a.data().iterdir():
-        file.unlink()
+    lab.a.data().rename(lab.a.data().with_name("moved"))
     await lab.run_now("logs")
     assert len(lab.backups("logs")) == 2
     state = lab.store.view()
