@@ -47,6 +47,7 @@ def test_backups_begin_with_a_deployment_survive_kills_and_stay_until_they_are_r
     assert f"backed up {', '.join(VOLUMES)} on h{soak.target}" in said.stdout + said.stderr
     assert {one.volume for one, _ in soak.records() if one.taken_at > asked_at} == set(VOLUMES)
     assert soak.check() > before
+    assert {one.volume for one, _ in soak.records() if one.is_extra} == set(VOLUMES)
     soak.deploy(backups=1, every="10s")
     assert cluster.metric("stackyard_volume_copies_missing", VOLUMES[0]) == [0]
     assert cluster.container_ids("kept_app") == containers, "neither the key nor a pause ends it"
@@ -103,7 +104,7 @@ def test_a_ruined_volume_goes_back_to_yesterday(cluster: Cluster, soak: BackupSo
     said = cluster.stack("backup", "run", VOLUMES[0])
     assert f"volume {VOLUMES[0]} has shrunk from 9 MB to " in said.stdout + said.stderr
     [yesterday] = ids("daily, before shrinking")
-    assert f"--id {yesterday}`" in cluster.stack("backup", "ls").stderr
+    assert f"--id {yesterday} " in cluster.stack("backup", "ls").stderr
     [ruined], containers = ids("newest"), cluster.container_ids("kept_app")
 
     (data / "rows").write_text("in no backup")

@@ -11,10 +11,11 @@ from cluster.features.backups.rules.offsite_retention import unkept_snapshots
 from cluster.features.backups.rules.thinning import DAY_NS, HOUR_NS
 from cluster.features.backups.stale_findings import stale_findings
 from cluster.locality.homes import homes_of
-from cluster.locality.replaced_data import MAX_RECORDS
+from cluster.locality.replaced_data import MAX_RECORDS, note_copy
 from cluster.model.backup_pin import BackupPin
 from cluster.model.offsite import Destination, Offsite, OffsiteSnapshot, Saved
 from cluster.model.volume import BackupSize, RestoreTest
+from cluster.store.transaction import Transaction
 from tests.unit.cluster.features.backups.backup_history import MINUTE_NS, History
 
 
@@ -95,6 +96,23 @@ def test_many_rollbacks_neither_fill_a_disk_nor_push_out_lasting_data() -> None:
     history.expire()
     assert history.backups() == [origin, *lasting, last]
     assert len(homes_of(history.state)["data"].replaced) < 2 * MAX_RECORDS
+
+
+def test_the_same_holds_where_only_the_rollbacks_make_backups() -> None:
+    history = History()
+    origin = history.run(HOUR_NS)
+    copies = []
+    for used_ns in (0, 2 * HOUR_NS, *[0] * 30):
+        history.now += used_ns
+        history.restore(origin)
+        at = history.now
+        copies.append(replace(origin, id=f"c{at}", generation=at, same_since=at, taken_at=at))
+        tx = Transaction(history.state, at)
+        note_copy(tx, copies[-1], is_of_replaced=True)
+        history.store.put(tx.state.cluster)
+        history.report(copies[-1:])
+        history.expire()
+    assert history.backups() == [origin, *copies[:2], *copies[2 - MAX_GENERATIONS :]]
 
 
 def unkept(history: History, found, of_peers=(), saved=None, **keep: int) -> list[OffsiteSnapshot]:

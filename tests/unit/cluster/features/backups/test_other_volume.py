@@ -75,7 +75,9 @@ async def test_a_new_volume_gets_the_backup_and_none_of_its_history(lab: Lab) ->
     await restore(lab)
     await lab.report()
     assert digest(lab.b.data("copy")) == backed_up
-    assert homes_of(lab.store.view())["copy"] == VolumeHome(node_id=NodeId("b"), node_name="b")
+    home = homes_of(lab.store.view())["copy"]
+    assert replace(home, replaced=()) == VolumeHome(node_id=NodeId("b"), node_name="b")
+    assert not any(record.generation for record in home.replaced)
     assert (lab.present(), lab.backups(), homes_of(lab.store.view())["data"]) == before
     assert lab.a.actions == []
 
