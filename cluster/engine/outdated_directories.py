@@ -12,7 +12,7 @@ All functions block. Their argument `top` is the link of a volume (`volume_direc
 import contextlib
 import fcntl
 import os
-from collections.abc import Iterator
+from collections.abc import Iterable, Iterator
 from pathlib import Path
 from typing import Final
 
@@ -22,15 +22,17 @@ from cluster.errors import FailedPrecondition
 from cluster.system.durable_files import closing_descriptor
 from stack.engine_api.host_paths import OUTDATED_FILES, OUTDATED_NOTE, PLACEHOLDERS
 
-_NO_DATA: Final = frozenset({OUTDATED_FILES, OUTDATED_NOTE, "lost+found", *PLACEHOLDERS})
-
 _MOVING: Final = ".stackyard-moving"
-"""Beside the link while some files may be in the directory, and the others in its subdirectory."""
+"""Beside the link while some files may be in the directory, and the others in its subdirectory.
+If no volume has a link, it is in the directory itself."""
+
+_NO_DATA: Final = frozenset({OUTDATED_FILES, OUTDATED_NOTE, "lost+found", *PLACEHOLDERS})
 
 _NEW_LINK: Final = ".stackyard-link"
 
 _NOTE: Final = """\
-The data in this directory is OUTDATED. Do not back it up, and do not start containers on it.
+What containers have written to this directory is OUTDATED. A backup of the directory lacks the
+current data, and so would containers that Docker Compose starts on it.
 
 The current data is in the volume {volume}, and `stack volume ls` shows its node.
 """
@@ -59,7 +61,7 @@ def put_away(top: Path) -> None:
     Raises:
         FailedPrecondition: as for `own_directory`, or the subdirectory has earlier files.
     """
-    with _locked(top):
+    with _locked(top.parent):
         if not is_put_away(top):
             with own_directory(top) as directory:
                 _move_down(top, directory)
@@ -85,7 +87,7 @@ def check_way_back(top: Path) -> None:
         raise FailedPrecondition(
             f"the files in {top.readlink()} cannot return to {directory}, which has got others"
             f" since, such as {others[0]!r}",
-            "move those elsewhere",
+            "move those out of it",
         )
 
 
@@ -97,7 +99,7 @@ def bring_back(top: Path) -> None:
     """
     if not (top.is_symlink() and top.is_dir()):
         return
-    with _locked(top):
+    with _locked(top.parent):
         if is_put_away(top):
             check_way_back(top)
             _link(top, top.readlink().parent)
@@ -105,10 +107,39 @@ def bring_back(top: Path) -> None:
         with held_open(top.resolve()) as directory:
             is_moving = top.with_name(_MOVING).exists()
             if (directory / OUTDATED_FILES).is_dir() and (is_moving or not _data_in(directory)):
-                _move_up(top, directory)
+                _begin_moving(top)
+                _move_up(directory)
             top.with_name(_MOVING).unlink(missing_ok=True)
             if (directory / OUTDATED_NOTE).is_file():
                 (directory / OUTDATED_NOTE).unlink()
+
+
+def put_away_around(source: Path) -> Path | None:
+    """Return the directory at or above the source of a bind mount whose files are put away."""
+    if OUTDATED_FILES in source.parts:
+        return None
+    for directory in (source, *source.parents):
+        with contextlib.suppress(OSError):
+            is_marked = (directory / OUTDATED_NOTE).is_file()
+            if is_marked and (directory / _MOVING).is_dir():
+                return directory
+            if is_marked and (directory / OUTDATED_FILES).is_dir() and not _data_in(directory):
+                return directory
+    return None
+
+
+def bring_back_for_bind(directory: Path, tops: Iterable[Path]) -> None:
+    """Bring back the files of a directory that a user mounts again; `tops` are of all volumes."""
+    with held_open(directory.resolve()) as opened, _locked(opened):
+        (opened / _MOVING).mkdir(exist_ok=True)
+        write_out(opened)
+        for top in filter(is_put_away, tops):
+            if top.resolve().parent == directory.resolve():
+                _link(top, top.readlink().parent)
+        if (opened / OUTDATED_FILES).is_dir():
+            _move_up(opened)
+        (opened / _MOVING).rmdir()
+        (opened / OUTDATED_NOTE).unlink(missing_ok=True)
 
 
 def _move_down(top: Path, directory: Path) -> None:
@@ -122,8 +153,7 @@ def _move_down(top: Path, directory: Path) -> None:
     write_out(directory)
 
 
-def _move_up(top: Path, directory: Path) -> None:
-    _begin_moving(top)
+def _move_up(directory: Path) -> None:
     with held_open(directory / OUTDATED_FILES) as outdated:
         _move([entry.name for entry in outdated.iterdir()], outdated, directory)
     (directory / OUTDATED_FILES).rmdir()
@@ -135,7 +165,7 @@ def _move(names: list[str], source: Path, target: Path) -> None:
         if os.path.lexists(target / name):
             raise FailedPrecondition(
                 f"{name!r} is both in {source.resolve()} and in {target.resolve()}",
-                "move one of them elsewhere",
+                "move one of them out of the directory",
             )
         (source / name).rename(target / name)
 
@@ -158,7 +188,7 @@ def _link(top: Path, directory: Path) -> None:
 
 
 @contextlib.contextmanager
-def _locked(top: Path) -> Iterator[None]:
-    with closing_descriptor(os.open(top.parent, os.O_RDONLY)) as lock:
+def _locked(directory: Path) -> Iterator[None]:
+    with closing_descriptor(os.open(directory, os.O_RDONLY)) as lock:
         fcntl.flock(lock, fcntl.LOCK_EX)
         yield

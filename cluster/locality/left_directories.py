@@ -9,7 +9,7 @@ from cluster.model.stack import stack_of
 from cluster.model.task import Task
 from cluster.model.volume_mounts import all_mounts
 from cluster.store.state import ClusterState
-from stack.engine_api.host_paths import OUTDATED_FILES, is_within, normal_path
+from stack.engine_api.host_paths import is_within, normal_path
 from stack.engine_api.path_records import PathRecord
 
 
@@ -21,8 +21,7 @@ def why_outdated(state: ClusterState, task: Task) -> str:
             return (
                 f"{record.directory} has old data, as ./{record.path} has gone on in volume"
                 f" {record.volume}: run `stack deploy` with the compose file to use the volume, or"
-                " first add `x-stack: {host_path: true}` to that mount to use the old data,"
-                f" after moving its files out of {OUTDATED_FILES}/ if they are in there"
+                " first add `x-stack: {host_path: true}` to that mount to use the old data"
             )
     return ""
 

@@ -22,7 +22,7 @@ from typing import Any, Final, NamedTuple, NoReturn
 from msgspec.structs import replace
 
 from cluster.engine.engine import Engine
-from cluster.engine.outdated_directories import bring_back
+from cluster.engine.outdated_directories import bring_back, bring_back_for_bind, put_away_around
 from cluster.engine.volume_directory import check_directory, data_directory, source_of
 from cluster.errors import FailedPrecondition, NotFound
 from cluster.executor.payloads.create_payload import CLUSTER_LABEL
@@ -265,6 +265,8 @@ async def check_volumes(
     if one of its containers here has the same mount. It may also go on if it has no container left
     and the volume is older than `since_s`. The doctor reports both cases.
 
+    Outdated files that were put away return to their directory, as the user has chosen it again.
+
     `stack` is that of the service, "" for none.
 
     Raises:
@@ -272,6 +274,8 @@ async def check_volumes(
     """
     for mount in payload["HostConfig"].get("Mounts") or ():
         name = mount.get("Source")
+        if mount["Type"] == "bind" and name and not mount.get("ReadOnly"):
+            await _bring_back_bound_files(engine, Path(name))
         wanted = _asked_by(mount)
         if mount["Type"] != "volume" or not name or not any(wanted):
             continue
@@ -357,3 +361,10 @@ def _timestamp(text: str) -> Timestamp:
         return Timestamp(max(0, seconds) * SECOND_NS)  # year 1: the driver reports none
     except ValueError:
         return Timestamp(0)
+
+
+async def _bring_back_bound_files(engine: Engine, source: Path) -> None:
+    if directory := await asyncio.to_thread(put_away_around, source):
+        listed = await engine.list_volumes()
+        tops = [data_directory(one) for one in listed if is_own(one["Driver"], one.get("Options"))]
+        await asyncio.to_thread(bring_back_for_bind, directory, tops)

@@ -93,9 +93,9 @@ def test_a_directory_is_a_volume_like_any_other_and_is_never_changed_by_that(
         assert "LeftAt" not in record(cluster)
 
         run(cluster, "echo wrong > /data/rows; touch /data/late")
-        planned = cluster.stack("backup", "restore", "--dry-run", VOLUME)
+        planned = cluster.stack("backup", "restore", "--dry-run", "--stack", "kept")
         assert f"{project}/data on h1 gets the new data" in planned.stdout + planned.stderr
-        cluster.stack("backup", "restore", "--yes", VOLUME)
+        cluster.stack("backup", "restore", "--yes", "--stack", "kept")
         run(cluster, "echo again >> /logs/log", "kept_log")
         before["logs/log"] += "again\n"
         assert files(project / "data") == before

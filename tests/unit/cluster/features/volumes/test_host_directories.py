@@ -19,6 +19,7 @@ from msgspec.structs import replace
 
 from cluster.engine import outdated_directories, volume_directory
 from cluster.errors import FailedPrecondition
+from cluster.executor.volumes.node_volumes import check_volumes
 from cluster.features.volumes import steps
 from cluster.features.volumes.directory_rules import about_directories, lately_left
 from cluster.features.volumes.directory_steps import (
@@ -258,6 +259,27 @@ async def test_files_are_put_away_and_brought_back_through_a_death_at_each_chang
         if not (in_leaving or in_return):
             break
     assert number > 5
+
+
+@pytest.mark.parametrize("is_pruned", [False, True])
+async def test_a_bind_mount_gets_the_files_back_through_a_death_at_each_change(
+    tmp_path: Path, *, is_pruned: bool
+) -> None:
+    for number in itertools.count():
+        host = await Host(tmp_path / str(number)).start()
+        await host.do(LeaveDirectory(volume="data"))
+        if is_pruned:
+            await host.do(steps.Remove(volume="data"))
+        bind = {"Type": "bind", "Source": str(host.directory / "logs")}
+        payload = {"HostConfig": {"Mounts": [bind]}}
+        with dying_at(number) as deaths:
+            await check_volumes(host.node.engine, payload, 0, "shop")
+        await check_volumes(host.node.engine, payload, 0, "shop")
+        assert files(host.directory).items() >= FORMER.items()
+        assert is_pruned or host.top.samefile(host.directory)
+        if not deaths:
+            break
+    assert files(host.directory) == FORMER
 
 
 async def test_files_that_were_put_away_are_never_mixed_with_new_ones(tmp_path: Path) -> None:
