@@ -1,22 +1,31 @@
 """Off-site backups go on when one volume runs empty, fails or goes back; with the real restic."""
 
+import asyncio
 import shutil
 from unittest.mock import Mock
 
 import pytest
 
 from cluster.features.backups.leader.offsite import OffsiteBackups
+from cluster.features.backups.leader.offsite_fetches import OffsiteFetches
 from cluster.features.backups.rules import offsite_jobs
-from cluster.features.backups.rules.offsite import write_offsite
+from cluster.features.backups.rules.offsite import (
+    after_restore,
+    saved_of,
+    the_offsite,
+    write_offsite,
+)
 from cluster.locality.homes import forget_home
 from cluster.model.offsite import FEATURE, RELAY_FEATURE, Destination, Offsite
+from cluster.model.volume_exchange import EXCHANGES
+from cluster.store.formats import FORMAT_FEATURES
 from tests.integration.restic_places import PASSWORD, restic_on_path
 from tests.support.restic_keys import create_repository
 from tests.support.root_mark import needs_root
 from tests.unit.cluster.features.backups.backup_days import HOUR_NS, add_features, days, size_bytes
-from tests.unit.cluster.features.backups.conftest import lab, names
+from tests.unit.cluster.features.backups.conftest import lab, names, no_wait_for_reports
 
-__all__ = ["days", "lab", "names", "restic_on_path", "size_bytes"]
+__all__ = ["days", "lab", "names", "no_wait_for_reports", "restic_on_path", "size_bytes"]
 
 pytestmark = [needs_root, pytest.mark.slow]
 
@@ -74,3 +83,24 @@ async def test_a_volume_goes_on_beside_an_unmade_one_and_after_its_disk_went_bac
     assert await hours_of(days, "data") == [1, 2]
     [finding] = [one for one in days.findings() if one.startswith("volume")]
     assert "volume data has gone back in time" in finding
+
+
+@pytest.mark.parametrize("has_whole_run", [False, True])
+async def test_a_restored_cluster_fetches_what_a_failing_volume_has_left(
+    lab, days, save, has_whole_run
+):
+    if has_whole_run:
+        assert not await save()
+    shutil.rmtree(lab.a.data("logs"))
+    assert await save()
+    await lab.store.update(lambda tx: after_restore(tx, the_offsite(tx.state).destination))
+    for node in (lab.a, lab.c):
+        node.mark("down")
+    add_features(lab, "b", FEATURE, RELAY_FEATURE, EXCHANGES, *FORMAT_FEATURES)
+    term = asyncio.ensure_future(lab.volumes.run())
+    await OffsiteFetches(lab.store, lab.volumes, lab.control).bring_back(lab.names)
+    term.cancel()
+    assert (lab.b.data() / "file").read_bytes() == (lab.a.data() / "file").read_bytes()
+    saved = saved_of(lab.store.view(), "data")
+    assert (saved.at, saved.newer_at) == (days.first + HOUR_NS, days.at)
+    assert offsite_jobs.awaited(lab.store.view()) == ([] if has_whole_run else [("logs",)])
