@@ -29,7 +29,7 @@ from cluster.model.ids import NodeId
 from cluster.model.node import Node
 from cluster.model.volume import Measures
 from cluster.runtime.log import log
-from cluster.runtime.task_group import results_of, unavailable_after
+from cluster.runtime.task_group import unavailable_after
 from cluster.store.transaction import ClusterStore
 
 _CHECK_TIMEOUT_S: Final = 15.0
@@ -53,8 +53,8 @@ class RestoreRoom:
         try:
             async with unavailable_after(_CHECK_TIMEOUT_S, "measuring the disks takes too long"):
                 disks = await self._disks(plan)
-                usable = await results_of(map(self._usable_bytes, disks))
-                least = await results_of(map(self._least_bytes, disks, usable))
+                usable = [await self._usable_bytes(disk) for disk in disks]
+                least = [await self._least_bytes(*pair) for pair in zip(disks, usable, strict=True)]
         except ClusterError as error:
             return [f"The room for the restore was not checked: {error.text}."]
         sentences = []
@@ -109,15 +109,11 @@ class RestoreRoom:
     async def _disks(self, plan: RestorePlan) -> list[DiskNeeds]:
         state = self._store.view()
         ample_bytes = restore_room.ample_bytes(state, plan.parts)
-
-        async def need_of(part: RestorePart) -> Need:
-            room = await self._measure(part.node, part.volume, ample_bytes)
-            return Need(part, room, restore_room.size_of(state, part))
-
-        copied = (part for part in plan.parts if restore_room.size_of(state, part))
         by_disk = defaultdict[tuple[NodeId, int], list[Need]](list)
-        for need in await results_of(map(need_of, copied)):
-            by_disk[need.part.node.id, need.room.disk].append(need)
+        for part in plan.parts:
+            if size_bytes := restore_room.size_of(state, part):
+                room = await self._measure(part.node, part.volume, ample_bytes)
+                by_disk[part.node.id, room.disk].append(Need(part, room, size_bytes))
         return [DiskNeeds(needs[0].part.node, needs) for needs in by_disk.values()]
 
     async def _measure(self, node: Node, name: str, ample_bytes: int | None = None) -> VolumeRoom:

@@ -115,6 +115,10 @@ class Rollbacks:
         def pin_former(tx: Transaction, names: Sequence[str], stamp: Timestamp) -> None:
             data_rollbacks.pin_former_data(tx, order.left, names, stamp, self._new_id())
 
+        def switch(tx: Transaction) -> None:
+            order.caller.add_to(tx, order.switch)
+            data_rollbacks.bar_automatic_return(tx, stack)
+
         if stack in self._running:
             raise Unavailable(f"stack {stack} is being rolled back: wait until that has ended")
         self._running.add(stack)
@@ -123,7 +127,7 @@ class Rollbacks:
                 data_rollbacks.plan_revision(self._store.view(), order.target),
                 report,
                 check=partial(_check_stopped, order),
-                record=lambda tx: order.caller.add_to(tx, order.switch),
+                record=switch,
                 wait=partial(self._stop, order, report),
                 revision=WithRevision(order.undo, pin_former if order.can_be_undone else None),
             )

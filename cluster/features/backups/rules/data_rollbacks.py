@@ -465,6 +465,14 @@ def pin_former_data(
         complete_pin(tx, pin.id, left.id)
 
 
+def bar_automatic_return(tx: Transaction, stack: str) -> None:
+    """Keep a failing update from bringing back the specs whose data a rollback has replaced."""
+    for service in services_of_stack(tx.state, stack):
+        config = service.spec.update_config
+        if config is not None and config.failure_action == "rollback":
+            tx.update(replace(service, previous_spec=None))
+
+
 def note_restore(tx: Transaction, stack: str) -> None:
     """Store that the data of an unfinished rollback may be replaced from now on.
 

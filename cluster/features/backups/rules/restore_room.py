@@ -101,7 +101,7 @@ def about_lack(disk: DiskNeeds, usable_bytes: int, least_bytes: int) -> str:
     if disk.room.is_exact and least_bytes > usable_bytes + disk.room.reserve_bytes:
         raise DiskFull(
             f"restoring {disk.names} needs {lack}, so nothing was changed",
-            "free disk space there: `stack volume ls` also lists data that was set aside",
+            "free disk space there (`stack volume ls` also lists data that was set aside)",
         )
     return f"The restore may fail, as {disk.names} may need {lack}."
 

@@ -21,17 +21,18 @@ from cluster.commands.services import drop_services
 from cluster.commands.stack_revisions import archive_if_empty, record_revision
 from cluster.errors import ClusterError, DiskFull, FailedPrecondition
 from cluster.features.backups.leader.rollbacks import RollbackOrder
-from cluster.features.backups.restore_steps import RESTING_FEATURE
+from cluster.features.backups.restore_steps import RESTING_FEATURE, MeasureRoom
 from cluster.features.backups.rules import data_rollbacks, pins
 from cluster.features.backups.rules.restore_plan import USUAL_OPTIONS
 from cluster.features.backups.rules.undo import plan_undo
 from cluster.features.volumes.asides import asides_on, expired_asides
 from cluster.features.volumes.leader.cancellation import Cancellation, of_job
 from cluster.features.volumes.node.files import room_at
+from cluster.features.volumes.node.handlers import plain
 from cluster.model.audit import CLUSTER_ITSELF
 from cluster.model.backup_pin import BackupPin
 from cluster.model.room import MIN_RESERVE_BYTES
-from cluster.model.service import Service
+from cluster.model.service import Service, UpdateConfig
 from cluster.model.task_state import TaskState
 from cluster.model.units import Timestamp
 from cluster.store.backup_pins import data_rollback_of, pins_in
@@ -68,7 +69,9 @@ class Site:
         return list(self.lab.a.engine.root.glob("*-aside-*"))
 
     async def deploy(self, release: str) -> None:
-        self.lab.store.put(stack_service("db", "data", release))
+        service = stack_service("db", "data", release)
+        spec = replace(service.spec, update_config=UpdateConfig(failure_action="rollback"))
+        self.lab.store.put(replace(service, spec=spec))
         record = partial(record_revision, name="shop", new_id=self.lab.new_id)
         await self.lab.store.update(partial(record, message="", author=""))
 
@@ -168,6 +171,7 @@ async def test_nothing_is_copied_in_the_outage_and_the_undo_has_the_last_write(s
     assert seen["copying"] == ("V=2", "bad")
     assert seen["replacing"] == ("stopped", "last")
     assert seen["backing"] == ("V=1", "good")
+    assert site.db.previous_spec is None, "a failing update would give revision 2 this data"
     assert not site.asides, "the former data is not kept twice"
     pin = pins_in(site.lab.store.view())[-1]
     assert pin.until - pin.made_at == pins.REVISION_PIN_NS
@@ -301,6 +305,19 @@ async def test_a_dry_run_refuses_only_what_cannot_fit(small_disk: Path, site: Si
         os.posix_fallocate(file.fileno(), os.fstat(file.fileno()).st_size, MIN_RESERVE_BYTES - MIB)
     with pytest.raises(DiskFull, match=r"restoring data needs .* on a .* nothing was changed"):
         await lab.control.restores.room.check(plan)
+
+
+async def test_a_node_that_cannot_measure_its_disk_prevents_no_rollback(site: Site) -> None:
+    async def fail(_: MeasureRoom) -> None:
+        raise OSError("input/output error")
+
+    await site.release()
+    site.lab.a.steps.handle(plain(MeasureRoom, fail))
+    plan = data_rollbacks.plan_revision(site.lab.store.view(), site.target(1))
+    [sentence] = await site.lab.control.restores.room.check(plan)
+    assert "was not checked" in sentence
+    await site.roll_back(1)
+    assert site.state == ("V=1", "good")
 
 
 async def remove_stack(lab: Lab) -> None:
