@@ -34,6 +34,10 @@ def test_mishaps_cost_no_other_data(seed_count: int, only_seed: int | None) -> N
         )
 
 
+def test_the_whole_run_stays_if_a_volume_fails_after_it_was_loaded() -> None:
+    assert failure_of(mishap_scenario_of(5300183), MishapSimulation) is None
+
+
 def an_empty_volume_is_refused(monkeypatch: pytest.MonkeyPatch) -> None:
     accept = generations.accept
 

@@ -8,7 +8,7 @@ here, for nodes and for the off-site destination.
 from collections.abc import Iterator, Sequence
 from typing import Final, NamedTuple
 
-from cluster.features.backups.rules.groups import BackupGroup, backups_of, group_of
+from cluster.features.backups.rules.groups import BackupGroup, backups_of, group_of, is_current
 from cluster.features.backups.rules.offsite import saved_of
 from cluster.features.backups.rules.shrinking import before_shrinking, offsite_sizes, size_of
 from cluster.locality.homes import homes_of
@@ -37,11 +37,14 @@ def on_nodes(
         sizes = (size_of(backup) for backup in backups if backup.volume == name)
         held += [HeldMoment(size.at, KEPT_BEFORE_SHRINKING) for size in before_shrinking(sizes)]
     held += [HeldMoment(at, KEPT_BEFORE_SETBACK) for at in _before_setbacks(state, group.names)]
-    names = {backup.volume for backup in backups}
-    moments = sorted({backup.taken_at for backup in backups}, reverse=True)
-    whole = (at for at in moments if {one.volume for one in backups if one.shows(at)} == names)
-    whole_at = next(whole, None)
-    if whole_at is not None and whole_at != moments[0]:
+    # A volume that has failed since its data was replaced has only stale backups.
+    homes = homes_of(state)
+    reported = (backup for name in group.names for backup in backups_of(state, name))
+    stale = [
+        one for one in reported if not (one.is_extra or is_current(one, homes.get(one.volume)))
+    ]
+    whole_at = _last_whole_run([*backups, *stale])
+    if whole_at is not None and any(backup.taken_at > whole_at for backup in backups):
         held.append(HeldMoment(whole_at, KEPT_AS_WHOLE))
     return held
 
@@ -65,6 +68,13 @@ def offsite(state: ClusterState, name: str) -> list[Timestamp]:
 def backup_before(state: ClusterState, name: str, setback: Setback) -> VolumeBackup | None:
     """Return a volume's last backup from before a setback, unless a user has removed it."""
     return next((one for one in backups_of(state, name) if one.shows(setback.last_backup_at)), None)
+
+
+def _last_whole_run(backups: Sequence[VolumeBackup]) -> Timestamp | None:
+    names = {backup.volume for backup in backups}
+    moments = sorted({backup.taken_at for backup in backups}, reverse=True)
+    whole = (at for at in moments if {one.volume for one in backups if one.shows(at)} == names)
+    return next(whole, None)
 
 
 def _before_setbacks(state: ClusterState, names: Sequence[str]) -> Iterator[Timestamp]:
