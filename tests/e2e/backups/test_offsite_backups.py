@@ -473,7 +473,7 @@ def test_a_rehearsal_says_what_one_command_brings_back(
     stack("backup verify --offsite shop_rows")
     assert "off-site" not in json.dumps(cluster.problems())
     planned = stack("backup restore --stack shop --offsite --dry-run")
-    assert "shop_rows, shop_uploads is set aside" in planned
+    assert "shop_uploads, shop_rows is set aside" in planned
     assert "different moments" not in planned
     assert stack(rehearse, host=spare).count("its service is healthy") == 2
     window = ("--since", "0", "--until", "0s", "--filter", "event=start")
