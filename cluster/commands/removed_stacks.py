@@ -101,8 +101,11 @@ def continue_archive(tx: Transaction, name: str) -> None:
     configs again. If one has another content now, the archived one comes back as an old version.
     """
     revisions = tx.state.revisions_of(archived_name(name))
-    resting = (pin for pin in pins_in(tx.state) if pin.is_of_resting_data)
-    if not revisions or all(pin.revision_id != revisions[-1].id for pin in resting):
+    if not revisions:
+        return
+    last = revisions[-1]
+    since_removal = (pin for pin in pins_in(tx.state) if pin.made_at >= last.meta.updated_at)
+    if not any(pin.is_of_resting_data and pin.revision_id == last.id for pin in since_removal):
         return
     stack = tx.state.stack_by_name(name)
     if stack is None or tx.state.revisions_of(name):
@@ -118,7 +121,7 @@ def continue_archive(tx: Transaction, name: str) -> None:
     for revision in revisions:
         specs = tuple(with_references(spec, refer) for spec in revision.services)
         tx.update(_unarchived(replace(revision, services=specs), name))
-    tx.update(replace(stack, revision=revisions[-1].number))
+    tx.update(replace(stack, revision=last.number))
 
 
 def delete_archive(tx: Transaction, name: str) -> None:

@@ -90,7 +90,7 @@ class Pipeline:
     def signal_while_copying(self, number: signal.Signals, *arguments: str) -> str:
         """Send a signal to a rollback that has stopped nothing yet, and return its last words."""
         with subprocess.Popen(
-            self.argv(*ROLLBACK, *arguments),
+            ["env", "--default-signal=INT", *self.argv(*ROLLBACK, *arguments)],
             stdin=subprocess.DEVNULL,
             stdout=subprocess.PIPE,
             stderr=subprocess.STDOUT,
@@ -169,7 +169,7 @@ def test_one_command_brings_back_the_column_and_the_image(
         group.wait_for_node(host, "ready")
 
     done = pipeline.run(*ROLLBACK)
-    assert "What was written to undo_files between" in done.stderr
+    assert "What was written to undo_dumped, undo_files between" in done.stderr
     assert sql(group, "select * from items") == ["1|red", "1|red"]
     assert image_of_web(group) == f"{IMAGE}:1"
     assert f"`stack rollback undo {released} --with-data` undoes this rollback" in done.stdout

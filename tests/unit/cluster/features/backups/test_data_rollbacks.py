@@ -15,6 +15,7 @@ from cluster.commands.deployments.stacks import (
     Deployment,
     WantedService,
     deploy_stack,
+    known_revisions,
     roll_back_stack,
 )
 from cluster.commands.services import drop_services
@@ -77,7 +78,7 @@ class Shop:
         pin = BackupPin(
             id=pin_id, occasion=occasion, made_at=self.now, until=self.now, stack="shop"
         )
-        revision = self.state.revisions_of("shop")[-1]
+        revision = known_revisions(self.state, "shop")[-1]
         self.write(lambda tx: pins.pin_volumes(tx, pin, ["shop_data"], self.now))
         self.write(lambda tx: pins.complete_pin(tx, pin.id, revision.id))
 
@@ -379,6 +380,7 @@ def test_a_new_stack_of_the_same_name_gets_no_data_of_the_removed_one(shop: Shop
         shop.target()
     shop.roll_back(0)
     assert shop.target().revision.number == 1
+    shop.back_up("rollback", RESTING_PREFIX + "earlier")
     shop.write(remove)
     shop.set_image("good", TaskState.RUNNING)
     with pytest.raises(NotFound, match="revision 1 of stack shop has no backup"):
@@ -405,8 +407,8 @@ def test_a_stack_that_began_with_a_backup_of_a_removed_one_can_return_to_its_sec
         tx.delete(*tx.state.secrets)
 
     shop.write(partial(deploy, image="first", data=b"old"))
-    shop.back_up("deploy", RESTING_PREFIX + "pin")
     shop.write(remove)
+    shop.back_up("deploy", RESTING_PREFIX + "pin")
     shop.write(partial(deploy, image="second", data=password))
     shop.roll_back(shop.target().revision.number)
     container = shop.state.service_by_name("shop_db").spec.task_template.container
