@@ -23,7 +23,7 @@ from msgspec.structs import replace
 
 from stack.engine_api.content_digest import content_digest
 from stack.engine_api.file_comparison import Comparison
-from stack.engine_api.host_paths import overlap
+from stack.engine_api.host_paths import OUTDATED_FILES, overlap
 from stack.engine_api.project_files import (
     FILES_LABEL,
     SOURCE_LABEL,
@@ -261,8 +261,25 @@ class _Plan:
         ]
         if not paths or self._held.is_copy:
             return None
+        record = layout.records.get(self._local)
+        if record is not None and record.left_at:
+            for path in paths:
+                self._refuse_if_put_away(path)
         now_ns = layout.cluster.now_ns()
         return Overwrite(paths=tuple(paths), id=f"{now_ns:x}", until=now_ns + _OVERWRITE_NS)
+
+    def _refuse_if_put_away(self, path: str) -> None:
+        """Keep ``--overwrite`` from taking files that the node has set aside for deleted ones."""
+        layout = self._layout
+        local = posixpath.normpath(posixpath.join(self._local, path))
+        outdated = posixpath.normpath(posixpath.join(self._local, OUTDATED_FILES, path))
+        if layout.disk.kind(local) != "file" and layout.disk.kind(outdated) != "missing":
+            text = (
+                f"--overwrite {layout.shown(local)} would delete data, as the files here were set"
+                f" aside in {layout.shown(outdated)} when the data left"
+            )
+            instead = "move back those that the volume is to have, and remove that path"
+            layout.say("error", self._use, text, instead)
 
     # -- what a service brings -----------------------------------------------------------------
 
