@@ -70,7 +70,7 @@ OF_THE_CORE = (
     "tests/e2e/compose/test_compose_verbs.py::test_the_commands_of_a_readme_have_the_results_of_docker_compose",
     "tests/e2e/project_files/test_volume_fills.py::test_edits_arrive_and_written_files_stay_through_transfers",
     "tests/e2e/volumes/test_anonymous_volumes.py::test_data_outlasts_every_command_but_down_with_its_option",
-    "tests/e2e/project_files/test_take_overs.py::test_a_directory_is_a_volume_like_any_other_and_is_never_changed_by_that",
+    "tests/e2e/project_files/test_take_overs.py::test_a_directory_is_a_volume_like_any_other_and_is_marked_when_its_data_leaves",
     # Networks
     "tests/e2e/networks/test_stack_networks.py::test_names_resolve_to_tasks_on_all_hosts_in_rotation",
     "tests/e2e/ports/test_published_ports.py::test_every_node_accepts_connections_and_the_server_sees_the_client",

@@ -330,7 +330,6 @@ services:
     stack("down")
 
 
-@pytest.mark.variant(of="test_pull_chooses_the_image_and_rmi_removes_it")
 def test_up_ships_a_new_latest_only_after_a_pull(
     cluster: Cluster, registry: Registry, stack: ProjectShell
 ) -> None:

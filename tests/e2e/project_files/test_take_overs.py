@@ -71,7 +71,7 @@ def outdated_files(directory: Path) -> dict[str, str]:
     return files(directory / OUTDATED_FILES)
 
 
-def test_a_directory_is_a_volume_like_any_other_and_is_never_changed_by_that(
+def test_a_directory_is_a_volume_like_any_other_and_is_marked_when_its_data_leaves(
     cluster: Cluster, tmp_path: Path
 ) -> None:
     data = {"type": "bind", "source": "./data", "target": "/data", "x-stack": {"backups": 1}}

@@ -9,7 +9,7 @@ from cluster.engine.freezes import Span, freezes
 from cluster.executor.container_monitor import DOUBT_PAUSE_S
 from cluster.executor.observed_container import inspected_container
 from tests.support.virtual_time import in_virtual_time
-from tests.unit.cluster.executor.test_container_monitor import Bench, at_work
+from tests.unit.cluster.executor.monitor_bench import Bench, at_work
 
 
 def check(code, began_s, ended_s, output=""):
