@@ -238,8 +238,7 @@ class WorkerRole:
             group.create_task(self._volumes.run(), name="volumes")
             group.create_task(self._node_volumes.watch(self._volumes.report_soon), name="contents")
             for loop in self.features.loops:
-                work = loop()
-                group.create_task(work, name=work.__qualname__)
+                group.create_task(loop(), name=getattr(loop, "__qualname__", "feature"))
             group.create_task(self._lines.run(), name="lines")
 
     async def say_goodbye(
