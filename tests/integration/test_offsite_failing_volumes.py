@@ -27,7 +27,7 @@ from tests.unit.cluster.features.backups.conftest import lab, names, no_wait_for
 
 __all__ = ["days", "lab", "names", "no_wait_for_reports", "restic_on_path", "size_bytes"]
 
-pytestmark = [needs_root, pytest.mark.slow]
+pytestmark = needs_root
 
 
 @pytest.fixture

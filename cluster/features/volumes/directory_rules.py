@@ -7,7 +7,7 @@ from collections.abc import Iterator, Mapping
 from typing import Final
 
 from cluster.features.volumes.asides import older_nodes
-from cluster.features.volumes.directory_steps import KEEPS_DIRECTORIES
+from cluster.features.volumes.directory_steps import KEEPS_DIRECTORIES, is_whole_project
 from cluster.features.volumes.path_table import table_of
 from cluster.features.volumes.rules import directory_of, reported_labels, users_on
 from cluster.locality.exchanges import exchanges_in
@@ -15,25 +15,18 @@ from cluster.locality.homes import home_node, homes_of
 from cluster.locality.restored import doubt_about
 from cluster.model.ids import NodeId
 from cluster.model.node import Node
-from cluster.model.spec_struct import Labels
 from cluster.model.units import SECOND_NS, Timestamp
 from cluster.model.volume_mounts import all_mounts
 from cluster.store.state import ClusterState
 from stack.engine_api.host_paths import (
     OUTDATED_FILES,
     OUTDATED_NOTE,
-    PATH_LABEL,
     is_within,
     normal_path,
 )
 
 _MAX_DELAY_NS: Final = 24 * 3600 * SECOND_NS
 """The directory of an old copy is not touched later than this, as it may have a new use by then."""
-
-
-def is_whole_project(labels: Labels) -> bool:
-    """Whether the volume with these labels stands for the project's directory, or one above it."""
-    return set(labels.get(PATH_LABEL, "").split("/")) <= {".", "..", "~"}
 
 
 def can_keep(state: ClusterState, node: Node) -> bool:

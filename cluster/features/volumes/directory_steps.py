@@ -7,12 +7,19 @@ from typing import Final
 
 from cluster.features.volumes.steps import TransferStep
 from cluster.model.node_step import NodeStep
+from cluster.model.spec_struct import Labels
+from stack.engine_api.host_paths import PATH_LABEL
 
 KEEPS_DIRECTORIES: Final = "restores into directories"
 """What a node reports if it accepts these steps; one that forbids host-binds does not."""
 
 UNCHANGED: Final = "stays as it is, and will no longer be used"
 """What is said of a single file, and of a directory on a node without these steps."""
+
+
+def is_whole_project(labels: Labels) -> bool:
+    """Whether the volume with these labels stands for the project's directory, or one above it."""
+    return set(labels.get(PATH_LABEL, "").split("/")) <= {".", "..", "~"}
 
 
 class KeepDirectory(TransferStep, frozen=True, kw_only=True, tag="keep directory"):

@@ -13,8 +13,12 @@ from cluster.engine import outdated_directories
 from cluster.engine.engine import Engine
 from cluster.engine.volume_directory import data_of_aside
 from cluster.errors import ClusterError, FailedPrecondition
-from cluster.features.volumes.directory_rules import is_whole_project
-from cluster.features.volumes.directory_steps import UNCHANGED, KeepDirectory, LeaveDirectory
+from cluster.features.volumes.directory_steps import (
+    UNCHANGED,
+    KeepDirectory,
+    LeaveDirectory,
+    is_whole_project,
+)
 from cluster.features.volumes.node import directory_exchange, project_sources
 from cluster.features.volumes.node.confinement import check_mounts
 from cluster.features.volumes.node.exchange_files import staged_note_order

@@ -134,6 +134,7 @@ def mount() -> Iterator[Callable[..., None]]:
 
 
 @needs_root
+@pytest.mark.slow
 @pytest.mark.parametrize("place", ["Docker's disk", "another disk", "a mount point"])
 async def test_a_directory_stays_the_data_through_a_death_at_each_change(
     tmp_path: Path, mount: Callable[..., None], place: str
