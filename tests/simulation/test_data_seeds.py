@@ -308,3 +308,7 @@ def test_a_failure_is_told_in_few_steps(monkeypatch: pytest.MonkeyPatch) -> None
     assert "stack deploy -d s  # 1 x db v1 with plain" in first
     assert "1 x db2 v1 with plain" in renamed
     assert failure.endswith(f"{SECOND_WRITER}: s_db2.1 starts on s_plain of h1 beside s_db.1")
+
+
+def test_the_doctor_spares_a_backup_that_is_newer_than_the_restored_cluster() -> None:
+    assert failure_of(scenario_of(6100123)) is None

@@ -63,7 +63,7 @@ def stale_findings(state: ClusterState, now: Timestamp) -> Iterator[Finding]:
 def _are_superseded(state: ClusterState, name: str, stale: Sequence[VolumeBackup]) -> bool:
     """Whether the `stale` backups of a volume are probably no longer needed.
 
-    That takes a passed restore test, and an undamaged current backup that is not far smaller.
+    That takes a passed restore test, and a later, undamaged backup that is not far smaller.
     """
     home = homes_of(state).get(name)
     test = home.restore_test if home is not None else None
@@ -73,6 +73,8 @@ def _are_superseded(state: ClusterState, name: str, stale: Sequence[VolumeBackup
         return False
     for kept in backup_sets(state, [name]):
         [newer] = kept.backups
+        if any(old.taken_at > newer.taken_at for old in stale):  # as after a cluster's restore
+            continue
         if not newer.is_damaged and not any(has_shrunk(old, newer) for old in stale):
             return True
     return False

@@ -109,7 +109,9 @@ class RestingBackups:
                 log.warning("cannot back up former data", volume=aside.name, error=error.text)
                 report(f"warning: the former data stays in {aside.name} for now: {error.text}")
                 crowding.append(aside)
-        for aside in {one.name: one for one in crowding}.values():
+        newest_first = sorted(crowding, key=lambda one: one.name, reverse=True)
+        oldest = {(one.node.id, one.former): one for one in newest_first}
+        for aside in oldest.values():  # each look counts the files of the volume
             if await self._room.crowded(aside.node, [aside.former]):
                 report(
                     f"warning: backups of {aside.former} lack room on {aside.node.shown_name}:"

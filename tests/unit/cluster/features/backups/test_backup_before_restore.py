@@ -4,9 +4,11 @@ from __future__ import annotations
 
 import asyncio
 import re
+from unittest.mock import AsyncMock
 
 import pytest
 
+from cluster.errors import FailedPrecondition
 from cluster.features.backups.leader import restores
 from cluster.features.backups.rules.groups import is_current
 from cluster.locality.homes import homes_of
@@ -56,7 +58,7 @@ async def test_the_printed_command_undoes_a_restore(lab: Lab, days: Days) -> Non
 
 
 @needs_root
-@pytest.mark.parametrize("obstacle", ["is empty", "within"])
+@pytest.mark.parametrize("obstacle", ["cannot be read", "within"])
 async def test_a_restore_goes_on_without_a_backup(
     lab: Lab, days: Days, monkeypatch: pytest.MonkeyPatch, obstacle: str
 ) -> None:
@@ -67,6 +69,9 @@ async def test_a_restore_goes_on_without_a_backup(
     if obstacle == "within":
         monkeypatch.setattr(restores, "_BACKUP_MINUTES", 0.001)
         monkeypatch.setattr(lab.runs.freezer, "describe", lambda *_, **__: asyncio.Event().wait())
+    else:
+        failing = AsyncMock(side_effect=FailedPrecondition(obstacle))
+        monkeypatch.setattr(lab.runs.freezer, "describe", failing)
 
     await days.restore(chosen)
     assert lab.present() == before

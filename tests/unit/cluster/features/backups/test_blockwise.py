@@ -74,7 +74,7 @@ def size_bytes() -> int:
 def _one_target(lab: Lab, monkeypatch: pytest.MonkeyPatch) -> None:
     # No power fails here, and each run would wait for all that the machine writes.
     monkeypatch.setattr("cluster.system.libc.syncfs", lambda *_: None)
-    monkeypatch.setattr("cluster.features.backups.leader.runs.rate_of", lambda _: 1e12)
+    monkeypatch.setattr("cluster.features.backups.leader.deliveries.rate_of", lambda _: 1e12)
     lab.c.mark("down")
     for name in "ab":
         set_release(lab, name, is_old=False)
