@@ -381,8 +381,8 @@ async def test_older_backups_stay_if_their_own_blocks_would_not_make_room(
     assert 100 * BLOCK_BYTES < freed < 120 * BLOCK_BYTES
     (lab.a.data() / "imported").write_bytes(os.urandom(2 * MIB))
     monkeypatch.setattr(retention, "expendable", lambda *_: [[older]])
-    monkeypatch.setattr(lab.runs, "_room_on", AsyncMock(return_value=0))
-    monkeypatch.setattr(lab.runs, "_deliver", AsyncMock(side_effect=DiskFull("no room")))
+    monkeypatch.setattr(lab.runs.removals, "room_on", AsyncMock(return_value=0))
+    monkeypatch.setattr(lab.runs.deliveries, "deliver", AsyncMock(side_effect=DiskFull("no room")))
     assert "no room" in await lab.back_up()
     assert len(lab.backups()) == 2
 
@@ -473,7 +473,7 @@ async def test_plain_files_stay_where_there_is_no_room_to_change_the_format(
     set_release(lab, "b", is_old=True)
     await back_up(lab)
     set_release(lab, "b", is_old=False)
-    monkeypatch.setattr(lab.runs, "_room_on", AsyncMock(return_value=MIB))
+    monkeypatch.setattr(lab.runs.removals, "room_on", AsyncMock(return_value=MIB))
     (lab.a.data() / "small").write_text("new")
     assert not (await back_up(lab)).is_blockwise
     assert lab.sent < MIB
