@@ -206,8 +206,15 @@ async def test_a_dying_leader_leaves_no_mixture_and_loses_no_data(lab: Lab, sour
     await fail_each_step(lab, source, "leader")
 
 
+FURTHER_SOURCE = pytest.mark.variant(of="test_a_dying_leader_leaves_no_mixture_and_loses_no_data")
+FEW_SOURCES = [
+    pytest.param(one, marks=FURTHER_SOURCE if one in (by_id, of_stack, into_others) else ())
+    for one in SOURCES
+]
+
+
 @needs_root
-@pytest.mark.parametrize("source", SOURCES)
+@pytest.mark.parametrize("source", FEW_SOURCES)
 async def test_a_dying_node_leaves_no_mixture_and_loses_no_data(lab: Lab, source: Any) -> None:
     await fail_each_step(lab, source, "node before")
 
