@@ -1,6 +1,6 @@
 """Marks a directory of the host as outdated when its volume's data has left it, and undoes that.
 
-    DIRECTORY/STACKYARD-OUTDATED.txt   a note for whoever finds the directory
+    DIRECTORY/STACKYARD-OUTDATED.txt   a note for the owner of the directory
     DIRECTORY/stackyard-outdated/      its former files, to which the volume's link then leads
 
 The files stay within the directory, so this works on a mount point, and rules that hide the

@@ -1,6 +1,6 @@
 """Exchanges the files in a directory that a volume has taken over, for `exchange_files`.
 
-The directory itself stays, so it may be a mount point, and whoever mounts it sees the new files.
+The directory itself stays, so it may be a mount point, and other containers see the new files.
 Both versions pass through a *holder*, a directory that only root can reach:
 
     HOLDER/_data    the new files
