@@ -151,6 +151,10 @@ class AlreadyExists(ClusterError):
     """An object with this name or ID exists."""
 
 
+class ContainerPaused(AlreadyExists):
+    """A container is frozen. The base class gives the engine's status 409, on older nodes too."""
+
+
 class PermissionDenied(ClusterError):
     """The caller is authenticated, but not allowed to do this."""
 

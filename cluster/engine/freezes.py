@@ -17,7 +17,7 @@ from urllib.parse import quote
 
 from cluster.engine.client import EngineClient
 from cluster.engine.freeze_guard import thaw_recorded
-from cluster.errors import RUN_AGAIN, FailedPrecondition
+from cluster.errors import RUN_AGAIN, ContainerPaused
 from stack.engine_api.docker_phrases import CONTAINER_IS_PAUSED
 
 POLL_S: Final = 0.02
@@ -114,7 +114,7 @@ class Freezes:
         """Wait until a command can start; the next freeze then waits for that start.
 
         Raises:
-            FailedPrecondition: its container is still frozen after `limit_s`.
+            ContainerPaused: its container is still frozen after `limit_s`.
         """
         try:
             async with asyncio.timeout(limit_s):
@@ -123,7 +123,7 @@ class Freezes:
                     await asyncio.sleep(POLL_S)
         except TimeoutError:
             text = f"the container {CONTAINER_IS_PAUSED} for a backup or volume transfer"
-            raise FailedPrecondition(text, RUN_AGAIN) from None
+            raise ContainerPaused(text, RUN_AGAIN) from None
         admitted = self._admitted_s.items()
         self._admitted_s = {key: at_s for key, at_s in admitted if self.may_be_starting(key)}
         self._admitted_s[exec_id] = time.monotonic()

@@ -2,12 +2,16 @@
 
 import asyncio
 from datetime import UTC, datetime
+from unittest.mock import AsyncMock
 
 import pytest
 
+from cluster.api.error_response import error_response
 from cluster.engine.freezes import Span, freezes
+from cluster.errors import ClusterError
 from cluster.executor.container_monitor import DOUBT_PAUSE_S
 from cluster.executor.observed_container import inspected_container
+from cluster.rpc.error_status import error_of_kind, kind_of
 from tests.support.virtual_time import in_virtual_time
 from tests.unit.cluster.executor.monitor_bench import Bench, at_work
 
@@ -73,3 +77,11 @@ async def test_a_failure_without_an_event_is_noticed(event, streak):
         bench.engine.inspections.clear()
         await asyncio.sleep(5 * DOUBT_PAUSE_S)
         assert not bench.engine.inspections
+
+
+async def test_a_command_in_a_long_freeze_gets_the_status_of_a_paused_container(monkeypatch):
+    monkeypatch.setattr("cluster.engine.freezes._container_of", AsyncMock(return_value="c1"))
+    with freezes.reserving(["c1"]), pytest.raises(ClusterError, match="is paused") as refused:
+        await freezes.admit_command(None, "command", limit_s=0.01)
+    from_another_node = error_of_kind(kind_of(refused.value), "", "")
+    assert error_response(refused.value).status == error_response(from_another_node).status == 409
