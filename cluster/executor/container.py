@@ -304,7 +304,9 @@ class ContainerController:
             else:
                 engine_name = await self._node.engine_networks.ensure(network)
             options = driver_options(self.task, network.id)
-            entry = JoinedNetwork(attachment, network, is_ingress, engine_name, options)
+            entry = JoinedNetwork(
+                attachment, network, is_ingress, engine_name, options, task_id=self.task.id
+            )
             if network.ipv6 is not None:
                 version = (await self._engine.running()).newest
                 named = named_by(self.task.spec, network.name)
@@ -477,8 +479,10 @@ class ContainerController:
                 await asyncio.to_thread(self._files.label, self.task.id, label)
         users = self._node.fills.users
         await give_private_files(self.task, container_id, self._engine, self._files, users)
-        if guards := port_guards(self.task):
-            await self._node.networks.wait_task_networks(self.task)  # and for the list of nodes
+        guards = port_guards(self.task)
+        if guards or self.task.networks:  # the newest view has its addresses, and the list of nodes
+            await self._node.networks.wait_task_networks(self.task)
+        if guards:
             order = ContainerGuards(container_id=container_id, guards=guards)
             await self._node.networks.guard_ports(order)
         async with self._node.slots.starting(self.task, container_id):

@@ -47,3 +47,13 @@ class NetworkAttachment(ObjectStruct, frozen=True, kw_only=True, gc=False):
     network_id: NetworkId
     address: str
     aliases: tuple[str, ...] = ()
+
+    @property
+    def key(self) -> str:
+        """The network and the address, as in the state's indexes."""
+        return address_key(self.network_id, self.address)
+
+
+def address_key(network_id: NetworkId, address: str) -> str:
+    """Return what the state's indexes call an address, which may have a prefix length."""
+    return f"{network_id} {address.partition('/')[0]}"

@@ -43,6 +43,9 @@ NO_IPV4_OPTION: Final = "stackyard.no-ipv4"
 ATTACHMENT_OPTION: Final = "stackyard.attachment"
 """Option of a plain container's endpoint: the ID of its attachment."""
 
+TASK_OPTION: Final = "stackyard.task"
+"""Option of a task's endpoint: its ID, with which it takes its address over from a predecessor."""
+
 SHORT_ID: Final = 12
 """Length of a short container ID, which also resolves to the container."""
 
@@ -101,6 +104,8 @@ class TaskEndpoint(ObjectStruct, frozen=True, kw_only=True, gc=False):
     `is_fallback`, it gets the connections to its service while no task is serving. Of the
     serving tasks, those with the fewest `faults` get them. A failed health check is one fault,
     and `is_slow` says that it has run out of time.
+
+    With `shares_address`, a predecessor may still send from the task's address on another node.
     """
 
     task_id: TaskId
@@ -119,6 +124,7 @@ class TaskEndpoint(ObjectStruct, frozen=True, kw_only=True, gc=False):
     is_of_preview: bool = False
     faults: int = 0
     is_slow: bool = False
+    shares_address: bool = False
 
 
 class ServiceEndpoint(ObjectStruct, frozen=True, kw_only=True, gc=False):

@@ -31,6 +31,7 @@ from cluster.model.network_view import (
     DRIVER_NAME,
     GATEWAY_OPTION,
     NETWORK_OPTION,
+    TASK_OPTION,
 )
 from cluster.network.device_names import INTERFACE_OPTION
 from cluster.network.stored_state import EngineEndpoint, EnginePort, StoredState
@@ -199,6 +200,7 @@ def _endpoints(container: _Container, networks: dict[str, str]) -> dict[str, Eng
             address=str(interface.ip),
             prefix=interface.network.prefixlen,
             address6=options.get(ADDRESS6_OPTION, ""),
+            task_id=options.get(TASK_OPTION, ""),
             is_gateway=is_gateway,
             mac=endpoint.MacAddress,
             interface=options.get(INTERFACE_OPTION, ""),

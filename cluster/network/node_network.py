@@ -23,7 +23,7 @@ What callers can rely on:
 - No link or namespace is removed as orphaned before a view and the engine's endpoints are known.
 
 After a `reconcile` without problems the kernel holds, for each network of the view, a namespace
-with a tunnel to the other nodes, routes to their tasks, and the rules of virtual addresses
+with a tunnel to the other nodes, routes to all containers, and the rules of virtual addresses
 (`overlay`, `balancer`). `join` adds the link of each container. For published ports there are the
 uplink between the host and the ingress namespace, and rules in both (`ingress`). One more table on
 the host, which every member has, accepts tunnel packets from nodes of the cluster only. The
@@ -31,7 +31,7 @@ tunnels of encrypted networks run through WireGuard (`underlay`). `close` leaves
 place, so containers stay connected while `stack-netd` restarts.
 """
 
-from collections.abc import Callable
+from collections.abc import Callable, Mapping
 from functools import partial
 from pathlib import Path
 from typing import Any, Final, NamedTuple
@@ -57,9 +57,10 @@ from cluster.network.kernel import namespaces
 from cluster.network.kernel.netlink import Netlink
 from cluster.network.kernel.nftables import Nftables
 from cluster.network.kernel_counters import network_counters
+from cluster.network.local_routes import plan_containers, with_local
 from cluster.network.orphans import describe_orphans, find_orphans
 from cluster.network.overlay import Overlay, tunnel_end
-from cluster.network.overlay_plan import plan_ingress, plan_overlay, plan_tunnel
+from cluster.network.overlay_plan import OverlayPlan, plan_ingress, plan_overlay, plan_tunnel
 from cluster.network.ports.ingress import Ingress, host_mode_ports
 from cluster.network.ports.ingress_rules import REFUSED, render_tunnel_filter
 from cluster.network.ports.port_guards import PortGuards
@@ -102,7 +103,7 @@ class NodeNetwork:
         self._probes: list[ProbeNetwork] = []
         self._probes_encryption = False
         self._problems: dict[str, str] = {}
-        self._surroundings: tuple[NodeView, int] | None = None  # the view without networks; the MTU
+        self._surroundings: object = None  # what the plans of all networks depend on
         # By network ID, what was last applied without a problem. An equal network is skipped until
         # `_surroundings` changes.
         self._last_applied: dict[str, object] = {}
@@ -149,7 +150,11 @@ class NodeNetwork:
         self._attempt(HOST, lambda: self._apply_tunnel_filter(stored))
         source, mtu = tunnel_end(self._host, stored.own_address)
         view = replace(stored, own_address=source)
-        surroundings = replace(view, networks=(), ingress=None, revision=0), mtu
+        surroundings = (
+            replace(view, networks=(), ingress=None, revision=0),
+            mtu,
+            self.state.is_partial,
+        )
         if surroundings != self._surroundings:
             self._surroundings = surroundings
             self._last_applied.clear()
@@ -287,15 +292,20 @@ class NodeNetwork:
     def add_endpoint(self, endpoint_id: str, endpoint: EngineEndpoint) -> None:
         """Store a container's endpoint, before the container starts.
 
+        The task that holds the address in the view takes it from any other container, which may
+        hang, or may have left while this process did not run.
+
         Raises:
             NotFound: the network is not in this node's view.
             InvalidArgument: another container uses the address.
         """
         self._overlay(endpoint.network_id)
+        holders = {task.address: task.task_id for task in self._network(endpoint.network_id).tasks}
+        is_holder = holders.get(endpoint.address) == endpoint.task_id
         for other_id, other in self.state.endpoints.items():
             taken = (other.network_id, other.address) == (endpoint.network_id, endpoint.address)
             if taken and other_id != endpoint_id:
-                if other.is_joined and self._has_link(other_id, other):
+                if not is_holder and other.is_joined and self._has_link(other_id, other):
                     raise InvalidArgument(
                         f"address {endpoint.address} is in use by endpoint {other_id[:SHORT_ID]}"
                     )
@@ -313,12 +323,13 @@ class NodeNetwork:
             InvalidArgument: a port of the container cannot be published here.
         """
         endpoint = self._endpoint(endpoint_id)
-        name = self._overlay(endpoint.network_id).attach(
-            endpoint_id, endpoint.address, endpoint.mac, endpoint.address6.partition("/")[0]
-        )
+        overlay = self._overlay(endpoint.network_id)
+        name = overlay.attach(endpoint_id, has_ipv6=bool(endpoint.address6))
         joined = replace(endpoint, sandbox=sandbox)
         self._save(endpoints={**self.state.endpoints, endpoint_id: joined})
         host_mode_ports(self.state.endpoints)  # raises for invalid ports
+        self._last_applied.pop(endpoint.network_id, None)  # a repeated call has made a new link
+        self.reconcile()
         gateway = self._network(endpoint.network_id).gateway if endpoint.is_gateway else ""
         if gateway and self._ingress is not None:
             self._attempt(HOST, self._ingress.firewall.accept_ports)
@@ -400,14 +411,18 @@ class NodeNetwork:
 
     def _apply_networks(self, view: NodeView, ends: dict[bool, _TunnelEnd]) -> None:
         """Apply the view's changed networks, its ingress and its guards; remove other networks."""
+        joined = self.state.joined_by_network()
         for network in view.networks:
-            if self._last_applied.get(network.id) != network:
-                end = ends[is_encrypted(network.vni)]
-                self._attempt(network.id, partial(self._apply_network, network, end.view, end.mtu))
+            end = ends[is_encrypted(network.vni)]
+            endpoints = joined.get(network.id, {})
+            self._attempt(network.id, partial(self._apply_network, network, endpoints, end))
         ingress = view.ingress
         if ingress is not None:
             end = ends[is_encrypted(ingress.network.vni)]
-            self._attempt(ingress.network.id, partial(self._apply_ingress, ingress, view, end))
+            local = plan_containers(ingress.network, joined.get(ingress.network.id, {}))
+            self._attempt(
+                ingress.network.id, partial(self._apply_ingress, ingress, local, view, end)
+            )
         elif self._ingress is not None:
             self._ingress.remove()
             self._ingress = None
@@ -415,22 +430,32 @@ class NodeNetwork:
         for network_id in self._overlays.keys() - {network.id for network in view.all_networks}:
             self._attempt(network_id, partial(self._remove_network, network_id))
 
-    def _apply_network(self, network: NetworkView, view: NodeView, mtu: int) -> None:
+    def _apply_network(
+        self, network: NetworkView, endpoints: Mapping[str, EngineEndpoint], end: _TunnelEnd
+    ) -> None:
+        wanted = network, endpoints
+        if self._last_applied.get(network.id) == wanted:
+            return
         self._last_applied.pop(network.id, None)
         overlay = self._ensure_overlay(network)
-        tunnel = plan_tunnel(network, view, mtu)
-        overlay.apply(plan_overlay(network, view), tunnel, strict=True, ipv6=network.ipv6)
+        tunnel = plan_tunnel(network, end.view, end.mtu)
+        local = plan_containers(network, endpoints)
+        plan = with_local(plan_overlay(network, end.view), local)
+        is_partial = self.state.is_partial
+        overlay.apply(plan, tunnel, strict=True, ipv6=network.ipv6, is_partial=is_partial)
         for of_family in by_family(network):
             family = "ip6" if ":" in of_family.gateway else "ip"
             if (network.id, family) not in self._balancers:
                 self._balancers[network.id, family] = Balancer(overlay.name, family)
-            self._balancers[network.id, family].apply(of_family, view.own_index)
-        self._last_applied[network.id] = network
+            self._balancers[network.id, family].apply(of_family, end.view.own_index)
+        self._last_applied[network.id] = wanted
 
-    def _apply_ingress(self, ingress: IngressView, view: NodeView, end: _TunnelEnd) -> None:
+    def _apply_ingress(
+        self, ingress: IngressView, local: OverlayPlan, view: NodeView, end: _TunnelEnd
+    ) -> None:
         host_mode = host_mode_ports(self.state.endpoints)
         is_current = self._ingress is not None and not self._ingress.is_outdated
-        if is_current and self._last_applied.get(ingress.network.id) == (ingress, host_mode):
+        if is_current and self._last_applied.get(ingress.network.id) == (ingress, host_mode, local):
             return
         self._last_applied.pop(ingress.network.id, None)
         overlay = self._ensure_overlay(ingress.network)
@@ -442,11 +467,12 @@ class NodeNetwork:
             self._ingress.ensure_uplink()
             self._ingress.verify()
         tunnel = plan_tunnel(ingress.network, end.view, end.mtu)
-        plan = plan_ingress(ingress, end.view)
-        overlay.apply(plan, tunnel, strict=False, ipv6=ingress.network.ipv6)
+        plan = with_local(plan_ingress(ingress, end.view), local)
+        is_partial = self.state.is_partial
+        overlay.apply(plan, tunnel, strict=False, ipv6=ingress.network.ipv6, is_partial=is_partial)
         # Clients of published ports use the nodes' own addresses, not those inside WireGuard.
         self._ingress.apply(ingress, view, host_mode, self.guards)
-        self._last_applied[ingress.network.id] = ingress, host_mode
+        self._last_applied[ingress.network.id] = ingress, host_mode, local
 
     def _ensure_overlay(self, network: NetworkView) -> Overlay:
         found = self._overlays.get(network.id)
@@ -502,8 +528,7 @@ class NodeNetwork:
             overlay.detach(endpoint_id)
         kept = {k: v for k, v in self.state.endpoints.items() if k != endpoint_id}
         self._save(endpoints=kept)
-        if endpoint.ports or endpoint.is_gateway:
-            self.reconcile()
+        self.reconcile()
 
     def _remove_unused(self) -> None:
         """Remove the networks that were only kept for containers that have now left."""

@@ -23,6 +23,7 @@ from cluster.model.network_view import (
     GATEWAY_OPTION,
     NETWORK_OPTION,
     NO_IPV4_OPTION,
+    TASK_OPTION,
 )
 from cluster.network.device_names import INTERFACE_OPTION, task_mac
 from cluster.network.http_socket import Request, Response
@@ -118,6 +119,7 @@ class Plugin:
                 network_id=self._networks.engine_network(call["NetworkID"]),
                 address=address,
                 address6=address6,
+                task_id=str(options.get(TASK_OPTION, "")),
                 prefix=interface.network.prefixlen,
                 mac=given.get("MacAddress") or "",
                 interface=str(options.get(INTERFACE_OPTION) or ""),

@@ -17,7 +17,7 @@ from cluster.model.address_family import family_of
 from cluster.model.attachment import Attachment
 from cluster.model.audit import AuditEntry
 from cluster.model.cluster import Cluster
-from cluster.model.endpoint import PortConfig
+from cluster.model.endpoint import PortConfig, address_key
 from cluster.model.ids import ConfigId, NetworkId, NodeId, SecretId, ServiceId, TaskId
 from cluster.model.network import Network
 from cluster.model.node import Node
@@ -76,7 +76,7 @@ def _task_keys_by_network(task: Task) -> tuple[str, ...]:
     if not task.networks or task.status.state.is_terminal:
         return ()
     held = task.networks + (task.stay.virtual_ips if task.stay else ())
-    addresses = (f"{one.network_id} {one.address.partition('/')[0]}" for one in held)
+    addresses = (address_key(one.network_id, one.address) for one in held)
     return _distinct((*(one.network_id for one in task.networks), *addresses))
 
 

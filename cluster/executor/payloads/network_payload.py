@@ -31,6 +31,7 @@ class JoinedNetwork(NamedTuple):
     address6: str = ""  # if the service names it
     api_version: tuple[int, int] = (0, 0)  # of the engine
     links: tuple[str, ...] = ()  # see `reserved_names`
+    task_id: str = ""
 
 
 def network_request(network: network_view.NetworkView, cluster_id: ClusterId) -> Json:
@@ -48,6 +49,8 @@ def network_request(network: network_view.NetworkView, cluster_id: ClusterId) ->
 def endpoint_settings(joined: JoinedNetwork) -> Json:
     """Return the ``EndpointSettings`` of a task in one of its networks."""
     options = {**joined.options, network_view.ADDRESS_OPTION: joined.attachment.address}
+    if joined.task_id:
+        options[network_view.TASK_OPTION] = joined.task_id
     if joined.is_ingress:
         options[network_view.GATEWAY_OPTION] = "1"
         own = joined.attachment.address.partition("/")[0]

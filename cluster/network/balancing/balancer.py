@@ -41,8 +41,7 @@ class Balancer:
         self._changes += 1
         turn = f"{own_index} {self._changes}"
         if self._applied is None:
-            # without virtual addresses there is no table, which would cost connection tracking
-            if wanted.chains or self._nftables.has_table(self._family, TABLE):
+            if wanted.needs_table or self._nftables.has_table(self._family, TABLE):
                 self._nftables.run(balancer_rules.render_table(wanted, network.gateway, turn))
                 keep_half_closed(self._namespace)
                 self._applied = wanted
@@ -79,8 +78,10 @@ class Balancer:
         self._conntrack.close()
 
     def _is_stale(self, connection: Connection) -> bool:
-        """Whether a connection leads to a task that ended, or a UDP flow to one that is ending."""
+        """Whether a connection is one of a task that ended, or a UDP flow to one that is ending."""
         task = connection.reply_source
+        if not self.half_open.handed_on.isdisjoint((task, connection.client)):
+            return True
         if task == connection.destination:
             return False
         is_udp = connection.protocol == socket.IPPROTO_UDP

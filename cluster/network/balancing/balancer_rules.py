@@ -20,7 +20,7 @@ from typing import Final
 import msgspec
 
 from cluster.model.network_view import NetworkView, backends_in
-from cluster.network.device_names import TABLE
+from cluster.network.device_names import TABLE, TUNNEL, tunnel_mac
 
 SERVICE: Final = "s_"
 """Begins the names of the chains of services, before the ID."""
@@ -50,11 +50,18 @@ class Balancing(msgspec.Struct, frozen=True, kw_only=True):
     """The chains of all virtual addresses of a network that have backends.
 
     `own` are this node's own tasks: a task's connection to a virtual address may lead back to the
-    task itself, which works only if it is masqueraded.
+    task itself, which works only if it is masqueraded. `senders` has the node of each remote
+    address that passes from task to task. What any other node sends from it is dropped.
     """
 
     chains: Chains = {}
     own: frozenset[str] = frozenset()
+    senders: Mapping[str, int] = {}
+
+    @property
+    def needs_table(self) -> bool:
+        """Whether there are rules to load, which cost connection tracking."""
+        return bool(self.chains or self.senders)
 
 
 def plan_balancing(network: NetworkView, own_index: int) -> Balancing:
@@ -70,6 +77,11 @@ def plan_balancing(network: NetworkView, own_index: int) -> Balancing:
             if service.vip and service.service_id in serving
         },
         own=frozenset(task.address for task in network.tasks if task.node_index == own_index),
+        senders={
+            task.address: task.node_index
+            for task in network.tasks
+            if task.shares_address and task.node_index != own_index
+        },
     )
 
 
@@ -80,7 +92,13 @@ def render_table(wanted: Balancing, gateway: str, turn: str) -> str:
         ip,
         f"  map vips {{ type {address} : verdict; }}",
         f"  set own {{ type {address} . {address}; }}",
+        f"  set shared {{ type {address}; }}",
+        f"  set senders {{ type {address} . ether_addr; }}",
         f"  counter {UNSERVED} {{ }}",
+        "  chain predecessors {",
+        "    type filter hook prerouting priority raw;",
+        f'    iifname "{TUNNEL}" {ip} saddr @shared {ip} saddr . ether saddr != @senders drop',
+        "  }",
         "  chain input {",
         "    type filter hook input priority filter;",
         f'    {ip} daddr != {gateway} meta l4proto udp counter name "{UNSERVED}"',
@@ -100,8 +118,10 @@ def render_table(wanted: Balancing, gateway: str, turn: str) -> str:
 def render_change(have: Balancing, wanted: Balancing, turn: str, family: str = "ip") -> str:
     """Return the commands that change one state into another, "" if they are equal."""
     lines = change_chains(have.chains, wanted.chains, turn, family)
-    for verb, addresses in (("add", wanted.own - have.own), ("delete", have.own - wanted.own)):
-        lines += [element(verb, "own", f"{a} . {a}", family) for a in sorted(addresses, key=_order)]
+    before = _sets(have)
+    for name, after in _sets(wanted).items():
+        for verb, keys in (("add", after - before[name]), ("delete", before[name] - after)):
+            lines += [element(verb, name, key, family) for key in sorted(keys)]
     return "".join(f"{line}\n" for line in lines)
 
 
@@ -165,6 +185,16 @@ def round_robin_map(addresses: Sequence[str], offset: int) -> str:
 def element(verb: str, into: str, text: str, family: str = "ip") -> str:
     """Return the command that adds an element to a set or map, or deletes it."""
     return f"{verb} element {family} {TABLE} {into} {{ {text} }}"
+
+
+def _sets(balancing: Balancing) -> dict[str, set[str]]:
+    """Return the elements of the table's sets, by the names of these."""
+    senders = balancing.senders.items()
+    return {
+        "own": {f"{address} . {address}" for address in balancing.own},
+        "shared": set(balancing.senders),
+        "senders": {f"{address} . {tunnel_mac(index)}" for address, index in senders},
+    }
 
 
 def _chain_rules(name: str, chain: Chain, turn: str, family: str) -> list[str]:

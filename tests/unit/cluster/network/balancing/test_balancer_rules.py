@@ -24,7 +24,13 @@ delete table ip stackyard
 table ip stackyard {
   map vips { type ipv4_addr : verdict; }
   set own { type ipv4_addr . ipv4_addr; }
+  set shared { type ipv4_addr; }
+  set senders { type ipv4_addr . ether_addr; }
   counter unserved { }
+  chain predecessors {
+    type filter hook prerouting priority raw;
+    iifname "vx0" ip saddr @shared ip saddr . ether saddr != @senders drop
+  }
   chain input {
     type filter hook input priority filter;
     ip daddr != 10.0.1.1 meta l4proto udp counter name "unserved"
