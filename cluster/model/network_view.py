@@ -52,6 +52,14 @@ SHORT_ID: Final = 12
 GATEWAY_OPTION: Final = "stackyard.gateway"
 """Option of an endpoint: ``1`` if the container's default route leads through this network."""
 
+INGRESS_OPTION: Final = "stackyard.ingress"
+INGRESS6_OPTION: Final = "stackyard.ingress6"
+"""Options of an endpoint: the task's addresses in the ingress network, with prefix length. The
+router of the endpoint's network holds them for the container."""
+
+INGRESS_LINKS: Final = "ingress-links"
+"""The feature of a network process that knows these two options."""
+
 OWN_OPTIONS: Final = "stackyard."
 """Common prefix of these options."""
 

@@ -25,13 +25,14 @@ What callers can rely on:
 After a `reconcile` without problems the kernel holds, for each network of the view, a namespace
 with a tunnel to the other nodes, routes to all containers, and the rules of virtual addresses
 (`overlay`, `balancer`). `join` adds the link of each container. For published ports there are the
-uplink between the host and the ingress namespace, and rules in both (`ingress`). One more table on
+uplink between the host and the ingress namespace, and rules in both (`ingress`), and links from
+there to the networks whose containers have ports or domains (`ingress_link`). One more table on
 the host, which every member has, accepts tunnel packets from nodes of the cluster only. The
 tunnels of encrypted networks run through WireGuard (`underlay`). `close` leaves all of this in
 place, so containers stay connected while `stack-netd` restarts.
 """
 
-from collections.abc import Callable, Mapping
+from collections.abc import Callable
 from functools import partial
 from pathlib import Path
 from typing import Any, Final, NamedTuple
@@ -39,7 +40,7 @@ from typing import Any, Final, NamedTuple
 import msgspec
 from msgspec.structs import replace
 
-from cluster.errors import InvalidArgument, NotFound
+from cluster.errors import InvalidArgument, NotFound, Unavailable
 from cluster.model.diagnosis import DiagnosisOrder
 from cluster.model.encryption import ENCRYPTION_OVERHEAD_BYTES, NodeKey, is_encrypted, vxlan_id
 from cluster.model.ipv6 import Ipv6Subnet
@@ -48,11 +49,13 @@ from cluster.model.network_view import SHORT_ID, IngressView, NetworkView, NodeV
 from cluster.network import stored_state
 from cluster.network.balancing.balancer import Balancer
 from cluster.network.balancing.balancer_rules import without_table
-from cluster.network.device_names import TABLE, TUNNEL, router_link
+from cluster.network.device_names import TABLE, TO_INGRESS, TUNNEL, router_link
 from cluster.network.encryption import underlay_plan
 from cluster.network.encryption.underlay import Underlay
 from cluster.network.firewall.firewall_check import findings, read_host_rules
 from cluster.network.firewall.host_firewall import HostFirewall
+from cluster.network.ingress_links import link_plan
+from cluster.network.ingress_links.ingress_link import IngressLink
 from cluster.network.kernel import namespaces
 from cluster.network.kernel.netlink import Netlink
 from cluster.network.kernel.nftables import Nftables
@@ -99,6 +102,7 @@ class NodeNetwork:
         self._overlays: dict[str, Overlay] = {}
         self._balancers: dict[tuple[str, str], Balancer] = {}  # by network ID and family
         self._ingress: Ingress | None = None
+        self._links: dict[str, IngressLink] = {}  # by network ID
         self._tunnel_filter: str | None = None  # None: not known yet, as after a restart
         self._probes: list[ProbeNetwork] = []
         self._probes_encryption = False
@@ -181,6 +185,8 @@ class NodeNetwork:
         """
         self._attempt(HOST, self.guards.verify)
         if thoroughly:
+            for network_id, link in self._links.items():
+                self._attempt(network_id, link.verify)
             for network_id, overlay in self._overlays.items():
                 if not overlay.verify():
                     self._last_applied.pop(network_id, None)
@@ -234,6 +240,8 @@ class NodeNetwork:
         """Close all sockets and leave the data plane in place."""
         for overlay in self._overlays.values():
             overlay.close()
+        for link in self._links.values():
+            link.close()
         for balancer in self._balancers.values():
             balancer.close()
         if self._ingress is not None:
@@ -321,6 +329,7 @@ class NodeNetwork:
         Raises:
             NotFound: the endpoint or its network is unknown.
             InvalidArgument: a port of the container cannot be published here.
+            Unavailable: visitors would not reach the container.
         """
         endpoint = self._endpoint(endpoint_id)
         overlay = self._overlay(endpoint.network_id)
@@ -329,7 +338,12 @@ class NodeNetwork:
         self._save(endpoints={**self.state.endpoints, endpoint_id: joined})
         host_mode_ports(self.state.endpoints)  # raises for invalid ports
         self._last_applied.pop(endpoint.network_id, None)  # a repeated call has made a new link
-        self.reconcile()
+        problems = self.reconcile()
+        for translation in link_plan.translations_of(endpoint):
+            if endpoint.network_id not in self._links or overlay.netlink.index(TO_INGRESS) is None:
+                reason = problems.get(endpoint.network_id, "it is not on this node")
+                raise Unavailable(f"cannot link the container to the ingress network: {reason}")
+            self._links[endpoint.network_id].forget_connections(translation)
         gateway = self._network(endpoint.network_id).gateway if endpoint.is_gateway else ""
         if gateway and self._ingress is not None:
             self._attempt(HOST, self._ingress.firewall.accept_ports)
@@ -412,14 +426,19 @@ class NodeNetwork:
     def _apply_networks(self, view: NodeView, ends: dict[bool, _TunnelEnd]) -> None:
         """Apply the view's changed networks, its ingress and its guards; remove other networks."""
         joined = self.state.joined_by_network()
+        ingress = view.ingress
+        linked = link_plan.plan_translations(self.state.endpoints.values()) if ingress else {}
         for network in view.networks:
             end = ends[is_encrypted(network.vni)]
-            endpoints = joined.get(network.id, {})
-            self._attempt(network.id, partial(self._apply_network, network, endpoints, end))
-        ingress = view.ingress
+            translations = linked.get(network.id, [])
+            self._attempt(network.id, partial(self._apply_link, network, ingress, translations))
+            local = plan_containers(network, joined.get(network.id, {}))
+            local |= link_plan.routes_to_ingress(translations)
+            self._attempt(network.id, partial(self._apply_network, network, local, end))
         if ingress is not None:
             end = ends[is_encrypted(ingress.network.vni)]
             local = plan_containers(ingress.network, joined.get(ingress.network.id, {}))
+            local |= link_plan.routes_to_routers(linked)
             self._attempt(
                 ingress.network.id, partial(self._apply_ingress, ingress, local, view, end)
             )
@@ -430,16 +449,35 @@ class NodeNetwork:
         for network_id in self._overlays.keys() - {network.id for network in view.all_networks}:
             self._attempt(network_id, partial(self._remove_network, network_id))
 
-    def _apply_network(
-        self, network: NetworkView, endpoints: Mapping[str, EngineEndpoint], end: _TunnelEnd
+    def _apply_link(
+        self,
+        network: NetworkView,
+        ingress: IngressView | None,
+        translations: list[link_plan.Translation],
     ) -> None:
-        wanted = network, endpoints
+        """Link a network to the ingress network for as long as a container needs that."""
+        router = self._overlays.get(network.id) or self._ensure_overlay(network)
+        if network.id not in self._links:
+            if not translations and router.netlink.index(TO_INGRESS) is None:
+                return
+            self._links[network.id] = IngressLink(network.id, router)
+        link = self._links[network.id]
+        if ingress is not None and translations:
+            other_end = self._ensure_overlay(ingress.network)
+            if link.apply(other_end, translations, is_partial=self.state.is_partial):
+                self._last_applied.pop(network.id, None)
+                self._last_applied.pop(ingress.network.id, None)
+        elif not self.state.is_partial:
+            link.remove()
+            del self._links[network.id]
+
+    def _apply_network(self, network: NetworkView, local: OverlayPlan, end: _TunnelEnd) -> None:
+        wanted = network, local
         if self._last_applied.get(network.id) == wanted:
             return
         self._last_applied.pop(network.id, None)
         overlay = self._ensure_overlay(network)
         tunnel = plan_tunnel(network, end.view, end.mtu)
-        local = plan_containers(network, endpoints)
         plan = with_local(plan_overlay(network, end.view), local)
         is_partial = self.state.is_partial
         overlay.apply(plan, tunnel, strict=True, ipv6=network.ipv6, is_partial=is_partial)
@@ -504,6 +542,8 @@ class NodeNetwork:
         self._last_applied.pop(network_id, None)
         for key in self._balancers_of(network_id):
             self._balancers.pop(key).close()
+        if network_id in self._links:
+            self._links.pop(network_id).remove()
         overlay.remove()
 
     def _balancers_of(self, network_id: str) -> dict[tuple[str, str], Balancer]:
@@ -548,7 +588,12 @@ class NodeNetwork:
         self.reconcile()
 
     def _used_networks(self) -> set[str]:
-        return {endpoint.network_id for endpoint in self.state.endpoints.values()}
+        endpoints = self.state.endpoints.values()
+        used = {endpoint.network_id for endpoint in endpoints}
+        ingress = self.state.view.ingress if self.state.view is not None else None
+        if ingress is not None and any(endpoint.ingress_address for endpoint in endpoints):
+            used.add(ingress.network.id)
+        return used
 
     def _has_link(self, endpoint_id: str, endpoint: EngineEndpoint) -> bool:
         overlay = self._overlays.get(endpoint.network_id)

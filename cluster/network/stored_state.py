@@ -49,6 +49,8 @@ class EngineEndpoint(msgspec.Struct, frozen=True, kw_only=True, omit_defaults=Tr
     ports: tuple[EnginePort, ...] = ()
     address6: str = ""  # with prefix length
     task_id: str = ""
+    ingress_address: str = ""  # which this network's router translates; see `link_plan`
+    ingress_address6: str = ""
 
     @property
     def is_joined(self) -> bool:

@@ -60,6 +60,7 @@ IFLA_INFO_KIND = 1
 IFLA_INFO_DATA = 2
 VETH_INFO_PEER = 1
 IFF_UP = 1
+IFF_NOARP = 0x80
 VXLAN_ID = 1
 VXLAN_LOCAL = 4
 VXLAN_LEARNING = 7
@@ -186,14 +187,15 @@ class Netlink:
         )
 
     def add_veth_pair(
-        self, name: str, peer: str, peer_namespace: str, mtu: int, *, peer_mac: str
+        self, name: str, peer: str, peer_namespace: str, mtu: int, *, peer_mac: str, mac: str = ""
     ) -> None:
         """Create a veth pair, with the peer in another namespace."""
         size = _u32(IFLA_MTU, mtu)
         with (namespaces.NAMESPACES / peer_namespace).open() as target:
             placed = _mac(IFLA_ADDRESS, peer_mac) + _u32(IFLA_NET_NS_FD, target.fileno())
             settings = attribute(VETH_INFO_PEER, _link(peer) + size + placed)
-            self._add_link(_link(name) + size, b"veth", settings)
+            own = _mac(IFLA_ADDRESS, mac) if mac else b""
+            self._add_link(_link(name) + size + own, b"veth", settings)
 
     def add_link(self, name: str, kind: str) -> None:
         """Create a device of a kind that has no settings."""
@@ -211,10 +213,11 @@ class Netlink:
                 RTM_LINK + SET, _link(name) + _u32(IFLA_NET_NS_FD, target.fileno())
             )
 
-    def set_up(self, name: str, *, mtu: int = 0) -> None:
+    def set_up(self, name: str, *, mtu: int = 0, has_arp: bool = True) -> None:
         """Bring a device up."""
         size = _u32(IFLA_MTU, mtu) if mtu else b""
-        self._socket.request(RTM_LINK + SET, _link(name, flags=IFF_UP) + size)
+        flags = IFF_UP if has_arp else IFF_UP | IFF_NOARP
+        self._socket.request(RTM_LINK + SET, _link(name, flags=flags) + size)
 
     def delete_link(self, name: str) -> None:
         """Remove a device, if it exists."""
