@@ -36,7 +36,7 @@ def task_endpoints(state: ClusterState, task: Task) -> dict[NetworkId, TaskEndpo
     index = reachable_index(state, task.node_id)
     has_ports = task.endpoint_spec is not None and bool(task.endpoint_spec.ports)
     endpoints = {}
-    for attachment in task.networks:
+    for attachment in task.used_networks:
         endpoint = _endpoint(state, task, attachment, index) if index else None
         if endpoint is not None and _is_of_compose(state, task, attachment.network_id):
             endpoint = as_under_compose(endpoint, task)
@@ -76,11 +76,17 @@ def service_endpoint(service: Service, network_id: NetworkId) -> ServiceEndpoint
     ips = service.endpoint.virtual_ips
     hostname = service.spec.task_template.container.hostname
     is_template = "{{" in hostname
+    lasting = [one for one in service.endpoint.lasting_addresses if one.network_id == network_id]
+    of_replicas = [one for one in lasting if one.place]
+    is_single = service.spec.has_one_replica and len(of_replicas) == 1 and of_replicas[0].is_named
+    vip = next((ip.address for ip in ips if ip.network_id == network_id), "")
     return ServiceEndpoint(
         service_id=service.id,
         name=service.spec.name,
         aliases=_aliases(service, network_id),
-        vip=next((ip.address for ip in ips if ip.network_id == network_id), ""),
+        vip=vip,
+        address=of_replicas[0].address if vip and is_single else "",
+        named_addresses=tuple(one.address for one in lasting if vip and one.is_named),
         stack=stack_of(service.spec.labels),
         container_names=names_of_only_replica(service.spec, network_id),
         hostname="" if is_template else hostname,
@@ -133,7 +139,9 @@ def _endpoint(
     shown: EndpointState = "starting"
     if now is TaskState.RUNNING:
         shown = "serving" if task.is_serving else "draining"
-    network = state.network(place.network_id) if task.spec.extensions else None
+    network = (
+        state.network(place.network_id) if task.spec.extensions and not place.is_of_steps else None
+    )
     return TaskEndpoint(
         task_id=task.id,
         name=task.container_name,

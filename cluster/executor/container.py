@@ -448,8 +448,8 @@ class ContainerController:
         users = self._node.fills.users
         await give_private_files(self.task, container_id, self._engine, self._files, users)
         guards = port_guards(self.task)
-        if guards or self.task.networks:  # the newest view has its addresses, and the list of nodes
-            await self._node.networks.wait_task_networks(self.task)
+        if guards or self.task.networks:
+            await self._networks.wait_addresses()  # and for the list of nodes, which guards need
         if guards:
             order = ContainerGuards(container_id=container_id, guards=guards)
             await self._node.networks.guard_ports(order)

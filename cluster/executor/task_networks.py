@@ -51,6 +51,21 @@ class TaskNetworks:
         created = [joined._replace(engine_name=await self._create(joined)) for joined in networks]
         return with_reserved_names(created, stack_of(task.service_labels))
 
+    async def wait_addresses(self) -> None:
+        """Wait until this node has taken the task's addresses from its predecessor.
+
+        Raises:
+            Unavailable: the leader has yet to hear that the task's steps are over.
+        """
+        await self._source.wait_task_networks(self._task)
+        for attachment in self._task.networks:
+            network = self._source.network(attachment.network_id)
+            if network is None or not attachment.step_address or attachment.is_of_steps:
+                continue
+            shown = {task.address for task in network.tasks if task.task_id == self._task.id}
+            if attachment.address.partition("/")[0] not in shown:
+                raise Unavailable(f"waiting for its address in network {network.name}")
+
     async def _describe(self, attachment: NetworkAttachment) -> JoinedNetwork:
         task = self._task
         network = self._source.network(attachment.network_id)
@@ -67,7 +82,8 @@ class TaskNetworks:
         if network.ipv6 is None:
             return joined
         version = (await self._engine.running()).newest
-        return joined._replace(address6=named_by(task.spec, network.name), api_version=version)
+        named = "" if attachment.is_of_steps else named_by(task.spec, network.name)
+        return joined._replace(address6=named, api_version=version)
 
     async def _may_link(self, container_id: str) -> bool:
         if container_id:

@@ -7,7 +7,7 @@ route, and the reverse path filter drops what it sends.
 
 from collections.abc import Mapping
 
-from cluster.model.network_view import NetworkView
+from cluster.model.network_view import NetworkView, by_family, named_addresses_in
 from cluster.network.device_names import router_link, task_mac
 from cluster.network.overlay_plan import (
     Address,
@@ -34,6 +34,25 @@ def plan_containers(network: NetworkView, endpoints: Mapping[str, EngineEndpoint
             plan.add(Neighbour(address, endpoint.mac or task_mac(endpoint.address), link))
             plan.add(Route(host_prefix(address), device=link))
     return OverlayPlan(plan)
+
+
+def plan_vacant(
+    network: NetworkView, own_index: int, local: OverlayPlan, *, is_partial: bool
+) -> OverlayPlan:
+    """Give the router the named addresses that no container has, so that it refuses at once.
+
+    With `is_partial`, this node may have containers that `local` lacks.
+    """
+    routed = {route.destination for route in local if isinstance(route, Route)}
+    vacant: set[str] = set()
+    for family in by_family(network):
+        held = {
+            task.address
+            for task in family.tasks
+            if task.node_index != own_index or is_partial or host_prefix(task.address) in routed
+        }
+        vacant |= named_addresses_in(family).keys() - held
+    return OverlayPlan(Address("lo", address) for address in vacant)
 
 
 def with_local(of_view: OverlayPlan, local: OverlayPlan) -> OverlayPlan:

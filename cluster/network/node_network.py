@@ -60,7 +60,7 @@ from cluster.network.kernel import namespaces
 from cluster.network.kernel.netlink import Netlink
 from cluster.network.kernel.nftables import Nftables
 from cluster.network.kernel_counters import network_counters
-from cluster.network.local_routes import plan_containers, with_local
+from cluster.network.local_routes import plan_containers, plan_vacant, with_local
 from cluster.network.orphans import describe_orphans, find_orphans
 from cluster.network.overlay import Overlay, tunnel_end
 from cluster.network.overlay_plan import OverlayPlan, plan_ingress, plan_overlay, plan_tunnel
@@ -480,6 +480,7 @@ class NodeNetwork:
         tunnel = plan_tunnel(network, end.view, end.mtu)
         plan = with_local(plan_overlay(network, end.view), local)
         is_partial = self.state.is_partial
+        plan |= plan_vacant(network, end.view.own_index, local, is_partial=is_partial)
         overlay.apply(plan, tunnel, strict=True, ipv6=network.ipv6, is_partial=is_partial)
         for of_family in by_family(network):
             family = "ip6" if ":" in of_family.gateway else "ip"

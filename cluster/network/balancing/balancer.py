@@ -46,6 +46,7 @@ class Balancer:
                 keep_half_closed(self._namespace)
                 self._applied = wanted
                 vips = {service.vip for service in network.services}  # the counter starts anew
+                vips.update(wanted.redirected)
                 self._conntrack.delete_if(lambda flow: was_refused(flow, vips))
         elif text := balancer_rules.render_change(self._applied, wanted, turn, self._family):
             self._applied = None  # until the change has succeeded
@@ -89,8 +90,9 @@ class Balancer:
 
 
 def vips_of(balancing: balancer_rules.Balancing) -> frozenset[str]:
-    """Return the virtual addresses that have backends."""
-    return frozenset(vip for chain in balancing.chains.values() for _, vip in chain.entries)
+    """Return the virtual addresses that have backends, and the addresses that act as such."""
+    vips = (vip for chain in balancing.chains.values() for _, vip in chain.entries)
+    return frozenset((*vips, *balancing.redirected))
 
 
 def was_refused(flow: Connection, vips: Collection[str]) -> bool:

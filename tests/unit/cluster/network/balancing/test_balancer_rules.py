@@ -26,7 +26,13 @@ table ip stackyard {
   set own { type ipv4_addr . ipv4_addr; }
   set shared { type ipv4_addr; }
   set senders { type ipv4_addr . ether_addr; }
+  set direct { type ipv4_addr . ipv4_addr; }
+  set closed { type ipv4_addr; }
   counter unserved { }
+  chain refusal {
+    meta l4proto tcp reject with tcp reset
+    reject
+  }
   chain predecessors {
     type filter hook prerouting priority raw;
     iifname "vx0" ip saddr @shared ip saddr . ether saddr != @senders drop
@@ -37,7 +43,13 @@ table ip stackyard {
   }
   chain prerouting {
     type nat hook prerouting priority dstnat;
+    iifname "vx0" accept
+    ip saddr . ip daddr @direct accept
     ip daddr vmap @vips
+  }
+  chain forward {
+    type filter hook forward priority filter;
+    ct state new ip daddr @closed jump refusal
   }
   chain postrouting {
     type nat hook postrouting priority srcnat;
