@@ -3,22 +3,24 @@
 import asyncio
 import contextlib
 import time
-from ipaddress import IPv4Address
+from ipaddress import IPv4Interface
 
 from cluster.engine.engine import Engine
 from cluster.engine.freezes import engine_time_s, freezes
 from cluster.errors import ClusterError
-from cluster.executor.observed_container import visited_address
+from cluster.executor.engine_networks import NetworkSource
 from cluster.executor.ports.port_check import PortCheck, may_hide_listeners
 from cluster.model.observed_container import ObservedContainer, PortState
-from cluster.model.task import Checks
+from cluster.model.task import Checks, Task
 
 
 class DomainPorts:
     """The ports of one task's domains."""
 
-    def __init__(self, engine: Engine) -> None:
+    def __init__(self, task: Task, engine: Engine, networks: NetworkSource) -> None:
+        self._task = task
         self._engine = engine
+        self._networks = networks
         self._check: PortCheck | None = None
         self._may_hide_listeners: bool | None = None  # known once a port was closed
         self._looked_at_s = engine_time_s()
@@ -26,7 +28,7 @@ class DomainPorts:
 
     async def states(self, container: ObservedContainer, checks: Checks) -> list[PortState]:
         """Return the states of the ports, as far as they can be known."""
-        self._check = self._check or await self._new_check(container)
+        self._check = self._check or await self._new_check()
         if self._check is None:
             return []
         pid = container.pid
@@ -50,11 +52,14 @@ class DomainPorts:
         self._looked_at_s = now_s
         return time.monotonic() - self._frozen_s
 
-    async def _new_check(self, container: ObservedContainer) -> PortCheck | None:
+    async def _new_check(self) -> PortCheck | None:
         """Return a check of the address at which visitors arrive; None if the task has none."""
-        with contextlib.suppress(ClusterError):
-            if address := visited_address(await self._engine.inspect(container.container_id)):
-                return PortCheck(IPv4Address(address))
+        for attachment in self._task.networks:
+            if self._networks.network(attachment.network_id) is None:  # the daemon has restarted
+                with contextlib.suppress(ClusterError):
+                    await self._networks.wait_task_networks(self._task)
+            if self._networks.is_ingress(attachment.network_id):
+                return PortCheck(IPv4Interface(attachment.address).ip)
         return None
 
     async def _may_hide(self, container: ObservedContainer) -> bool:

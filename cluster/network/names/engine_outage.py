@@ -63,8 +63,7 @@ async def answer_without_engine(
                         await opened.aclose()
                         tried.clear()
             for endpoint in network.state.endpoints.values():
-                is_in_ingress = endpoint.is_gateway and not endpoint.ingress_address
-                has_names = endpoint.is_joined and not is_in_ingress
+                has_names = endpoint.is_joined and not endpoint.is_gateway  # ingress has none
                 if has_names and endpoint.sandbox not in tried:
                     tried.add(endpoint.sandbox)
                     try:

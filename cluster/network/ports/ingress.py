@@ -354,16 +354,12 @@ def host_mode_ports(endpoints: Mapping[str, EngineEndpoint]) -> dict[str, ingres
     """Return the ports that containers publish on this node only.
 
     The engine publishes the ports of containers whose gateway is its own bridge. Where the gateway
-    leads to the ingress network, the ports must be published here.
+    is the ingress network, the ports must be published here.
 
     Raises:
         InvalidArgument: a port is of a kind that only the engine's bridge can publish.
     """
-    gateways = {
-        endpoint.sandbox: endpoint.ingress_address or endpoint.address
-        for endpoint in endpoints.values()
-        if endpoint.is_gateway and endpoint.sandbox
-    }
+    gateways = {e.sandbox: e.address for e in endpoints.values() if e.is_gateway and e.sandbox}
     rules: dict[str, ingress_rules.PortRule] = {}
     for endpoint in endpoints.values():
         if endpoint.sandbox not in gateways:

@@ -1,1 +1,0 @@
-"""Links the routers of networks to the ingress network, so that containers need not join it."""
