@@ -1,5 +1,6 @@
 """``stack history``, ``rollback`` and ``wait``: list or restore revisions, and wait for a stack."""
 
+import contextlib
 import json
 import math
 import os
@@ -29,6 +30,7 @@ from stack.deploy.converge import converge, list_ended
 from stack.deploy.data_rollback import (
     DataPlan,
     RolledBack,
+    past_cancelling,
     plan_data_rollback,
     roll_back_in_job,
 )
@@ -233,6 +235,7 @@ def rollback(
         StackLease.acquire(
             client, stack, author(), wait_s=wait_s, poller=poller, report=show_progress
         ) as lease,
+        contextlib.ExitStack() as afterwards,
     ):
         label = {"label": stack_label(stack)}
         earlier_services = client.services(label)
@@ -252,6 +255,8 @@ def rollback(
                     DataRestore(client, plan, lease, output.show, waiting.timeout_s).run()
                 with noting_way_to_finish(plan, output.show):
                     done = _send_rollback(client, stack, request)
+        if plan is not None:
+            afterwards.enter_context(past_cancelling(output.show))
         for warning in done.warnings:
             output.show(WarningEvent(message=warning))
         _warn_of_stopped(client, stack, output)

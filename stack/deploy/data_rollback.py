@@ -5,7 +5,7 @@ have no such job, and `stepwise_rollback` leads them.
 """
 
 import contextlib
-from collections.abc import Callable
+from collections.abc import Callable, Iterator
 from datetime import datetime
 from typing import Final, NamedTuple
 from urllib.parse import quote
@@ -123,9 +123,20 @@ def roll_back_in_job(
             raise
     if begun["Undo"]:
         notify(BackupEvent(message=f"`{begun['Undo']}` undoes this rollback"))
-    ids = [service["ID"] for service in client.services({"label": stack_label(plan.stack)})]
-    earlier_failures |= _ended_tasks_of_earlier_revisions(client, plan.stack)
+    with past_cancelling(notify):
+        ids = [service["ID"] for service in client.services({"label": stack_label(plan.stack)})]
+        earlier_failures |= _ended_tasks_of_earlier_revisions(client, plan.stack)
     return RolledBack(ids, begun["Warnings"], earlier_failures)
+
+
+@contextlib.contextmanager
+def past_cancelling(notify: Callable[[AnyEvent], None]) -> Iterator[None]:
+    """Say that an interrupt ends only the command, once the data has been replaced."""
+    try:
+        yield
+    except KeyboardInterrupt:
+        notify(WarningEvent(message="too late to cancel: the data and the revision are restored"))
+        raise
 
 
 def _ended_tasks_of_earlier_revisions(client: EngineClient, stack: str) -> set[str]:

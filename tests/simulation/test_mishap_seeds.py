@@ -34,6 +34,10 @@ def test_mishaps_cost_no_other_data(seed_count: int, only_seed: int | None) -> N
         )
 
 
+def test_a_rollback_that_is_interrupted_while_its_services_start_says_that_it_is_done() -> None:
+    assert failure_of(mishap_scenario_of(7200552), MishapSimulation) is None
+
+
 def test_the_whole_run_stays_if_a_volume_fails_after_it_was_loaded() -> None:
     assert failure_of(mishap_scenario_of(5300183), MishapSimulation) is None
 
