@@ -27,6 +27,11 @@ def test_a_node_that_returns_keeps_its_volume_until_the_restored_one_is_in_place
     assert failure_of(restore_scenario_of(860017), RestoreSimulation) is None
 
 
+@pytest.mark.parametrize("seed", [7200737, 7200962])
+def test_an_undo_waits_until_a_node_that_returns_has_set_its_volumes_aside(seed: int) -> None:
+    assert failure_of(restore_scenario_of(seed), RestoreSimulation) is None
+
+
 def tasks_do_not_wait_for_an_exchange(monkeypatch: pytest.MonkeyPatch) -> None:
     monkeypatch.setattr(places, "unfinished_volumes", lambda _: set())
 

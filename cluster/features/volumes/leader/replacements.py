@@ -38,7 +38,7 @@ from cluster.features.volumes.leader.transfers import (
 )
 from cluster.features.volumes.paused_updates import end_paused_updates
 from cluster.locality.exchanges import exchanges_in, node_of_exchange
-from cluster.locality.homes import check_free, claim_home, homes_of
+from cluster.locality.homes import check_free, claim_home, homes_of, left_volumes
 from cluster.locality.left_volumes import LEFT_FORMAT, aside_name, with_left
 from cluster.locality.replaced_data import note_replaced
 from cluster.model.cron import time_text
@@ -66,6 +66,9 @@ RETRY_S: Final = 5.0
 
 SETTLE_TIMEOUT_S: Final = 300.0
 """Settling only renames, but waits until the node's disk has written all that it was given."""
+
+_MAX_ASIDE_WAIT_S: Final = 120.0
+"""A node that has returned stops its former tasks and sets their volumes aside within this time."""
 
 _EXPIRY_LOOK_S: Final = 60.0  # an expired aside costs only disk space meanwhile
 
@@ -169,6 +172,7 @@ class VolumeReplacements:
             ClusterError: the volumes are as they were, unless the error says that a node has yet to
                 finish.
         """
+        await self._until_set_aside(wanted)
         self.check(wanted)
         for name in wanted.targets:
             await self._store.update(partial(claim_home, name=name))
@@ -200,6 +204,18 @@ class VolumeReplacements:
                 )
         for name, node in (wanted.targets | kept).items():  # the next command must find them
             await self._transfers.until_reported(node, name, directory=None)
+
+    async def _until_set_aside(self, wanted: Replacement) -> None:
+        """Wait for nodes to set their outdated volumes aside, which would take new data along."""
+        deadline_s = self._clock.monotonic_s() + _MAX_ASIDE_WAIT_S
+        while part := _yet_to_be_set_aside(self._store.view(), wanted):
+            if self._clock.monotonic_s() > deadline_s:
+                raise Unavailable(
+                    f"{part.node.shown_name} has not set its outdated volume {part.volume} aside",
+                    "remove the containers that use it there, and run the command again",
+                )
+            cancellation.check()
+            await asyncio.sleep(LOOK_S)
 
     async def _keep_directory(self, part: NewData, transfer_id: str, report: Report) -> None:
         step = KeepDirectory(volume=part.volume, transfer_id=transfer_id, source=part.aside)
@@ -356,6 +372,17 @@ def leave_behind(tx: Transaction, names: Sequence[str], target: Node, stamp: Tim
         for task in list(tx.state.tasks_of_node(home.node_id)):
             if task.is_wanted and any(volume.name == name for volume in volumes_of(task)):
                 tx.update(with_desired_state(task, TaskState.SHUTDOWN, tx.now))
+
+
+def _yet_to_be_set_aside(state: ClusterState, wanted: Replacement) -> NewData | None:
+    """Return a part whose node still has the volume from before its services left."""
+    pending = {
+        (left.name, node.id)
+        for left, node in left_volumes(state)
+        if node.status.state == "ready"
+        if node.has_volume(left.name) or node.has_volume(left.aside)
+    }
+    return next((part for part in wanted.parts if (part.volume, part.node.id) in pending), None)
 
 
 def _is_in_use(state: ClusterState, part: NewData) -> bool:
