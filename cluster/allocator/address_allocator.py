@@ -4,7 +4,8 @@ An address is in use by the network itself (gateway, network and broadcast addre
 addresses), by a service (its virtual IP), by a node (in the ingress network), or by a task that has
 not ended. All of this is read from the state, so a new leader continues where the last one stopped.
 A released address is reused only after all others, so that stale caches and connections do no harm;
-only the position in that order is kept in memory.
+only the position in that order is kept in memory. The addresses that replicas keep between their
+tasks (`lasting_addresses`) are given to others only when a network is full.
 """
 
 import ipaddress
@@ -15,6 +16,7 @@ from typing import Final
 from cluster.allocator.ipv6_addresses import blocked_ipv4, claim, users_of
 from cluster.allocator.service_networks import fixed_addresses
 from cluster.errors import FailedPrecondition, InvalidArgument
+from cluster.model.endpoint import address_key
 from cluster.model.ids import NetworkId
 from cluster.model.network import Network
 from cluster.store.state import ClusterState
@@ -43,6 +45,7 @@ class AddressAllocator:
         self._held: dict[str, set[int]] = {}
         self._released: set[tuple[str, int]] = set()
         self._requested: dict[str, set[int]] = {}
+        self._full: set[str] = set()  # so that thousands of waiting tasks cause one search
         self._users6: dict[str, dict[str, str]] = {}
 
     def allocate(self, network: Network, owner: str) -> str:
@@ -51,6 +54,22 @@ class AddressAllocator:
         Raises:
             NoFreeAddress: all are in use; the message names `owner` and a fix.
         """
+        assert network.allocation is not None
+        if network.id not in self._full:
+            address = self.allocate_unused(network) or self._reclaim(network)
+            if address:
+                return address
+            self._full.add(network.id)
+        ip_range = ipaddress.IPv4Network(network.allocation.ip_range)
+        size = ip_range.num_addresses
+        raise NoFreeAddress(
+            f"network {network.spec.name} has no free address for {owner}: all {size} of "
+            f"{ip_range} are taken; remove some of its tasks or services, or use a network with a "
+            "larger subnet"
+        ).naming_no_others()
+
+    def allocate_unused(self, network: Network) -> str:
+        """Allocate an address that nobody holds or keeps; return "" if there is none."""
         assert network.allocation is not None
         held = self._held_of(network)
         requested = self._requested_in(network)
@@ -63,16 +82,29 @@ class AddressAllocator:
             number = first + (start + step) % size
             if number in held or number in requested:
                 continue
+            address = str(ipaddress.IPv4Address(number))
+            if self._state.services.count("lasting address", address_key(network.id, address)):
+                continue
             is_free = not self._is_held(network, number)
             held.add(number)  # in either case, so that a full network is looked up only once
             if is_free:
                 self._cursors[network.id] = number
-                return str(ipaddress.IPv4Address(number))
-        raise NoFreeAddress(
-            f"network {network.spec.name} has no free address for {owner}: all {size} of "
-            f"{ip_range} are taken; remove some of its tasks or services, or use a network with a "
-            "larger subnet"
-        ).naming_no_others()
+                return address
+        return ""
+
+    def inherit(self, network: Network, address: str, service_id: str) -> bool:
+        """Allocate a lasting address for the next task of its service, unless it has given way."""
+        is_requested = _number(address) in self._requested_in(network)
+        if is_requested or self.is_held_by_others(network, address, service_id):
+            return False
+        self._held_of(network).add(_number(address))
+        return True
+
+    def is_held_by_others(self, network: Network, address: str, service_id: str) -> bool:
+        """Whether anything but the stored tasks of its service uses a lasting address."""
+        holders = self._state.tasks.find("network", address_key(network.id, address))
+        is_foreign = any(task.service_id != service_id for task in holders)
+        return is_foreign or _number(address) in self._held_of(network)
 
     def reserve(self, network: Network, address: str, owner: str) -> str:
         """Allocate a requested address, and return it.
@@ -125,6 +157,21 @@ class AddressAllocator:
         size = ip_range.num_addresses
         return len(taken), size - sum(first <= number < first + size for number in taken)
 
+    def _reclaim(self, network: Network) -> str:
+        """Allocate a lasting address that no task holds, if possible one that no name has had."""
+        assert network.allocation is not None
+        ip_range = ipaddress.IPv4Network(network.allocation.ip_range)
+        services = self._state.services.find("network", network.id)
+        kept = (one for service in services for one in service.endpoint.lasting_addresses)
+        for lasting in sorted(kept, key=lambda one: (one.is_named, bool(one.place))):
+            number = _number(lasting.address)
+            if lasting.network_id != network.id or ipaddress.IPv4Address(number) not in ip_range:
+                continue
+            if not self._is_held(network, number) and number not in self._requested_in(network):
+                self._held_of(network).add(number)
+                return lasting.address
+        return ""
+
     def _requested_in(self, network: Network) -> set[int]:
         """Return the addresses that `allocate` must skip, as users have requested them.
 
@@ -145,7 +192,7 @@ class AddressAllocator:
     def _is_held(self, network: Network, number: int) -> bool:
         state = self._state
         address = str(ipaddress.IPv4Address(number))
-        users = state.tasks.count("network", f"{network.id} {address}")
+        users = state.tasks.count("network", address_key(network.id, address))
         users += state.nodes.count("address", address) if network.spec.ingress else 0
         is_stored = users > 0 and (network.id, number) not in self._released
         return is_stored or number in self._held_of(network)

@@ -8,6 +8,7 @@ released.
 """
 
 import contextlib
+import functools
 from collections.abc import Iterable
 from itertools import count
 
@@ -19,25 +20,30 @@ from cluster.allocator.address_allocator import (
     NoFreeAddress,
     with_prefix_length,
 )
+from cluster.allocator.lasting_addresses import Inheritance, has_older_nodes, lasting_addresses
 from cluster.allocator.ports import with_ports
 from cluster.allocator.proxy_ports import all_waiting
 from cluster.allocator.service_networks import (
+    has_vip,
     ingress_network,
     networks_to_join,
 )
 from cluster.allocator.subnets import allocated
 from cluster.errors import ClusterError, FailedPrecondition
-from cluster.model.endpoint import NetworkAttachment, VirtualIp
+from cluster.model.attachment import Attachment
+from cluster.model.endpoint import NetworkAttachment, VirtualIp, address_key
 from cluster.model.ids import NetworkId, NewId, ServiceId
 from cluster.model.ipv6 import ipv6_subnet, named_by
 from cluster.model.network import Network
 from cluster.model.node import Node
 from cluster.model.service import Service
+from cluster.model.stack import StackRevision
 from cluster.model.task import Task
 from cluster.model.task_state import TaskState, Writer, may_move
 from cluster.model.units import Timestamp
 from cluster.rules.services import fixed_address_problem
 from cluster.store.change import NOTHING, Change, ChangePlan, Deleted
+from cluster.store.deployed_services import is_deployed_by_stack
 from cluster.store.proxy import proxy_service
 from cluster.store.state import ClusterState, awaited_ports
 
@@ -72,6 +78,7 @@ class Allocator:
     def __init__(self) -> None:
         self._cursors = AddressCursors()
         self._lowest_free = 1  # all node indexes below it are taken
+        self._had_older_nodes = False
 
     def keys_of(self, change: Change, state: ClusterState) -> Iterable[str]:
         is_gone = isinstance(change, Deleted)
@@ -85,17 +92,32 @@ class Allocator:
                 ]
             case Node() if is_gone:
                 self._lowest_free = 1
-                return ()
+                return self._keys_after_upgrade(state)
             case Node() as node:
-                return (NODES,) if _is_incomplete(node, ingress_network(state)) else ()
+                keys = [NODES] if _is_incomplete(node, ingress_network(state)) else []
+                return [*keys, *self._keys_after_upgrade(state)]
             case Service() as service:
                 keys = [] if is_gone else [_SERVICE + service.id]
                 keys += [_SERVICE + one.id for one in _affected_by_ports(state, service)]
+                keys += _keys_of_keepers(state, service.endpoint.virtual_ips)
                 return [*keys, *_keys_of_waiting(state)]
             case Task() as task:
-                return self._keys_of_task(task, state, is_gone=is_gone)
+                keys = _keys_of_lasting(state, task)
+                return [*keys, *self._keys_of_task(task, state, is_gone=is_gone)]
+            case Attachment() as plain:
+                return _keys_of_keepers(state, [plain])
+            case StackRevision() as revision:
+                return [_SERVICE + key for key in state.services.ids("stack", revision.stack)]
             case _:
                 return ()
+
+    def _keys_after_upgrade(self, state: ClusterState) -> list[str]:
+        """Return the keys of all services when the last older node goes, or the first one comes."""
+        before = self._had_older_nodes
+        self._had_older_nodes = has_older_nodes(state)
+        if before == self._had_older_nodes:
+            return []
+        return [_SERVICE + service.id for service in state.services]
 
     def _keys_of_task(self, task: Task, state: ClusterState, *, is_gone: bool) -> Iterable[str]:
         if not is_gone and not task.status.state.is_terminal:
@@ -111,6 +133,7 @@ class Allocator:
         return (*keys, *_keys_of_waiting(state))
 
     def all_keys(self, state: ClusterState) -> Iterable[str]:
+        self._had_older_nodes = has_older_nodes(state)
         return (
             *(_NETWORK + network.id for network in state.networks if network.allocation is None),
             NODES,
@@ -172,19 +195,22 @@ class Allocator:
             except FailedPrecondition:
                 continue  # its tasks wait, and have the error
             kept.append(VirtualIp(network_id=network.id, address=address))
-        endpoint = replace(service.endpoint, virtual_ips=tuple(kept))
+        lasting = lasting_addresses(state, service, addresses)
+        endpoint = replace(service.endpoint, virtual_ips=tuple(kept), lasting_addresses=lasting)
         if endpoint == given.endpoint:
             return NOTHING
         return ChangePlan(update=(replace(service, endpoint=endpoint),))
 
     def _reconcile_tasks(self, state: ClusterState, now: Timestamp) -> ChangePlan:
         addresses = AddressAllocator(state, self._cursors)
+        inheritance_of = functools.cache(functools.partial(Inheritance, state))
         updated = []
         for task in state.tasks.find("state", TaskState.NEW.name):
             if not task.is_wanted:
                 continue
             try:
-                networks = _allocate_attachments(state, task, addresses)
+                inheritance = inheritance_of(task.service_id)
+                networks = _allocate_attachments(state, task, addresses, inheritance)
                 updated.append(_pending(state, task, networks, now))
             except ClusterError as error:
                 if task.status.error != str(error):
@@ -194,7 +220,7 @@ class Allocator:
 
 
 def _allocate_attachments(
-    state: ClusterState, task: Task, addresses: AddressAllocator
+    state: ClusterState, task: Task, addresses: AddressAllocator, inheritance: Inheritance
 ) -> tuple[NetworkAttachment, ...]:
     """Allocate the task's address in each of its networks; raise if the task has to wait."""
     if task.networks:
@@ -208,7 +234,7 @@ def _allocate_attachments(
         name = network.spec.name
         if network.allocation is None:
             raise FailedPrecondition(f"network {name} has no subnet yet")
-        if service and _has_vip(service) and network.id not in served:
+        if service and has_vip(service) and network.id not in served:
             if network.id not in _networks_with_vip(state, service):
                 continue  # the service left the network after this task was made
             raise FailedPrecondition(
@@ -216,25 +242,31 @@ def _allocate_attachments(
                 f" {network.allocation.ip_range} are taken; remove some of its tasks or services,"
                 " or use a network with a larger subnet"
             )
-    return tuple(
-        NetworkAttachment(
-            network_id=network.id,
-            address=with_prefix_length(
-                network, _allocate_address(state, task, service, network, addresses)
-            ),
+    attachments = []
+    for network in networks:
+        address = (
+            _reserve_fixed(state, task, service, network, addresses)
+            or inheritance.take(task, network, addresses)
+            or addresses.allocate(network, f"task {task.name}")
         )
-        for network in networks
-    )
+        place = NetworkAttachment(
+            network_id=network.id, address=with_prefix_length(network, address)
+        )
+        if task.steps and state.tasks.count("network", place.key) and not has_older_nodes(state):
+            of_steps = addresses.allocate(network, f"task {task.name}")
+            place = replace(place, step_address=with_prefix_length(network, of_steps))
+        attachments.append(place)
+    return tuple(attachments)
 
 
-def _allocate_address(
+def _reserve_fixed(
     state: ClusterState,
     task: Task,
     service: Service | None,
     network: Network,
     addresses: AddressAllocator,
 ) -> str:
-    """Allocate the fixed address that the service gives the task, or else any free address.
+    """Allocate the fixed address that the service gives the task; return "" if it gives none.
 
     A replacement task gets the same fixed address while its predecessor still runs. That is safe,
     because the replacement does not start before the predecessor has ended.
@@ -250,9 +282,9 @@ def _allocate_address(
         if wanted6:
             addresses.reserve_ipv6(network, wanted6, task.service_id, f"task {task.name}")
     if not wanted or service is None:
-        return addresses.allocate(network, f"task {task.name}")
-    place = NetworkAttachment(network_id=network.id, address=with_prefix_length(network, wanted))
-    if any(place in other.networks for other in state.tasks_of_service(service.id)):
+        return ""
+    holders = state.tasks.find("network", address_key(network.id, wanted))
+    if holders and all(holder.service_id == service.id for holder in holders):
         addresses.release(network, wanted)
     return addresses.reserve(network, wanted, f"task {task.name}")
 
@@ -270,17 +302,12 @@ def _pending(
     return replace(task, status=status, networks=networks, default_log_driver=log_driver)
 
 
-def _has_vip(service: Service) -> bool:
-    endpoint = service.spec.endpoint_spec
-    return endpoint is None or endpoint.mode != "dnsrr"
-
-
 def _networks_with_vip(state: ClusterState, service: Service) -> dict[NetworkId, Network]:
     """Return the networks in which the service has a virtual IP.
 
     The service keeps its address in a network that it has left until its tasks there have ended.
     """
-    if not _has_vip(service):
+    if not has_vip(service):
         return {}
     try:
         networks = networks_to_join(state, service.spec.task_template, service.spec.endpoint_spec)
@@ -335,6 +362,27 @@ def _affected_by_ports(state: ClusterState, changed: Service) -> list[Service]:
     if proxy is not None and awaited_ports(changed):
         affected.append(proxy)
     return affected
+
+
+def _keys_of_lasting(state: ClusterState, task: Task) -> list[str]:
+    """Return the keys of the services whose lasting addresses a task may have taken or left."""
+    is_allocated = task.status.state in {TaskState.PENDING, TaskState.ASSIGNED}
+    if not task.networks or (task.is_active and not is_allocated):
+        return []
+    keys = _keys_of_keepers(state, {*task.networks, *task.used_networks})
+    if is_allocated and is_deployed_by_stack(state, task.service_name, task.service_labels):
+        keys.append(_SERVICE + task.service_id)
+    return keys
+
+
+def _keys_of_keepers(
+    state: ClusterState, used: Iterable[NetworkAttachment | VirtualIp | Attachment]
+) -> list[str]:
+    """Return the keys of the services that keep one of these addresses."""
+    keys = sorted(address_key(one.network_id, one.address) for one in used)
+    return [
+        _SERVICE + owner for key in keys for owner in state.services.ids("lasting address", key)
+    ]
 
 
 def _keys_of_waiting(state: ClusterState) -> Iterable[str]:

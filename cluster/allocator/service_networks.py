@@ -7,7 +7,7 @@ from cluster.model.endpoint import EndpointSpec
 from cluster.model.ids import NetworkId
 from cluster.model.ipv6 import has_ipv6
 from cluster.model.network import Network
-from cluster.model.service import ServiceSpec, TaskSpec
+from cluster.model.service import Service, ServiceSpec, TaskSpec
 from cluster.model.stack import stack_of
 from cluster.rules.services import fixed_address_problem
 from cluster.store.previews import is_preview
@@ -41,14 +41,14 @@ def joins_ingress(state: ClusterState, template: TaskSpec, endpoint: EndpointSpe
     return (
         is_plain
         and is_in_ipv6_network(state, template)
-        and not all(network.spec.internal for network in _named_networks(state, template))
+        and not all(network.spec.internal for network in named_networks(state, template))
         and ingress_network(state) is not None
     )
 
 
 def is_in_ipv6_network(state: ClusterState, template: TaskSpec) -> bool:
     """Whether tasks are in a network that gives them IPv6 addresses, or is about to."""
-    networks = _named_networks(state, template)
+    networks = named_networks(state, template)
     return any(has_ipv6(n) if n.allocation else n.spec.enable_ipv6 for n in networks)
 
 
@@ -93,13 +93,20 @@ def networks_to_join(
     return networks
 
 
+def named_networks(state: ClusterState, template: TaskSpec) -> Iterator[Network]:
+    """Return the cluster's networks that a spec names."""
+    return filter(None, (state.network(NetworkId(one.target)) for one in template.networks))
+
+
+def has_vip(service: Service) -> bool:
+    """Whether a service gets virtual addresses."""
+    endpoint = service.spec.endpoint_spec
+    return endpoint is None or endpoint.mode != "dnsrr"
+
+
 def _is_preview_with_way_out(state: ClusterState, template: TaskSpec) -> bool:
     """Whether tasks are in a preview's network that is not internal; no other stack joins those."""
     return any(
         not network.spec.internal and is_preview(state, stack_of(network.spec.labels))
-        for network in _named_networks(state, template)
+        for network in named_networks(state, template)
     )
-
-
-def _named_networks(state: ClusterState, template: TaskSpec) -> Iterator[Network]:
-    return filter(None, (state.network(NetworkId(one.target)) for one in template.networks))

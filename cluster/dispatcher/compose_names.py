@@ -6,6 +6,7 @@ published ports and domains wait for health. `cluster.network.names.dns_records`
 
 from msgspec.structs import replace
 
+from cluster.locality.policies import policies_of
 from cluster.model.host_names import compose_name
 from cluster.model.ids import NetworkId
 from cluster.model.named_hosts import hosts_in_check, names_of
@@ -30,22 +31,30 @@ def as_under_compose(endpoint: TaskEndpoint, task: Task) -> TaskEndpoint:
         is_named_early=is_starting and not status.awaits_dump,
         is_fallback=is_starting and status.awaits_health,
         finds_itself=_self_lookup(task, is_starting=is_starting),
+        shares_address=not task.is_of_job,
+        is_closed=endpoint.state == "starting" and _may_read_dump(task),
     )
 
 
 def names_of_only_replica(spec: ServiceSpec, network_id: NetworkId) -> tuple[str, ...]:
     """Return the names that Compose 2 and Compose 1 give to the container of a single replica.
 
-    They lead to the service's virtual address. nginx looks a name up only when it starts, and a
-    task's own address changes with each restart.
+    They lead where the service's name does. nginx looks a name up only when it starts, and the
+    address of a task that starts first changes with each restart.
     """
     stack = stack_of(spec.labels)
     is_joined = any(joined.target == network_id for joined in spec.task_template.networks)
-    is_single = spec.mode_name == "replicated" and spec.replicas_when_started <= 1
-    if not (stack and is_joined and is_single):
+    if not (stack and is_joined and spec.has_one_replica):
         return ()
     name = spec.name.removeprefix(f"{stack}_")
     return f"{stack}-{name}-1", f"{stack}_{name}_1"
+
+
+def _may_read_dump(task: Task) -> bool:
+    """Whether a starting task may lack its data; its node reports a dump only once it has begun."""
+    if task.status.awaits_health:
+        return False
+    return task.status.awaits_dump or any(policy.restore for _, policy in policies_of(task))
 
 
 def _self_lookup(task: Task, *, is_starting: bool) -> SelfLookup:

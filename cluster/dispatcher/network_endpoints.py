@@ -6,12 +6,12 @@ to a network without being a task.
 """
 
 from collections.abc import Iterator
-from operator import attrgetter
-from typing import Final, Literal
+from typing import Final
 
 from msgspec.structs import replace
 
 from cluster.allocator.service_networks import is_in_ipv6_network
+from cluster.dispatcher.address_holders import is_superseded
 from cluster.dispatcher.compose_names import as_under_compose, names_of_only_replica
 from cluster.model.endpoint import NetworkAttachment
 from cluster.model.ids import NetworkId, NodeId, ServiceId, TaskId
@@ -28,9 +28,6 @@ from cluster.store.previews import is_preview
 from cluster.store.state import ClusterState
 from stack.engine_api.extensions import port_settings_of
 
-_CLAIM_ORDER: Final = ("starting", "draining", "serving")
-"""Of the tasks that have the same address, the one whose state comes last here owns it."""
-
 _FAULTS_OF_CLOSED_PORT: Final = 2  # a failed check is one
 
 
@@ -39,7 +36,7 @@ def task_endpoints(state: ClusterState, task: Task) -> dict[NetworkId, TaskEndpo
     index = reachable_index(state, task.node_id)
     has_ports = task.endpoint_spec is not None and bool(task.endpoint_spec.ports)
     endpoints = {}
-    for attachment in task.networks:
+    for attachment in task.used_networks:
         endpoint = _endpoint(state, task, attachment, index) if index else None
         if endpoint is not None and _is_of_compose(state, task, attachment.network_id):
             endpoint = as_under_compose(endpoint, task)
@@ -79,11 +76,17 @@ def service_endpoint(service: Service, network_id: NetworkId) -> ServiceEndpoint
     ips = service.endpoint.virtual_ips
     hostname = service.spec.task_template.container.hostname
     is_template = "{{" in hostname
+    lasting = [one for one in service.endpoint.lasting_addresses if one.network_id == network_id]
+    of_replicas = [one for one in lasting if one.place]
+    is_single = service.spec.has_one_replica and len(of_replicas) == 1 and of_replicas[0].is_named
+    vip = next((ip.address for ip in ips if ip.network_id == network_id), "")
     return ServiceEndpoint(
         service_id=service.id,
         name=service.spec.name,
         aliases=_aliases(service, network_id),
-        vip=next((ip.address for ip in ips if ip.network_id == network_id), ""),
+        vip=vip,
+        address=of_replicas[0].address if vip and is_single else "",
+        named_addresses=tuple(one.address for one in lasting if vip and one.is_named),
         stack=stack_of(service.spec.labels),
         container_names=names_of_only_replica(service.spec, network_id),
         hostname="" if is_template else hostname,
@@ -97,26 +100,6 @@ def stand_in_service(task: Task) -> Service:
     service = Service(id=task.service_id, meta=task.meta, spec=spec, spec_version=0)
     stay = task.stay or Stay()
     return replace(service, endpoint=replace(service.endpoint, virtual_ips=stay.virtual_ips))
-
-
-def with_owners_only(
-    endpoints: dict[TaskId, TaskEndpoint], member: Literal["address", "address6"]
-) -> dict[TaskId, TaskEndpoint]:
-    """Leave out tasks whose IPv4 or IPv6 address another task has at the moment.
-
-    A fixed address passes from one task to the next. The new task may be prepared while the old one
-    still serves or drains. It may also serve already when a lost node returns with the old one.
-    """
-    address_of = attrgetter(member)
-    owners: dict[str, TaskId] = {}
-    for endpoint in sorted(endpoints.values(), key=lambda e: _CLAIM_ORDER.index(e.state)):
-        if address := address_of(endpoint):
-            owners[address] = endpoint.task_id
-    return {
-        task_id: endpoint
-        for task_id, endpoint in endpoints.items()
-        if owners.get(address_of(endpoint), task_id) == task_id
-    }
 
 
 def reachable_index(state: ClusterState, node_id: NodeId) -> int:
@@ -147,14 +130,18 @@ def _is_of_compose(state: ClusterState, task: Task, network_id: NetworkId) -> bo
 def _endpoint(
     state: ClusterState, task: Task, place: NetworkAttachment, node_index: int
 ) -> TaskEndpoint | None:
-    """Return the task in a network, None if it has no node yet or has ended."""
+    """Return the task in a network, None if it has no node yet, has ended or is superseded."""
     now = task.status.state
     if not task.node_id or now < TaskState.ASSIGNED or now.is_terminal:
+        return None
+    if is_superseded(state, task, place):
         return None
     shown: EndpointState = "starting"
     if now is TaskState.RUNNING:
         shown = "serving" if task.is_serving else "draining"
-    network = state.network(place.network_id) if task.spec.extensions else None
+    network = (
+        state.network(place.network_id) if task.spec.extensions and not place.is_of_steps else None
+    )
     return TaskEndpoint(
         task_id=task.id,
         name=task.container_name,
@@ -169,6 +156,7 @@ def _endpoint(
         is_fallback=shown == "starting" and _is_better_than_nothing(task),
         faults=_faults(task) if shown == "serving" else 0,
         is_slow=task.status.failed_check is not None and task.status.failed_check.is_slow,
+        shares_address=bool(task.spec.extensions and task.spec.extensions.addresses),
     )
 
 

@@ -21,6 +21,12 @@ from typing import Final, NamedTuple, TypeVar
 from msgspec.structs import replace
 
 from cluster.allocator.service_networks import ingress_network
+from cluster.dispatcher.address_holders import (
+    claim_of,
+    has_run,
+    tasks_at_addresses,
+    with_holders_only,
+)
 from cluster.dispatcher.network_endpoints import (
     ingress_ipv6,
     mtu_of,
@@ -29,7 +35,6 @@ from cluster.dispatcher.network_endpoints import (
     service_endpoint,
     stand_in_service,
     task_endpoints,
-    with_owners_only,
 )
 from cluster.dispatcher.published_ports import guarded_ports_of, published_ports
 from cluster.model.attachment import Attachment
@@ -129,6 +134,8 @@ class NetworkViews:
             match change.item:
                 case Task() as task:
                     tasks[task.id] = task.node_id
+                    superseded = tasks_at_addresses(state, task) if has_run(task) else ()
+                    tasks.update((other.id, other.node_id) for other in superseded)
                 case Attachment() as attachment:
                     networks.add(attachment.network_id)
                     nodes.add(attachment.node_id)
@@ -283,8 +290,10 @@ class NetworkViews:
             self._count_task(new, 1)
             endpoints.update(task_endpoints(self.state, new))
         altered = set()
+        has_new_claim = claim_of(old) != claim_of(new)
         for network_id, endpoint in endpoints.items():
-            if _put(self._tasks, network_id, task_id, endpoint):
+            may_change_hands = has_new_claim and endpoint is not None and endpoint.shares_address
+            if _put(self._tasks, network_id, task_id, endpoint) or may_change_hands:
                 altered.add(network_id)
         return altered
 
@@ -347,9 +356,9 @@ class NetworkViews:
         # This runs after each change of a task, and `map` takes no step of Python for the others.
         addresses = set(map(attrgetter("address"), endpoints.values()))
         if len(addresses) < len(endpoints):
-            endpoints = with_owners_only(dict(sorted(endpoints.items())), "address")
+            endpoints = with_holders_only(state, endpoints, "address")
         if (ipv6 := ipv6_subnet(network)) is not None:
-            endpoints = with_owners_only(dict(sorted(endpoints.items())), "address6")
+            endpoints = with_holders_only(state, endpoints, "address6")
         services = self._services.get(network.id, {}).values()
         plain = plain_endpoints(state, network.id)
         return NetworkView(

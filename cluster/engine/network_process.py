@@ -52,6 +52,10 @@ class NetworkProcessFailure(ClusterError):
     """The network process could not carry out a request."""
 
 
+class _UnknownRequest(NetworkProcessFailure):
+    """The network process is older than a request."""
+
+
 class NetworkProcessClient:
     """The network process behind a socket; each request has a connection of its own."""
 
@@ -116,6 +120,12 @@ class NetworkProcessClient:
         lacking = [] if applied.has_ipv6 else [one.id for one in view.networks if one.ipv6]
         return applied.problems | dict.fromkeys(lacking, _IS_OLDER)
 
+    async def features(self) -> list[str]:
+        """Return what the process knows that release 0.6.0 did not; errors as of `diagnose`."""
+        with contextlib.suppress(_UnknownRequest):
+            return _decoded(await self._request("GET", "/features"), list[str], "features")
+        return []
+
     async def put_guards(self, guards: ContainerGuards) -> None:
         """Replace the guards of a container's ports; return when they are in the kernel.
 
@@ -175,8 +185,8 @@ class NetworkProcessClient:
         except OSError as error:
             reason = f"cannot reach the network process: {error.strerror or error}"
             raise Unavailable(f"{self._socket}: {reason}") from error
-        if status == HTTPStatus.NOT_FOUND:  # it does not know the request
-            raise NetworkProcessFailure(_IS_OLDER)
+        if status == HTTPStatus.NOT_FOUND:
+            raise _UnknownRequest(_IS_OLDER)
         if status != HTTPStatus.OK:
             text = response_message(status, body)[:_SHOWN_CHARACTERS]
             raise NetworkProcessFailure(

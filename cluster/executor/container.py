@@ -17,7 +17,7 @@ The contract:
   name is an error.
 
 `prepare` does most of the work, in this order: the task's networks exist on the engine
-(`engine_networks`), the request is built (`create_payload`, `network_payload`) and checked against
+(`task_networks`), the request is built (`create_payload`, `network_payload`) and checked against
 what this node forbids (`node_policy`) and the volumes that it has (`node_volumes`), secrets and
 configs are written to memory (`task_files`), and the image is pulled if necessary (`task_images`).
 Then it waits for containers whose volumes the task takes over (`former_writers`).
@@ -33,7 +33,6 @@ from __future__ import annotations
 
 import asyncio
 import contextlib
-import functools
 from collections.abc import Awaitable, Callable
 from typing import Any
 
@@ -63,31 +62,34 @@ from cluster.executor.mounts.mounted_files import TaskSource, mounted_files
 from cluster.executor.mounts.read_only_paths import give_private_files, write_files
 from cluster.executor.mounts.task_files import TaskFiles
 from cluster.executor.mounts.volume_fills import VolumeFills
-from cluster.executor.observed_container import failed_check, failing_s, without_secrets
+from cluster.executor.observed_container import (
+    failed_check,
+    failing_s,
+    visited_address,
+    without_secrets,
+)
 from cluster.executor.payloads.create_payload import (
     CLUSTER_LABEL,
     HAS_SUBPATHS,
     create_payload,
-    driver_options,
     stop_grace_s,
 )
 from cluster.executor.payloads.extension_payload import port_guards
 from cluster.executor.payloads.front_payload import name_network, needs_ports, with_ports
-from cluster.executor.payloads.network_payload import JoinedNetwork, further_endpoints, join_first
+from cluster.executor.payloads.host_address import with_host_address
+from cluster.executor.payloads.network_payload import further_endpoints, join_first
 from cluster.executor.payloads.node_policy import check_policy
-from cluster.executor.payloads.preview_payload import with_preview_address
-from cluster.executor.payloads.reserved_names import with_reserved_names
 from cluster.executor.payloads.template_context import TemplateContext
 from cluster.executor.ports.domain_ports import DomainPorts
 from cluster.executor.slots.slot_volumes import SlotVolumes
 from cluster.executor.sqlite.mounted_databases import MountedDatabases
 from cluster.executor.task_computations import TaskComputations
+from cluster.executor.task_networks import TaskNetworks
 from cluster.executor.volumes.former_writers import check_former_writers
 from cluster.executor.volumes.node_volumes import check_volumes
 from cluster.executor.volumes.volume_hooks import VolumeHooks
 from cluster.model.hooks import HookResult, extensions_of, step_task
 from cluster.model.ids import ClusterId, SecretId
-from cluster.model.ipv6 import named_by
 from cluster.model.network_view import SHORT_ID
 from cluster.model.node import NodeDescription
 from cluster.model.observed_container import ObservedContainer, PortState
@@ -168,7 +170,8 @@ class ContainerController:
         self._steps: dict[int, ContainerController] = {}
         self._stop_timeout = task.stop_timeout
         self._grace_limit: asyncio.Timeout | None = None  # while the container has time to stop
-        self._domain_ports = DomainPorts(task, node.engine, node.networks)
+        self._networks = TaskNetworks(task, node.engine, node.networks, node.engine_networks)
+        self._domain_ports = DomainPorts(node.engine)
         self._may_have_databases = True
         self._has_started = asyncio.Event()
         self._first_start = FirstStartWatch(task, node.engine, node.monitor.container)
@@ -246,7 +249,7 @@ class ContainerController:
         await check_former_writers(self._engine, self.task, self._id())
 
     async def _create_if_missing(self) -> None:
-        joined = await self._ensure_networks()
+        joined = await self._networks.ensure(self._id() if self._exists() else "")
         endpoints = further_endpoints(self.task, joined)
         if self._exists():
             await self._node.engine_networks.join(self._id(), endpoints)
@@ -278,39 +281,6 @@ class ContainerController:
         except (ClusterError, asyncio.CancelledError):
             self._discard_files()
             raise
-
-    async def _ensure_networks(self) -> list[JoinedNetwork]:
-        """Create the task's networks on this node's engine if they are missing, and return them.
-
-        Raises:
-            FailedPrecondition: ``stack-netd`` does not run on this node.
-        """
-        if not self.task.networks:
-            return []
-        if not self._node.networks.is_available():
-            raise FailedPrecondition(
-                "this node cannot join the task to its networks: stack-netd does not run here; "
-                "start it, then the Docker Engine, then stackd"
-            )
-        await self._node.networks.wait_task_networks(self.task)
-        joined = []
-        for attachment in self.task.networks:
-            network = self._node.networks.network(attachment.network_id)
-            if network is None:
-                raise Unavailable(f"network {attachment.network_id} has just been removed")
-            is_ingress = self._node.networks.is_ingress(network.id)
-            if is_ingress:
-                engine_name = await self._node.engine_networks.ensure_private(network, self.task.id)
-            else:
-                engine_name = await self._node.engine_networks.ensure(network)
-            options = driver_options(self.task, network.id)
-            entry = JoinedNetwork(attachment, network, is_ingress, engine_name, options)
-            if network.ipv6 is not None:
-                version = (await self._engine.running()).newest
-                named = named_by(self.task.spec, network.name)
-                entry = entry._replace(address6=named, api_version=version)
-            joined.append(entry)
-        return with_reserved_names(joined, stack_of(self.task.service_labels))
 
     async def _create_with_image(self, payload: dict[str, Any], api_version: ApiVersion) -> None:
         """Create the container, and pull its image first if the pull policy calls for that."""
@@ -454,11 +424,11 @@ class ContainerController:
 
     async def look_at_ports(self) -> None:
         pid = self.container.pid if self.container is not None else 0
-        for attachment in self.task.networks:
-            if pid and self._node.networks.is_ingress(attachment.network_id):
-                look = functools.partial(unreached_ports, self.task, pid, attachment.address)
-                with contextlib.suppress(OSError):  # it has just ended
-                    self.unapplied |= await asyncio.to_thread(look)
+        if not pid or not self.task.networks:
+            return
+        with contextlib.suppress(ClusterError, OSError):  # it has just ended
+            if address := visited_address(await self._engine.inspect(self._id())):
+                self.unapplied |= await asyncio.to_thread(unreached_ports, self.task, pid, address)
 
     async def wait_end(self) -> None:
         """Wait until the container does not run."""
@@ -477,8 +447,10 @@ class ContainerController:
                 await asyncio.to_thread(self._files.label, self.task.id, label)
         users = self._node.fills.users
         await give_private_files(self.task, container_id, self._engine, self._files, users)
-        if guards := port_guards(self.task):
-            await self._node.networks.wait_task_networks(self.task)  # and for the list of nodes
+        guards = port_guards(self.task)
+        if guards or self.task.networks:
+            await self._networks.wait_addresses()  # and for the list of nodes, which guards need
+        if guards:
             order = ContainerGuards(container_id=container_id, guards=guards)
             await self._node.networks.guard_ports(order)
         async with self._node.slots.starting(self.task, container_id):
@@ -667,7 +639,7 @@ class ContainerController:
         payload = await self._node.slots.mounted(self.task, payload)
         payload = await self._node.databases.mounted(self.task, self._node.source, payload)
         payload = await with_host_name(self._engine, self.task, node, payload)
-        payload = with_preview_address(payload, self.task)
+        payload = with_host_address(payload, self.task)
         container_id = await self._create_named(payload, api_version)
         await self._node.slots.note_made(self.task, payload)
         self._monitor.record_created(self.task.id, container_id, payload.get("Hostname", ""))

@@ -1,11 +1,11 @@
 """Creates the cluster's networks on the local engine for the tasks, and removes unused ones.
 
-`container` joins its task to them. The networks themselves are the work of ``stack-netd``, the
+`task_networks` joins a task to them. The networks themselves are the work of ``stack-netd``, the
 engine's driver for them.
 
 The engine lets the containers of one of its networks find each other by their host names, and all
-stacks share the ingress network. So each task joins that through a private network of the engine,
-which lasts as long as its container. ``stack-netd`` takes all of them for the same network.
+stacks share the ingress network. So a task that needs an interface there joins a private network of
+the engine, which lasts as long as its container. ``stack-netd`` takes all of them for one network.
 """
 
 import asyncio
@@ -49,6 +49,13 @@ class NetworkSource(Protocol):
 
     def is_ingress(self, network_id: NetworkId) -> bool:
         """Whether it is the network of published ports."""
+
+    async def has_ingress_links(self) -> bool:
+        """Whether routers can hold the ingress addresses of containers; an older release cannot.
+
+        Raises:
+            Unavailable: ``stack-netd`` does not respond.
+        """
 
     async def wait_task_networks(self, task: Task) -> None:
         """Wait until all networks of a task are ready.

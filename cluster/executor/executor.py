@@ -38,6 +38,7 @@ from cluster.executor.volumes.node_volumes import compared_since_s
 from cluster.executor.volumes.volume_hooks import VolumeHooks
 from cluster.model.container_request import FEATURE as CONTAINERS
 from cluster.model.encryption import FEATURE as ENCRYPTION
+from cluster.model.endpoint import LASTING_ADDRESSES
 from cluster.model.hooks import FEATURE as HOOKS
 from cluster.model.hooks import owner_of, step_task
 from cluster.model.ids import ClusterId, TaskId
@@ -71,6 +72,7 @@ _FEATURES: Final = (
     FILES,
     FILES_2,
     STOP_TIMEOUTS,
+    LASTING_ADDRESSES,
 )
 
 

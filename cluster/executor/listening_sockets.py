@@ -42,17 +42,16 @@ def listening_sockets(pid: int) -> list[ListeningSocket]:
     return sockets
 
 
-def unreached_ports(task: Task, pid: int, ingress_address: str) -> dict[str, str]:
+def unreached_ports(task: Task, pid: int, visited_address: str) -> dict[str, str]:
     """Return a warning with advice for each port that clients from outside cannot reach.
 
-    They arrive at the task's address in the ingress network. A server that listens on its service's
-    name or its host name has another address. Under Compose, the two are the same.
+    They arrive at one address, and a container with several interfaces may listen on another.
     """
     ports = task.endpoint_spec.ports if task.endpoint_spec is not None else ()
     published = {one.target_port for one in ports if one.protocol in {"", "tcp"}}
     published.update(route.port for route in routes_of(task.service_labels or {}))
     sockets = [one for one in listening_sockets(pid) if not one.address.is_loopback]
-    reaching = {"0.0.0.0", "::", ingress_address.partition("/")[0]}  # noqa: S104 - only compared
+    reaching = {"0.0.0.0", "::", visited_address}  # noqa: S104 - only compared
     reached = {one.port for one in sockets if str(one.address) in reaching}
     return {
         f"{task.service_name} listens on port {port} only in its own network, where published"

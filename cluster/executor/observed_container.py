@@ -10,7 +10,7 @@ from typing import Any, get_args
 
 from cluster.engine.freezes import freezes
 from cluster.model.endpoint import PortConfig, Protocol
-from cluster.model.network_view import GATEWAY_OPTION
+from cluster.model.network_view import ADDRESS_OPTION, GATEWAY_OPTION
 from cluster.model.observed_container import Health, ObservedContainer, Phase
 from stack.engine_api import phrases
 from stack.engine_api.phrases import EXITED_WITH
@@ -129,6 +129,18 @@ def failed_check(response: dict[str, Any]) -> str:
     return f"the check {EXITED_WITH} {code}: {output}" if code in _CANNOT_RUN else output
 
 
+def gateway_options(response: dict[str, Any]) -> dict[str, str]:
+    """Return the options of the endpoint that leads to the ingress network; empty without one."""
+    endpoints = (response.get("NetworkSettings", {}).get("Networks") or {}).values()
+    all_options = (endpoint.get("DriverOpts") or {} for endpoint in endpoints)
+    return next((options for options in all_options if options.get(GATEWAY_OPTION) == "1"), {})
+
+
+def visited_address(response: dict[str, Any]) -> str:
+    """Return the container's address at which ports and domains arrive, "" if it has none."""
+    return gateway_options(response).get(ADDRESS_OPTION, "").partition("/")[0]
+
+
 def failing_s(response: dict[str, Any]) -> float:
     """Return the time from the start of the first failed check in a row to the end of the last."""
     checks = (response["State"].get("Health") or {}).get("Log") or ()
@@ -191,11 +203,10 @@ def ports_of(published: dict[str, list[dict[str, str]] | None]) -> tuple[PortCon
 def _published(response: dict[str, Any]) -> dict[str, list[dict[str, str]] | None]:
     """Return the ports that are published on the node.
 
-    The engine reports only those that it publishes itself. A container whose default route is in
+    The engine reports only those that it publishes itself. A container whose default route leads to
     the ingress network has its ports published by ``stack-netd``, as given when it was created.
     """
     settings = response.get("NetworkSettings", {})
-    endpoints = (settings.get("Networks") or {}).values()
-    if any((endpoint.get("DriverOpts") or {}).get(GATEWAY_OPTION) == "1" for endpoint in endpoints):
+    if gateway_options(response):
         return response.get("HostConfig", {}).get("PortBindings") or {}
     return settings.get("Ports") or {}

@@ -67,6 +67,7 @@ def step_task(task: Task, number: int) -> Task:
         id=part_id(task.id, str(number + 1)),
         spec=step_spec(task.spec, step),
         endpoint_spec=None,
+        networks=tuple(attachment.for_steps() for attachment in task.networks),
         steps=(),
     )
 

@@ -43,11 +43,22 @@ NO_IPV4_OPTION: Final = "stackyard.no-ipv4"
 ATTACHMENT_OPTION: Final = "stackyard.attachment"
 """Option of a plain container's endpoint: the ID of its attachment."""
 
+TASK_OPTION: Final = "stackyard.task"
+"""Option of a task's endpoint: its ID, with which it takes its address over from a predecessor."""
+
 SHORT_ID: Final = 12
 """Length of a short container ID, which also resolves to the container."""
 
 GATEWAY_OPTION: Final = "stackyard.gateway"
 """Option of an endpoint: ``1`` if the container's default route leads through this network."""
+
+INGRESS_OPTION: Final = "stackyard.ingress"
+INGRESS6_OPTION: Final = "stackyard.ingress6"
+"""Options of an endpoint: the task's addresses in the ingress network, with prefix length. The
+router of the endpoint's network holds them for the container."""
+
+INGRESS_LINKS: Final = "ingress-links"
+"""The feature of a network process that knows these two options."""
 
 OWN_OPTIONS: Final = "stackyard."
 """Common prefix of these options."""
@@ -101,6 +112,9 @@ class TaskEndpoint(ObjectStruct, frozen=True, kw_only=True, gc=False):
     `is_fallback`, it gets the connections to its service while no task is serving. Of the
     serving tasks, those with the fewest `faults` get them. A failed health check is one fault,
     and `is_slow` says that it has run out of time.
+
+    With `shares_address`, a predecessor may still send from the task's address on another node.
+    With `is_closed`, connections to that address are refused.
     """
 
     task_id: TaskId
@@ -119,6 +133,8 @@ class TaskEndpoint(ObjectStruct, frozen=True, kw_only=True, gc=False):
     is_of_preview: bool = False
     faults: int = 0
     is_slow: bool = False
+    shares_address: bool = False
+    is_closed: bool = False
 
 
 class ServiceEndpoint(ObjectStruct, frozen=True, kw_only=True, gc=False):
@@ -128,6 +144,10 @@ class ServiceEndpoint(ObjectStruct, frozen=True, kw_only=True, gc=False):
     the addresses from `backends_in` in turn, as ``tasks.<name>`` always does. `container_names`
     resolve to `vip` unless a service or task has that name. `hostname` is the one that its spec
     gives to all its tasks, also while none runs.
+
+    If its only replica has a lasting `address`, names resolve to that in place of `vip`.
+    `named_addresses` are all to which they have resolved in this way. Each of them acts as a
+    virtual address while its replica does not serve.
     """
 
     service_id: ServiceId
@@ -137,6 +157,8 @@ class ServiceEndpoint(ObjectStruct, frozen=True, kw_only=True, gc=False):
     stack: str = ""
     container_names: tuple[str, ...] = ()
     hostname: str = ""
+    address: str = ""
+    named_addresses: tuple[str, ...] = ()
 
 
 class NetworkView(ObjectStruct, frozen=True, kw_only=True, gc=False):
@@ -191,15 +213,40 @@ def _best_addresses(tasks: Sequence[TaskEndpoint]) -> list[str]:
     return best + slow if len(slow) > len(best) else best
 
 
+def named_addresses_in(network: NetworkView) -> dict[str, ServiceId]:
+    """Return the service of each named address, except of one that has just gone to another."""
+    named = {
+        address: service.service_id
+        for service in network.services
+        for address in service.named_addresses
+    }
+    if not named:
+        return named
+    users = {task.address: task.service_id for task in network.tasks}
+    users |= {service.vip: ServiceId("") for service in network.services}
+    return {
+        address: owner for address, owner in named.items() if users.get(address, owner) == owner
+    }
+
+
 def as_ipv6(network: NetworkView) -> NetworkView:
     """Return a network that has IPv6, with IPv6 addresses in place of all IPv4 addresses."""
     ipv6 = network.ipv6
     assert ipv6 is not None
+    services = (
+        replace(
+            service,
+            vip=service.vip and ipv6.address_of(service.vip),
+            address=service.address and ipv6.address_of(service.address),
+            named_addresses=tuple(map(ipv6.address_of, service.named_addresses)),
+        )
+        for service in network.services
+    )
     return replace(
         network,
         subnet=ipv6.subnet,
         gateway=ipv6.gateway,
-        services=tuple(replace(s, vip=s.vip and ipv6.address_of(s.vip)) for s in network.services),
+        services=tuple(services),
         tasks=tuple(
             replace(t, address=t.address6 or ipv6.address_of(t.address)) for t in network.tasks
         ),

@@ -209,6 +209,11 @@ class ServiceSpec(SpecStruct, frozen=True, kw_only=True, gc=False):
         return int(former)
 
     @property
+    def has_one_replica(self) -> bool:
+        """Whether it is a replicated service with at most one replica, also once it is started."""
+        return self.mode_name == "replicated" and self.replicas_when_started <= 1
+
+    @property
     def is_stopped(self) -> bool:
         """Whether it has no replicas, or ``stack stop`` keeps it away from all nodes."""
         placement = self.task_template.placement or Placement()

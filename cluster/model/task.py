@@ -208,6 +208,13 @@ class Task(ObjectStruct, frozen=True, kw_only=True, gc=False, tag="task", tag_fi
         return self.name if self.one_off else f"{self.name}.{self.id}"
 
     @property
+    def used_networks(self) -> tuple[NetworkAttachment, ...]:
+        """Its attachments with the addresses that it uses now, which may be those of its steps."""
+        if self.steps and self.status.state < TaskState.READY:
+            return tuple(attachment.for_steps() for attachment in self.networks)
+        return self.networks
+
+    @property
     def is_wanted(self) -> bool:
         """Whether the desired state of the task is to run, now or soon."""
         return self.desired_state <= TaskState.COMPLETE

@@ -23,6 +23,11 @@ UPLINK_INSIDE_ADDRESS: Final = "169.254.90.2"
 UPLINK_PREFIX: Final = 30
 UPLINK_SUBNET: Final = "169.254.90.0/30"
 
+TO_INGRESS: Final = "out0"
+"""A router's end of its link to the ingress namespace."""
+
+TO_ROUTER_PREFIX: Final = "in"
+
 GATEWAY_BRIDGE: Final = "docker_gwbridge"
 """The engine's network and device through which tasks without published ports reach the outside."""
 
@@ -86,6 +91,11 @@ def container_link(endpoint_id: str) -> str:
 def router_link(endpoint_id: str) -> str:
     """Return the name of the router's end of a container's link."""
     return "v" + endpoint_id[:ENDPOINT_ID_CHARACTERS]
+
+
+def link_to_router(network_id: str) -> str:
+    """Return the name of the ingress namespace's end of its link to a network's router."""
+    return TO_ROUTER_PREFIX + network_id[:_NETWORK_ID_CHARACTERS]
 
 
 def is_router_link(name: str) -> bool:

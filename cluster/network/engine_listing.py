@@ -30,7 +30,10 @@ from cluster.model.network_view import (
     ADDRESS_OPTION,
     DRIVER_NAME,
     GATEWAY_OPTION,
+    INGRESS6_OPTION,
+    INGRESS_OPTION,
     NETWORK_OPTION,
+    TASK_OPTION,
 )
 from cluster.network.device_names import INTERFACE_OPTION
 from cluster.network.stored_state import EngineEndpoint, EnginePort, StoredState
@@ -199,6 +202,9 @@ def _endpoints(container: _Container, networks: dict[str, str]) -> dict[str, Eng
             address=str(interface.ip),
             prefix=interface.network.prefixlen,
             address6=options.get(ADDRESS6_OPTION, ""),
+            task_id=options.get(TASK_OPTION, ""),
+            ingress_address=options.get(INGRESS_OPTION, "").partition("/")[0],
+            ingress_address6=options.get(INGRESS6_OPTION, "").partition("/")[0],
             is_gateway=is_gateway,
             mac=endpoint.MacAddress,
             interface=options.get(INTERFACE_OPTION, ""),

@@ -18,7 +18,7 @@ from cluster.model.network_counters import NetworkCounters, Traffic, device_traf
 from cluster.model.network_view import NetworkView
 from cluster.network import source_guard
 from cluster.network.balancing.balancer import Balancer
-from cluster.network.device_names import TUNNEL, is_router_link
+from cluster.network.device_names import TO_ROUTER_PREFIX, TUNNEL, is_router_link
 from cluster.network.kernel import namespaces
 from cluster.network.overlay import Overlay
 
@@ -36,10 +36,15 @@ def network_counters(
     for balancer in balancers:
         counted.update(balancer.connections())
     forged6 = source_guard.dropped(overlay.name) if network.ipv6 is not None else 0
+    of_containers = [
+        link
+        for name, link in links.items()
+        if is_router_link(name) or name.startswith(TO_ROUTER_PREFIX)
+    ]
     return NetworkCounters(
         id=network.id,
         name=network.name,
-        traffic=traffic_of(link for name, link in links.items() if is_router_link(name)),
+        traffic=traffic_of(of_containers),
         tunnel=links.get(TUNNEL, Traffic()),
         connections={
             service.name: counted[service.service_id]

@@ -31,7 +31,7 @@ from cluster.errors import ClusterError, FatalStorageError, InvalidArgument, Una
 from cluster.model.diagnosis import PROBE_S, DiagnosisOrder, NetworkDiagnosis, ProbeDelays
 from cluster.model.encryption import NodeKey
 from cluster.model.network_counters import NameCounts
-from cluster.model.network_view import SHORT_ID, NodeView
+from cluster.model.network_view import INGRESS_LINKS, SHORT_ID, NodeView
 from cluster.model.port_guard import ContainerGuards
 from cluster.network.balancing.half_open_connections import POLL_INTERVAL_S
 from cluster.network.encryption.wireguard import CONTROL_SOCKET
@@ -150,6 +150,8 @@ class NetworkProcess:
         match request.method, request.path:
             case "GET", "/_ping":
                 return Response(HTTPStatus.OK, b'"OK"')
+            case "GET", "/features":
+                return _json([INGRESS_LINKS])
             case "PUT", "/view":
                 view = _decoded(request, NodeView, "view")
                 problems = await self._call(network.set_view, view)

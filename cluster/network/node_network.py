@@ -23,9 +23,10 @@ What callers can rely on:
 - No link or namespace is removed as orphaned before a view and the engine's endpoints are known.
 
 After a `reconcile` without problems the kernel holds, for each network of the view, a namespace
-with a tunnel to the other nodes, routes to their tasks, and the rules of virtual addresses
+with a tunnel to the other nodes, routes to all containers, and the rules of virtual addresses
 (`overlay`, `balancer`). `join` adds the link of each container. For published ports there are the
-uplink between the host and the ingress namespace, and rules in both (`ingress`). One more table on
+uplink between the host and the ingress namespace, and rules in both (`ingress`), and links from
+there to the networks whose containers have ports or domains (`ingress_link`). One more table on
 the host, which every member has, accepts tunnel packets from nodes of the cluster only. The
 tunnels of encrypted networks run through WireGuard (`underlay`). `close` leaves all of this in
 place, so containers stay connected while `stack-netd` restarts.
@@ -39,7 +40,7 @@ from typing import Any, Final, NamedTuple
 import msgspec
 from msgspec.structs import replace
 
-from cluster.errors import InvalidArgument, NotFound
+from cluster.errors import InvalidArgument, NotFound, Unavailable
 from cluster.model.diagnosis import DiagnosisOrder
 from cluster.model.encryption import ENCRYPTION_OVERHEAD_BYTES, NodeKey, is_encrypted, vxlan_id
 from cluster.model.ipv6 import Ipv6Subnet
@@ -48,18 +49,21 @@ from cluster.model.network_view import SHORT_ID, IngressView, NetworkView, NodeV
 from cluster.network import stored_state
 from cluster.network.balancing.balancer import Balancer
 from cluster.network.balancing.balancer_rules import without_table
-from cluster.network.device_names import TABLE, TUNNEL, router_link
+from cluster.network.device_names import TABLE, TO_INGRESS, TUNNEL, router_link
 from cluster.network.encryption import underlay_plan
 from cluster.network.encryption.underlay import Underlay
 from cluster.network.firewall.firewall_check import findings, read_host_rules
 from cluster.network.firewall.host_firewall import HostFirewall
+from cluster.network.ingress_links import link_plan
+from cluster.network.ingress_links.ingress_link import IngressLink
 from cluster.network.kernel import namespaces
 from cluster.network.kernel.netlink import Netlink
 from cluster.network.kernel.nftables import Nftables
 from cluster.network.kernel_counters import network_counters
+from cluster.network.local_routes import plan_containers, plan_vacant, with_local
 from cluster.network.orphans import describe_orphans, find_orphans
 from cluster.network.overlay import Overlay, tunnel_end
-from cluster.network.overlay_plan import plan_ingress, plan_overlay, plan_tunnel
+from cluster.network.overlay_plan import OverlayPlan, plan_ingress, plan_overlay, plan_tunnel
 from cluster.network.ports.ingress import Ingress, host_mode_ports
 from cluster.network.ports.ingress_rules import REFUSED, render_tunnel_filter
 from cluster.network.ports.port_guards import PortGuards
@@ -98,11 +102,12 @@ class NodeNetwork:
         self._overlays: dict[str, Overlay] = {}
         self._balancers: dict[tuple[str, str], Balancer] = {}  # by network ID and family
         self._ingress: Ingress | None = None
+        self._links: dict[str, IngressLink] = {}  # by network ID
         self._tunnel_filter: str | None = None  # None: not known yet, as after a restart
         self._probes: list[ProbeNetwork] = []
         self._probes_encryption = False
         self._problems: dict[str, str] = {}
-        self._surroundings: tuple[NodeView, int] | None = None  # the view without networks; the MTU
+        self._surroundings: object = None  # what the plans of all networks depend on
         # By network ID, what was last applied without a problem. An equal network is skipped until
         # `_surroundings` changes.
         self._last_applied: dict[str, object] = {}
@@ -149,7 +154,11 @@ class NodeNetwork:
         self._attempt(HOST, lambda: self._apply_tunnel_filter(stored))
         source, mtu = tunnel_end(self._host, stored.own_address)
         view = replace(stored, own_address=source)
-        surroundings = replace(view, networks=(), ingress=None, revision=0), mtu
+        surroundings = (
+            replace(view, networks=(), ingress=None, revision=0),
+            mtu,
+            self.state.is_partial,
+        )
         if surroundings != self._surroundings:
             self._surroundings = surroundings
             self._last_applied.clear()
@@ -176,6 +185,8 @@ class NodeNetwork:
         """
         self._attempt(HOST, self.guards.verify)
         if thoroughly:
+            for network_id, link in self._links.items():
+                self._attempt(network_id, link.verify)
             for network_id, overlay in self._overlays.items():
                 if not overlay.verify():
                     self._last_applied.pop(network_id, None)
@@ -229,6 +240,8 @@ class NodeNetwork:
         """Close all sockets and leave the data plane in place."""
         for overlay in self._overlays.values():
             overlay.close()
+        for link in self._links.values():
+            link.close()
         for balancer in self._balancers.values():
             balancer.close()
         if self._ingress is not None:
@@ -287,15 +300,20 @@ class NodeNetwork:
     def add_endpoint(self, endpoint_id: str, endpoint: EngineEndpoint) -> None:
         """Store a container's endpoint, before the container starts.
 
+        The task that holds the address in the view takes it from any other container, which may
+        hang, or may have left while this process did not run.
+
         Raises:
             NotFound: the network is not in this node's view.
             InvalidArgument: another container uses the address.
         """
         self._overlay(endpoint.network_id)
+        holders = {task.address: task.task_id for task in self._network(endpoint.network_id).tasks}
+        is_holder = holders.get(endpoint.address) == endpoint.task_id
         for other_id, other in self.state.endpoints.items():
             taken = (other.network_id, other.address) == (endpoint.network_id, endpoint.address)
             if taken and other_id != endpoint_id:
-                if other.is_joined and self._has_link(other_id, other):
+                if not is_holder and other.is_joined and self._has_link(other_id, other):
                     raise InvalidArgument(
                         f"address {endpoint.address} is in use by endpoint {other_id[:SHORT_ID]}"
                     )
@@ -311,14 +329,21 @@ class NodeNetwork:
         Raises:
             NotFound: the endpoint or its network is unknown.
             InvalidArgument: a port of the container cannot be published here.
+            Unavailable: visitors would not reach the container.
         """
         endpoint = self._endpoint(endpoint_id)
-        name = self._overlay(endpoint.network_id).attach(
-            endpoint_id, endpoint.address, endpoint.mac, endpoint.address6.partition("/")[0]
-        )
+        overlay = self._overlay(endpoint.network_id)
+        name = overlay.attach(endpoint_id, has_ipv6=bool(endpoint.address6))
         joined = replace(endpoint, sandbox=sandbox)
         self._save(endpoints={**self.state.endpoints, endpoint_id: joined})
         host_mode_ports(self.state.endpoints)  # raises for invalid ports
+        self._last_applied.pop(endpoint.network_id, None)  # a repeated call has made a new link
+        problems = self.reconcile()
+        for translation in link_plan.translations_of(endpoint):
+            if endpoint.network_id not in self._links or overlay.netlink.index(TO_INGRESS) is None:
+                reason = problems.get(endpoint.network_id, "it is not on this node")
+                raise Unavailable(f"cannot link the container to the ingress network: {reason}")
+            self._links[endpoint.network_id].forget_connections(translation)
         gateway = self._network(endpoint.network_id).gateway if endpoint.is_gateway else ""
         if gateway and self._ingress is not None:
             self._attempt(HOST, self._ingress.firewall.accept_ports)
@@ -400,14 +425,23 @@ class NodeNetwork:
 
     def _apply_networks(self, view: NodeView, ends: dict[bool, _TunnelEnd]) -> None:
         """Apply the view's changed networks, its ingress and its guards; remove other networks."""
-        for network in view.networks:
-            if self._last_applied.get(network.id) != network:
-                end = ends[is_encrypted(network.vni)]
-                self._attempt(network.id, partial(self._apply_network, network, end.view, end.mtu))
+        joined = self.state.joined_by_network()
         ingress = view.ingress
+        linked = link_plan.plan_translations(self.state.endpoints.values()) if ingress else {}
+        for network in view.networks:
+            end = ends[is_encrypted(network.vni)]
+            translations = linked.get(network.id, [])
+            self._attempt(network.id, partial(self._apply_link, network, ingress, translations))
+            local = plan_containers(network, joined.get(network.id, {}))
+            local |= link_plan.routes_to_ingress(translations)
+            self._attempt(network.id, partial(self._apply_network, network, local, end))
         if ingress is not None:
             end = ends[is_encrypted(ingress.network.vni)]
-            self._attempt(ingress.network.id, partial(self._apply_ingress, ingress, view, end))
+            local = plan_containers(ingress.network, joined.get(ingress.network.id, {}))
+            local |= link_plan.routes_to_routers(linked)
+            self._attempt(
+                ingress.network.id, partial(self._apply_ingress, ingress, local, view, end)
+            )
         elif self._ingress is not None:
             self._ingress.remove()
             self._ingress = None
@@ -415,22 +449,52 @@ class NodeNetwork:
         for network_id in self._overlays.keys() - {network.id for network in view.all_networks}:
             self._attempt(network_id, partial(self._remove_network, network_id))
 
-    def _apply_network(self, network: NetworkView, view: NodeView, mtu: int) -> None:
+    def _apply_link(
+        self,
+        network: NetworkView,
+        ingress: IngressView | None,
+        translations: list[link_plan.Translation],
+    ) -> None:
+        """Link a network to the ingress network for as long as a container needs that."""
+        router = self._overlays.get(network.id) or self._ensure_overlay(network)
+        if network.id not in self._links:
+            if not translations and router.netlink.index(TO_INGRESS) is None:
+                return
+            self._links[network.id] = IngressLink(network.id, router)
+        link = self._links[network.id]
+        if ingress is not None and translations:
+            other_end = self._ensure_overlay(ingress.network)
+            if link.apply(other_end, translations, is_partial=self.state.is_partial):
+                self._last_applied.pop(network.id, None)
+                self._last_applied.pop(ingress.network.id, None)
+        elif not self.state.is_partial:
+            link.remove()
+            del self._links[network.id]
+
+    def _apply_network(self, network: NetworkView, local: OverlayPlan, end: _TunnelEnd) -> None:
+        wanted = network, local
+        if self._last_applied.get(network.id) == wanted:
+            return
         self._last_applied.pop(network.id, None)
         overlay = self._ensure_overlay(network)
-        tunnel = plan_tunnel(network, view, mtu)
-        overlay.apply(plan_overlay(network, view), tunnel, strict=True, ipv6=network.ipv6)
+        tunnel = plan_tunnel(network, end.view, end.mtu)
+        plan = with_local(plan_overlay(network, end.view), local)
+        is_partial = self.state.is_partial
+        plan |= plan_vacant(network, end.view.own_index, local, is_partial=is_partial)
+        overlay.apply(plan, tunnel, strict=True, ipv6=network.ipv6, is_partial=is_partial)
         for of_family in by_family(network):
             family = "ip6" if ":" in of_family.gateway else "ip"
             if (network.id, family) not in self._balancers:
                 self._balancers[network.id, family] = Balancer(overlay.name, family)
-            self._balancers[network.id, family].apply(of_family, view.own_index)
-        self._last_applied[network.id] = network
+            self._balancers[network.id, family].apply(of_family, end.view.own_index)
+        self._last_applied[network.id] = wanted
 
-    def _apply_ingress(self, ingress: IngressView, view: NodeView, end: _TunnelEnd) -> None:
+    def _apply_ingress(
+        self, ingress: IngressView, local: OverlayPlan, view: NodeView, end: _TunnelEnd
+    ) -> None:
         host_mode = host_mode_ports(self.state.endpoints)
         is_current = self._ingress is not None and not self._ingress.is_outdated
-        if is_current and self._last_applied.get(ingress.network.id) == (ingress, host_mode):
+        if is_current and self._last_applied.get(ingress.network.id) == (ingress, host_mode, local):
             return
         self._last_applied.pop(ingress.network.id, None)
         overlay = self._ensure_overlay(ingress.network)
@@ -442,11 +506,12 @@ class NodeNetwork:
             self._ingress.ensure_uplink()
             self._ingress.verify()
         tunnel = plan_tunnel(ingress.network, end.view, end.mtu)
-        plan = plan_ingress(ingress, end.view)
-        overlay.apply(plan, tunnel, strict=False, ipv6=ingress.network.ipv6)
+        plan = with_local(plan_ingress(ingress, end.view), local)
+        is_partial = self.state.is_partial
+        overlay.apply(plan, tunnel, strict=False, ipv6=ingress.network.ipv6, is_partial=is_partial)
         # Clients of published ports use the nodes' own addresses, not those inside WireGuard.
         self._ingress.apply(ingress, view, host_mode, self.guards)
-        self._last_applied[ingress.network.id] = ingress, host_mode
+        self._last_applied[ingress.network.id] = ingress, host_mode, local
 
     def _ensure_overlay(self, network: NetworkView) -> Overlay:
         found = self._overlays.get(network.id)
@@ -478,6 +543,8 @@ class NodeNetwork:
         self._last_applied.pop(network_id, None)
         for key in self._balancers_of(network_id):
             self._balancers.pop(key).close()
+        if network_id in self._links:
+            self._links.pop(network_id).remove()
         overlay.remove()
 
     def _balancers_of(self, network_id: str) -> dict[tuple[str, str], Balancer]:
@@ -502,8 +569,7 @@ class NodeNetwork:
             overlay.detach(endpoint_id)
         kept = {k: v for k, v in self.state.endpoints.items() if k != endpoint_id}
         self._save(endpoints=kept)
-        if endpoint.ports or endpoint.is_gateway:
-            self.reconcile()
+        self.reconcile()
 
     def _remove_unused(self) -> None:
         """Remove the networks that were only kept for containers that have now left."""
@@ -523,7 +589,12 @@ class NodeNetwork:
         self.reconcile()
 
     def _used_networks(self) -> set[str]:
-        return {endpoint.network_id for endpoint in self.state.endpoints.values()}
+        endpoints = self.state.endpoints.values()
+        used = {endpoint.network_id for endpoint in endpoints}
+        ingress = self.state.view.ingress if self.state.view is not None else None
+        if ingress is not None and any(endpoint.ingress_address for endpoint in endpoints):
+            used.add(ingress.network.id)
+        return used
 
     def _has_link(self, endpoint_id: str, endpoint: EngineEndpoint) -> bool:
         overlay = self._overlays.get(endpoint.network_id)

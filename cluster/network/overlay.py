@@ -18,7 +18,7 @@ from cluster.network import device_names, source_guard
 from cluster.network.encryption import wireguard
 from cluster.network.kernel import namespaces
 from cluster.network.kernel.netlink import KernelChanges, Netlink
-from cluster.network.overlay_plan import OverlayPlan, Tunnel, difference, reachable
+from cluster.network.overlay_plan import OverlayPlan, Tunnel, difference, local_link, reachable
 
 DEFAULT_MTU_BYTES: Final = 1500
 MERGE_WAIT_NS: Final = 100_000
@@ -90,23 +90,32 @@ class Overlay:
         self.netlink.set_up("lo")
 
     def apply(
-        self, plan: OverlayPlan, tunnel: Tunnel, *, strict: bool, ipv6: Ipv6Subnet | None = None
+        self,
+        plan: OverlayPlan,
+        tunnel: Tunnel,
+        *,
+        strict: bool,
+        ipv6: Ipv6Subnet | None = None,
+        is_partial: bool = False,
     ) -> None:
         """Apply a plan; `ipv6` is that of its network.
 
         With `strict`, packets from the tunnel are dropped if their source is not routed through it.
+        With `is_partial` the plan may lack containers, so nothing is removed from their links.
         """
         self._ensure_tunnel(tunnel, strict=strict)
         if self._applied is None or ipv6 != self._ipv6:
             self._set_forwarding(ipv6, strict=strict)
+            self._set_links_up()
             self._applied = self.netlink.read(with_ipv6=bool(ipv6 or self._ipv6))
             self._ipv6 = ipv6
         plan = reachable(plan, tunnel)
         if plan != self._applied:
             add, remove = difference(self._applied, plan)
+            kept = set(filter(local_link, remove)) if is_partial else set()
             self._applied = None  # until the change has succeeded
-            self.netlink.apply(add, remove)
-            self._applied = plan
+            self.netlink.apply(add, [setting for setting in remove if setting not in kept])
+            self._applied = plan | kept
 
     def invalidate(self) -> None:
         """Compare the next plan with the kernel's state instead of the last plan."""
@@ -119,6 +128,13 @@ class Overlay:
             return True
         self.invalidate()
         return False
+
+    def _set_links_up(self) -> None:
+        for name, link in self.netlink.links().items():
+            if not link.is_up and (
+                name == device_names.TUNNEL or device_names.is_router_link(name)
+            ):
+                self.netlink.set_up(name)
 
     def _ensure_tunnel(self, wanted: Tunnel, *, strict: bool) -> None:
         if wanted == self._tunnel:
@@ -160,21 +176,19 @@ class Overlay:
 
     # ---- containers
 
-    def attach(self, endpoint_id: str, address: str, mac: str = "", address6: str = "") -> str:
+    def attach(self, endpoint_id: str, *, has_ipv6: bool = False) -> str:
         """Create a container's link and return the name of its end in the host's namespace.
 
-        The engine moves that end into the container. Without `mac` the hardware address is computed
-        from the address. The link carries IPv6 only with `address6`.
+        The engine moves that end into the container. The next plan brings the link's routes.
 
         Raises:
             Unavailable: the network could not be created on this node yet.
         """
-        if not self.mtu or (address6 and self._ipv6 is None):
+        if not self.mtu or (has_ipv6 and self._ipv6 is None):
             raise Unavailable(f"network {self.name} could not be created on this node yet")
         name = device_names.container_link(endpoint_id)
         peer = device_names.router_link(endpoint_id)
-        self._host.delete_link(name)
-        self.netlink.delete_link(peer)
+        self.detach(endpoint_id)
         self._host.add_veth_pair(name, peer, self.name, self.mtu, peer_mac=device_names.ROUTER_MAC)
         namespaces.write_sysctls(
             self.name,
@@ -185,18 +199,20 @@ class Overlay:
             },
         )
         self.netlink.set_up(peer)
-        self.netlink.add_container_route(address, peer, mac or device_names.task_mac(address))
-        if address6 and self._ipv6 is not None:
+        if has_ipv6:
             namespaces.write_sysctls(self.name, with_ipv6(peer))
-            # IPv6 has no proxy for a whole subnet, so the container sends all to the gateway.
-            self.netlink.add_address(peer, self._ipv6.gateway, 128)
-            self.netlink.add_container_route(address6, peer, mac or device_names.task_mac(address))
         return name
 
     def detach(self, endpoint_id: str) -> None:
         """Remove both ends of a container's link, if they exist."""
-        self.netlink.delete_link(device_names.router_link(endpoint_id))
+        self.delete_link(device_names.router_link(endpoint_id))
         self._host.delete_link(device_names.container_link(endpoint_id))
+
+    def delete_link(self, name: str) -> None:
+        """Remove a link of the namespace with its settings, if it exists."""
+        self.netlink.delete_link(name)
+        if self._applied is not None:
+            self._applied -= {setting for setting in self._applied if local_link(setting) == name}
 
     def close(self) -> None:
         """Close all sockets and leave the namespace in place."""

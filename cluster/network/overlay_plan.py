@@ -1,7 +1,7 @@
 """Computes what the kernel must hold for one network: addresses, routes and tunnel entries.
 
-`overlay` applies a plan through `netlink`. Links to local containers are not part of a plan; they
-are created and removed by calls of the engine.
+`overlay` applies a plan through `netlink`. The links to local containers are created and removed by
+calls of the engine; `local_routes` adds the routes over them to a plan.
 """
 
 from collections.abc import Mapping
@@ -34,10 +34,11 @@ class Address(msgspec.Struct, frozen=True, order=True):
 
 
 class Neighbour(msgspec.Struct, frozen=True, order=True):
-    """The addresses of a node's tunnel device."""
+    """The addresses of a node's tunnel device, or of a local container."""
 
     address: str
     mac: str
+    device: str = TUNNEL
 
 
 class TunnelEntry(msgspec.Struct, frozen=True, order=True):
@@ -48,7 +49,7 @@ class TunnelEntry(msgspec.Struct, frozen=True, order=True):
 
 
 class Route(msgspec.Struct, frozen=True, order=True):
-    """A route; without a gateway the destination is unreachable, or local with the device lo."""
+    """A route; without a device the destination is unreachable, and with lo it is local."""
 
     destination: str
     gateway: str = ""
@@ -161,17 +162,28 @@ def difference(have: OverlayPlan, want: OverlayPlan) -> tuple[list[Setting], lis
     return sorted(want - have, key=_order), sorted(outdated, key=_order, reverse=True)
 
 
+def local_link(setting: Setting) -> str:
+    """Return a setting's device if that comes and goes with containers, otherwise ""."""
+    if isinstance(setting, TunnelEntry | ReturnRule):
+        return ""
+    return "" if setting.device in {"lo", TUNNEL, UPLINK_INSIDE} else setting.device
+
+
+def host_prefix(address: str) -> str:
+    """Return the destination of a route to one address."""
+    return f"{address}/128" if ":" in address else f"{address}/32"
+
+
 def _to_node(address: str, index: int) -> Route:
-    if ":" in address:
-        return Route(f"{address}/128", tunnel_address6(index), TUNNEL)
-    return Route(f"{address}/32", tunnel_address(index), TUNNEL)
+    gateway = tunnel_address6(index) if ":" in address else tunnel_address(index)
+    return Route(host_prefix(address), gateway, TUNNEL)
 
 
 def _replacement_key(setting: Setting) -> tuple[object, ...]:
     """Return a setting's key: adding a setting replaces the one with the same key."""
     match setting:
-        case Neighbour(address=address):
-            return Neighbour, address
+        case Neighbour(address=address, device=device):
+            return Neighbour, address, device
         case TunnelEntry(mac=mac):
             return TunnelEntry, mac
         case Route(destination=destination, table=table):

@@ -21,8 +21,11 @@ from cluster.model.network_view import (
     ADDRESS_OPTION,
     DRIVER_NAME,
     GATEWAY_OPTION,
+    INGRESS6_OPTION,
+    INGRESS_OPTION,
     NETWORK_OPTION,
     NO_IPV4_OPTION,
+    TASK_OPTION,
 )
 from cluster.network.device_names import INTERFACE_OPTION, task_mac
 from cluster.network.http_socket import Request, Response
@@ -106,11 +109,11 @@ class Plugin:
                 f"endpoint option {ADDRESS_OPTION} is missing: the cluster assigns addresses;"
                 " connect containers through the cluster's socket"
             )
-        interface = _interface(ipaddress.IPv4Interface, ADDRESS_OPTION, text, "10.0.1.5/24")
+        interface = _interface(ipaddress.IPv4Interface, ADDRESS_OPTION, text)
         address = str(interface.ip)
         address6 = ""
         if text := options.get(ADDRESS6_OPTION):
-            address6 = str(_interface(ipaddress.IPv6Interface, ADDRESS6_OPTION, text, "fd00::5/64"))
+            address6 = str(_interface(ipaddress.IPv6Interface, ADDRESS6_OPTION, text))
         self._networks.add_endpoint(
             call["EndpointID"],
             EngineEndpoint(
@@ -118,6 +121,9 @@ class Plugin:
                 network_id=self._networks.engine_network(call["NetworkID"]),
                 address=address,
                 address6=address6,
+                task_id=str(options.get(TASK_OPTION, "")),
+                ingress_address=_address(ipaddress.IPv4Interface, INGRESS_OPTION, options),
+                ingress_address6=_address(ipaddress.IPv6Interface, INGRESS6_OPTION, options),
                 prefix=interface.network.prefixlen,
                 mac=given.get("MacAddress") or "",
                 interface=str(options.get(INTERFACE_OPTION) or ""),
@@ -145,15 +151,23 @@ class Plugin:
             response["Gateway"] = gateway
         if (ipv6 := self._networks.ipv6_of(call["EndpointID"])) is not None:
             response["StaticRoutes"] = _routes(ipv6)
-            if gateway:
+            endpoint = self._networks.state.endpoints[call["EndpointID"]]
+            leads_nowhere = endpoint.ingress_address and not endpoint.ingress_address6
+            if gateway and not leads_nowhere:
                 response["GatewayIPv6"] = ipv6.gateway
         return response
 
 
-def _interface(kind: type[_Interface], option: str, text: str, example: str) -> _Interface:
+def _address(kind: type[_Interface], option: str, options: dict[str, Any]) -> str:
+    """Return an optional address without its prefix length."""
+    return str(_interface(kind, option, options[option]).ip) if options.get(option) else ""
+
+
+def _interface(kind: type[_Interface], option: str, text: str) -> _Interface:
     try:
         return kind(text)
     except ValueError as error:
+        example = "10.0.1.5/24" if kind is ipaddress.IPv4Interface else "fd00::5/64"
         raise InvalidArgument(f"{option}: {error}; expected an address like {example}") from None
 
 

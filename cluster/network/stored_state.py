@@ -34,7 +34,8 @@ class EngineEndpoint(msgspec.Struct, frozen=True, kw_only=True, omit_defaults=Tr
     `ports` are those to publish for the container, whichever of its networks the engine sent them
     with. `sandbox` is the same for all endpoints of a container, once it has joined. `mac` is the
     hardware address from the engine, "" if it chose none. `interface` is the name of the interface
-    in the container, "" for the engine's choice.
+    in the container, "" for the engine's choice. `task_id` is "" for a plain container, and for
+    one of a release before 0.7.0.
     """
 
     engine_network: str
@@ -47,6 +48,9 @@ class EngineEndpoint(msgspec.Struct, frozen=True, kw_only=True, omit_defaults=Tr
     interface: str = ""
     ports: tuple[EnginePort, ...] = ()
     address6: str = ""  # with prefix length
+    task_id: str = ""
+    ingress_address: str = ""  # which this network's router translates; see `link_plan`
+    ingress_address6: str = ""
 
     @property
     def is_joined(self) -> bool:
@@ -67,6 +71,14 @@ class StoredState(msgspec.Struct, frozen=True, kw_only=True, omit_defaults=True)
     endpoints: Mapping[str, EngineEndpoint] = {}
     retained: tuple[str, ...] = ()
     is_partial: bool = False
+
+    def joined_by_network(self) -> dict[str, dict[str, EngineEndpoint]]:
+        """Return the endpoints that have a link, by the ID of their network and their own."""
+        joined: dict[str, dict[str, EngineEndpoint]] = {}
+        for endpoint_id, endpoint in self.endpoints.items():
+            if endpoint.is_joined:
+                joined.setdefault(endpoint.network_id, {})[endpoint_id] = endpoint
+        return joined
 
 
 def load(directory: Path) -> StoredState:

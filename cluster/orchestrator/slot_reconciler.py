@@ -151,8 +151,10 @@ class SlotReconciler:
         return self.is_all_outdated(slot) and self._has_outdated_running(slot)
 
     def is_start_first(self, slot: Slot) -> bool:
-        """Whether the service asks for that order, and the storage of a slot allows it."""
+        """Whether the service asks for that order, and a slot's storage and addresses allow it."""
         if not self._asks_start_first or any(has_written(self.state, one) for one in slot.active):
+            return False
+        if any(map(self._awaits_address, slot.active)):  # the order has changed during an update
             return False
         number = slot.key if isinstance(slot.key, int) else 0  # a global service has no numbers
         return not self._places.volumes.has_one_writer(self.service, number)
@@ -215,6 +217,12 @@ class SlotReconciler:
             and not self.is_lost(wanted[0])
             and not self.is_stale(wanted[0])
         )
+
+    def _awaits_address(self, task: Task) -> bool:
+        """Whether a prepared task has inherited an address that its predecessor still has."""
+        is_prepared = task.desired_state is TaskState.READY
+        holders = (self.state.tasks.count("network", place.key) for place in task.networks)
+        return is_prepared and any(count > 1 for count in holders)
 
     def _has_outdated_running(self, slot: Slot) -> bool:
         return any(map(self._is_outdated_running, slot.active))

@@ -79,6 +79,7 @@ PASSED_OVER: Final = frozenset(
         "Cluster.volume_exchanges",  # none is begun while a manager would drop it
         "DeployToken.issued_by",  # without it, `stack team rm` lists the token as of unknown origin
         "DeployToken.renewed_at",  # without it, the doctor counts a lifetime from the creation
+        "NetworkAttachment.step_address",  # none is given while the cluster has an older node
         "Node.backups",
         "Node.is_unreported",
         "NodeDescription.network_mounts",
@@ -106,6 +107,7 @@ PASSED_OVER: Final = frozenset(
         "Service.host_names",  # the replica's data and its next task have the name too
         "Service.nodes_with_paths",  # as `follows_storage`
         "Service.shares_paths",  # the same
+        "ServiceEndpoint.lasting_addresses",  # they are noted again from the tasks that run
         "Stack.answered",  # it is noted again from the tasks that run
         "Task.anonymous_targets",
         "Task.checks",  # managers never store it

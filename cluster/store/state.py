@@ -17,7 +17,7 @@ from cluster.model.address_family import family_of
 from cluster.model.attachment import Attachment
 from cluster.model.audit import AuditEntry
 from cluster.model.cluster import Cluster
-from cluster.model.endpoint import PortConfig
+from cluster.model.endpoint import LASTING_ADDRESSES, PortConfig, address_key
 from cluster.model.ids import ConfigId, NetworkId, NodeId, SecretId, ServiceId, TaskId
 from cluster.model.network import Network
 from cluster.model.node import Node
@@ -76,7 +76,9 @@ def _task_keys_by_network(task: Task) -> tuple[str, ...]:
     if not task.networks or task.status.state.is_terminal:
         return ()
     held = task.networks + (task.stay.virtual_ips if task.stay else ())
-    addresses = (f"{one.network_id} {one.address.partition('/')[0]}" for one in held)
+    if task.steps:
+        held += task.used_networks
+    addresses = (address_key(one.network_id, one.address) for one in held)
     return _distinct((*(one.network_id for one in task.networks), *addresses))
 
 
@@ -146,6 +148,11 @@ class ClusterState(ObjectStruct, frozen=True, kw_only=True, gc=False, eq=False):
                 else ()
             ),
             "state": lambda node: (node.status.state,),
+            "lacks": lambda node: (
+                (LASTING_ADDRESSES,)
+                if node.description and not node.supports(LASTING_ADDRESSES)
+                else ()
+            ),
             "unreported": lambda node: ("",) if node.is_unreported else (),
         }
     )
@@ -158,6 +165,9 @@ class ClusterState(ObjectStruct, frozen=True, kw_only=True, gc=False, eq=False):
             ),
             "address": lambda service: tuple(  # of networks in which it has a virtual IP
                 ip.network_id for ip in service.endpoint.virtual_ips
+            ),
+            "lasting address": lambda service: tuple(
+                lasting.key for lasting in service.endpoint.lasting_addresses
             ),
             "port": lambda service: tuple(
                 port_key(port) for port in service.endpoint.ports if port.publish_mode != "host"

@@ -19,29 +19,29 @@ PROJECTS = Path(__file__).with_name("projects")
 _CLIENT_LIMIT_S = 120.0
 
 
-class Installation:
-    """A project in a directory of a machine.
+class Project:
+    """A copy of a directory of `projects/` on a machine.
 
     Attributes:
         name: of the project or stack.
+        nodes: the hosts that publish its ports.
     """
 
-    def __init__(self, application: Application, machine: Machine) -> None:
-        self.application = application
+    def __init__(self, source: str, machine: Machine) -> None:
         self.is_stack = machine.is_stackyard
-        self.name = application.name if self.is_stack else f"compose-{application.name}"
-        self.client = Client(application, self.name, self._run)
+        self.name = source if self.is_stack else f"compose-{source}"
+        self.nodes = machine.nodes
+        self._program = machine.variables.get("COMPOSE", "stack")
         self._machine = machine
         self._cluster = machine.cluster
         self._directory = machine.directory / self.name
-        shutil.copytree(PROJECTS / application.name, self._directory)
+        shutil.copytree(PROJECTS / source, self._directory)
         described = yaml.safe_load((self._directory / "compose.yaml").read_text())
         self._services = sorted(described["services"])
 
     def command(self, *arguments: str) -> None:
         """Run `stack` or Compose in the project's directory."""
-        program = self._machine.variables.get("COMPOSE", "stack")
-        done = self._machine.run(self._directory, program, *arguments)
+        done = self._machine.run(self._directory, self._program, *arguments)
         assert done.returncode == 0, f"{self.name}: {arguments}: {done.returncode}: {done.stdout}"
 
     def up(self) -> None:
@@ -61,10 +61,30 @@ class Installation:
         for container, pid in pids.items():
             self._cluster.lab.enter(container.host, "kill", "-KILL", str(pid))
 
-    def change_variable(self) -> None:
-        services = {name: {"environment": {"RELEASE": "2"}} for name in self._services}
+    def change_variable(self, release: int = 2) -> None:
+        services = {name: {"environment": {"RELEASE": str(release)}} for name in self._services}
         (self._directory / "compose.override.yaml").write_text(json.dumps({"services": services}))
         self.up()
+
+    def remove(self) -> None:
+        self.command("down")
+
+    def logs(self, lines: int) -> str:
+        """Return the last lines of each container, or the reason why there are none."""
+        command = (self._program, "logs", "--tail", str(lines))
+        return self._machine.run(self._directory, *command).stdout
+
+    def http(self, host: int, port: int, path: str) -> str:
+        """Return what a published port answers to another host."""
+        return self._cluster.http(host, port, path)
+
+    def run(self, service: str, /, *command: str) -> str:
+        """Run a command in the container of a service, and return what it prints."""
+        container = next((one for one in self._containers() if one.service == service), None)
+        if container is None:
+            raise LabError(f"{service} does not run")
+        inside = ("docker", "exec", container.id, *command)
+        return self._cluster.lab.enter(container.host, *inside, timeout_s=_CLIENT_LIMIT_S).stdout
 
     def starts(self) -> set[str]:
         """Return the times at which its running containers have started."""
@@ -90,9 +110,11 @@ class Installation:
     def _containers(self) -> list[Container]:
         return self._machine.containers(self.name)
 
-    def _run(self, service: str, /, *command: str) -> str:
-        container = next((one for one in self._containers() if one.service == service), None)
-        if container is None:
-            raise LabError(f"{service} does not run")
-        inside = ("docker", "exec", container.id, *command)
-        return self._cluster.lab.enter(container.host, *inside, timeout_s=_CLIENT_LIMIT_S).stdout
+
+class Installation(Project):
+    """The project of an application, with the client that stores words in it."""
+
+    def __init__(self, application: Application, machine: Machine) -> None:
+        super().__init__(application.name, machine)
+        self.application = application
+        self.client = Client(application, self.name, self.run)

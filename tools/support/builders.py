@@ -8,7 +8,7 @@ from typing import Any
 
 from cluster.model.cluster import Cluster, ClusterSpec, OrchestrationConfig, RootCa
 from cluster.model.container import ContainerSpec
-from cluster.model.endpoint import EndpointSpec, PortConfig
+from cluster.model.endpoint import LASTING_ADDRESSES, EndpointSpec, PortConfig
 from cluster.model.hooks import FEATURE
 from cluster.model.ids import ClusterId, NetworkId, NewId, NodeId, ServiceId, TaskId
 from cluster.model.meta import Meta
@@ -73,7 +73,7 @@ def make_node(
     generic: tuple[Any, ...] = (),
     arch: str = "x86_64",
     since: float = 0,
-    features: Sequence[str] = (FEATURE, "project files", *FORMAT_FEATURES),
+    features: Sequence[str] = (FEATURE, "project files", LASTING_ADDRESSES, *FORMAT_FEATURES),
 ) -> Node:
     return Node(
         id=NodeId(node_id),

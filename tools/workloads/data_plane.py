@@ -25,7 +25,9 @@ from cluster.model.network_view import (
     ADDRESS_OPTION,
     DRIVER_NAME,
     GATEWAY_OPTION,
+    INGRESS_OPTION,
     NETWORK_OPTION,
+    TASK_OPTION,
     IngressView,
     NetworkView,
     NodeView,
@@ -187,9 +189,19 @@ class DataPlane:
     # ---- containers
 
     def run(
-        self, host: int, name: str, where: dict[str, str], *, service: str = "", **host_config: Any
+        self,
+        host: int,
+        name: str,
+        where: dict[str, str],
+        *,
+        service: str = "",
+        is_linked: bool = True,
+        **host_config: Any,
     ) -> Container:
-        """Start a container with a server in it; `where` gives an address for each network."""
+        """Start a container with a server in it; `where` gives an address for each network.
+
+        Without `is_linked`, it gets an interface in the ingress network, as in release 0.6.0.
+        """
         for net_id, address in where.items():
             self.nets[net_id].tasks[name] = TaskEndpoint(
                 task_id=TaskId(f"task-{name}"),
@@ -200,8 +212,13 @@ class DataPlane:
                 state="serving",
             )
         self.send()
-        first, *others = where
-        for net_id in where:
+        options = {net_id: self._options(name, net_id, where[net_id]) for net_id in where}
+        first = next(iter(where))
+        if is_linked and self.lab.checkout == ROOT and INGRESS in where and first != INGRESS:
+            ingress = options.pop(INGRESS)
+            options[first] |= {GATEWAY_OPTION: "1", INGRESS_OPTION: ingress[ADDRESS_OPTION]}
+        _, *others = options
+        for net_id in options:
             self._engine_network(host, self.nets[net_id])
         plain = [n for n in where if n != INGRESS]
         config = {
@@ -213,13 +230,15 @@ class DataPlane:
             "Image": IMAGE,
             "Cmd": ["sleep", "100000"],
             "HostConfig": config,
-            "NetworkingConfig": {"EndpointsConfig": self._endpoint(first, where[first])},
+            "NetworkingConfig": {
+                "EndpointsConfig": {config["NetworkMode"]: {"DriverOpts": options[first]}}
+            },
             "ExposedPorts": {p: {} for p in host_config.get("PortBindings", {})},
         }
         made = self.lab.engine(host, "POST", f"/containers/create?name={name}", body)
         for net_id in others:
             path = f"/networks/{self._engine_name(self.nets[net_id])}/connect"
-            settings = next(iter(self._endpoint(net_id, where[net_id]).values()))
+            settings = {"DriverOpts": options[net_id]}
             self.lab.engine(
                 host, "POST", path, {"Container": made["Id"], "EndpointConfig": settings}
             )
@@ -249,15 +268,15 @@ class DataPlane:
     def _engine_name(self, net: Net) -> str:
         return f"sy-{net.id}"
 
-    def _endpoint(self, net_id: str, address: str) -> dict[str, Any]:
+    def _options(self, name: str, net_id: str, address: str) -> dict[str, str]:
         net = self.nets[net_id]
         length = 16 if net_id == INGRESS else 24
-        options = {ADDRESS_OPTION: f"{address}/{length}"}
+        options = {ADDRESS_OPTION: f"{address}/{length}", TASK_OPTION: f"task-{name}"}
         if net_id == INGRESS:
             options[GATEWAY_OPTION] = "1"
         else:
             options |= ipv6_options(net.ipv6, address, "", (1, 48))
-        return {self._engine_name(net): {"DriverOpts": options}}
+        return options
 
     def _engine_network(self, host: int, net: Net) -> None:
         with contextlib.suppress(LabError):

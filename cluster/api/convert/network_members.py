@@ -9,6 +9,7 @@ from cluster.model.endpoint import NetworkAttachment
 from cluster.model.ids import NodeId
 from cluster.model.ipv6 import named_by
 from cluster.model.network import Network
+from cluster.model.network_view import INGRESS6_OPTION, INGRESS_OPTION
 from cluster.model.node import Node
 from cluster.model.service import Service
 from cluster.model.task import Task
@@ -75,6 +76,18 @@ def containers_json(network: Network, state: ClusterState, node_id: NodeId) -> d
             addresses = shown_addresses(network, plain.address, endpoint.address6)
             found[endpoint.container_id] = _container(endpoint.name, plain.id, addresses)
     return found
+
+
+def linked_container_json(inspected: dict[str, Any]) -> dict[str, Any]:
+    """Return a container's entry in the ingress network, if a router holds its address there."""
+    for endpoint in (inspected["NetworkSettings"].get("Networks") or {}).values():
+        options = endpoint.get("DriverOpts") or {}
+        if addresses := [
+            options[key] for key in (INGRESS_OPTION, INGRESS6_OPTION) if key in options
+        ]:
+            name = inspected["Name"].removeprefix("/")
+            return {inspected["Id"]: _container(name, endpoint["EndpointID"], addresses)}
+    return {}
 
 
 def _with_ipv6(member: str, addresses: list[str]) -> dict[str, str]:

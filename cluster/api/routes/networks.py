@@ -114,6 +114,19 @@ async def _local_members(api: RequestContext, network: Network) -> dict[str, obj
             answer = await api.engine.request("GET", f"/networks/{quote(part['Name'], safe='')}")
             if answer.status == HTTPStatus.OK:
                 members |= answer.json().get("Containers") or {}
+    if network.spec.ingress:
+        members |= await _linked_members(api)
+    return members
+
+
+async def _linked_members(api: RequestContext) -> dict[str, object]:
+    """Return this node's containers whose ingress address the router of another network holds."""
+    listed = await api.engine.request("GET", "/containers/json")
+    members: dict[str, object] = {}
+    for container in listed.json() if listed.status == HTTPStatus.OK else ():
+        answer = await api.engine.request("GET", f"/containers/{container['Id']}/json")
+        if answer.status == HTTPStatus.OK:
+            members |= network_members.linked_container_json(answer.json())
     return members
 
 

@@ -1,8 +1,8 @@
 """Makes a container look to a front proxy as it does under Docker Compose.
 
-Such a proxy takes a container's address and port from the engine. A task with a published port or
-a domain is also in the ingress network, which carries no connections between tasks, and the engine
-then shows no ports at all. So labels tell Traefik what it would have found by itself. `container`
+Such a proxy takes a container's address and port from the engine. For a task with a published port
+or a domain the engine shows no ports at all. It may also show the ingress network, which carries no
+connections between tasks. So labels tell Traefik what it would have found by itself. `container`
 applies this to its create request; no label of the user or the image is changed.
 
 This module matches text of Traefik: the names of its labels.

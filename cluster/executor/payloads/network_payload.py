@@ -12,6 +12,7 @@ from typing import NamedTuple
 from cluster.executor.payloads.create_payload import CLUSTER_LABEL, driver_options
 from cluster.model import network_view
 from cluster.model.dns_search import EngineResolver, with_search_domain
+from cluster.model.encryption import is_encrypted
 from cluster.model.endpoint import NetworkAttachment
 from cluster.model.ids import ClusterId
 from cluster.model.ipv6_endpoint import ipv6_options, resolver_address
@@ -31,6 +32,7 @@ class JoinedNetwork(NamedTuple):
     address6: str = ""  # if the service names it
     api_version: tuple[int, int] = (0, 0)  # of the engine
     links: tuple[str, ...] = ()  # see `reserved_names`
+    task_id: str = ""
 
 
 def network_request(network: network_view.NetworkView, cluster_id: ClusterId) -> Json:
@@ -48,6 +50,8 @@ def network_request(network: network_view.NetworkView, cluster_id: ClusterId) ->
 def endpoint_settings(joined: JoinedNetwork) -> Json:
     """Return the ``EndpointSettings`` of a task in one of its networks."""
     options = {**joined.options, network_view.ADDRESS_OPTION: joined.attachment.address}
+    if joined.task_id:
+        options[network_view.TASK_OPTION] = joined.task_id
     if joined.is_ingress:
         options[network_view.GATEWAY_OPTION] = "1"
         own = joined.attachment.address.partition("/")[0]
@@ -61,6 +65,34 @@ def endpoint_settings(joined: JoinedNetwork) -> Json:
     return kept(DriverOpts=options, Links=list(joined.links))
 
 
+def without_ingress(task: Task, networks: Sequence[JoinedNetwork]) -> list[JoinedNetwork]:
+    """Let the router of one of a task's own networks hold its ingress addresses, if one can.
+
+    The engine adds its bridge to a container whose gateway is in an internal network, unless all
+    its networks are internal. It also tells the driver of such a network of no ports in mode host.
+    """
+    own = [joined for joined in networks if not joined.is_ingress]
+    ingress = next((joined for joined in networks if joined.is_ingress), None)
+    if ingress is None:
+        return own
+    ports = task.endpoint_spec.ports if task.endpoint_spec else ()
+    suitable = [joined for joined in own if not joined.network.is_internal]
+    if not suitable and all(port.publish_mode != "host" for port in ports):
+        suitable = own
+    suitable = [joined for joined in suitable if joined.network.has_ipv4]
+    options = {
+        network_view.GATEWAY_OPTION: "1",
+        network_view.INGRESS_OPTION: ingress.attachment.address,
+    }
+    if address6 := endpoint_settings(ingress)["DriverOpts"].get(network_view.ADDRESS6_OPTION):
+        options[network_view.INGRESS6_OPTION] = address6
+        suitable = [joined for joined in suitable if joined.network.ipv6 is not None]
+    if not suitable:
+        return list(networks)
+    linked = suitable[0]._replace(options={**suitable[0].options, **options})
+    return [linked if joined is suitable[0] else joined for joined in own]
+
+
 def further_endpoints(task: Task, networks: Sequence[JoinedNetwork]) -> dict[str, Json]:
     """Return the networks to which a container is connected after its creation, with the settings.
 
@@ -69,8 +101,9 @@ def further_endpoints(task: Task, networks: Sequence[JoinedNetwork]) -> dict[str
     if not networks:
         return {}
     predefined = [n.target for n in task.spec.networks if n.target in PREDEFINED_NETWORKS]
+    further = [joined for joined in networks if joined is not _first(networks)]
     return {
-        **{joined.engine_name: endpoint_settings(joined) for joined in networks[1:]},
+        **{joined.engine_name: endpoint_settings(joined) for joined in further},
         **{name: kept(DriverOpts=driver_options(task, name)) for name in predefined},
     }
 
@@ -80,7 +113,7 @@ def join_first(payload: Json, networks: Sequence[JoinedNetwork], engine: EngineR
 
     Engines before API 1.44 accept one network there; the others are connected after that.
     """
-    first = networks[0]
+    first = _first(networks)
     host = payload["HostConfig"]
     endpoints = payload.get("NetworkingConfig", {}).get("EndpointsConfig", {})
     endpoint = endpoint_settings(first)
@@ -88,7 +121,25 @@ def join_first(payload: Json, networks: Sequence[JoinedNetwork], engine: EngineR
         endpoint["MacAddress"] = mac
     host["NetworkMode"] = first.engine_name
     payload["NetworkingConfig"] = {"EndpointsConfig": {first.engine_name: endpoint}}
-    if (own := next((j for j in networks if not j.is_ingress), None)) is not None:
+    if (own := _of_resolver(networks)) is not None:
         resolver = resolver_address(own.network.gateway, own.network.ipv6, own.api_version)
         host["Dns"] = [resolver, *host.get("Dns", ())]
         host.update(with_search_domain(host, engine))
+
+
+def _first(networks: Sequence[JoinedNetwork]) -> JoinedNetwork:
+    """Return the network in which a container is created: that of its visitors, if it has one."""
+    linked = (joined for joined in networks if network_view.INGRESS_OPTION in joined.options)
+    return next(linked, networks[0])
+
+
+def _of_resolver(networks: Sequence[JoinedNetwork]) -> JoinedNetwork | None:
+    """Return the network in which a container looks for a name first.
+
+    As under Compose, internal networks come last: a peer with a port has its host name in another.
+    That takes no traffic out of an encrypted network.
+    """
+    own = [joined for joined in networks if not joined.is_ingress]
+    if own and is_encrypted(own[0].network.vni):
+        own = [joined for joined in own if is_encrypted(joined.network.vni)]
+    return min(own, key=lambda joined: joined.network.is_internal, default=None)

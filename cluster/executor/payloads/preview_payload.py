@@ -1,4 +1,4 @@
-"""Adapts the container-create request of a preview: its limits, and the address of its host name.
+"""Puts the limits of a preview into its container-create request.
 
 `create_payload` applies the limits last, to services, their steps and one-off tasks alike. So no
 setting of any client lifts a limit, and the stored service stays as its file has it.
@@ -6,12 +6,8 @@ setting of any client lifts a limit, and the stored service stays as its file ha
 
 from typing import Final
 
-from cluster.model.hooks import extensions_of
-from cluster.model.network_view import ADDRESS_OPTION, NO_IPV4_OPTION, SHORT_ID
 from cluster.model.spec_struct import Json
-from cluster.model.task import Task
 from cluster.model.units import MIB_BYTES
-from stack.engine_api.previews import PREVIEW_LABEL
 
 _BYTES_PER_PROCESS: Final = MIB_BYTES
 """Processes and threads follow the memory limit, so a token's quota of memory bounds their sum."""
@@ -51,26 +47,3 @@ def with_preview_limits(host: Json) -> Json:
     if ulimits := host.get("Ulimits"):
         limited["Ulimits"] = [one for one in ulimits if one["Name"].lower() != _REAL_TIME_ULIMIT]
     return limited | {"PidsLimit": processes, "CpuShares": _CPU_SHARES, "OomScoreAdj": _OOM_SCORE}
-
-
-def with_preview_address(payload: Json, task: Task) -> Json:
-    """Let the host name of a preview's container lead to its address in its own network.
-
-    The engine may choose the address in the ingress network, which a task without a domain joins
-    only as its way out. No other task would reach a server that listens on or announces that one.
-    """
-    host = payload["HostConfig"]
-    if PREVIEW_LABEL not in (task.service_labels or ()) or extensions_of(task.spec).has_http:
-        return payload
-    if len(task.networks) <= 1 or host.get("UTSMode"):
-        return payload
-    options = payload["NetworkingConfig"]["EndpointsConfig"][host["NetworkMode"]]["DriverOpts"]
-    if NO_IPV4_OPTION in options:
-        return payload
-    address, _, _ = options[ADDRESS_OPTION].partition("/")
-    name = payload.get("Hostname") or task.id[:SHORT_ID]
-    names = name
-    if domain := payload.get("Domainname"):
-        names = f"{name}.{domain} {name}"  # one line of /etc/hosts, with the full name first
-    hosts = [*host.get("ExtraHosts", ()), f"{names}:{address}"]
-    return {**payload, "Hostname": name, "HostConfig": {**host, "ExtraHosts": hosts}}

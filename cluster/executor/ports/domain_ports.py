@@ -3,24 +3,22 @@
 import asyncio
 import contextlib
 import time
-from ipaddress import IPv4Interface
+from ipaddress import IPv4Address
 
 from cluster.engine.engine import Engine
 from cluster.engine.freezes import engine_time_s, freezes
 from cluster.errors import ClusterError
-from cluster.executor.engine_networks import NetworkSource
+from cluster.executor.observed_container import visited_address
 from cluster.executor.ports.port_check import PortCheck, may_hide_listeners
 from cluster.model.observed_container import ObservedContainer, PortState
-from cluster.model.task import Checks, Task
+from cluster.model.task import Checks
 
 
 class DomainPorts:
     """The ports of one task's domains."""
 
-    def __init__(self, task: Task, engine: Engine, networks: NetworkSource) -> None:
-        self._task = task
+    def __init__(self, engine: Engine) -> None:
         self._engine = engine
-        self._networks = networks
         self._check: PortCheck | None = None
         self._may_hide_listeners: bool | None = None  # known once a port was closed
         self._looked_at_s = engine_time_s()
@@ -28,7 +26,7 @@ class DomainPorts:
 
     async def states(self, container: ObservedContainer, checks: Checks) -> list[PortState]:
         """Return the states of the ports, as far as they can be known."""
-        self._check = self._check or await self._new_check()
+        self._check = self._check or await self._new_check(container)
         if self._check is None:
             return []
         pid = container.pid
@@ -52,14 +50,11 @@ class DomainPorts:
         self._looked_at_s = now_s
         return time.monotonic() - self._frozen_s
 
-    async def _new_check(self) -> PortCheck | None:
+    async def _new_check(self, container: ObservedContainer) -> PortCheck | None:
         """Return a check of the address at which visitors arrive; None if the task has none."""
-        for attachment in self._task.networks:
-            if self._networks.network(attachment.network_id) is None:  # the daemon has restarted
-                with contextlib.suppress(ClusterError):
-                    await self._networks.wait_task_networks(self._task)
-            if self._networks.is_ingress(attachment.network_id):
-                return PortCheck(IPv4Interface(attachment.address).ip)
+        with contextlib.suppress(ClusterError):
+            if address := visited_address(await self._engine.inspect(container.container_id)):
+                return PortCheck(IPv4Address(address))
         return None
 
     async def _may_hide(self, container: ObservedContainer) -> bool:

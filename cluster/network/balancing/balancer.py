@@ -41,12 +41,12 @@ class Balancer:
         self._changes += 1
         turn = f"{own_index} {self._changes}"
         if self._applied is None:
-            # without virtual addresses there is no table, which would cost connection tracking
-            if wanted.chains or self._nftables.has_table(self._family, TABLE):
+            if wanted.needs_table or self._nftables.has_table(self._family, TABLE):
                 self._nftables.run(balancer_rules.render_table(wanted, network.gateway, turn))
                 keep_half_closed(self._namespace)
                 self._applied = wanted
                 vips = {service.vip for service in network.services}  # the counter starts anew
+                vips.update(wanted.redirected)
                 self._conntrack.delete_if(lambda flow: was_refused(flow, vips))
         elif text := balancer_rules.render_change(self._applied, wanted, turn, self._family):
             self._applied = None  # until the change has succeeded
@@ -79,8 +79,10 @@ class Balancer:
         self._conntrack.close()
 
     def _is_stale(self, connection: Connection) -> bool:
-        """Whether a connection leads to a task that ended, or a UDP flow to one that is ending."""
+        """Whether a connection is one of a task that ended, or a UDP flow to one that is ending."""
         task = connection.reply_source
+        if not self.half_open.handed_on.isdisjoint((task, connection.client)):
+            return True
         if task == connection.destination:
             return False
         is_udp = connection.protocol == socket.IPPROTO_UDP
@@ -88,8 +90,9 @@ class Balancer:
 
 
 def vips_of(balancing: balancer_rules.Balancing) -> frozenset[str]:
-    """Return the virtual addresses that have backends."""
-    return frozenset(vip for chain in balancing.chains.values() for _, vip in chain.entries)
+    """Return the virtual addresses that have backends, and the addresses that act as such."""
+    vips = (vip for chain in balancing.chains.values() for _, vip in chain.entries)
+    return frozenset((*vips, *balancing.redirected))
 
 
 def was_refused(flow: Connection, vips: Collection[str]) -> bool:

@@ -19,8 +19,8 @@ from typing import Final
 
 import msgspec
 
-from cluster.model.network_view import NetworkView, backends_in
-from cluster.network.device_names import TABLE
+from cluster.model.network_view import NetworkView, backends_in, named_addresses_in
+from cluster.network.device_names import TABLE, TUNNEL, tunnel_mac
 
 SERVICE: Final = "s_"
 """Begins the names of the chains of services, before the ID."""
@@ -50,16 +50,31 @@ class Balancing(msgspec.Struct, frozen=True, kw_only=True):
     """The chains of all virtual addresses of a network that have backends.
 
     `own` are this node's own tasks: a task's connection to a virtual address may lead back to the
-    task itself, which works only if it is masqueraded.
+    task itself, which works only if it is masqueraded. `senders` has the node of each remote
+    address that passes from task to task. What any other node sends from it is dropped.
+
+    `redirected` has the chains of the named addresses that act as virtual ones, except for the
+    clients and addresses in `direct`. New connections to the `closed` addresses are refused.
     """
 
     chains: Chains = {}
     own: frozenset[str] = frozenset()
+    senders: Mapping[str, int] = {}
+    redirected: Mapping[str, str] = {}
+    direct: frozenset[tuple[str, str]] = frozenset()
+    closed: frozenset[str] = frozenset()
+
+    @property
+    def needs_table(self) -> bool:
+        """Whether there are rules to load, which cost connection tracking."""
+        return bool(self.chains or self.senders or self.closed)
 
 
 def plan_balancing(network: NetworkView, own_index: int) -> Balancing:
     """Return the backends of each virtual address."""
     serving = backends_in(network)
+    redirected = _redirected(network, serving)
+    own = [task for task in network.tasks if task.node_index == own_index]
     return Balancing(
         chains={
             SERVICE + service.service_id: Chain(
@@ -69,7 +84,21 @@ def plan_balancing(network: NetworkView, own_index: int) -> Balancing:
             for service in network.services
             if service.vip and service.service_id in serving
         },
-        own=frozenset(task.address for task in network.tasks if task.node_index == own_index),
+        own=frozenset(task.address for task in own),
+        redirected={address: SERVICE + service for address, service in redirected.items()},
+        # A replica that calls another one, as in a database cluster, means no third.
+        direct=frozenset(
+            (task.address, address)
+            for address, service in redirected.items()
+            for task in own
+            if task.service_id == service
+        ),
+        closed=frozenset(task.address for task in own if task.is_closed),
+        senders={
+            task.address: task.node_index
+            for task in network.tasks
+            if task.shares_address and task.node_index != own_index
+        },
     )
 
 
@@ -80,14 +109,32 @@ def render_table(wanted: Balancing, gateway: str, turn: str) -> str:
         ip,
         f"  map vips {{ type {address} : verdict; }}",
         f"  set own {{ type {address} . {address}; }}",
+        f"  set shared {{ type {address}; }}",
+        f"  set senders {{ type {address} . ether_addr; }}",
+        f"  set direct {{ type {address} . {address}; }}",
+        f"  set closed {{ type {address}; }}",
         f"  counter {UNSERVED} {{ }}",
+        "  chain refusal {",
+        "    meta l4proto tcp reject with tcp reset",
+        "    reject",
+        "  }",
+        "  chain predecessors {",
+        "    type filter hook prerouting priority raw;",
+        f'    iifname "{TUNNEL}" {ip} saddr @shared {ip} saddr . ether saddr != @senders drop',
+        "  }",
         "  chain input {",
         "    type filter hook input priority filter;",
         f'    {ip} daddr != {gateway} meta l4proto udp counter name "{UNSERVED}"',
         "  }",
         "  chain prerouting {",
         "    type nat hook prerouting priority dstnat;",
+        f'    iifname "{TUNNEL}" accept',  # the client's node has chosen
+        f"    {ip} saddr . {ip} daddr @direct accept",
         f"    {ip} daddr vmap @vips",
+        "  }",
+        "  chain forward {",
+        "    type filter hook forward priority filter;",
+        f"    ct state new {ip} daddr @closed jump refusal",
         "  }",
         "  chain postrouting {",
         "    type nat hook postrouting priority srcnat;",
@@ -99,9 +146,15 @@ def render_table(wanted: Balancing, gateway: str, turn: str) -> str:
 
 def render_change(have: Balancing, wanted: Balancing, turn: str, family: str = "ip") -> str:
     """Return the commands that change one state into another, "" if they are equal."""
-    lines = change_chains(have.chains, wanted.chains, turn, family)
-    for verb, addresses in (("add", wanted.own - have.own), ("delete", have.own - wanted.own)):
-        lines += [element(verb, "own", f"{a} . {a}", family) for a in sorted(addresses, key=_order)]
+    ended = sorted(have.redirected.items() - wanted.redirected.items())
+    begun = sorted(wanted.redirected.items() - have.redirected.items())
+    lines = [element("delete", "vips", address, family) for address, _ in ended]
+    lines += change_chains(have.chains, wanted.chains, turn, family)
+    lines += [element("add", "vips", f"{key} : goto {chain}", family) for key, chain in begun]
+    before = _sets(have)
+    for name, after in _sets(wanted).items():
+        for verb, keys in (("add", after - before[name]), ("delete", before[name] - after)):
+            lines += [element(verb, name, key, family) for key in sorted(keys)]
     return "".join(f"{line}\n" for line in lines)
 
 
@@ -165,6 +218,34 @@ def round_robin_map(addresses: Sequence[str], offset: int) -> str:
 def element(verb: str, into: str, text: str, family: str = "ip") -> str:
     """Return the command that adds an element to a set or map, or deletes it."""
     return f"{verb} element {family} {TABLE} {into} {{ {text} }}"
+
+
+def _redirected(network: NetworkView, serving: Mapping[str, list[str]]) -> dict[str, str]:
+    """Return the services of the named addresses that lead to a service's chain.
+
+    The address of a working replica leads to that replica alone. If that is the only backend, the
+    chain does the same, and counts the connection.
+    """
+    working = {task.address for task in network.tasks if task.state == "serving"}
+    redirected: dict[str, str] = {}
+    for address, service in named_addresses_in(network).items():
+        backends = serving.get(service, [])
+        is_working = address in working or address in backends
+        if backends == [address] or (backends and not is_working):
+            redirected[address] = service
+    return redirected
+
+
+def _sets(balancing: Balancing) -> dict[str, set[str]]:
+    """Return the elements of the table's sets, by the names of these."""
+    senders = balancing.senders.items()
+    return {
+        "own": {f"{address} . {address}" for address in balancing.own},
+        "direct": {f"{client} . {address}" for client, address in balancing.direct},
+        "closed": set(balancing.closed),
+        "shared": set(balancing.senders),
+        "senders": {f"{address} . {tunnel_mac(index)}" for address, index in senders},
+    }
 
 
 def _chain_rules(name: str, chain: Chain, turn: str, family: str) -> list[str]:

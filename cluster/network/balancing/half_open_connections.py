@@ -32,6 +32,7 @@ class HalfOpenConnections:
         """Start without tasks; `conntrack` is that of the balancer's namespace."""
         self.tasks: dict[str, TaskEndpoint] = {}  # by address
         self._replaced: set[str] = set()  # addresses that had another task in the last view
+        self.handed_on: set[str] = set()  # shared addresses whose task has left with this view
         self._conntrack = conntrack
         self._monotonic_s = monotonic_s
         self._withdrawn: dict[str, float] = {}  # deadlines, by address
@@ -49,6 +50,7 @@ class HalfOpenConnections:
         ids = {address: task.task_id for address, task in self.tasks.items()}
         ended = {address for address, task in before.items() if ids.get(address) != task.task_id}
         self._replaced = ended & ids.keys()
+        self.handed_on = {address for address in ended if before[address].shares_address}
         paused = {
             address
             for address, task in before.items()

@@ -18,7 +18,7 @@ from typing import Final
 
 import msgspec
 
-from cluster.network.device_names import TUNNEL
+from cluster.network.device_names import TUNNEL, is_router_link
 from cluster.network.kernel import namespaces
 from cluster.network.overlay_plan import (
     RETURN_TABLE_BASE,
@@ -30,6 +30,7 @@ from cluster.network.overlay_plan import (
     Setting,
     Tunnel,
     TunnelEntry,
+    local_link,
 )
 from cluster.system.netlink_socket import (
     CREATE,
@@ -59,6 +60,7 @@ IFLA_INFO_KIND = 1
 IFLA_INFO_DATA = 2
 VETH_INFO_PEER = 1
 IFF_UP = 1
+IFF_NOARP = 0x80
 VXLAN_ID = 1
 VXLAN_LOCAL = 4
 VXLAN_LEARNING = 7
@@ -185,14 +187,15 @@ class Netlink:
         )
 
     def add_veth_pair(
-        self, name: str, peer: str, peer_namespace: str, mtu: int, *, peer_mac: str
+        self, name: str, peer: str, peer_namespace: str, mtu: int, *, peer_mac: str, mac: str = ""
     ) -> None:
         """Create a veth pair, with the peer in another namespace."""
         size = _u32(IFLA_MTU, mtu)
         with (namespaces.NAMESPACES / peer_namespace).open() as target:
             placed = _mac(IFLA_ADDRESS, peer_mac) + _u32(IFLA_NET_NS_FD, target.fileno())
             settings = attribute(VETH_INFO_PEER, _link(peer) + size + placed)
-            self._add_link(_link(name) + size, b"veth", settings)
+            own = _mac(IFLA_ADDRESS, mac) if mac else b""
+            self._add_link(_link(name) + size + own, b"veth", settings)
 
     def add_link(self, name: str, kind: str) -> None:
         """Create a device of a kind that has no settings."""
@@ -210,10 +213,11 @@ class Netlink:
                 RTM_LINK + SET, _link(name) + _u32(IFLA_NET_NS_FD, target.fileno())
             )
 
-    def set_up(self, name: str, *, mtu: int = 0) -> None:
+    def set_up(self, name: str, *, mtu: int = 0, has_arp: bool = True) -> None:
         """Bring a device up."""
         size = _u32(IFLA_MTU, mtu) if mtu else b""
-        self._socket.request(RTM_LINK + SET, _link(name, flags=IFF_UP) + size)
+        flags = IFF_UP if has_arp else IFF_UP | IFF_NOARP
+        self._socket.request(RTM_LINK + SET, _link(name, flags=flags) + size)
 
     def delete_link(self, name: str) -> None:
         """Remove a device, if it exists."""
@@ -264,30 +268,20 @@ class Netlink:
             if kind == RTN_UNICAST and prefix
         }
 
-    def add_container_route(self, address: str, device: str, mac: str) -> None:
-        """Add the route to a local container."""
-        index = self._index_of(device)
-        route = RTMSG.pack(
-            _family(address), _bits(address), PROTOCOL, RT_SCOPE_LINK, RTN_UNICAST, 0
-        )
-        route += _ip(RTA_DST, address) + _u32(RTA_OIF, index)
-        self._socket.request(RTM_ROUTE + NEW, route, CREATE | REPLACE)
-        self._socket.request(RTM_NEIGH + NEW, _neighbour(index, address, mac), CREATE | REPLACE)
-
     # ---- plans
 
     def apply(self, add: Iterable[Setting], remove: Iterable[Setting]) -> None:
         """Add and remove settings, additions first, so that nothing is missing in between."""
         indexes = functools.cache(self._index_of)
         for setting in add:
-            kind, body = _encoded(setting, indexes)
-            # A route, neighbour or tunnel entry replaces the one with the same key.
-            how = EXCLUSIVE if kind in {RTM_ADDR, RTM_RULE} else REPLACE
-            with _ignoring(errno.EEXIST):
+            with _ignoring(errno.EEXIST, *_errors_of_lost_link(setting)):
+                kind, body = _encoded(setting, indexes)
+                # A route, neighbour or tunnel entry replaces the one with the same key.
+                how = EXCLUSIVE if kind in {RTM_ADDR, RTM_RULE} else REPLACE
                 self._socket.request(kind + NEW, body, CREATE | how)
         for setting in remove:
-            kind, body = _encoded(setting, indexes)
-            with _ignoring(errno.ENOENT, errno.ESRCH, errno.EADDRNOTAVAIL):
+            with _ignoring(errno.ENOENT, errno.ESRCH, errno.EADDRNOTAVAIL, errno.ENODEV):
+                kind, body = _encoded(setting, indexes)
                 self._socket.request(kind + DEL, body)
 
     def read(self, *, with_ipv6: bool = False) -> OverlayPlan:
@@ -301,13 +295,14 @@ class Netlink:
 
     def _read_devices(self, names: dict[int, str], family: int) -> Iterator[Setting]:
         for (_, _, index), attrs in self._dump(RTM_ADDR, IFADDRMSG, family):
-            name = names.get(index)
+            name = names.get(index, "")
             address = _local(attrs)
-            if name in {"lo", TUNNEL} and address not in {"127.0.0.1", "::1"}:
+            is_planned = name in {"lo", TUNNEL} or is_router_link(name)
+            if is_planned and address not in {"127.0.0.1", "::1"}:
                 yield Address(name, address)
         for (_, index, state, _), attrs in self._dump(RTM_NEIGH, NDMSG, family):
-            if names.get(index) == TUNNEL and state & NUD_PERMANENT:
-                yield Neighbour(_address(attrs, NDA_DST), attrs[NDA_LLADDR].hex(":"))
+            if index in names and state & NUD_PERMANENT:
+                yield Neighbour(_address(attrs, NDA_DST), attrs[NDA_LLADDR].hex(":"), names[index])
 
     def _read_tunnel_entries(self, names: dict[int, str]) -> Iterator[TunnelEntry]:
         for (_, index, _, _), attrs in self._dump(RTM_NEIGH, NDMSG, AF_BRIDGE):
@@ -324,7 +319,8 @@ class Netlink:
                 yield Route(destination, table=table)
             elif kind == RTN_LOCAL:
                 yield Route(destination, device="lo", table=table)
-            elif gateway := _address(attrs, RTA_GATEWAY):
+            else:
+                gateway = _address(attrs, RTA_GATEWAY)
                 yield Route(destination, gateway, names.get(_number(attrs, RTA_OIF), ""), table)
 
     def _read_rules(self, family: int) -> Iterator[ReturnRule]:
@@ -395,24 +391,41 @@ def _encoded(setting: Setting, index_of: Callable[[str], int]) -> tuple[int, byt
     match setting:
         case Address(device, address):
             return RTM_ADDR, _own_address(index_of(device), address, _bits(address))
-        case Neighbour(address, mac):
-            return RTM_NEIGH, _neighbour(index_of(TUNNEL), address, mac)
+        case Neighbour(address, mac, device):
+            return RTM_NEIGH, _neighbour(index_of(device), address, mac)
         case TunnelEntry(mac, node_address):
             entry = NDMSG.pack(AF_BRIDGE, index_of(TUNNEL), NUD_PERMANENT | NUD_NOARP, NTF_SELF)
             return RTM_NEIGH, entry + _ip(NDA_DST, node_address) + _mac(NDA_LLADDR, mac)
-        case Route(destination, gateway, device, table):
-            address, _, prefix = destination.partition("/")
-            kind, flags = (RTN_UNICAST, RTNH_F_ONLINK) if gateway else (RTN_UNREACHABLE, 0)
-            way = _ip(RTA_GATEWAY, gateway) + _u32(RTA_OIF, index_of(device)) if gateway else b""
-            if device and not gateway:
-                kind = RTN_LOCAL
-                way = _u32(RTA_OIF, index_of(device))
-            route = RTMSG.pack(_family(address), int(prefix), PROTOCOL, 0, kind, flags)
-            return RTM_ROUTE, route + _ip(RTA_DST, address) + _u32(RTA_TABLE, table) + way
+        case Route():
+            return RTM_ROUTE, _route(setting, index_of)
         case ReturnRule(mark, table, is_ipv6):
             family = AF_INET6 if is_ipv6 else AF_INET
             rule = RTMSG.pack(family, 0, 0, 0, FR_ACT_TO_TBL, 0) + _u32(FRA_FWMARK, mark)
             return RTM_RULE, rule + _u32(FRA_TABLE, table) + _u32(FRA_PRIORITY, RULE_PRIORITY)
+
+
+def _route(route: Route, index_of: Callable[[str], int]) -> bytes:
+    address, _, prefix = route.destination.partition("/")
+    way = _u32(RTA_OIF, index_of(route.device)) if route.device else b""
+    kind = RTN_UNICAST
+    scope = 0
+    flags = 0
+    if route.gateway:
+        flags = RTNH_F_ONLINK
+        way += _ip(RTA_GATEWAY, route.gateway)
+    elif not route.device:
+        kind = RTN_UNREACHABLE
+    elif route.device == "lo":
+        kind = RTN_LOCAL
+    else:
+        scope = RT_SCOPE_LINK
+    header = RTMSG.pack(_family(address), int(prefix), PROTOCOL, scope, kind, flags)
+    return header + _ip(RTA_DST, address) + _u32(RTA_TABLE, route.table) + way
+
+
+def _errors_of_lost_link(setting: Setting) -> tuple[int, ...]:
+    """A container's link ends with the container, which the engine may tell late or never."""
+    return (errno.ENODEV,) if local_link(setting) else ()
 
 
 def _link(name: str, index: int = 0, flags: int = 0) -> bytes:

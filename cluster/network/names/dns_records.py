@@ -250,7 +250,9 @@ def _zone(network: network_view.NetworkView, own_index: int) -> Zone:
     suffix = b"." + network.name.lower().encode()
     reverse: dict[bytes, bytes] = {}
     for family in network_view.by_family(network):
-        reverse |= {_packed(s.vip): s.name.encode() + suffix for s in family.services if s.vip}
+        for service in family.services:
+            addresses = filter(None, (service.vip, *service.named_addresses))
+            reverse |= dict.fromkeys(map(_packed, addresses), service.name.encode() + suffix)
         reverse |= {_packed(task.address): task.name.encode() + suffix for task in family.tasks}
     local = {task.service_id for task in network.tasks if task.node_index == own_index}
     stacks: dict[str, str] = {
@@ -301,7 +303,7 @@ def _name_tables(network: network_view.NetworkView) -> NameTables:
             serving.setdefault(service_id, []).extend(map(_packed, backends))
     for service in chain.from_iterable(one.services for one in families):
         tasks = tuple(sorted(serving.get(service.service_id, ()))) if service.service_id else ()
-        addresses = (_packed(service.vip),) if service.vip else tasks
+        addresses = (_packed(service.address or service.vip),) if service.vip else tasks
         for name in (service.name, *service.aliases):
             key = name.lower().encode()
             _add(names, key, addresses)
@@ -320,7 +322,7 @@ def _container_names(
     names: dict[bytes, tuple[bytes, ...]] = {}
     for service in chain.from_iterable(family.services for family in families):
         for name in service.container_names if service.vip else ():
-            _add(names, name.lower().encode(), (_packed(service.vip),))
+            _add(names, name.lower().encode(), (_packed(service.address or service.vip),))
     return names
 
 

@@ -63,7 +63,8 @@ async def answer_without_engine(
                         await opened.aclose()
                         tried.clear()
             for endpoint in network.state.endpoints.values():
-                has_names = endpoint.is_joined and not endpoint.is_gateway  # ingress has none
+                is_in_ingress = endpoint.is_gateway and not endpoint.ingress_address
+                has_names = endpoint.is_joined and not is_in_ingress
                 if has_names and endpoint.sandbox not in tried:
                     tried.add(endpoint.sandbox)
                     try:

@@ -354,12 +354,16 @@ def host_mode_ports(endpoints: Mapping[str, EngineEndpoint]) -> dict[str, ingres
     """Return the ports that containers publish on this node only.
 
     The engine publishes the ports of containers whose gateway is its own bridge. Where the gateway
-    is the ingress network, the ports must be published here.
+    leads to the ingress network, the ports must be published here.
 
     Raises:
         InvalidArgument: a port is of a kind that only the engine's bridge can publish.
     """
-    gateways = {e.sandbox: e.address for e in endpoints.values() if e.is_gateway and e.sandbox}
+    gateways = {
+        endpoint.sandbox: endpoint.ingress_address or endpoint.address
+        for endpoint in endpoints.values()
+        if endpoint.is_gateway and endpoint.sandbox
+    }
     rules: dict[str, ingress_rules.PortRule] = {}
     for endpoint in endpoints.values():
         if endpoint.sandbox not in gateways:

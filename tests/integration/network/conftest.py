@@ -71,7 +71,8 @@ def plane() -> Iterator[DataPlane]:
             ]
         web = "idshop_web"
         plane.run(1, "web.1", {front.id: "10.50.1.11", INGRESS: "10.255.1.11"}, service=web)
-        plane.run(2, "web.2", {front.id: "10.50.1.12", INGRESS: "10.255.1.12"}, service=web)
+        with_two_interfaces = {front.id: "10.50.1.12", INGRESS: "10.255.1.12"}
+        plane.run(2, "web.2", with_two_interfaces, service=web, is_linked=False)
         plane.run(1, "cli.1", {front.id: "10.50.1.21", back.id: "10.50.2.21"})
         plane.run(2, "rr.1", {front.id: "10.50.1.31"}, service="idshop_rr")
         plane.run(1, "rr.2", {front.id: "10.50.1.32"}, service="idshop_rr")

@@ -112,15 +112,26 @@ def test_tasks_of_a_node_that_is_down_are_not_in_the_view() -> None:
         (T1, S.READY, "t1"),
         (replace(T1, desired_state=S.SHUTDOWN), S.READY, "t1"),
         (replace(T1, desired_state=S.SHUTDOWN), S.RUNNING, "t9"),  # t1's node was away
+        (replace(T1, desired_state=S.SHUTDOWN), S.STARTING, "t9"),
     ],
 )
 def test_of_several_tasks_with_one_address_only_its_owner_is_in_the_view(
     before: Task, after: TaskState, owner: str
 ) -> None:
-    new = task("t9", WEB, "b", ("front", "10.0.1.3/24"), state=after)
+    desired = S.READY if after is S.READY else S.RUNNING
+    new = task("t9", WEB, "b", ("front", "10.0.1.3/24"), state=after, desired=desired)
     for name in ("a", "b"):
         (front,) = view(name, FRONT, A, B, WEB, before, new).networks
         assert [t.task_id for t in front.tasks] == [owner]
+
+
+def test_an_address_does_not_return_to_a_task_that_was_given_up() -> None:
+    given_up = replace(T1, desired_state=S.SHUTDOWN)
+    new = task("t9", WEB, "b", ("front", "10.0.1.3/24"), state=S.STARTING, made_at=5)
+    views = NetworkViews(make_state(FRONT, A, B, WEB, given_up, new))
+    changes = (Updated(replace(new, status=replace(new.status, state=S.FAILED))),)
+    views.apply(changes, views.state.apply(changes))
+    assert views.view_of(A.id).networks[0].tasks == ()
 
 
 def test_a_service_without_tasks_still_has_its_name_and_address() -> None:

@@ -5,7 +5,7 @@ import math
 import os
 import socket
 from ipaddress import IPv4Address
-from unittest.mock import Mock
+from unittest.mock import AsyncMock, Mock
 
 import pytest
 
@@ -73,7 +73,9 @@ def test_a_busy_server_is_open_and_one_that_hangs_is_not(look):
 async def test_connections_that_wait_for_a_frozen_server_do_not_close_its_port(monkeypatch):
     monkeypatch.setattr(port_check, "MAX_ACCEPT_WAIT_S", 0.2)
     monkeypatch.setattr(freezes, "_spans", {"c": [Span(0, math.inf)]})
-    ports = DomainPorts(Mock(networks=[Mock(address=ADDRESS)]), Mock(), Mock())
+    options = {"stackyard.gateway": "1", "stackyard.address": ADDRESS}
+    inspected = {"NetworkSettings": {"Networks": {"front": {"DriverOpts": options}}}}
+    ports = DomainPorts(Mock(inspect=AsyncMock(return_value=inspected)))
     container = ObservedContainer(container_id="c", pid=os.getpid())
     with socket.create_server((ADDRESS, 0)) as server:
         port = server.getsockname()[1]

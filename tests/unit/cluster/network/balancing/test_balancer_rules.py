@@ -24,14 +24,32 @@ delete table ip stackyard
 table ip stackyard {
   map vips { type ipv4_addr : verdict; }
   set own { type ipv4_addr . ipv4_addr; }
+  set shared { type ipv4_addr; }
+  set senders { type ipv4_addr . ether_addr; }
+  set direct { type ipv4_addr . ipv4_addr; }
+  set closed { type ipv4_addr; }
   counter unserved { }
+  chain refusal {
+    meta l4proto tcp reject with tcp reset
+    reject
+  }
+  chain predecessors {
+    type filter hook prerouting priority raw;
+    iifname "vx0" ip saddr @shared ip saddr . ether saddr != @senders drop
+  }
   chain input {
     type filter hook input priority filter;
     ip daddr != 10.0.1.1 meta l4proto udp counter name "unserved"
   }
   chain prerouting {
     type nat hook prerouting priority dstnat;
+    iifname "vx0" accept
+    ip saddr . ip daddr @direct accept
     ip daddr vmap @vips
+  }
+  chain forward {
+    type filter hook forward priority filter;
+    ct state new ip daddr @closed jump refusal
   }
   chain postrouting {
     type nat hook postrouting priority srcnat;

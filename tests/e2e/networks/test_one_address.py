@@ -1,0 +1,128 @@
+"""A container has one address in each of its networks, and keeps it."""
+
+import pytest
+
+from tests.e2e.networks.name_lookups import eventually
+from tools.lab.cluster import HOSTS, wait_for
+from tools.support.small_image import SMALL, import_small
+
+# It listens only on the first address of its host name, and answers with that and its client's.
+SERVE = """
+busybox mkdir -p /tmp/cgi-bin
+set -- $$(busybox hostname -i)
+echo "#!/bin/sh
+echo; echo $$1 \\$$REMOTE_ADDR" >/tmp/cgi-bin/who
+busybox chmod +x /tmp/cgi-bin/who
+exec busybox httpd -f -p "$$1:80" -h /tmp
+"""
+WHO = "/cgi-bin/who"
+
+
+def server(host, deploy=None, **keys):
+    placement = {"constraints": [f"node.hostname==h{host}" if host else "node.role==worker"]}
+    return {
+        "image": SMALL,
+        "command": ["sh", "-c", SERVE],
+        "stop_signal": "SIGKILL",
+        "deploy": {"placement": placement, "restart_policy": {"delay": "0s"}, **(deploy or {})},
+        **keys,
+    }
+
+
+def shell(cluster, container, line):
+    return cluster.enter(container, "sh", "-c", line).stdout.split()
+
+
+def ask(cluster, client, name):
+    return shell(cluster, client, f"busybox timeout 3 busybox wget -qO- http://{name}{WHO}")
+
+
+def look_up(cluster, client, name):
+    said = shell(cluster, client, f"busybox ping -c1 -W1 {name} || true")
+    return said[2].strip("():")
+
+
+def interfaces(cluster, container):
+    return shell(cluster, container, "busybox ls /sys/class/net | busybox grep eth")
+
+
+@pytest.fixture(autouse=True)
+def _image(cluster):
+    import_small(cluster.lab, *HOSTS)
+
+
+@pytest.mark.parametrize("host", [1, 2])  # they have different engines
+def test_a_server_on_its_host_name_is_reached_by_peers_and_visitors(cluster, host):
+    both = ["back", "default"]
+    services = {
+        "one": server(host, ports=["8090:80"]),
+        "two": server(host, ports=["8091:80"], networks=both),
+        "inner": server(host, ports=["8092:80"], networks=["back"]),
+        "peer": server(3, networks=both),
+    }
+    file = cluster.compose_file({"services": services, "networks": {"back": {"internal": True}}})
+    cluster.stack("deploy", "--stable", "0", "--resolve-image", "never", "-c", file, "s")
+    [peer] = cluster.containers("s_peer")
+    for name, port, count in (("one", 8090, 1), ("two", 8091, 2), ("inner", 8092, 1)):
+        [container] = cluster.containers(f"s_{name}")
+        assert len(interfaces(cluster, container)) == count
+        address, _ = wait_for(name, lambda name=name: ask(cluster, peer, name))
+        assert look_up(cluster, peer, name) == address
+        assert ask(cluster, peer, f"{cluster.address(1)}:{port}") == [address, cluster.address(3)]
+
+
+def test_a_replica_keeps_its_address_and_clients_may_remember_it(cluster):
+    def deploy(web):
+        cluster.deploy("s", {"web": web, "peer": server(3)})
+
+    def answers_from(address):
+        eventually("the server", address, lambda: ask(cluster, peer, remembered)[0])
+
+    deploy(server(1, ports=["8090:80"]))
+    [peer] = cluster.containers("s_peer")
+    [web] = cluster.containers("s_web")
+    remembered = look_up(cluster, peer, "web")
+    answers_from(remembered)
+
+    cluster.lab.engine(1, "POST", f"/containers/{web.id}/kill")
+    cluster.wait_running("s_web", 1, without=[web.id])
+    answers_from(remembered)
+
+    # It moves to another node, after a step that needs the old task to go on serving.
+    step = {"command": ["busybox", "wget", "-qO-", f"http://{remembered}{WHO}"]}
+    deploy(server(2, ports=["8090:80"], pre_start=[step]))
+    answers_from(remembered)
+    assert cluster.http(3, 8090, WHO).split()[0] == remembered
+
+    cluster.stack("stop", "s_web")
+    assert look_up(cluster, peer, "web") == remembered
+    assert "refused" in shell(cluster, peer, f"busybox wget -qO- http://{remembered} 2>&1 || true")
+    cluster.stack("start", "s_web")
+    answers_from(remembered)
+
+    deploy(server(2, {"update_config": {"order": "start-first"}}))
+    [web] = cluster.wait_running("s_web", 1)
+    [other] = shell(cluster, web, "busybox hostname -i")
+    assert len({remembered, other, look_up(cluster, peer, "web")}) == 3
+    answers_from(other)
+
+
+def test_a_returning_node_leaves_the_address_to_the_starting_replacement(cluster):
+    check = {"test": ["CMD", "busybox", "ls", "/tmp/ready"], "interval": "1s", "retries": 300}
+    db = server(0, healthcheck=check, stop_signal="SIGTERM", stop_grace_period="4s")
+    cluster.deploy("s", {"db": db, "peer": server(1)}, "--detach")
+    [peer] = cluster.wait_running("s_peer", 1)
+    [old] = wait_for("the first container", lambda: cluster.containers("s_db"))
+    shell(cluster, old, "busybox mkdir -p /tmp/ready")
+    cluster.wait_running("s_db", 1)
+    address = look_up(cluster, peer, "db")
+
+    cluster.lab.link(old.host, "down")
+    try:
+        [new] = wait_for("its replacement", lambda: set(cluster.containers("s_db")) - {old})
+    finally:
+        cluster.lab.link(old.host, "up")
+    eventually("the old container's end", [new], lambda: cluster.containers("s_db"))
+    shell(cluster, new, "busybox mkdir -p /tmp/ready")
+    cluster.wait_running("s_db", 1)
+    assert ask(cluster, peer, "db")[0] == address
