@@ -42,6 +42,10 @@ def test_the_whole_run_stays_if_a_volume_fails_after_it_was_loaded() -> None:
     assert failure_of(mishap_scenario_of(5300183), MishapSimulation) is None
 
 
+def test_the_last_full_backup_stays_when_an_empty_one_is_restored() -> None:
+    assert failure_of(mishap_scenario_of(7300848), MishapSimulation) is None
+
+
 def an_empty_volume_is_refused(monkeypatch: pytest.MonkeyPatch) -> None:
     accept = generations.accept
 

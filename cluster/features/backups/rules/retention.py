@@ -26,7 +26,7 @@ from cluster.features.backups.rules import held_moments
 from cluster.features.backups.rules.extra_room import giving_way
 from cluster.features.backups.rules.groups import BackupGroup, groups_of, is_current
 from cluster.features.backups.rules.health import home_nodes
-from cluster.features.backups.rules.shrinking import VolumeWarning
+from cluster.features.backups.rules.shrinking import VolumeWarning, last_full_extras
 from cluster.features.backups.rules.thinning import DAY_NS, HOUR_NS, RECENT_NS, thin_out
 from cluster.locality.homes import homes_of
 from cluster.model.ids import NodeId
@@ -159,9 +159,10 @@ def kept_moments(
     """Return the moments that are kept of these backups of a group.
 
     A damaged backup stays for its time, but takes the place of no intact one. Nor does an extra
-    one, which may go at any time, unless it is the last intact one of its volume.
+    one, which may go at any time, unless it is the last intact or the last full one of its volume.
     """
     extras = {(backup.volume, backup.id) for run in giving_way(backups) for backup in run}
+    extras -= {(backup.volume, backup.id) for backup in last_full_extras(backups)}
     backups = [one for one in backups if not (one.is_extra and (one.volume, one.id) in extras)]
     intact = [backup for backup in backups if not backup.is_damaged]
     moments = _moments_of_group(state, group, intact)

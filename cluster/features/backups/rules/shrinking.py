@@ -7,7 +7,7 @@ An inbox shrinks all day. So a size is *usual* for a volume once it has shrunk f
 has grown in between without a restore. Nobody is warned of the loss of a usual size.
 """
 
-from collections.abc import Iterable, Sequence
+from collections.abc import Iterable, Iterator, Sequence
 from typing import Final, NamedTuple
 
 from cluster.features.backups.rules.anonymous import anonymous_with
@@ -73,6 +73,18 @@ def before_shrinking(sizes: Iterable[BackupSize]) -> list[BackupSize]:
             steps.append(size)
     larger = steps[1:]
     return [larger[-1], larger[0]] if len(larger) > 1 else larger
+
+
+def last_full_extras(backups: Sequence[VolumeBackup]) -> Iterator[VolumeBackup]:
+    """Yield the extra backups from before a volume has shrunk, if no regular one is from then.
+
+    That happens when a volume has grown again, and is then restored to the time when it was empty.
+    """
+    for name in sorted({backup.volume for backup in backups if backup.is_extra}):
+        intact = (backup for backup in backups if backup.volume == name and not backup.is_damaged)
+        by_size = {size_of(backup): backup for backup in intact}
+        if not before_shrinking(size for size, backup in by_size.items() if not backup.is_extra):
+            yield from (by_size[size] for size in before_shrinking(by_size))
 
 
 def shrinkage_after(state: ClusterState, new: VolumeBackup) -> Shrinkage | None:
