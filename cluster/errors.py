@@ -9,6 +9,7 @@
     │   └── Contested        two generations run, and a person has to choose
     ├── NotFound             the object does not exist                       (HTTP 404)
     ├── AlreadyExists        the name is taken                               (HTTP 409)
+    │   └── ContainerPaused  a container is frozen for a backup or transfer
     ├── PermissionDenied     the caller is not allowed to do this            (HTTP 403)
     ├── Unauthenticated      the caller's credentials are missing or invalid (HTTP 401)
     ├── Unimplemented        this version does not support the request       (HTTP 501)

@@ -172,7 +172,7 @@ class VolumeReplacements:
             ClusterError: the volumes are as they were, unless the error says that a node has yet to
                 finish.
         """
-        await self._until_set_aside(wanted)
+        await self._until_set_aside(wanted, report)
         self.check(wanted)
         for name in wanted.targets:
             await self._store.update(partial(claim_home, name=name))
@@ -205,9 +205,11 @@ class VolumeReplacements:
         for name, node in (wanted.targets | kept).items():  # the next command must find them
             await self._transfers.until_reported(node, name, directory=None)
 
-    async def _until_set_aside(self, wanted: Replacement) -> None:
+    async def _until_set_aside(self, wanted: Replacement, report: Report) -> None:
         """Wait for nodes to set their outdated volumes aside, which would take new data along."""
         deadline_s = self._clock.monotonic_s() + _MAX_ASIDE_WAIT_S
+        if part := _yet_to_be_set_aside(self._store.view(), wanted):
+            report(f"waiting until {part.node.shown_name} has set its outdated volume aside")
         while part := _yet_to_be_set_aside(self._store.view(), wanted):
             if self._clock.monotonic_s() > deadline_s:
                 raise Unavailable(
