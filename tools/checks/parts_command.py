@@ -262,6 +262,8 @@ def print_summary(results: Sequence[PartResult]) -> int:
         [f"{r.name}: {UNSTABLE[r.name]}" for r in unstable],
     )
     print_list("Failed", [r.name for r in failed])
+    first_failures = [result.failed[0] for result in results if result.failed]
+    print_list("First error of each part", [line for r in first_failures for line in error_of(r)])
     if left_out := sum(len(result.left_out) for result in results):
         print(f"\n{left_out} costly variants were left out; `sudo scripts/test` runs them too")
     passed = len(settled) - len(skipped)
@@ -307,6 +309,12 @@ def print_failure(record: TestRecord) -> None:
             print(line[:ERROR_LINE_CHARACTERS])
         print(f"… {len(lines) - FAILURE_LINES} lines before these are in {RESULTS}")
     print("\n".join(lines[-FAILURE_LINES:]))
+
+
+def error_of(record: TestRecord) -> list[str]:
+    """Return a test's name and the end of its error, as a build machine may show only last lines."""
+    errors = [line for line in record.text.splitlines() if line.startswith("E ")]
+    return [record.name, *(line[:ERROR_LINE_CHARACTERS] for line in errors[-FIRST_ERROR_LINES:])]
 
 
 def print_list(title: str, lines: Sequence[str]) -> None:
