@@ -36,7 +36,8 @@ from cluster.model.network_view import (
     TASK_OPTION,
 )
 from cluster.network.device_names import INTERFACE_OPTION
-from cluster.network.stored_state import EngineEndpoint, EnginePort, StoredState
+from cluster.network.engine_endpoint import EngineEndpoint, EnginePort
+from cluster.network.stored_state import StoredState
 
 TIMEOUT_S: Final = 20.0
 _MAY_BE_STARTING: Final = ("created", "restarting")

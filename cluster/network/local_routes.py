@@ -9,6 +9,7 @@ from collections.abc import Mapping
 
 from cluster.model.network_view import NetworkView, by_family, named_addresses_in
 from cluster.network.device_names import router_link, task_mac
+from cluster.network.engine_endpoint import EngineEndpoint
 from cluster.network.overlay_plan import (
     Address,
     Neighbour,
@@ -17,7 +18,6 @@ from cluster.network.overlay_plan import (
     Setting,
     host_prefix,
 )
-from cluster.network.stored_state import EngineEndpoint
 
 
 def plan_containers(network: NetworkView, endpoints: Mapping[str, EngineEndpoint]) -> OverlayPlan:

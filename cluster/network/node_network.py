@@ -52,6 +52,7 @@ from cluster.network.balancing.balancer_rules import without_table
 from cluster.network.device_names import TABLE, TO_INGRESS, TUNNEL, router_link
 from cluster.network.encryption import underlay_plan
 from cluster.network.encryption.underlay import Underlay
+from cluster.network.engine_endpoint import EngineEndpoint
 from cluster.network.firewall.firewall_check import findings, read_host_rules
 from cluster.network.firewall.host_firewall import HostFirewall
 from cluster.network.ingress_links import link_plan
@@ -68,7 +69,7 @@ from cluster.network.ports.ingress import Ingress, host_mode_ports
 from cluster.network.ports.ingress_rules import REFUSED, render_tunnel_filter
 from cluster.network.ports.port_guards import PortGuards
 from cluster.network.probe import ProbeNetwork
-from cluster.network.stored_state import EngineEndpoint, StoredState
+from cluster.network.stored_state import StoredState
 from cluster.runtime.log import log
 
 HOST: Final = "host"

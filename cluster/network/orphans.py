@@ -9,12 +9,12 @@ from collections.abc import Mapping
 from contextlib import closing
 
 from cluster.network import device_names
+from cluster.network.engine_endpoint import EngineEndpoint
 from cluster.network.kernel import namespaces
 from cluster.network.kernel.conntrack import Conntrack
 from cluster.network.overlay import Overlay
 from cluster.network.ports.ingress import is_to_uplink
 from cluster.network.probe import PROBE_NETWORKS
-from cluster.network.stored_state import EngineEndpoint
 
 
 def find_orphans(

@@ -28,9 +28,9 @@ from cluster.model.network_view import (
     TASK_OPTION,
 )
 from cluster.network.device_names import INTERFACE_OPTION, task_mac
+from cluster.network.engine_endpoint import EngineEndpoint, EnginePort
 from cluster.network.http_socket import Request, Response
 from cluster.network.node_network import NodeNetwork
-from cluster.network.stored_state import EngineEndpoint, EnginePort
 from cluster.runtime.log import log
 
 CONTENT_TYPE: Final = "application/vnd.docker.plugins.v1.2+json"

@@ -13,8 +13,8 @@ from collections.abc import Iterable, Iterator, Mapping
 from typing import Final, NamedTuple
 
 from cluster.network.device_names import TABLE, TO_INGRESS, TUNNEL, link_to_router
+from cluster.network.engine_endpoint import EngineEndpoint
 from cluster.network.overlay_plan import OverlayPlan, Route, host_prefix
-from cluster.network.stored_state import EngineEndpoint
 
 LINK_TABLE: Final = f"{TABLE}-ingress"
 _DEFAULT_ROUTES: Final = {"ip": "0.0.0.0/0", "ip6": "::/0"}

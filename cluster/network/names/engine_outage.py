@@ -13,11 +13,11 @@ from pathlib import Path
 from typing import Any, Final
 
 from cluster.network.device_names import TABLE
+from cluster.network.engine_endpoint import EngineEndpoint
 from cluster.network.kernel import namespaces
 from cluster.network.kernel.nftables import Nftables, RulesError
 from cluster.network.names.dns_server import DnsServer
 from cluster.network.node_network import NodeNetwork
-from cluster.network.stored_state import EngineEndpoint
 from cluster.runtime.log import log
 
 RETRY_INTERVAL_S: Final = 0.5

@@ -26,6 +26,7 @@ from cluster.network.device_names import (
     UPLINK_INSIDE_ADDRESS,
     UPLINK_PREFIX,
 )
+from cluster.network.engine_endpoint import EngineEndpoint
 from cluster.network.firewall.host_firewall import (
     USUAL_BRIDGES,
     HostFirewall,
@@ -41,7 +42,6 @@ from cluster.network.ports import ingress_rules
 from cluster.network.ports.port_guards import PortGuards
 from cluster.network.ports.port_relay import PortRelay, Target
 from cluster.network.ports.port_reservations import PortReservations
-from cluster.network.stored_state import EngineEndpoint
 from cluster.system.open_files import file_limit
 from stack.engine_api.extensions import EVERY_ADDRESS
 

@@ -47,9 +47,8 @@ def test_a_starting_task_is_reached_in_its_network_but_not_in_place_of_a_healthy
         cluster.enter(first, "touch", "/srv/ready")
         wait_for("the published port", lambda: cluster.http(2, 8080))
         assert shop.type(health) == "web healthy\n"
-        # The engine lists the networks in any order, so this may be the address for the port.
         own_address = IPv4Address(cluster.enter(first, "hostname", "-i").stdout.split()[0])
-        assert page(cluster, first, str(own_address)) == first.id[:12]
+        assert page(cluster, client, str(own_address)) == first.id[:12]
 
         web = {**web, "command": site("web")["command"]}
         shop.describe({"web": web, "client": idle(placement=on(3))})
@@ -63,7 +62,8 @@ def test_a_starting_task_is_reached_in_its_network_but_not_in_place_of_a_healthy
         cluster.enter(second, "touch", "/srv/ready")
         cluster.wait_running("shop_web", 1, without=[first.id])
         assert page(cluster, client, "shop-web-1") == second.id[:12]
-        assert "listens on port 80 only in its own network" in shop.deploy()
+        assert "listens on port 80 only" not in shop.deploy()
+        assert cluster.http(3, 8080).strip() == second.id[:12]
 
         found = cluster.stack("cluster", "doctor", code=None).stdout
         for container in (client, second):
@@ -90,7 +90,9 @@ def test_nobody_reaches_a_task_while_it_reads_a_dump(cluster: Cluster) -> None:
         shop.type(f"stack backup restore shop_data --id {backup} --no-backup --yes >log 2>&1 &")
         [second] = wait_for("the next task", lambda: set(cluster.containers("shop_web")) - {first})
         wait_for("the restore", lambda: cluster.enter(second, "ls", "/tmp/reading"))
-        for name in ("web", "tasks.web", "shop-web-1"):
+        wait_for("its server", lambda: page(cluster, second, "127.0.0.1"))
+        address = cluster.enter(second, "hostname", "-i").stdout.split()[0]
+        for name in ("web", "tasks.web", "shop-web-1", address):
             with pytest.raises(LabError):
                 page(cluster, client, name)
         cluster.enter(second, "touch", "/tmp/go")

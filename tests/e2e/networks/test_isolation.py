@@ -188,7 +188,10 @@ def deploy(matrix: Matrix, kind: str) -> None:
     ips = cluster.service(f"{kind}_app")["Endpoint"]["VirtualIPs"]
     virtual = [ip[key].partition("/")[0] for ip in ips for key in ip.keys() - {"NetworkID"}]
     for container in cluster.containers(f"{kind}_app"):
-        matrix.add(Party(kind, container.host), container.id, virtual)
+        places = cluster.api("GET", f"/tasks/{container.task}")["NetworksAttachments"]
+        # No interface of the container shows its address in the ingress network.
+        of_task = [address.partition("/")[0] for place in places for address in place["Addresses"]]
+        matrix.add(Party(kind, container.host), container.id, [*virtual, *of_task])
 
 
 @pytest.fixture(scope="module")

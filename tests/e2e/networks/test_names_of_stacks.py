@@ -13,6 +13,9 @@ from tools.support.small_image import SMALL, import_small
 
 ON_BOTH_ENGINES = pytest.mark.parametrize("host", [1, 2])
 
+IN_INGRESS = ["8091:80", "[::]:8092:80"]
+"""A container with these ports has an interface in ``ingress``, as its network lacks IPv6."""
+
 ASK = """
 for name; do
     busybox timeout 3 busybox wget -qO- "http://$name/who" 2>/tmp/error && continue
@@ -52,12 +55,12 @@ def test_no_name_resolves_through_ingress(cluster: Cluster, host: int) -> None:
 
     def services(stack: str) -> dict[str, Any]:
         return {
-            "web": server(host, stack, ports=["8090:80"]),
+            "web": server(host, stack, ports=["8090:80", "[::]:8093:80"]),
             "mq": server(host, f"{stack}-mq", hostname="rabbit"),
         }
 
     cluster.deploy("live", {**services("live"), "db": server(host, "live-db")})
-    cluster.deploy("other", {"app": server(host, "other", hostname="db", ports=["8091:80"])})
+    cluster.deploy("other", {"app": server(host, "other", hostname="db", ports=IN_INGRESS)})
     cluster.deploy("pr", services("pr"), "--preview")
     try:
         [live] = cluster.wait_running("live_web", 1)
@@ -67,7 +70,8 @@ def test_no_name_resolves_through_ingress(cluster: Cluster, host: int) -> None:
         assert answers == ["live-mq", "live-db", "unknown"]
         assert who_answers(cluster, preview, "rabbit", "db") == ["pr-mq", "unknown"]
         assert cluster.http(3, 8090, "/who").strip() == "live"
-        assert live.id in cluster.api("GET", "/networks/ingress", host=host)["Containers"]
+        members = cluster.api("GET", "/networks/ingress", host=host)["Containers"]
+        assert {live.id, preview.id} <= members.keys()
     finally:
         cluster.stack("rm", "--preview", "pr")
     assert ingress_parts(cluster, host)
@@ -100,7 +104,7 @@ def test_a_host_name_that_a_preview_inherits_with_its_data_stays_apart(cluster: 
 
 def test_the_network_of_a_task_that_was_removed_meanwhile_is_swept(cluster: Cluster) -> None:
     import_small(cluster.lab, 2)
-    cluster.deploy("live", {"web": server(2, "live", ports=["8090:80"])})
+    cluster.deploy("live", {"web": server(2, "live", ports=IN_INGRESS)})
     [used] = ingress_parts(cluster, 2)
     request = cluster.lab.engine(2, "GET", f"/networks/{used}")
     left = {
@@ -115,7 +119,7 @@ def test_the_network_of_a_task_that_was_removed_meanwhile_is_swept(cluster: Clus
         cluster.lab.engine(2, "POST", "/networks/create", left)
         cluster.lab.start_stackd(2)
         eventually("the sweep", [used], partial(ingress_parts, cluster, 2))
-    assert cluster.http(3, 8090, "/who").strip() == "live"
+    assert cluster.http(3, 8091, "/who").strip() == "live"
 
 
 @ON_BOTH_ENGINES

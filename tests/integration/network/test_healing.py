@@ -8,7 +8,7 @@ from msgspec.structs import replace
 
 from cluster.network.node_network import NodeNetwork
 from cluster.network.stored_state import StoredState
-from tests.integration.network.test_node_network import (
+from tests.integration.network.lone_node import (
     ENDPOINT,
     PLACE,
     WITH_FRONT,

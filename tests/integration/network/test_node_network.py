@@ -16,13 +16,11 @@ import pytest
 
 from cluster.daemon.install.network_leftovers import remove_iptables_rules
 from cluster.errors import NotFound
-from cluster.model.ids import NetworkId, NodeId, ServiceId, TaskId
+from cluster.model.ids import NetworkId, NodeId, TaskId
 from cluster.model.network_view import (
-    IngressView,
     NetworkView,
     NodeView,
     PeerNode,
-    PublishedPort,
     TaskEndpoint,
 )
 from cluster.network.device_names import (
@@ -40,59 +38,17 @@ from cluster.network.kernel import namespaces
 from cluster.network.kernel.netlink import KernelChanges, Netlink
 from cluster.network.node_network import NodeNetwork
 from cluster.network.overlay_plan import plan_ingress, plan_overlay, plan_tunnel
-from cluster.network.stored_state import EngineEndpoint, StoredState
-from cluster.system.libc import CLONE_NEWNET
-
-CLONE_NEWNS = 0x20000
-LIBC = ctypes.CDLL("libc.so.6", use_errno=True)
-FRONT = NetworkView(
-    id=NetworkId("front000"), name="front", vni=1, subnet="10.0.1.0/24", gateway="10.0.1.1"
+from cluster.network.stored_state import StoredState
+from tests.integration.network.lone_node import (
+    EMPTY,
+    ENDPOINT,
+    FRONT,
+    LIBC,
+    PLACE,
+    WITH_FRONT,
+    in_own_world,
+    ingress,
 )
-EMPTY = NodeView(own_index=1, own_address="127.0.0.1")
-WITH_FRONT = msgspec.structs.replace(EMPTY, networks=(FRONT,))
-PLACE = EngineEndpoint(engine_network="e", network_id=FRONT.id, address="10.0.1.9", prefix=24)
-ENDPOINT = "abcdef0123456789"
-
-
-def ingress(network_id: str, vni: int) -> IngressView:
-    return IngressView(
-        network=NetworkView(
-            id=NetworkId(network_id),
-            name="ingress",
-            vni=vni,
-            subnet="10.255.0.0/16",
-            gateway="10.255.255.254",
-        ),
-        own_address="10.255.0.1",
-        node_addresses={1: "10.255.0.1"},
-        ports=(
-            PublishedPort(
-                protocol="tcp", published_port=8080, target_port=80, service_id=ServiceId("web")
-            ),
-        ),
-    )
-
-
-def in_own_world(directory: Path, act: Callable[[NodeNetwork], None]) -> None:
-    """Do something with a node's network in network and mount namespaces of its own."""
-
-    def body() -> None:
-        if LIBC.unshare(CLONE_NEWNET | CLONE_NEWNS):
-            raise OSError(ctypes.get_errno(), "unshare")
-        for command in (
-            "mount --make-rprivate /",
-            "mkdir -p /run/netns",
-            "mount -t tmpfs none /run/netns",
-            "ip link set lo up",
-        ):
-            subprocess.run(command.split(), check=True, timeout=60)
-        network = NodeNetwork(directory)
-        try:
-            act(network)
-        finally:
-            network.close()
-
-    namespaces.in_thread(body)
 
 
 def spaces() -> set[str]:

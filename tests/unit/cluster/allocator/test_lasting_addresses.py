@@ -14,7 +14,7 @@ from cluster.model.stack import Stack, StackRevision
 from stack.engine_api.extensions import PreStartStep
 from stack.engine_api.well_known import NAMESPACE_LABEL
 from tests.support.cluster_model import ClusterModel
-from tests.unit.cluster.orchestrator.test_removal_order import node
+from tests.support.networked_node import node
 from tools.support.builders import make_cluster, make_network, make_service
 
 SETTLE_S = 200

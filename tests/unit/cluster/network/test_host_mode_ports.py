@@ -6,8 +6,8 @@ import pytest
 
 from cluster.errors import InvalidArgument
 from cluster.model.ids import NetworkId
+from cluster.network.engine_endpoint import EngineEndpoint, EnginePort
 from cluster.network.ports.ingress import host_mode_ports
-from cluster.network.stored_state import EngineEndpoint, EnginePort
 
 
 def endpoint(

@@ -11,9 +11,10 @@ import pytest
 
 from cluster.errors import NotFound
 from cluster.model.ipv6 import Ipv6Subnet
+from cluster.network.engine_endpoint import EngineEndpoint, EnginePort
 from cluster.network.http_socket import Request, Response, serving
 from cluster.network.plugin import Plugin
-from cluster.network.stored_state import EngineEndpoint, EnginePort
+from cluster.network.stored_state import StoredState
 from tools.lab.engine import UnixConnection
 
 
@@ -23,6 +24,7 @@ class Recorder:
     def __init__(self) -> None:
         self.networks: dict[str, str] = {}
         self.places: dict[str, EngineEndpoint] = {}
+        self.state = StoredState(endpoints=self.places)
         self.published = 0
 
     def add_engine_network(self, engine_network: str, network_id: str) -> None:

@@ -5,7 +5,8 @@ from pathlib import Path
 import pytest
 
 from cluster.errors import FatalStorageError
-from cluster.network.stored_state import EngineEndpoint, StoredState, load, save
+from cluster.network.engine_endpoint import EngineEndpoint
+from cluster.network.stored_state import StoredState, load, save
 from tests.unit.cluster.network.views import ingress, view
 
 

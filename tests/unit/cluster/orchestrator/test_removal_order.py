@@ -11,26 +11,19 @@ from cluster.allocator.address_allocator import AddressAllocator
 from cluster.commands.services import drop_services
 from cluster.dispatcher.network_views import NetworkViews
 from cluster.model.ids import NetworkId, NodeId
-from cluster.model.node import NETWORK_PLUGIN, Node
 from cluster.model.service import Service
 from cluster.store.transaction import Transaction
 from stack.engine_api.extensions import Dependency, Extensions, label_text
 from stack.engine_api.well_known import EXTENSION_LABEL
 from tests.support.cluster_model import Behaviour, ClusterModel
-from tools.support.builders import make_cluster, make_network, make_node, make_service
+from tests.support.networked_node import node
+from tools.support.builders import make_cluster, make_network, make_service
 
 
 def service(name: str, *needs: str, **more: Any) -> Service:
     needed = {one: Dependency(required=False) for one in needs}
     labels = {EXTENSION_LABEL: label_text(Extensions(depends_on=needed))} if needs else {}
     return make_service(name, labels=labels, networks=["net"], **{"image": "slow", **more})
-
-
-def node(name: str) -> Node:
-    made = make_node(name)
-    assert made.description is not None
-    engine = replace(made.description.engine, plugins=(NETWORK_PLUGIN,))
-    return replace(made, description=replace(made.description, engine=engine))
 
 
 def running(*services: Service) -> ClusterModel:

@@ -3,30 +3,15 @@ from __future__ import annotations
 from typing import Any
 
 from cluster.executor.payloads.network_payload import (
-    JoinedNetwork,
     further_endpoints,
     join_first,
     network_request,
 )
 from cluster.model.dns_search import EngineResolver
-from cluster.model.endpoint import NetworkAttachment
-from cluster.model.ids import ClusterId, NetworkId
-from cluster.model.network_view import NetworkView
+from cluster.model.ids import ClusterId
 from cluster.model.service import NetworkAttachmentConfig
+from tests.unit.cluster.executor.payloads.joined_networks import FRONT, INGRESS, PLAIN
 from tests.unit.cluster.executor.tasks import a_task
-
-
-def joined(name: str, address: str, gateway: str, *, is_ingress: bool = False) -> JoinedNetwork:
-    network = NetworkView(
-        id=NetworkId(f"id-{name}"), name=name, vni=1, subnet="10.0.1.0/24", gateway=gateway
-    )
-    attachment = NetworkAttachment(network_id=network.id, address=address)
-    return JoinedNetwork(attachment, network, is_ingress, engine_name=name)
-
-
-FRONT = joined("front", "10.0.1.3/24", "10.0.1.1")
-INGRESS = joined("ingress", "10.255.0.9/16", "10.255.255.254", is_ingress=True)
-PLAIN = EngineResolver()
 
 
 def test_the_address_is_an_option_of_the_endpoint() -> None:

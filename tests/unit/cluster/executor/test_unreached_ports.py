@@ -1,0 +1,22 @@
+"""The warning about a server that listens where its visitors do not arrive."""
+
+from ipaddress import ip_address
+
+import pytest
+from msgspec.structs import replace
+
+from cluster.executor import listening_sockets
+from cluster.model.endpoint import EndpointSpec, PortConfig
+from tests.unit.cluster.executor.tasks import a_task
+
+
+@pytest.mark.parametrize(
+    ("address", "warnings"), [("10.0.1.3", 0), ("0.0.0.0", 0), ("10.0.2.3", 1)]
+)
+def test_only_the_address_in_another_network_gets_a_warning(monkeypatch, address, warnings):
+    listener = listening_sockets.ListeningSocket(address=ip_address(address), port=80)
+    monkeypatch.setattr(listening_sockets, "listening_sockets", lambda _: [listener])
+    task = replace(
+        a_task(), endpoint_spec=EndpointSpec(ports=(PortConfig(protocol="tcp", target_port=80),))
+    )
+    assert len(listening_sockets.unreached_ports(task, 1, "10.0.1.3")) == warnings
