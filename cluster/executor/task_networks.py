@@ -10,7 +10,7 @@ from cluster.errors import FailedPrecondition, Unavailable
 from cluster.executor.engine_networks import EngineNetworks, NetworkSource
 from cluster.executor.observed_container import gateway_options
 from cluster.executor.payloads.create_payload import driver_options
-from cluster.executor.payloads.network_payload import JoinedNetwork, without_ingress
+from cluster.executor.payloads.network_payload import JoinedNetwork, with_dead_end, without_ingress
 from cluster.executor.payloads.reserved_names import with_reserved_names
 from cluster.model.endpoint import NetworkAttachment
 from cluster.model.ipv6 import named_by
@@ -48,6 +48,7 @@ class TaskNetworks:
         networks = [await self._describe(attachment) for attachment in task.networks]
         if any(joined.is_ingress for joined in networks) and await self._may_link(container_id):
             networks = without_ingress(task, networks)
+        networks = with_dead_end(task, networks, (await self._engine.running()).newest)
         created = [joined._replace(engine_name=await self._create(joined)) for joined in networks]
         return with_reserved_names(created, stack_of(task.service_labels))
 

@@ -52,6 +52,9 @@ SHORT_ID: Final = 12
 GATEWAY_OPTION: Final = "stackyard.gateway"
 """Option of an endpoint: ``1`` if the container's default route leads through this network."""
 
+DEAD_END_OPTION: Final = "stackyard.dead-end"
+"""Option of an endpoint: ``1`` if the container gets a default route that ends at the router."""
+
 INGRESS_OPTION: Final = "stackyard.ingress"
 INGRESS6_OPTION: Final = "stackyard.ingress6"
 """Options of an endpoint: the task's addresses in the ingress network, with prefix length. The

@@ -32,6 +32,7 @@ class EngineEndpoint(msgspec.Struct, frozen=True, kw_only=True, omit_defaults=Tr
     interface: str = ""
     ports: tuple[EnginePort, ...] = ()
     address6: str = ""  # with prefix length
+    is_dead_end: bool = False
     task_id: str = ""
     ingress_address: str = ""  # which this network's router translates; see `link_plan`
     ingress_address6: str = ""

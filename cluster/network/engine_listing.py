@@ -28,6 +28,7 @@ from cluster.errors import NotFound, Unavailable
 from cluster.model.network_view import (
     ADDRESS6_OPTION,
     ADDRESS_OPTION,
+    DEAD_END_OPTION,
     DRIVER_NAME,
     GATEWAY_OPTION,
     INGRESS6_OPTION,
@@ -203,6 +204,7 @@ def _endpoints(container: _Container, networks: dict[str, str]) -> dict[str, Eng
             address=str(interface.ip),
             prefix=interface.network.prefixlen,
             address6=options.get(ADDRESS6_OPTION, ""),
+            is_dead_end=DEAD_END_OPTION in options,
             task_id=options.get(TASK_OPTION, ""),
             ingress_address=options.get(INGRESS_OPTION, "").partition("/")[0],
             ingress_address6=options.get(INGRESS6_OPTION, "").partition("/")[0],

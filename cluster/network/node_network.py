@@ -291,9 +291,16 @@ class NodeNetwork:
 
         Entries that are stored already take precedence, as the engine's calls may be newer.
         """
+        endpoints = {**engine_state.endpoints, **self.state.endpoints}
+        for endpoint_id, listed in engine_state.endpoints.items():
+            endpoints[endpoint_id] = replace(  # an older release drops these members
+                endpoints[endpoint_id],
+                ingress_address=listed.ingress_address,
+                ingress_address6=listed.ingress_address6,
+            )
         self._save(
             engine_networks={**engine_state.engine_networks, **self.state.engine_networks},
-            endpoints={**engine_state.endpoints, **self.state.endpoints},
+            endpoints=endpoints,
             is_partial=False,
         )
         self.reconcile()
@@ -345,8 +352,9 @@ class NodeNetwork:
                 reason = problems.get(endpoint.network_id, "it is not on this node")
                 raise Unavailable(f"cannot link the container to the ingress network: {reason}")
             self._links[endpoint.network_id].forget_connections(translation)
-        gateway = self._network(endpoint.network_id).gateway if endpoint.is_gateway else ""
-        if gateway and self._ingress is not None:
+        has_gateway = endpoint.is_gateway or endpoint.is_dead_end
+        gateway = self._network(endpoint.network_id).gateway if has_gateway else ""
+        if endpoint.is_gateway and self._ingress is not None:
             self._attempt(HOST, self._ingress.firewall.accept_ports)
         return name, endpoint.interface, gateway
 

@@ -19,6 +19,7 @@ from cluster.model.ipv6 import Ipv6Subnet
 from cluster.model.network_view import (
     ADDRESS6_OPTION,
     ADDRESS_OPTION,
+    DEAD_END_OPTION,
     DRIVER_NAME,
     GATEWAY_OPTION,
     INGRESS6_OPTION,
@@ -121,6 +122,7 @@ class Plugin:
                 network_id=self._networks.engine_network(call["NetworkID"]),
                 address=address,
                 address6=address6,
+                is_dead_end=DEAD_END_OPTION in options,
                 task_id=str(options.get(TASK_OPTION, "")),
                 ingress_address=_address(ipaddress.IPv4Interface, INGRESS_OPTION, options),
                 ingress_address6=_address(ipaddress.IPv6Interface, INGRESS6_OPTION, options),
@@ -153,7 +155,7 @@ class Plugin:
             response["StaticRoutes"] = _routes(ipv6)
             endpoint = self._networks.state.endpoints[call["EndpointID"]]
             leads_nowhere = endpoint.ingress_address and not endpoint.ingress_address6
-            if gateway and not leads_nowhere:
+            if endpoint.is_gateway and not leads_nowhere:
                 response["GatewayIPv6"] = ipv6.gateway
         return response
 

@@ -7,7 +7,7 @@ the address is an option of the endpoint.
 """
 
 from collections.abc import Mapping, Sequence
-from typing import NamedTuple
+from typing import Final, NamedTuple
 
 from cluster.executor.payloads.create_payload import CLUSTER_LABEL, driver_options
 from cluster.model import network_view
@@ -19,6 +19,8 @@ from cluster.model.ipv6_endpoint import ipv6_options, resolver_address
 from cluster.model.spec_struct import Json, kept
 from cluster.model.task import Task
 from stack.engine_api.well_known import PREDEFINED_NETWORKS
+
+_FORWARDS_WITHOUT_GATEWAY_SINCE: Final = (1, 46)  # Docker Engine 27
 
 
 class JoinedNetwork(NamedTuple):
@@ -91,6 +93,24 @@ def without_ingress(task: Task, networks: Sequence[JoinedNetwork]) -> list[Joine
         return list(networks)
     linked = suitable[0]._replace(options={**suitable[0].options, **options})
     return [linked if joined is suitable[0] else joined for joined in own]
+
+
+def with_dead_end(
+    task: Task, networks: Sequence[JoinedNetwork], api_version: tuple[int, int]
+) -> list[JoinedNetwork]:
+    """Give a container in only internal networks a gateway, if its engine needs one for names.
+
+    Engines with the first fix of CVE-2024-29018, such as Debian 12's, forward no DNS query of a
+    container without a gateway. The router lets nothing of such a container out.
+    """
+    has_way_out = any(entry.target in PREDEFINED_NETWORKS for entry in task.spec.networks) or any(
+        not joined.network.is_internal or network_view.GATEWAY_OPTION in joined.options
+        for joined in networks
+    )
+    if has_way_out or api_version >= _FORWARDS_WITHOUT_GATEWAY_SINCE:
+        return list(networks)
+    first, *others = networks
+    return [first._replace(options={**first.options, network_view.DEAD_END_OPTION: "1"}), *others]
 
 
 def further_endpoints(task: Task, networks: Sequence[JoinedNetwork]) -> dict[str, Json]:

@@ -17,6 +17,7 @@ from cluster.network.engine_endpoint import EngineEndpoint
 from cluster.network.overlay_plan import OverlayPlan, Route, host_prefix
 
 LINK_TABLE: Final = f"{TABLE}-ingress"
+_UNREACHABLE: Final = {"ip": "icmp type net-unreachable", "ip6": "icmpv6 type no-route"}
 _DEFAULT_ROUTES: Final = {"ip": "0.0.0.0/0", "ip6": "::/0"}
 
 
@@ -90,9 +91,15 @@ def render_rules(family: str, translations: Iterable[Translation], *, is_partial
     rules = {
         "prerouting": [f"{entering} jump inward", f"{entering} drop"],
         "postrouting": [f"{leaving} jump outward", f"{leaving} drop"],
-        "forward": [f'{leaving} iifname "{TUNNEL}" drop', f"{leaving} ct state invalid drop"],
+        "forward": [
+            f'{leaving} iifname "{TUNNEL}" drop',
+            f"{leaving} ct state invalid drop",
+            f"{leaving} ct state new jump senders",
+            f"{leaving} ct state new reject with {_UNREACHABLE[family]}",
+        ],
     }
-    lines = [f"add table {table}", f"add chain {table} inward", f"add chain {table} outward"]
+    lines = [f"add table {table}"]
+    lines += [f"add chain {table} {chain}" for chain in ("inward", "outward", "senders")]
     if not is_partial:
         lines.append(f"flush table {table}")
     for chain, hook in hooks.items():
@@ -101,4 +108,5 @@ def render_rules(family: str, translations: Iterable[Translation], *, is_partial
     for own, ingress in (pair for pair in translations if pair.family == family):
         lines.append(f"insert rule {table} inward {family} daddr {ingress} dnat to {own}")
         lines.append(f"insert rule {table} outward {family} saddr {own} snat to {ingress}")
+        lines.append(f"insert rule {table} senders {family} saddr {own} accept")
     return "".join(f"{line}\n" for line in lines)

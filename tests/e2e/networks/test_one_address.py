@@ -20,6 +20,7 @@ def test_a_server_on_its_host_name_is_reached_by_peers_and_visitors(cluster, hos
         "one": server(host, ports=["8090:80"]),
         "two": server(host, ports=["8091:80"], networks=both),
         "inner": server(host, ports=["8092:80"], networks=["back"]),
+        "hidden": server(host, networks=["back"]),
         "peer": server(3, networks=both),
     }
     file = cluster.compose_file({"services": services, "networks": {"back": {"internal": True}}})
@@ -31,6 +32,12 @@ def test_a_server_on_its_host_name_is_reached_by_peers_and_visitors(cluster, hos
         address, _ = wait_for(name, lambda name=name: ask(cluster, peer, name))
         assert look_up(cluster, peer, name) == address
         assert ask(cluster, peer, f"{cluster.address(1)}:{port}") == [address, cluster.address(3)]
+
+    # A container in only internal networks finds names, but does not get out beside one with a port.
+    [hidden] = cluster.containers("s_hidden")
+    assert ask(cluster, hidden, "inner")[0] == address
+    leaving = f"busybox timeout 5 busybox wget -qO- http://{cluster.address(1)}:8090 2>&1 || true"
+    assert "unreachable" in shell(cluster, hidden, leaving)
 
 
 def test_a_replica_keeps_its_address_and_clients_may_remember_it(cluster):
@@ -56,13 +63,14 @@ def test_a_replica_keeps_its_address_and_clients_may_remember_it(cluster):
     answers_from(remembered)
     assert cluster.http(3, 8090, WHO).split()[0] == remembered
 
+    deploy(server(2))
     cluster.stack("stop", "s_web")
     assert look_up(cluster, peer, "web") == remembered
     assert "refused" in shell(cluster, peer, f"busybox wget -qO- http://{remembered} 2>&1 || true")
     cluster.stack("start", "s_web")
     answers_from(remembered)
 
-    deploy(server(2, {"update_config": {"order": "start-first"}}))
+    deploy(server(2, {"update_config": {"order": "start-first"}}, environment=["RELEASE=2"]))
     [web] = cluster.wait_running("s_web", 1)
     [other] = shell(cluster, web, "busybox hostname -i")
     assert len({remembered, other, look_up(cluster, peer, "web")}) == 3

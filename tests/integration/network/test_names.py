@@ -170,3 +170,5 @@ def test_names_resolve_in_running_tasks_after_a_downgrade_and_an_upgrade(plane: 
         plane.lab.start_netd(1)
     eventually(lambda: plane.dns("web.1", "web") == "0 10.50.1.200", "the new process responds")
     assert not is_redirected()
+    visited = plane.answering("client", "tcp", plane.lab.host(1).address, 8080, 4)
+    assert visited == {"web.1": 2, "web.2": 2}
