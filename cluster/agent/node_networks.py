@@ -12,6 +12,7 @@ from collections.abc import Awaitable, Callable, Mapping
 
 from cluster.engine.network_process import NetworkProcessClient, NetworkProcessFailure
 from cluster.errors import ClusterError, FailedPrecondition, Unavailable
+from cluster.model.hooks import extensions_of
 from cluster.model.ids import NetworkId, TaskId
 from cluster.model.network_view import INGRESS_LINKS, NetworkView, NodeView
 from cluster.model.network_view_change import ViewChange, merge, only_adds_backends
@@ -20,6 +21,7 @@ from cluster.model.task import Task
 from cluster.rpc.messages import AssignmentsMessage
 from cluster.runtime.log import log
 from cluster.runtime.task_group import TaskGroup, wait_at_most
+from stack.engine_api.proxy import REUSE_S
 
 RETRY_PAUSE_S = 2.0
 
@@ -191,6 +193,8 @@ class NodeNetworks:
         try:
             async with asyncio.timeout(self._drain_timeout_s):
                 await self._drain_event(task.id).wait()
+            if extensions_of(task.spec).has_http:
+                await asyncio.sleep(REUSE_S)
             await asyncio.sleep(LAST_CLIENTS_S)
         except TimeoutError:
             log.info("stopping a task before all nodes have confirmed its removal", task=task.id)

@@ -27,6 +27,14 @@ class AccountKey:
         self.public = {"crv": "P-256", "kty": "EC", "x": x, "y": y}
         self.thumbprint = base64url(hashlib.sha256(msgspec.json.encode(self.public)).digest())
 
+    def in_sec1(self) -> str:
+        """Return the private key in the form of PEM that lego reads."""
+        form = serialization.PrivateFormat.TraditionalOpenSSL
+        pem = self._key.private_bytes(
+            serialization.Encoding.PEM, form, serialization.NoEncryption()
+        )
+        return pem.decode()
+
     def sign(self, header: Json, payload: Json | None) -> Json:
         """Return the body of a request; one without a payload only reads."""
         head = base64url(msgspec.json.encode({"alg": "ES256", **header}))

@@ -116,7 +116,8 @@ SCHEDULE_FAILED: Final = gauge(
 )
 DOMAIN_UP: Final = gauge(
     "stackyard_domain_up",
-    "Whether the reverse proxy runs, and a healthy task accepts connections for a domain or path.",
+    "Whether the reverse proxy runs, a healthy task accepts connections for a domain or path, and"
+    " its requests do not mostly fail.",
     "address",
     *_SERVICE,
 )

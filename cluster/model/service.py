@@ -296,6 +296,13 @@ class UpdateStatus(ObjectStruct, frozen=True, kw_only=True, gc=False):
         return bool(self.unreported_error) and self.state == "rollback_completed"
 
 
+class FailingRoutes(ObjectStruct, frozen=True, kw_only=True, gc=False):
+    """The domains, with their paths, whose requests mostly fail under one spec of a service."""
+
+    addresses: tuple[str, ...]
+    spec_version: int
+
+
 class Service(ObjectStruct, frozen=True, kw_only=True, gc=False, tag="service", tag_field="kind"):
     """A service in the cluster.
 
@@ -307,7 +314,8 @@ class Service(ObjectStruct, frozen=True, kw_only=True, gc=False, tag="service", 
     the commands and the reconciler of schedules, which also counts the iterations of such a
     service; `follows_storage` and `shares_paths` the transaction that stores a spec;
     `anonymous_targets` that transaction and `cluster.locality.anonymous`; `nodes_with_paths` a
-    deployment; `host_names` that transaction and `cluster.locality.host_names`.
+    deployment; `host_names` that transaction and `cluster.locality.host_names`; `failing_routes`
+    the reverse proxy.
     """
 
     id: ServiceId
@@ -327,6 +335,13 @@ class Service(ObjectStruct, frozen=True, kw_only=True, gc=False, tag="service", 
     anonymous_targets: Mapping[int, tuple[str, ...]] = {}  # of the volumes with data, by slot
     nodes_with_paths: tuple[NodeId, ...] = ()  # that had its absolute paths, if not all nodes did
     host_names: Mapping[str, str] = {}  # that replicas have inherited, by `Task.place`
+    failing_routes: FailingRoutes | None = None
+
+    @property
+    def failing_addresses(self) -> tuple[str, ...]:
+        """The addresses in `failing_routes`, unless the spec has changed since."""
+        failing = self.failing_routes
+        return failing.addresses if failing and failing.spec_version == self.spec_version else ()
 
     @property
     def lasting_spec(self) -> ServiceSpec:

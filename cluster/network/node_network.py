@@ -49,6 +49,7 @@ from cluster.model.network_view import SHORT_ID, IngressView, NetworkView, NodeV
 from cluster.network import stored_state
 from cluster.network.balancing.balancer import Balancer
 from cluster.network.balancing.balancer_rules import without_table
+from cluster.network.closed_connections import ClosedConnections
 from cluster.network.device_names import TABLE, TO_INGRESS, TUNNEL, router_link
 from cluster.network.encryption import underlay_plan
 from cluster.network.encryption.underlay import Underlay
@@ -104,6 +105,7 @@ class NodeNetwork:
         self._balancers: dict[tuple[str, str], Balancer] = {}  # by network ID and family
         self._ingress: Ingress | None = None
         self._links: dict[str, IngressLink] = {}  # by network ID
+        self._closed_connections = ClosedConnections()
         self._tunnel_filter: str | None = None  # None: not known yet, as after a restart
         self._probes: list[ProbeNetwork] = []
         self._probes_encryption = False
@@ -201,6 +203,7 @@ class NodeNetwork:
             self._attempt(HOST, self._ingress.verify)
             if self._ingress.is_outdated:
                 problems = self.reconcile()
+        self._closed_connections.shorten_in(self._visited_namespaces())
         if thoroughly and self._is_complete:
             self._remove_orphans()
         self._host_rules.drop_cache()
@@ -596,6 +599,12 @@ class NodeNetwork:
             retained=tuple(i for i in self.state.retained if i in used),
         )
         self.reconcile()
+
+    def _visited_namespaces(self) -> set[str]:
+        """Return the namespaces of the networks, and of the containers with ports or domains."""
+        joined = (endpoint for endpoint in self.state.endpoints.values() if endpoint.is_joined)
+        of_containers = {endpoint.sandbox for endpoint in joined if endpoint.is_gateway}
+        return of_containers | {overlay.name for overlay in self._overlays.values()}
 
     def _used_networks(self) -> set[str]:
         endpoints = self.state.endpoints.values()

@@ -103,6 +103,7 @@ PASSED_OVER: Final = frozenset(
         "Saved.newer_at",  # only the command that restores the cluster shows it
         "Saved.stamp",  # the next snapshot has one again
         "Service.anonymous_targets",
+        "Service.failing_routes",  # they are noted again from the next requests
         "Service.follows_storage",  # without it, a service is placed as that manager would
         "Service.host_names",  # the replica's data and its next task have the name too
         "Service.nodes_with_paths",  # as `follows_storage`

@@ -18,8 +18,23 @@ DIRECTORY: Final = "/run/entry"
 FILES_VERSION: Final = "2"
 """The value of that label. Version 1 knows no wildcards, public paths or stripped prefixes."""
 
+SIMPLE_ROUTES: Final = "simple"
+LASTING_OUTAGES: Final = "down"
+REUSE_FILE: Final = "allowed/reuse"
+"""These paths in `DIRECTORY` only make the proxy faster, so they need no version."""
+
+REUSE_S: Final = 1.0
+"""The proxy sends no request into a connection that is older than this."""
+
+REUSE_FEATURE: Final = "proxy reuse"  # of a node whose drained tasks wait for `REUSE_S`
+
+MEMORY_DIRECTORY: Final = "/dev/shm"  # noqa: S108 - the container's own
+SAMPLE_NAME: Final = "requests"
+"""The files there whose names begin with this have the proxy's latest requests."""
+
 OWN_CERTIFICATE: Final = "own-"
 CA_ACCOUNT: Final = "ca-account"
+DNS_SETTINGS: Final = "dns"
 CA_ROOT: Final = "ca-root"
 """The targets of the proxy's secrets; each of the user's own certificates has a number appended."""
 

@@ -112,7 +112,7 @@ async def test_grpc_and_https_are_forwarded_and_each_502_names_its_cause(site: S
     }
     await site.deploy([{"name": f"{k}.test:{v[0]}", "protocol": v[1]} for k, v in cases.items()])
     for name, (_, _, text) in cases.items():
-        assert text in await site.get(f"https://{name}.test/", "-XOPTIONS"), name
+        assert text in await site.get(f"https://{name}.test/", "-XOPTIONS", "-HUser-Agent:"), name
     root = storage.read(site.shop.state, "pki/authorities/local")["root.crt"]
     options = [("grpc.ssl_target_name_override", "rpc.test"), ("grpc.enable_http_proxy", 0)]
     trust = grpc.ssl_channel_credentials(root)

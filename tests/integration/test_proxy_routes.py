@@ -87,7 +87,8 @@ async def test_a_balancer_without_a_server_name_is_served(site: Site) -> None:
     assert "alert" in await site.get("https://unknown.test/")
 
 
-async def test_a_failed_request_is_logged_without_what_may_be_secret(site: Site) -> None:
+async def test_a_failed_request_is_logged_without_what_may_be_secret(site, monkeypatch) -> None:
+    monkeypatch.setattr("stack.features.proxy.forwarding.WAIT_S", 1)
     await site.up("--ca", "local")
     closed = free_port()
     with socket.create_server((HERE, 0)) as silent:

@@ -60,13 +60,14 @@ async def leading(node: MemoryNode, root: Path, clock: Any) -> AsyncIterator[Sim
         clock=clock,
         new_id=counting_ids("kept"),
         requests=SimpleNamespace(exchange=exchange),
+        engine_socket=None,
         add=add,
         duties=[],
         findings=[],
     )
     PROXY.on_manager(manager)
     await node.store().update(start_replica)
-    [duty] = manager.duties
+    duty, _ = manager.duties
     async with running(duty()):
         yield manager
 

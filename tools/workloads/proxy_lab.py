@@ -15,7 +15,7 @@ import subprocess
 import tarfile
 import tempfile
 from collections import Counter
-from collections.abc import Mapping
+from collections.abc import Mapping, Sequence
 from pathlib import Path
 from urllib.parse import urlencode
 
@@ -43,8 +43,8 @@ def caddy_archive() -> bytes:
     return archive.getvalue()
 
 
-def import_caddy(lab: Lab) -> None:
-    """Give all engines `IMAGE`."""
+def import_caddy(lab: Lab, hosts: Sequence[int] = ()) -> None:
+    """Give `IMAGE` to the engines of some hosts, or else to all."""
     name, _, tag = IMAGE.partition(":")
     query = urlencode({"fromSrc": "-", "repo": name, "tag": tag})
     with tempfile.TemporaryDirectory() as directory:
@@ -56,7 +56,7 @@ def import_caddy(lab: Lab) -> None:
             with file.open("rb") as content:
                 call(host.engine_socket, "POST", f"/images/create?{query}", content)
 
-        in_parallel(give, lab.hosts())
+        in_parallel(give, [*map(lab.host, hosts)] or lab.hosts())
 
 
 def set_names(lab: Lab, addresses: Mapping[str, str]) -> None:
@@ -115,7 +115,12 @@ class Authority:
     """An ACME server, which checks names as a public one does; it ends with its host."""
 
     def __init__(
-        self, lab: Lab, directory: Path, port: int = 9443, lifetime_s: int = 90 * 86_400
+        self,
+        lab: Lab,
+        directory: Path,
+        port: int = 9443,
+        lifetime_s: int = 90 * 86_400,
+        name_server: str = "",
     ) -> None:
         address = lab.host(1).address
         own = f"{directory}/server.crt"
@@ -128,6 +133,8 @@ class Authority:
         self._log = directory / "log"
         self._pid_file = directory / "pid"
         command = pebble_command(directory, address, (port, port + 1, 80, 443), lifetime_s)
+        if name_server:
+            command += ["-dnsserver", name_server]
         argv = lab.argv_in(1, "sh", "-c", '"$@" & echo $! >"$0"', str(self._pid_file), *command)
         with self._log.open("w") as log:
             subprocess.run(

@@ -72,7 +72,24 @@ class AcmeClient:
         Raises:
             Unavailable: the server refuses a request, or cannot validate the domain.
         """
-        urls = json.loads((await self._repeated(partial(self._get, directory))).body)
+        urls = await self._open_account(directory, email)
+        domain = {"type": "dns", "value": name}
+        created = await self._post(urls["newOrder"], {"identifiers": [domain]})
+        [authorization_url] = json.loads(created.body)["authorizations"]
+        await self._authorize(authorization_url, domain, kind)
+
+        order = await self._read(created.location, wait_while="pending")
+        order = await self._finalize(created.location, order["finalize"], csr)
+        return (await self._repeated(partial(self._post, order["certificate"], None))).body
+
+    async def account_url(self, directory: str, email: str) -> str:
+        """Return the URL of the key's account, for another client; raises as `order`."""
+        await self._open_account(directory, email)
+        return self._account_url
+
+    async def _open_account(self, directory: str, email: str) -> Json:
+        """Find or create the account, and return the server's URLs."""
+        urls: Json = json.loads((await self._repeated(partial(self._get, directory))).body)
         self._nonce_url = urls["newNonce"]
         needs_binding = urls.get("meta", {}).get("externalAccountRequired")
         if needs_binding or self._credentials is not None:
@@ -83,15 +100,7 @@ class AcmeClient:
             )
         if not self._account_url:
             await self._log_in(urls["newAccount"], email)
-
-        domain = {"type": "dns", "value": name}
-        created = await self._post(urls["newOrder"], {"identifiers": [domain]})
-        [authorization_url] = json.loads(created.body)["authorizations"]
-        await self._authorize(authorization_url, domain, kind)
-
-        order = await self._read(created.location, wait_while="pending")
-        order = await self._finalize(created.location, order["finalize"], csr)
-        return (await self._repeated(partial(self._post, order["certificate"], None))).body
+        return urls
 
     async def _find_account(self, url: str) -> None:
         """Look for the key's account, as some servers accept credentials only once."""

@@ -5,6 +5,7 @@ from typing import Final, NamedTuple
 from cluster.ca.identity import SiteCertificate, read_site_certificate
 from cluster.features.proxy import storage
 from cluster.features.proxy.attempts import Attempt
+from cluster.features.proxy.dns_zones import certificate_name, dns_settings_for
 from cluster.metrics import of_managers
 from cluster.metrics.page import MetricsPage
 from cluster.model.service import ServiceSpec
@@ -13,7 +14,8 @@ from cluster.store.state import ClusterState
 from stack.engine_api.proxy import OWN_CERTIFICATE, WILDCARD
 
 WILDCARD_NEEDS_OWN: Final = (
-    "a wildcard needs your own certificate: give it with 'stack proxy up --certificate FILE'"
+    "a wildcard needs your own certificate: give it with 'stack proxy up --certificate FILE',"
+    " or let the cluster order one with 'stack proxy up --dns FILE'"
 )
 
 _OWN_NOTICE_S: Final = 14 * 86_400
@@ -50,14 +52,15 @@ def statuses(state: ClusterState) -> dict[str, DomainStatus]:
         if own := own_certificate(state, name):
             found[name] = DomainStatus(own, is_own=True, renew_by_s=own.expires_s - _OWN_NOTICE_S)
             continue
-        if name.startswith(WILDCARD):
+        if not can_order(state, name):
             found[name] = DomainStatus(None, error=WILDCARD_NEEDS_OWN)
             continue
-        ordered = read_site_certificate(pems.get(name, b""))
+        subject = certificate_name(state, name)
+        ordered = read_site_certificate(pems.get(subject) or pems.get(name, b""))
         renew_by_s = 0
         if ordered is not None:
             renew_by_s = ordered.expires_s - ordered.lifetime_s // _OVERDUE_LIFETIME_DIVISOR
-        last = storage.last_attempt(state, ca, name)
+        last = storage.last_attempt(state, ca, subject)
         found[name] = DomainStatus(ordered, renew_by_s=renew_by_s, error=last.error, attempt=last)
     return found
 
@@ -70,6 +73,11 @@ def add_metrics(page: MetricsPage, state: ClusterState) -> None:
         expires_s = status.certificate.expires_s if status.certificate else 0
         page.add(of_managers.DOMAIN_EXPIRY, expires_s, name)
         page.add(of_managers.DOMAIN_FAILING, bool(status.error), name)
+
+
+def can_order(state: ClusterState, name: str) -> bool:
+    """Whether some challenge can validate a domain; only that of DNS does so for a wildcard."""
+    return not name.startswith(WILDCARD) or dns_settings_for(state, name) is not None
 
 
 def own_certificate(state: ClusterState, name: str) -> SiteCertificate | None:

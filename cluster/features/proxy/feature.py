@@ -5,6 +5,7 @@ from typing import Final
 from cluster.features.interface import Feature, ManagerContext
 from cluster.features.proxy import admission, routes
 from cluster.features.proxy.certificates import add_metrics
+from cluster.features.proxy.failures.leader import FailureWatch
 from cluster.features.proxy.findings import proxy_findings
 from cluster.features.proxy.leader import ProxyKeeper
 from cluster.features.proxy.outages import add_outage_metrics
@@ -27,6 +28,7 @@ def _add_metrics(page: MetricsPage, state: ClusterState) -> None:
 def _on_manager(manager: ManagerContext) -> None:
     keeper = manager.add(ProxyKeeper(manager))
     manager.duties.append(keeper.run)
+    manager.duties.append(lambda: FailureWatch(manager).run())
     manager.findings.append(keeper.deliveries.findings)
 
 

@@ -23,17 +23,20 @@ from cluster.features.interface import ManagerContext
 from cluster.features.proxy import attempts, previews, storage
 from cluster.features.proxy.acme import AcmeClient
 from cluster.features.proxy.attempts import Attempt
-from cluster.features.proxy.certificates import own_certificate
+from cluster.features.proxy.certificates import can_order, own_certificate
+from cluster.features.proxy.dns_zones import dns_settings_for
+from cluster.features.proxy.lego import DNS_TIMEOUT_S, DnsOrder, order_with_lego
 from cluster.features.proxy.renewal_info import RenewalInfo
 from cluster.model.cluster import RootCa
 from cluster.model.units import SECOND_NS
 from cluster.runtime.log import log
 from cluster.runtime.task_group import unavailable_after
-from cluster.store.proxy import lacking_ports
+from cluster.store.proxy import is_ordinary_domain, lacking_ports
 from cluster.store.state import ClusterState
 from cluster.store.transaction import Transaction
 from cluster.system.outside_tls import client_context
-from stack.engine_api.proxy import PROBE_PATH, WILDCARD
+from stack.engine_api.dns_challenge import DnsSettings
+from stack.engine_api.proxy import PROBE_PATH
 
 _ORDER_TIMEOUT_S: Final = 120  # all other domains wait meanwhile
 _PROBE_TIMEOUT_S: Final = 3  # a proxy of this cluster responds at once
@@ -42,7 +45,7 @@ _MAX_ERROR_CHARS: Final = 1000  # the authority chooses the text, and the state 
 
 
 class Issuer:
-    """Orders one certificate at a time.
+    """Orders one certificate at a time, and beside it one with the slower DNS challenge.
 
     `delivered` waits until all replicas of the proxy have the files of the present state.
     """
@@ -51,8 +54,10 @@ class Issuer:
         self._store = manager.store
         self._clock = manager.clock
         self._new_id = manager.new_id
+        self._engine_socket = manager.engine_socket
         self._delivered = delivered
         self._ordering = asyncio.Lock()
+        self._ordering_by_dns = asyncio.Lock()
         self._probing = asyncio.Lock()
         self._previewing = asyncio.Lock()  # so other domains wait for one preview at most
         self._renewal_info = RenewalInfo()
@@ -63,10 +68,16 @@ class Issuer:
             pem = new_placeholder(self._clock.now()).encode()
             await self._store.update(lambda tx: storage.write_placeholder(pem, self._new_id, tx))
 
+    async def make_local_root(self) -> None:
+        """Create the local authority if the proxy uses it, so that its root can be printed."""
+        ca = storage.authority_of(self._store.view())
+        if ca.key and not ca.url:
+            await self._account_files(ca)
+
     async def renew(self, name: str) -> None:
         """Order a certificate for a domain if it needs one, unless its last attempt is recent."""
         await self._follow_advice(name)
-        is_of_preview = previews.is_of_preview(self._store.view(), name)
+        is_of_preview = not is_ordinary_domain(self._store.view(), name)
         async with self._previewing if is_of_preview else nullcontext():
             await self._renew(name, is_of_preview=is_of_preview)
 
@@ -95,7 +106,7 @@ class Issuer:
         last = storage.last_attempt(state, ca, name)
         if not _needs_certificate(state, ca, name, last, now_s):
             return
-        is_here = not ca.url or last.is_here
+        is_here = not ca.url or last.is_here or dns_settings_for(state, name) is not None
         if not is_here and not last.is_requested:
             # Failed domains have a separate queue, so that their probes do not delay new domains.
             async with self._probing if last.failures else self._ordering:
@@ -134,11 +145,17 @@ class Issuer:
         The result is true for a certificate.
         """
         files = {}
-        too_slow = f"{ca.url} took over two minutes"
+        dns = dns_settings_for(self._store.view(), name)
+        if dns is None:
+            turn = self._ordering
+            limit = unavailable_after(_ORDER_TIMEOUT_S, f"{ca.url} took over two minutes")
+        else:
+            turn = self._ordering_by_dns
+            limit = unavailable_after(DNS_TIMEOUT_S, "the DNS challenge took over half an hour")
         try:
-            async with self._ordering, unavailable_after(_ORDER_TIMEOUT_S, too_slow):
+            async with turn, limit:
                 key, csr = new_key_and_request(name)
-                chain = await self._order(ca, name, csr, attempt)
+                chain = await self._order(ca, name, csr, attempt, dns)
             certificate = read_site_certificate(chain)
             if certificate is None:
                 raise Unavailable(f"{ca.url} has sent no certificate")
@@ -153,7 +170,9 @@ class Issuer:
         await self._save_attempt(ca, name, attempt, files, ends_request=is_answered)
         return bool(files)
 
-    async def _order(self, ca: storage.Ca, name: str, csr: str, attempt: Attempt) -> bytes:
+    async def _order(
+        self, ca: storage.Ca, name: str, csr: str, attempt: Attempt, dns: DnsSettings | None
+    ) -> bytes:
         """Return the chain for a signing request; the pause of `attempt` may grow meanwhile."""
         account = await self._account_files(ca)
         if not ca.url:  # the local authority needs no challenge
@@ -168,22 +187,37 @@ class Issuer:
         async with aiohttp.ClientSession(connector=connector, trust_env=True) as session:
             client = AcmeClient(session, key, publish, ca.credentials)
             try:
-                return await client.order(ca.url, ca.email, name, csr, kind)
+                if dns is None:
+                    return await client.order(ca.url, ca.email, name, csr, kind)
+                account_url = await client.account_url(ca.url, ca.email)
             finally:
                 attempt.retry_after_s = client.retry_after_s
                 attempt.pause_s = max(attempt.pause_s, client.retry_after_s)
+        order = DnsOrder(dns, ca, account_url, key.in_sec1(), csr)
+        return await self._order_by_dns(name, order, attempt)
+
+    async def _order_by_dns(self, name: str, order: DnsOrder, attempt: Attempt) -> bytes:
+        """Run lego. Each of its failures counts as a failed validation, which it may have been."""
+        attempts.begin_validation(attempt, self._clock.now() // SECOND_NS)
+        await self._save_attempt(order.ca, name, attempt, {}, ends_request=False)
+        chain = await order_with_lego(self._engine_socket, order)
+        attempt.challenge = encode({"type": "dns-01"}).decode()
+        return chain
 
     async def _account_files(self, ca: storage.Ca) -> dict[str, bytes]:
         """Return the files of the account, which the first order creates.
 
         The local authority signs with their root certificate. An ACME account uses only the key.
         """
-        files = storage.read(self._store.view(), ca.account)
-        if not files:
-            root = new_root_ca(self._clock.now(), "Stackyard Local Authority")
-            files = {"root.key": root.key_pem.encode(), "root.crt": root.cert_pem.encode()}
-            await self._store.update(lambda tx: storage.write(ca.account, files, self._new_id, tx))
-        return files
+
+        def create(tx: Transaction) -> dict[str, bytes]:
+            if not storage.read(tx.state, ca.account):  # another order may have come first
+                root = new_root_ca(self._clock.now(), "Stackyard Local Authority")
+                files = {"root.key": root.key_pem.encode(), "root.crt": root.cert_pem.encode()}
+                storage.write(ca.account, files, self._new_id, tx)
+            return storage.read(tx.state, ca.account)
+
+        return storage.read(self._store.view(), ca.account) or await self._store.update(create)
 
     async def _publish(
         self, ca: storage.Ca, name: str, attempt: Attempt, challenge: object
@@ -225,7 +259,6 @@ def _needs_certificate(
     """Return whether a certificate of `ca` is to be ordered for a domain.
 
     A replacement that a user has asked for is tried until it succeeds, as the key may have leaked.
-    No challenge that the proxy can answer validates a wildcard.
     """
     pem = storage.read(state, ca.directory(name)).get(f"{name}.crt", b"")
     stored = read_site_certificate(pem)
@@ -233,4 +266,4 @@ def _needs_certificate(
         left_s=stored.expires_s - now_s, lifetime_s=stored.lifetime_s
     )
     is_wanted = is_due or last.is_requested or last.failures > 0
-    return is_wanted and not name.startswith(WILDCARD) and own_certificate(state, name) is None
+    return is_wanted and can_order(state, name) and own_certificate(state, name) is None

@@ -15,6 +15,7 @@ from cluster.errors import ClusterError, NotLeader, Unavailable
 from cluster.features.interface import ManagerContext
 from cluster.features.proxy import legacy_proxy, rules
 from cluster.features.proxy.deliveries import Deliveries
+from cluster.features.proxy.dns_zones import certificate_name
 from cluster.features.proxy.issuer import Issuer
 from cluster.features.proxy.node import WriteFiles
 from cluster.model.task import Task
@@ -29,6 +30,8 @@ _LONGEST_PAUSE_S: Final = 3  # a new task is not healthy until it has its files
 _GATHER_CHANGES_S: Final = 0.1  # the changes of this time are sent together
 _DELIVERY_TIMEOUT_S: Final = 60  # leaves half of an order's time to the certificate authority
 _DELIVERY_POLL_S: Final = 0.05
+_OUTAGE_LOOK_S: Final = 5
+_LASTING_OUTAGE_S: Final = 60  # a restart or a move is over by then
 
 
 class ProxyKeeper:
@@ -40,17 +43,19 @@ class ProxyKeeper:
         self._issuer = Issuer(manager, self._wait_until_delivered)
         self._state_changed = asyncio.Event()  # replaced at each change of the state
         self._wake_ups: dict[str, asyncio.Event] = {}  # by domain
+        self._lasting_outages: set[str] = set()  # the paths of their files
         self.deliveries = Deliveries()
 
     async def run(self) -> None:
         """Keep one loop running for each task and each domain, until cancelled."""
         loops: dict[str, asyncio.Task[None]] = {}
         async with self._store.subscribe() as feed, TaskGroup() as group:
+            group.create_task(self._note_lasting_outages())
             while True:
                 state = self._store.view()
                 tasks = rules.supplied_tasks(state)
                 names = state.services.index("domain") if rules.can_answer(state) else ()
-                keys = {*tasks, *names}
+                keys = {*tasks, *(certificate_name(state, name) for name in names)}
                 for key in loops.keys() - keys:
                     loops.pop(key).cancel()
                 for key in keys - loops.keys():
@@ -58,8 +63,7 @@ class ProxyKeeper:
                     loops[key] = group.create_task(work)
                 if await anext(aiter(feed), None) is None:
                     raise NotLeader("the store is closed")
-                self._state_changed.set()
-                self._state_changed = asyncio.Event()
+                self._announce_change()
 
     def wake_up(self, name: str) -> None:
         """Check the certificate of a domain at once, as a user has asked for a new one."""
@@ -76,6 +80,22 @@ class ProxyKeeper:
 
         await wait_at_most(timeout_s, arrived())
         return self.deliveries.behind(self._store.view(), revision)
+
+    def _announce_change(self) -> None:
+        self._state_changed.set()
+        self._state_changed = asyncio.Event()
+
+    async def _note_lasting_outages(self) -> None:
+        """Tell the replicas for which services no request should wait, until cancelled."""
+        looks: dict[str, int] = {}
+        while True:
+            paths = rules.outage_files(self._store.view())
+            looks = {path: looks.get(path, 0) + 1 for path in paths}
+            lasting = {path for path in paths if looks[path] * _OUTAGE_LOOK_S > _LASTING_OUTAGE_S}
+            if lasting != self._lasting_outages:
+                self._lasting_outages = lasting
+                self._announce_change()
+            await asyncio.sleep(_OUTAGE_LOOK_S)
 
     async def _certify(self, name: str) -> None:
         """Keep the certificate of a domain fresh, until cancelled."""
@@ -98,6 +118,7 @@ class ProxyKeeper:
                 await asyncio.sleep(min(failures * _PAUSE_PER_FAILURE_S, _LONGEST_PAUSE_S))
                 with log.warning_on(ClusterError, event="cannot store a certificate"):
                     await self._issuer.make_placeholder()
+                    await self._issuer.make_local_root()
                 try:
                     await self._send_changes(task)
                 except (ClusterError, ValueError) as error:
@@ -113,9 +134,10 @@ class ProxyKeeper:
         while True:
             state = self._store.view()
             changed = self._state_changed  # taken with the state, so that no later change is missed
-            inputs = (state.services, state.secrets)
+            inputs = (state.services, state.secrets, rules.may_reuse(state), self._lasting_outages)
             if inputs != last_inputs:
                 files = rules.proxy_files(state, task.spec)
+                files |= dict.fromkeys(self._lasting_outages, b"")
                 if files != sent:
                     self.deliveries.begin(task.id, self._manager.clock.now())
                     await self._send(task, files, sent or {})

@@ -60,14 +60,18 @@ def outage_findings(state: ClusterState, now: Timestamp) -> Iterator[Finding]:
 
 def domain_problems(
     state: ClusterState, service: Service, now: Timestamp
-) -> dict[int, DomainProblem]:
-    """Return the problems of a service's domains, by the ports to which they lead."""
-    ports = {route.port for route in routes_of(service.spec.labels) if route.port}
+) -> dict[str, DomainProblem]:
+    """Return the problems of a service's domains, by the addresses of their routes."""
+    routes = [route for route in routes_of(service.spec.labels) if route.port]
+    ports = {route.port for route in routes}
     if not ports or service.spec.is_stopped:
         return {}
     cause = service_problem(state, service, now)
-    problems = {port: _of_port(state, service, port, cause) for port in sorted(ports)}
-    return {port: problem for port, problem in problems.items() if problem is not None}
+    of_ports = {port: _of_port(state, service, port, cause) for port in sorted(ports)}
+    problems = {
+        route.address: of_ports[route.port] or _of_requests(service, route) for route in routes
+    }
+    return {address: problem for address, problem in problems.items() if problem is not None}
 
 
 def add_outage_metrics(page: MetricsPage, state: ClusterState) -> None:
@@ -79,6 +83,7 @@ def add_outage_metrics(page: MetricsPage, state: ClusterState) -> None:
     for service, route, holder in claimed_routes(state):
         if holder is service and route.port and not service.spec.is_stopped:
             answers = any(task.answers_on(route.port) for task in live_tasks(state, service))
+            answers = answers and route.address not in service.failing_addresses
             labels = (route.address, service.spec.name, stack_of(service.spec.labels))
             page.add(of_managers.DOMAIN_UP, has_proxy and answers, *labels)
 
@@ -113,8 +118,8 @@ def _of_service(
     problems = domain_problems(state, service, now)
     groups: dict[DomainProblem, list[str]] = {}
     for route in sorted(routes, key=lambda route: route.address):
-        if route.port in problems:
-            groups.setdefault(problems[route.port], []).append(route.address)
+        if route.address in problems:
+            groups.setdefault(problems[route.address], []).append(route.address)
     for number, (problem, addresses) in enumerate(groups.items()):
         effect = _no_answer(addresses) if problem.is_silent else f"{_named(addresses)} may fail"
         text = f"{effect}, as service {name} {problem.reason}"
@@ -146,6 +151,14 @@ def _of_port(
     if is_silent and is_on_its_way and not has_failed:
         return DomainProblem("warning", is_silent, f"{reason} yet", remedy)
     return DomainProblem("error", is_silent, reason, remedy)
+
+
+def _of_requests(service: Service, route: HttpRoute) -> DomainProblem | None:
+    if route.address not in service.failing_addresses:
+        return None
+    reason = "answers most requests with a server error"
+    remedy = f"see why: `stack service logs {service.spec.name}`"
+    return DomainProblem("error", is_silent=False, reason=reason, remedy=remedy)
 
 
 def _serves(state: ClusterState, service: Service) -> bool:

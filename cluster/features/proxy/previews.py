@@ -64,7 +64,7 @@ def why_not_ordered(state: ClusterState, domain: str, now_s: int) -> str:
     return (
         f"previews have got {MOST_CERTIFICATES_PER_WEEK} certificates under {registered} within a"
         " week, and the authority's other ones are left to the other stacks: give previews a domain"
-        " of their own, or a wildcard certificate with 'stack proxy up --certificate FILE'"
+        " of their own, or a wildcard certificate with 'stack proxy up --certificate FILE' or --dns"
     )
 
 

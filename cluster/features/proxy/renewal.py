@@ -6,13 +6,13 @@ from msgspec.structs import replace
 from cluster.errors import FailedPrecondition, NotFound
 from cluster.features.proxy import attempts, rules, storage
 from cluster.features.proxy.attempts import Attempt
-from cluster.features.proxy.certificates import WILDCARD_NEEDS_OWN, own_certificate
+from cluster.features.proxy.certificates import WILDCARD_NEEDS_OWN, can_order, own_certificate
+from cluster.features.proxy.dns_zones import certificate_name
 from cluster.model.cron import time_text
 from cluster.model.ids import NewId
 from cluster.model.units import SECOND_NS, Timestamp
 from cluster.rules.problem import shown
 from cluster.store.transaction import Transaction
-from stack.engine_api.proxy import WILDCARD
 
 
 def request_renewal(tx: Transaction, name: str, now: Timestamp, new_id: NewId) -> None:
@@ -29,8 +29,9 @@ def request_renewal(tx: Transaction, name: str, now: Timestamp, new_id: NewId) -
         raise FailedPrecondition(
             f"{name} has your own certificate: replace it with 'stack proxy up --certificate FILE'"
         )
-    if name.startswith(WILDCARD):
+    if not can_order(state, name):
         raise FailedPrecondition(WILDCARD_NEEDS_OWN)
+    name = certificate_name(state, name)
     ca = storage.authority_of(state)
     if not ca.key or not rules.can_answer(state):
         raise FailedPrecondition(

@@ -11,10 +11,12 @@ from cluster.api.routing import Routes
 from cluster.features.proxy import attempts
 from cluster.features.proxy.certificates import DomainStatus, statuses
 from cluster.features.proxy.deliveries import lost_nodes, running_replicas
+from cluster.features.proxy.dns_zones import can_use_dns, certificate_name
 from cluster.features.proxy.leader import ProxyKeeper
 from cluster.features.proxy.outages import DomainProblem, domain_problems, is_starting
 from cluster.features.proxy.renewal import request_renewal
 from cluster.features.proxy.rules import possible_replicas, unknown_routes
+from cluster.features.proxy.storage import local_root
 from cluster.model.spec_struct import Json
 from cluster.model.units import SECOND_NS
 from cluster.store.outages import working_tasks
@@ -63,7 +65,7 @@ async def show_proxy(api: RequestContext, request: ApiRequest) -> web.StreamResp
             "StripsPrefix": route.strip_prefix,
             "NeedsNewerProxy": route in unknown,
             **_attempt_json(domains[route.name], now_s),
-            **_outage_json(problems[service.id].get(route.port)),
+            **_outage_json(problems[service.id].get(route.address)),
         }
         for service, route, holder in claimed_routes(state)
         if service.id in visible
@@ -75,6 +77,8 @@ async def show_proxy(api: RequestContext, request: ApiRequest) -> web.StreamResp
         "PossibleReplicas": possible_replicas(state, constraints),
         "Nodes": [node.shown_name for node in nodes if node is not None],
         "ClusterID": state.cluster.id if state.cluster is not None else "",
+        "CanUseDns": can_use_dns(state),
+        "LocalRoot": local_root(state),
         "Routes": sorted(routes, key=lambda row: (row["Name"], row["Path"])),
     }
     return json_response(found)
@@ -88,7 +92,7 @@ async def renew_certificate(api: RequestContext, request: ApiRequest) -> web.Str
     """
     name = request.query.get("domain", "")
     await api.store.update(lambda tx: request_renewal(tx, name, api.clock.now(), api.new_id))
-    api.node.leading_part(ProxyKeeper).wake_up(name)
+    api.node.leading_part(ProxyKeeper).wake_up(certificate_name(api.store.view(), name))
     return json_response({})
 
 

@@ -10,17 +10,29 @@ requests with another route of the domain.
 
 import base64
 import re
+from collections import Counter
 from collections.abc import Iterator, Sequence
 from typing import Final
 
 from cluster.features.proxy import storage
+from cluster.features.proxy.dns_zones import certificate_name
 from cluster.model.constraint import node_fits
 from cluster.model.service import Service, TaskSpec
 from cluster.model.task import Task
 from cluster.store import proxy
+from cluster.store.outages import live_tasks
 from cluster.store.state import ClusterState, awaited_ports
 from stack.engine_api.extensions import HttpRoute
-from stack.engine_api.proxy import FILES_FEATURE, PLACEHOLDER_FILE, WILDCARD, WILDCARD_DIRECTORY
+from stack.engine_api.proxy import (
+    FILES_FEATURE,
+    LASTING_OUTAGES,
+    PLACEHOLDER_FILE,
+    REUSE_FEATURE,
+    REUSE_FILE,
+    SIMPLE_ROUTES,
+    WILDCARD,
+    WILDCARD_DIRECTORY,
+)
 from stack.engine_api.text_files import UnreadableText, as_utf_8
 
 MAX_LOGINS: Final = 20  # of one domain; each is a file on every replica
@@ -63,10 +75,34 @@ def proxy_files(state: ClusterState, template: TaskSpec) -> dict[str, bytes]:
     return {
         **_password_files(state),
         **_route_files(state, template),
+        **_reuse_files(state),
         **_challenge_files(state),
         **_key_files(state),
         "written": b"",  # lets the health check pass
     }
+
+
+def may_reuse(state: ClusterState) -> bool:
+    """Whether the proxy may keep connections; an older node would stop a task that has one."""
+    return all(node.supports(REUSE_FEATURE) for node in state.nodes if node.description)
+
+
+def outage_files(state: ClusterState) -> set[str]:
+    """Return a path for each target whose port no task has open, which ends the waiting for it."""
+    paths = set()
+    for service, route, address in _served_routes(state):
+        serving = (task for task in live_tasks(state, service) if task.is_serving)
+        is_closed = all(route.port in task.status.closed_ports for task in serving)
+        if route.port and is_closed and not service.spec.is_stopped:
+            paths.add(f"{LASTING_OUTAGES}/{address}:{route.port}")
+    return paths
+
+
+def route_address(path: str) -> str:
+    """Return the domain and path of the route that has a file."""
+    directory, _, name = path.partition("=")[0].rpartition("/")
+    domain = directory.rpartition("/")[2].replace(WILDCARD_DIRECTORY, WILDCARD)
+    return domain + name.replace(",", "/")
 
 
 def unknown_routes(state: ClusterState) -> set[HttpRoute]:
@@ -127,6 +163,20 @@ def _route_files(state: ClusterState, template: TaskSpec) -> dict[str, bytes]:
         is_known = proxy.can_serve(template, route)
         target = _target(service, route, address) if is_known else _STOPPED
         files[_route_path(route, target)] = b""
+    return files
+
+
+def _reuse_files(state: ClusterState) -> dict[str, bytes]:
+    """Return the files that allow kept connections, and the short way to a domain's only route."""
+    if not may_reuse(state):
+        return {}
+    files = {REUSE_FILE: b""}
+    counts = Counter(route.name for _, route, _ in proxy.claimed_routes(state))
+    for service, route, address in _served_routes(state):
+        is_plain = route == HttpRoute(name=route.name, port=route.port)
+        is_alone = counts[route.name] == 1 and not route.name.startswith(WILDCARD)
+        if is_plain and is_alone and not service.spec.is_stopped:
+            files[f"{SIMPLE_ROUTES}/{route.name}/={address}:{route.port}"] = b""
     return files
 
 
@@ -197,8 +247,8 @@ def _key_files(state: ClusterState) -> dict[str, bytes]:
     placeholder = storage.placeholder(state)
     files = {PLACEHOLDER_FILE: placeholder}
     for name in state.services.index("domain"):
-        if not name.startswith(WILDCARD):
-            files[f"keys/{name}"] = pairs.get(name, placeholder)
+        pair = pairs.get(certificate_name(state, name)) or pairs.get(name, placeholder)
+        files[f"keys/{name.replace(WILDCARD, WILDCARD_DIRECTORY)}"] = pair
     return {path: pem for path, pem in files.items() if pem}
 
 

@@ -27,6 +27,7 @@ _CROWDED: Final = 1200
 """From this many directories on, unused ones are removed. This is above the limit on domains, so a
 domain that is removed and comes back usually finds its certificate."""
 
+_LOCAL_AUTHORITY: Final = "pki/authorities/local"
 _PLACEHOLDER: Final = "placeholder"  # the directory of the self-signed certificate, and its file
 _DIGEST_CHARS: Final = 20  # of a directory's path, in the name of its secret
 _SAFE: Final = str.maketrans({":": "-", "/": "-", "+": "_plus_"})
@@ -73,7 +74,7 @@ def authority_of(state: ClusterState) -> Ca:
         issuer = tls["automation"]["policies"][0]["issuers"][0]
         url = issuer.get("ca", "local")
         if url == "local":
-            return Ca(key="local", account="pki/authorities/local")
+            return Ca(key="local", account=_LOCAL_AUTHORITY)
         host_and_path = url.removeprefix("https://").partition("?")[0].strip("/")
         email = issuer["email"]
         key = _directory_name(host_and_path)
@@ -94,6 +95,11 @@ def last_attempt(state: ClusterState, ca: Ca, name: str) -> Attempt:
     """Return the last attempt for a domain, which is all zeros if there has been none."""
     stored = read(state, ca.directory(name)).get("attempt", b"{}")
     return msgspec.json.decode(stored, type=Attempt)
+
+
+def local_root(state: ClusterState) -> str:
+    """Return the certificate of the local authority, in PEM; "" if there has never been one."""
+    return read(state, _LOCAL_AUTHORITY).get("root.crt", b"").decode("ascii", "ignore")
 
 
 def placeholder(state: ClusterState) -> bytes:

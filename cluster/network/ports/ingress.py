@@ -127,7 +127,7 @@ class Ingress:
 
         `host_mode` are the ports that only this node publishes, for its own containers.
         """
-        ports, unserved = ingress_rules.plan_ports(ingress, host_mode)
+        ports, unserved = ingress_rules.plan_ports(ingress, host_mode, view.own_index)
         surplus = ingress_rules.beyond_share(ports, int(file_limit() * _SHARE_OF_OPEN_FILES))
         ports = {key: rule for key, rule in ports.items() if key not in surplus}
         unavailable = self._reservations.reserve(ports)

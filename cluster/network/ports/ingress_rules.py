@@ -108,11 +108,14 @@ class IngressRules(msgspec.Struct, frozen=True, kw_only=True):
 
 
 def plan_ports(
-    ingress: IngressView, host_mode: Mapping[str, PortRule]
+    ingress: IngressView, host_mode: Mapping[str, PortRule], own_index: int = 0
 ) -> tuple[dict[str, PortRule], list[str]]:
     """Return the ports of a view and of `host_mode`, and a reason for each port left out."""
     network = ingress.network
     serving = {key: tuple(sorted(found)) for key, found in backends_in(network).items()}
+    local = {task.address for task in network.tasks if task.node_index == own_index}
+    if own_proxies := local.intersection(serving.get(ingress.proxy_id, ())):
+        serving[ingress.proxy_id] = tuple(sorted(own_proxies))  # which saves visitors a tunnel
     stacks = {one.service_id: one.stack or one.name for one in network.services}
     rules: dict[str, PortRule] = {}
     problems = []

@@ -32,6 +32,7 @@ from stack.deploy.poller import Poller
 from stack.deploy.proxy_delivery import wait_for_files
 from stack.engine.client import EngineClient
 from stack.engine.payloads import Json
+from stack.engine_api.dns_challenge import parse_dns_settings
 from stack.engine_api.proxy import ACCOUNT_LINE, ON_MANAGERS, SERVICE, STACK
 from stack.engine_api.text_files import SAVE_AS_UTF_8, is_wide
 from stack.errors import StackError, TimedOut, UsageError
@@ -85,7 +86,7 @@ def proxy() -> None:
     "up",
     cls=SectionedCommand,
     sections={
-        "Options": "--email --behind --constraint --standby --reset",
+        "Options": "--email --dns --behind --constraint --standby --reset",
         "Certificates that are not from Let's Encrypt": "--certificate --ca*",
         "Image": "--image --resolve-image --with-registry-auth",
         "Waiting": "--detach --timeout --stable --output",
@@ -102,6 +103,12 @@ def proxy() -> None:
         metavar="URL",
         help=f"ACME directory of the certificate authority, or '{LOCAL_CA}' for a private one, "
         "which browsers do not trust. Default: Let's Encrypt.",
+    ),
+    click.option(
+        "--dns",
+        metavar="FILE",
+        help="File with the PROVIDER, ZONES and credentials of your DNS, for certificates of "
+        "wildcards and private networks.",
     ),
     click.option("--ca-root", metavar="FILE", help="Root certificate of --ca."),
     click.option(
@@ -160,6 +167,8 @@ def up(
                 f"no active, up-to-date node matches {', '.join(options.constraint)}: "
                 "change --constraint, or run 'stack cluster upgrade'"
             )
+        if options.dns and not found.get("CanUseDns"):
+            raise StackError("--dns needs newer managers: run 'stack cluster upgrade'")
         holders = port_holders(services)
         check_ports(holders, found, is_standby=standby or bool(found.get("AwaitedPorts")))
         if kept:
@@ -202,11 +211,14 @@ def _check(options: ProxyOptions) -> None:
 
 
 def _check_files(options: ProxyOptions) -> None:
-    for file in filter(None, (options.ca_root, options.ca_account, *options.certificate)):
+    files = (options.ca_root, options.ca_account, options.dns, *options.certificate)
+    for file in filter(None, files):
         if Path(str(file)).is_file() and is_wide(read_bytes(str(file))):  # it is stored as it is
             raise UsageError(f"{file}: the proxy cannot read UTF-16: {SAVE_AS_UTF_8}")
     if options.ca_account:
         _check_account(str(options.ca_account))
+    if options.dns:
+        _check_dns(str(options.dns))
     context = ssl.SSLContext(ssl.PROTOCOL_TLS_SERVER)
     path = str(options.ca_root)
     wanted = "a certificate"
@@ -219,6 +231,13 @@ def _check_files(options: ProxyOptions) -> None:
     except OSError as error:
         reason = f"needs {wanted}, in PEM" if isinstance(error, ssl.SSLError) else error.strerror
         raise UsageError(f"{path}: {reason}") from None
+
+
+def _check_dns(path: str) -> None:
+    try:
+        parse_dns_settings(read_text(path))
+    except ValueError as error:
+        raise UsageError(f"--dns {path}: {error}") from None
 
 
 def _check_account(path: str) -> None:
@@ -311,6 +330,23 @@ def _renewed_route(client: EngineClient, name: str) -> Json:
     late = TimedOut(f"the order for {name} has not ended yet: 'stack proxy' will show its result")
     Poller().wait_until(has_ended, lambda: late, _RENEW_TIMEOUT_S)
     return route
+
+
+@proxy.command("root")
+@pass_client
+def root(client: EngineClient) -> None:
+    """Print the root certificate of '--ca local'.
+
+    Browsers and other clients that you give it to trust the cluster's certificates.
+    """
+    pem = client.proxy().get("LocalRoot")
+    if pem is None:
+        raise StackError("the managers cannot print the root: run 'stack cluster upgrade'")
+    if not pem:
+        raise StackError(
+            "the cluster has no local authority: 'stack proxy up --ca local' makes one"
+        )
+    click.echo(pem, nl=False)
 
 
 @proxy.command("down")

@@ -12,7 +12,14 @@ from typing import Any, Final
 
 from stack.engine.client import EngineClient
 from stack.engine.payloads import Json, Service
-from stack.engine_api.proxy import CA_ACCOUNT, CA_ROOT, OWN_CERTIFICATE, SERVICE, STACK
+from stack.engine_api.proxy import (
+    CA_ACCOUNT,
+    CA_ROOT,
+    DNS_SETTINGS,
+    OWN_CERTIFICATE,
+    SERVICE,
+    STACK,
+)
 from stack.engine_api.well_known import IMAGE_LABEL
 from stack.errors import StackError
 from stack.features.proxy.rules import IMAGE, LOCAL_CA, ProxyOptions, StoredFile
@@ -101,6 +108,7 @@ def _options_of(client: EngineClient, spec: Json) -> ProxyOptions:
         ca=issuer.get("ca", LOCAL_CA),
         ca_root=files.get(CA_ROOT, ""),
         ca_account=files.get(CA_ACCOUNT, ""),
+        dns=files.get(DNS_SETTINGS, ""),
         email=issuer.get("email", ""),
         certificate=tuple(files[f"{OWN_CERTIFICATE}{number}"] for number in range(count)),
         behind=tuple(server.get("trusted_proxies", {}).get("ranges", ())),

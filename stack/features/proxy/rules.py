@@ -2,11 +2,7 @@
 
 Caddy closes idle connections whenever it loads a configuration, so this one names no domains and
 never changes. Each request looks up its certificate, password and route in files, which the leader
-writes to `DIRECTORY` (docs/design/reverse-proxy.md).
-
-In Caddy's configuration a route has a matcher and a handler, and a request passes through the
-routes in order until a handler responds. Names in braces are placeholders that Caddy fills in for
-each request; ``{http.regexp.NAME.1}`` is the first group of the pattern that was called NAME.
+writes to `DIRECTORY` (docs/design/reverse-proxy.md). `forwarding` then passes it on.
 """
 
 import ipaddress
@@ -17,6 +13,18 @@ from typing import Final, NamedTuple
 from stack.engine.payloads import Json
 from stack.engine_api import proxy
 from stack.engine_api.proxy import DIRECTORY, MAX_LABELS, MAX_PATH_PARTS, PATH_PART
+from stack.features.proxy.caddy_json import (
+    ROUTE,
+    exists,
+    matches,
+    request_headers,
+    response,
+    route,
+    then,
+)
+from stack.features.proxy.error_pages import error_routes, stopped_response
+from stack.features.proxy.forwarding import forward
+from stack.features.proxy.request_logs import SERVER_LOGS, UNLOGGED, logging_config
 
 IMAGE: Final = "caddy:2.11.7"
 LETS_ENCRYPT: Final = "https://acme-v02.api.letsencrypt.org/directory"
@@ -30,8 +38,8 @@ _HOST: Final = "{http.regexp.name.1}"
 _SITE: Final = "{http.vars.site}"
 """The name of that domain's directories, or of those of the wildcard that covers it."""
 
-_ROUTE: Final = "{http.vars.route}"
-"""The path of the file of the request's route; empty if it has none."""
+_TARGET: Final = "([0-9.]+):([0-9]+)"
+_KEEP_FILE: Final = {"handler": "vars", "route": "{http.matchers.file.relative}"}
 
 _LOGIN_HEADER: Final = "Stackyard-Login"
 """It holds the request's login as the name of a file, while the password is checked."""
@@ -48,34 +56,20 @@ _ADDRESS_HEADERS: Final = ("Forwarded", "X-Forwarded-*", "X_Forwarded_*", "X_Rea
 _MAX_HEADER_BYTES: Final = 64 * 1024
 """Enough for large cookies, and little enough that many connections fit into the memory limit."""
 
+_HEAP_GROWTH_PERCENT: Final = 300
+"""With Go's default of 100, Caddy spends a tenth of its time on collecting its small heap."""
+
 _SILENT_STREAM: Final = "168h"
 """How long the client of a stream may send nothing. TCP's keepalive finds dead clients earlier."""
 
 _SILENT_STREAM_RELEASE: Final = (2, 11, 7)
 """The first release of Caddy that is known to have that setting; others may refuse to start."""
 
-_LOG_SAMPLING: Final = {"interval": 60 * 10**9, "first": 100, "thereafter": 1000}
-"""To spare the disk, the log takes 100 failed requests a minute, and then only each 1000th."""
-
-_UNLOGGED_FIELDS: Final = ("request>uri", "request>headers", "resp_headers")
-"""The parts of Caddy's log entries that can hold passwords, cookies and tokens."""
-
 # The statuses of HTTP. This module is pure, so it may not import them from the package `http`.
 _OK: Final = 200
 _PERMANENT_REDIRECT: Final = 308
 _UNAUTHORIZED: Final = 401
 _NOT_FOUND: Final = 404
-_BAD_GATEWAY: Final = 502
-_SERVICE_UNAVAILABLE: Final = 503
-
-_ERRORS: Final = {
-    "connection refused": "connection_refused",
-    "^dial ": "destination_unavailable",
-    "tls: ": "tls_protocol_error",
-    "malformed HTTP|http2: ": "http_protocol_error",
-    ".": "connection_terminated",
-}
-"""Patterns of Caddy's error messages, with the names that RFC 9209 has for these errors."""
 
 
 class StoredFile(NamedTuple):
@@ -87,13 +81,14 @@ class StoredFile(NamedTuple):
 class ProxyOptions(NamedTuple):
     """The options of ``stack proxy up`` with their defaults.
 
-    `ca_root`, `ca_account` and `certificate` are paths, or the `StoredFile` of an earlier run.
+    `ca_root`, `ca_account`, `dns` and `certificate` are paths, or `StoredFile`s of an earlier run.
     """
 
     image: str = IMAGE
     ca: str = LETS_ENCRYPT
     ca_root: str | StoredFile = ""
     ca_account: str | StoredFile = ""
+    dns: str | StoredFile = ""
     email: str = ""
     certificate: tuple[str | StoredFile, ...] = ()
     behind: tuple[str, ...] = ()
@@ -117,6 +112,11 @@ def proxy_project(options: ProxyOptions, cluster_id: str, replicas: int) -> byte
         files[proxy.CA_ROOT] = options.ca_root
     if options.ca_account:
         files[proxy.CA_ACCOUNT] = options.ca_account
+    mounted: list[str | Json] = list(files)
+    if options.dns:
+        files[proxy.DNS_SETTINGS] = options.dns
+        # Only the leader needs it. Caddy has no capability with which to read another user's file.
+        mounted.append({"source": proxy.DNS_SETTINGS, "uid": "65534", "mode": 0o400})
     check = ["CMD", "wget", "-qO-", f"http://{_LOCAL}/"]
     caddy = {
         "image": options.image,
@@ -125,13 +125,13 @@ def proxy_project(options: ProxyOptions, cluster_id: str, replicas: int) -> byte
         # With an IPv6 address of its own, Caddy sees the IPv6 addresses of clients.
         "ports": [f"{address}:{port}:{port}" for port in PORTS for address in _ADDRESSES],
         "read_only": True,
-        "environment": {"XDG_DATA_HOME": "/dev/shm"},  # noqa: S108
+        "environment": {"XDG_DATA_HOME": proxy.MEMORY_DIRECTORY, "GOGC": str(_HEAP_GROWTH_PERCENT)},
         "mem_limit": "1g",
         "memswap_limit": "1g",  # no swap, which would take keys to a disk
         "cap_drop": ["ALL"],
         "cap_add": ["NET_BIND_SERVICE"],
         "configs": [{"source": "caddy", "target": "/entry.json"}],
-        "secrets": list(files),
+        "secrets": mounted,
         "healthcheck": {"test": check, "interval": "15s", "start_period": "70s"},
         "stop_grace_period": "40s",
         "deploy": {
@@ -169,22 +169,9 @@ def _config(options: ProxyOptions, cluster_id: str, own_certificates: list[str])
     http = {"servers": servers, "shutdown_delay": "5s", "grace_period": "30s"}
     return {
         "admin": {"disabled": True, "config": {"persist": False}},
-        "logging": _logging(),
+        "logging": logging_config(),
         "storage": {"module": "file_system", "root": f"{DIRECTORY}/storage"},
         "apps": {"tls": tls, "http": http},
-    }
-
-
-def _logging() -> Json:
-    """Return Caddy's own log and that of failed requests, both without what may be secret."""
-    fields = {name: {"filter": "delete"} for name in _UNLOGGED_FIELDS}
-    encoder = {"format": "filter", "wrap": {"format": "json"}, "fields": fields}
-    requests = ["http.log.access"]
-    return {
-        "logs": {
-            "default": {"encoder": encoder, "exclude": requests},
-            "requests": {"encoder": encoder, "include": requests, "sampling": _LOG_SAMPLING},
-        }
     }
 
 
@@ -192,24 +179,31 @@ def _public_servers(options: ProxyOptions, cluster_id: str) -> Json:
     """Return the servers of ports 80 and 443."""
     balancers = [str(ipaddress.ip_network(network)) for network in options.behind]
     from_balancer = {"remote_ip": {"ranges": balancers}}
-    drop_claims = _route({"not": [from_balancer]}, _headers(delete=_ADDRESS_HEADERS))
+    drop_claims = route({"not": [from_balancer]}, request_headers(delete=_ADDRESS_HEADERS))
     first_routes = [
-        _route({}, {"handler": "vars", "log_skip": True}),
+        route({}, UNLOGGED),
         _close_at_shutdown(),
-        _lower_case_host(),
         drop_claims,
-        _route({"path": [proxy.PROBE_PATH]}, _response(_OK, cluster_id)),
+        route({"path": [proxy.PROBE_PATH]}, response(_OK, cluster_id)),
     ]
-    not_found = _route({}, _response(_NOT_FOUND, "no service has this name and path\n"))
+    not_found = route({}, response(_NOT_FOUND, "no service has this name and path\n"))
 
     decrypted_by_balancer = {**from_balancer, "header": {"X-Forwarded-Proto": ["https"]}}
     http_routes = [
         *first_routes,
-        _route(decrypted_by_balancer, _then(_serve_domain())),
+        route(decrypted_by_balancer, then(_serve_simple_domain())),
+        _lower_case_host(),
+        route(decrypted_by_balancer, then(_serve_domain())),
         _if_known("host", _redirect(_HOST)),
         not_found,
     ]
-    https_routes = [*first_routes, _serve_domain(), not_found]
+    https_routes = [
+        *first_routes,
+        _serve_simple_domain(),
+        _lower_case_host(),
+        _serve_domain(),
+        not_found,
+    ]
 
     settings = _server_settings(options, balancers)
     http = _server(":80", http_routes) | settings
@@ -225,7 +219,7 @@ def _public_servers(options: ProxyOptions, cluster_id: str) -> Json:
 
 def _close_at_shutdown() -> Json:
     """Return the route that tells clients to close their connections while Caddy shuts down."""
-    return _route(
+    return route(
         {"vars": {"{http.shutting_down}": ["true"]}},
         {"handler": "headers", "response": {"set": {"Connection": ["close"]}, "deferred": True}},
     )
@@ -238,8 +232,8 @@ def _lower_case_host() -> Json:
     labels or too many would turn into another name that way, so it gets no variable.
     """
     labels = (f"{{http.request.host.labels.{number}}}" for number in range(MAX_LABELS, -1, -1))
-    is_whole = _matches("{http.request.host}", "whole", rf"^([^.]+\.){{0,{MAX_LABELS}}}[^.]*$")
-    return _route(is_whole, {"handler": "vars", "host": ".".join(labels)})
+    is_whole = matches("{http.request.host}", "whole", rf"^([^.]+\.){{0,{MAX_LABELS}}}[^.]*$")
+    return route(is_whole, {"handler": "vars", "host": ".".join(labels)})
 
 
 def _server_settings(options: ProxyOptions, balancers: list[str]) -> Json:
@@ -250,24 +244,17 @@ def _server_settings(options: ProxyOptions, balancers: list[str]) -> Json:
         "expected_underscore_headers": [name for name in options.header if "_" in name],
         "expected_dot_headers": [name for name in options.header if "." in name],
         "max_header_bytes": _MAX_HEADER_BYTES,
-        "errors": {"routes": _error_routes()},
+        "errors": {"routes": error_routes()},
     }
-    return {"logs": {}, **{key: value for key, value in settings.items() if value}}
+    return {"logs": SERVER_LOGS, **{key: value for key, value in settings.items() if value}}
 
 
-def _error_routes() -> list[Json]:
-    """Return the routes that log why a service does not answer, and name it in Proxy-Status."""
-    has_left = _matches("{http.error.message}", "left", "context canceled")  # the client, that is
-    routes = [
-        _route({"not": [has_left]}, {"handler": "vars", "log_skip": False}),
-        _route({}, {"handler": "log_append", "key": "route", "value": _ROUTE}),
-    ]
-    for pattern, name in _ERRORS.items():
-        response = _response(_BAD_GATEWAY, "", {"Proxy-Status": f"stackyard; error={name}"})
-        log_reason = {"handler": "log_append", "key": "error", "value": name}
-        is_reason = _matches("{http.error.message}", "error", pattern)
-        routes.append(_route(is_reason, log_reason, response))
-    return routes
+def _serve_simple_domain() -> Json:
+    """Return the short way for a domain that has one plain route and no password."""
+    is_harmless = matches("{http.request.host}", "simple", "^[a-z0-9][a-z0-9.-]*$")
+    has_file = exists(f"/{proxy.SIMPLE_ROUTES}/{{http.request.host}}/=*")
+    follow = then(route(matches(ROUTE, "to", f"={_TARGET}"), *forward(reuses=True)))
+    return route(is_harmless, then(route(has_file, _KEEP_FILE, follow)))
 
 
 def _serve_domain() -> Json:
@@ -281,10 +268,9 @@ def _serve_domain() -> Json:
     split_path = {"path_regexp": {"name": "path", "pattern": f"^{parts}(?:/|$)"}}
     groups = [f",{{http.regexp.path.{number}}}" for number in range(1, MAX_PATH_PARTS + 1)]
     paths = ["".join(groups[:length]) for length in range(MAX_PATH_PARTS, -1, -1)]
-    has_route_file = _exists(*(f"/routes/{_SITE}/{path}=*" for path in paths))
-    keep_file = {"handler": "vars", "route": "{http.matchers.file.relative}"}
-    find_route = _route(split_path, _then(_route(has_route_file, keep_file)))
-    return _if_known("host", _then(find_route, _password_check(), *_follow_route_file()))
+    has_route_file = exists(*(f"/routes/{_SITE}/{path}=*" for path in paths))
+    find_route = route(split_path, then(route(has_route_file, _KEEP_FILE)))
+    return _if_known("host", then(find_route, _password_check(), *_follow_route_file()))
 
 
 def _follow_route_file() -> list[Json]:
@@ -295,32 +281,27 @@ def _follow_route_file() -> list[Json]:
     """
 
     def leads_to(target: str) -> Json:
-        return _matches(_ROUTE, "to", rf"={target}(?:\+|$)")
+        return matches(ROUTE, "to", rf"={target}(?:\+|$)")
 
-    address = "([0-9.]+):([0-9]+)"
-    stopped = _response(
-        _SERVICE_UNAVAILABLE,
-        "This service is stopped. Try again later.\n",
-        {"Retry-After": "60"},
-    )
     tls = {"server_name": _HOST, "insecure_skip_verify": True}  # the cluster has chosen the task
     return [
         _strip_prefix(),
-        _route(leads_to(address), _forward()),
-        _route(leads_to(f"{address}grpc"), _forward(versions=["h2c"])),
-        _route(leads_to(f"{address}https"), _forward(tls=tls)),
-        _route(leads_to("stopped"), stopped),
-        _route(leads_to("([^+]+)"), _redirect("{http.regexp.to.1}")),
+        route(leads_to(_TARGET) | exists(f"/{proxy.REUSE_FILE}"), *forward(reuses=True)),
+        route(leads_to(_TARGET), *forward()),
+        route(leads_to(f"{_TARGET}grpc"), *forward(versions=["h2c"])),
+        route(leads_to(f"{_TARGET}https"), *forward(tls=tls)),
+        route(leads_to("stopped"), stopped_response()),
+        route(leads_to("([^+]+)"), _redirect("{http.regexp.to.1}")),
     ]
 
 
 def _strip_prefix() -> Json:
     """Return the route that moves the route's path from the request's to X-Forwarded-Prefix."""
     header = "X-Forwarded-Prefix"
-    return _route(
-        _matches(_ROUTE, "prefix", r"/(,[^=]+)=.*\+strip"),
-        _headers(set={header: ["{http.regexp.prefix.1}"]}),
-        _headers(replace={header: [{"search": ",", "replace": "/"}]}),
+    return route(
+        matches(ROUTE, "prefix", r"/(,[^=]+)=.*\+strip"),
+        request_headers(set={header: ["{http.regexp.prefix.1}"]}),
+        request_headers(replace={header: [{"search": ",", "replace": "/"}]}),
         {"handler": "rewrite", "strip_path_prefix": f"{{http.request.header.{header}}}"},
     )
 
@@ -331,45 +312,31 @@ def _password_check() -> Json:
     A public route needs no login. A service may read some paths differently than Caddy does, and
     so reach a protected path. Such a request is never public.
     """
-    login = _matches(
+    login = matches(
         f"{{http.request.header.{_LOGIN_HEADER}}}", "login", r"^(?i:basic) ([\w+=]{4,240})$"
     )
-    is_known = _exists(f"/passwords/{_SITE}/={{http.regexp.login.1}}")
+    is_known = exists(f"/passwords/{_SITE}/={{http.regexp.login.1}}")
     admit = {"handler": "vars", "admitted": "yes"}
-    is_ambiguous = _matches("{http.request.uri.path}", "ambiguous", _AMBIGUOUS_PATH)
-    has_encoded_slash = _matches("{http.request.uri}", "slash", "^[^?]*%2[Ff]")
+    is_ambiguous = matches("{http.request.uri.path}", "ambiguous", _AMBIGUOUS_PATH)
+    has_encoded_slash = matches("{http.request.uri}", "slash", "^[^?]*%2[Ff]")
     is_public = {
-        **_matches(_ROUTE, "public", r"\+public$"),
+        **matches(ROUTE, "public", r"\+public$"),
         "not": [is_ambiguous, has_encoded_slash],
     }
-    ask = _response(
+    ask = response(
         _UNAUTHORIZED,
         "This site needs a password.\n",
         {"WWW-Authenticate": 'Basic realm="site"'},
     )
-    check = _then(
-        _route({}, _headers(set={_LOGIN_HEADER: ["{http.request.header.Authorization}"]})),
-        _route({}, _headers(replace={_LOGIN_HEADER: [{"search": "/", "replace": "_"}]})),
-        _route(login, _then(_route(is_known, admit, _headers(delete=["Authorization"])))),
-        _route({}, _headers(delete=[_LOGIN_HEADER])),
-        _route(is_public, admit),
-        _route({"not": [{"vars": {"admitted": ["yes"]}}]}, ask),
+    check = then(
+        route({}, request_headers(set={_LOGIN_HEADER: ["{http.request.header.Authorization}"]})),
+        route({}, request_headers(replace={_LOGIN_HEADER: [{"search": "/", "replace": "_"}]})),
+        route(login, then(route(is_known, admit, request_headers(delete=["Authorization"])))),
+        route({}, request_headers(delete=[_LOGIN_HEADER])),
+        route(is_public, admit),
+        route({"not": [{"vars": {"admitted": ["yes"]}}]}, ask),
     )
-    return _route(_exists(f"/passwords/{_SITE}/"), check)
-
-
-def _forward(**transport: object) -> Json:
-    """Return the handler that passes a request to the address that the pattern "to" has matched."""
-    client = dict.fromkeys(("X-Forwarded-For", "X-Real-IP"), ("{http.vars.client_ip}",))
-    # The cluster balances and drains connections, so each request gets a new connection.
-    transport |= {"protocol": "http", "keep_alive": {"enabled": False}, "compression": False}
-    return {
-        "handler": "reverse_proxy",
-        "upstreams": [{"dial": "{http.regexp.to.1}:{http.regexp.to.2}"}],
-        "headers": {"request": {"set": {"Host": ["{http.request.hostport}"], **client}}},
-        "transport": transport,
-        "load_balancing": {"try_duration": "5s"},
-    }
+    return route(exists(f"/passwords/{_SITE}/"), check)
 
 
 def _local_routes() -> list[Json]:
@@ -377,15 +344,15 @@ def _local_routes() -> list[Json]:
 
     def send(path: str) -> Json:
         rewrite = {"handler": "rewrite", "uri": path}
-        return _then(_route({}, rewrite, {"handler": "file_server", "root": DIRECTORY}))
+        return then(route({}, rewrite, {"handler": "file_server", "root": DIRECTORY}))
 
     server_name = "{http.request.uri.query.server_name}"
-    is_nameless = {"path": ["/key"], **_matches(server_name, "nameless", "^$")}
+    is_nameless = {"path": ["/key"], **matches(server_name, "nameless", "^$")}
     return [
-        _if_known(server_name, send(f"/keys/{_HOST}")),
-        _route(is_nameless, send(f"/{proxy.PLACEHOLDER_FILE}")),
-        _route({"path": ["/"], **_exists("/written")}, _response(_OK)),
-        _route({}, _response(_NOT_FOUND)),
+        _if_known(server_name, send(f"/keys/{_SITE}")),
+        route(is_nameless, send(f"/{proxy.PLACEHOLDER_FILE}")),
+        route({"path": ["/"], **exists("/written")}, response(_OK)),
+        route({}, response(_NOT_FOUND)),
     ]
 
 
@@ -399,50 +366,21 @@ def _server(address: str, routes: list[Json]) -> Json:
     }
 
 
-def _route(match: Json, *handlers: Json) -> Json:
-    """Return a route; an empty matcher takes every request."""
-    return {"match": [match], "handle": handlers}
-
-
-def _then(*routes: Json) -> Json:
-    """Return a handler that passes a request through further routes."""
-    return {"handler": "subroute", "routes": routes}
-
-
 def _if_known(variable: str, handler: Json) -> Json:
     """Return a route that applies if `variable` holds a domain that has a directory of routes.
 
     A domain without one takes that of the wildcard that covers it. The domain becomes part of file
     paths as `_HOST` and `_SITE`, so the pattern admits only harmless names.
     """
-    is_name = _matches(variable, "name", r"^\.*([a-z0-9][a-z0-9-]*\.([a-z0-9.-]*[a-z0-9]))\.?$")
+    is_name = matches(variable, "name", r"^\.*([a-z0-9][a-z0-9-]*\.([a-z0-9.-]*[a-z0-9]))\.?$")
     wildcard = f"{proxy.WILDCARD_DIRECTORY}{{http.regexp.name.2}}"
-    routes = _then(
-        _route({}, {"handler": "vars", "site": wildcard}),
-        _route(_exists(f"/routes/{_HOST}/"), {"handler": "vars", "site": _HOST}),
-        _route(_exists(f"/routes/{_SITE}/"), handler),
+    routes = then(
+        route({}, {"handler": "vars", "site": wildcard}),
+        route(exists(f"/routes/{_HOST}/"), {"handler": "vars", "site": _HOST}),
+        route(exists(f"/routes/{_SITE}/"), handler),
     )
-    return _route(is_name, routes)
-
-
-def _exists(*paths: str) -> Json:
-    """Return a matcher that takes the first of these files that exists in `DIRECTORY`."""
-    return {"file": {"root": DIRECTORY, "try_files": paths}}
-
-
-def _headers(**changes: object) -> Json:
-    return {"handler": "headers", "request": changes}
-
-
-def _matches(variable: str, name: str, pattern: str) -> Json:
-    """Return a matcher for a pattern, whose groups later handlers know by `name`."""
-    return {"vars_regexp": {variable: {"name": name, "pattern": pattern}}}
-
-
-def _response(status: int, body: str = "", headers: dict[str, str] | None = None) -> Json:
-    lists = {name: [value] for name, value in (headers or {}).items()}
-    return {"handler": "static_response", "status_code": status, "body": body, "headers": lists}
+    return route(is_name, routes)
 
 
 def _redirect(name: str) -> Json:
-    return _response(_PERMANENT_REDIRECT, "", {"Location": f"https://{name}{{http.request.uri}}"})
+    return response(_PERMANENT_REDIRECT, "", {"Location": f"https://{name}{{http.request.uri}}"})

@@ -5,9 +5,10 @@ from __future__ import annotations
 import json
 
 from tools.lab.cluster import Cluster, idle, lean, wait_for
+from tools.soak.proxy import get
 from tools.support.browser import chromium, opened
 from tools.support.dashboard_server import dashboard_address
-from tools.workloads.proxy_lab import IMAGE, import_caddy
+from tools.workloads.proxy_lab import IMAGE, import_caddy, set_names
 
 SERVER = "trap exit TERM; httpd -f -p 8080 & echo $$! >/tmp/pid; while :; do sleep 1; done"
 SITE = {
@@ -19,8 +20,11 @@ SITE = {
 }
 
 
-def test_a_stopped_database_a_failed_check_and_a_closed_port_are_shown(cluster: Cluster) -> None:
+def test_a_stopped_database_a_failed_check_and_a_closed_port_are_shown(
+    cluster: Cluster, tmp_path
+) -> None:
     import_caddy(cluster.lab)
+    set_names(cluster.lab, {"app.test": cluster.address(1)})
     cluster.stack("proxy", "up", "--ca", "local", "--image", IMAGE, "--resolve-image", "never")
     cluster.deploy("shop", {"web": SITE, "db": lean()})
     [container] = cluster.containers("shop_web")
@@ -65,6 +69,26 @@ def test_a_stopped_database_a_failed_check_and_a_closed_port_are_shown(cluster: 
         run("rm /tmp/ill")
         wait_for("the recovery", lambda: "web healthy Up " in health())
         assert cluster.metric("stackyard_domain_up", "app.test") == [1]
+
+        # Its port is open and its check passes, but it answers PUT with 501.
+        root = tmp_path / "root.pem"
+        root.write_text(cluster.stack("proxy", "root").stdout)
+
+        def is_up_after(method: str) -> bool:
+            way = ("--connect-to", f"::{cluster.address(1)}:", f"-X{method}")
+            assert "curl: " not in get(cluster, root, "https://app.test/[1-10]", *way)
+            return cluster.metric("stackyard_domain_up", "app.test") == [1]
+
+        wait_for("the failed requests", lambda: not is_up_after("PUT"), pause_s=2)
+        reason = "shop_web answers most requests with a server error"
+        watched.page.evaluate("location.hash = '#/'")
+        watched.page.locator("main").filter(has_text=reason).wait_for()
+        assert reason in str(cluster.findings(code=1))
+        assert reason in cluster.stack("status", "shop").stdout
+        assert reason in cluster.stack("proxy", code=1).stderr
+        wait_for("the end of the failures", lambda: is_up_after("GET"), pause_s=2)
+        tracked = "/proc/sys/net/netfilter/nf_conntrack_tcp_timeout_time_wait"
+        assert cluster.enter(container, "cat", tracked).stdout.strip() == "10"
 
         run("kill $(cat /tmp/pid)")
         see("accepts no connections on port 8080", "does not answer", code=1)

@@ -85,6 +85,20 @@ def test_the_ingress_namespace_selects_a_task_and_marks_the_return_path() -> Non
     assert render_ingress(rules(), "") == WHOLE
 
 
+def test_a_node_gives_its_visitors_to_its_own_proxy_while_that_serves() -> None:
+    def backends(of_view):
+        return plan_ports(of_view, {}, own_index=1)[0]["tcp_8080"].backends
+
+    replace = msgspec.structs.replace
+    own, other = ingress().network.tasks
+    assert backends(ingress()) == (own.address, other.address)
+    with_proxy = replace(ingress(), proxy_id=own.service_id)
+    assert backends(with_proxy) == (own.address,)
+    for unfit in (replace(own, state="draining"), replace(own, faults=1)):
+        network = replace(with_proxy.network, tasks=(unfit, other))
+        assert backends(replace(with_proxy, network=network)) == (other.address,)
+
+
 def test_a_cluster_of_one_node_has_no_zones_for_others() -> None:
     alone = msgspec.structs.replace(rules(), peers=())
     assert "ether saddr map {" not in render_ingress(alone, "")

@@ -1,0 +1,120 @@
+"""Configures how Caddy passes a request to its service, and lets it wait for a connection.
+
+`rules` has matched the service's virtual address and port with the pattern "to". Only a failed
+connection is tried again, as the application may have begun anything that was sent.
+docs/design/reverse-proxy.md explains the kept connections and the limits.
+
+This module matches text of Caddy: its errors.
+"""
+
+from typing import Final
+
+from stack.engine.payloads import Json
+from stack.engine_api.proxy import LASTING_OUTAGES
+from stack.features.proxy.caddy_json import exists, matches, route, then
+from stack.features.proxy.error_pages import ERROR
+from stack.features.proxy.request_logs import SAMPLED
+
+WAIT_S: Final = 30
+"""A request waits this long for a connection, which covers the restart of most applications."""
+
+MAX_WAITING_OF_SERVICE: Final = 1000
+MAX_WAITING: Final = 3000
+"""So many requests may begin to wait within `WAIT_S`. Each takes about 140 KiB of the 1 GiB."""
+
+_RETRY_INTERVAL: Final = "1s"  # a shorter one would keep a core busy for a full queue
+_RETRIES_AT_ONCE: Final = 1  # the next connection leads to another replica
+
+_IDLE_TIMEOUT: Final = "500ms"
+"""Servers close idle connections after a second or more, which would lose a request on its way."""
+
+_ADDRESS: Final = "{http.regexp.to.1}"
+_PORT: Final = "{http.regexp.to.2}"
+_TARGET: Final = f"{_ADDRESS}:{_PORT}"
+
+_POOL: Final = "{time.now.unix}-{http.request.remote.host}-{http.request.remote.port}"
+"""Caddy pools connections by the text of their address, in which Go ignores the zone of an IPv4
+address. With this zone, a connection serves one visitor, and takes requests for one second."""
+
+_COMPRESSED_TYPES: Final = (
+    *("text/html*", "text/css*", "text/javascript*", "application/javascript*"),
+    *("application/x-javascript*", "image/svg+xml*"),
+)
+"""Compression changes an ETag, which clients of APIs and of WebDAV send back with their changes."""
+
+_GZIP_LEVEL: Final = 3  # higher levels cost much more time than they save bytes
+_OK: Final = 200
+
+
+def forward(*, reuses: bool = False, **transport: object) -> list[Json]:
+    """Return the handlers that pass a request on; `transport` has the settings of a protocol."""
+    plain = _reverse_proxy(transport)
+    first = _with_kept_connections(plain) if reuses else plain
+    first = first | _retrying(retries=_RETRIES_AT_ONCE)
+    # Caddy counts failures for each address that it has looked up, and for each fixed upstream.
+    by_service = {"dynamic_upstreams": {"source": "a", "name": _ADDRESS, "port": _PORT}}
+    waiting = then(
+        _unless_unconnected(plain | by_service | _admitting(MAX_WAITING_OF_SERVICE)),
+        _unless_unconnected(plain | _admitting(MAX_WAITING)),
+        route({}, plain | _retrying(try_duration=f"{WAIT_S}s", try_interval=_RETRY_INTERVAL)),
+    )
+    return [*SAMPLED, then(_unless_unconnected(first), route({}, waiting))]
+
+
+def _reverse_proxy(transport: Json) -> Json:
+    client = dict.fromkeys(("X-Forwarded-For", "X-Real-IP"), ("{http.vars.client_ip}",))
+    headers = {
+        "set": {"Host": ["{http.request.hostport}"], **client},
+        "replace": {"If-None-Match": [{"search": '-gzip"', "replace": '"'}]},  # the service's ETag
+    }
+    defaults = {"protocol": "http", "keep_alive": {"enabled": False}, "compression": False}
+    return {
+        "handler": "reverse_proxy",
+        "upstreams": [{"dial": _TARGET}],
+        "headers": {"request": headers},
+        "handle_response": [_compression()],
+        "transport": defaults | transport,
+    }
+
+
+def _with_kept_connections(handler: Json) -> Json:
+    """Go repeats a failed GET on each idle connection of its pool, so a pool keeps only one."""
+    keep_alive = {"enabled": True, "idle_timeout": _IDLE_TIMEOUT, "max_idle_conns_per_host": 1}
+    return handler | {
+        "upstreams": [{"dial": f"[::ffff:{_ADDRESS}%{_POOL}]:{_PORT}"}],
+        "transport": handler["transport"] | {"keep_alive": keep_alive},
+    }
+
+
+def _retrying(**limits: object) -> Json:
+    """Caddy tries each failed connection again, and a sent request only if that matches."""
+    return {"load_balancing": {**limits, "retry_match": [{"not": [{"path": ["*"]}]}]}}
+
+
+def _admitting(count: int) -> Json:
+    """Return settings for one try, which is refused once so many have failed within `WAIT_S`."""
+    passive = {"fail_duration": f"{WAIT_S}s", "max_fails": count}
+    keeping_body = _retrying(try_duration="1ns")  # without any, Caddy closes the request's body
+    return {"health_checks": {"passive": passive}, **keeping_body}
+
+
+def _unless_unconnected(handler: Json) -> Json:
+    """Return a route that passes on the requests that have got no connection, and may wait."""
+    other_error = {"not": [matches(ERROR, "unconnected", "^dial ")]}
+    is_probe = {"method": ["OPTIONS"], "header": {"User-Agent": None}}  # of `stack proxy`
+    give_up = {
+        "match": [other_error, is_probe, exists(f"/{LASTING_OUTAGES}/{_TARGET}")],
+        "handle": [{"handler": "error", "error": ERROR}],
+    }
+    return route({}, then(route({}, handler)) | {"errors": {"routes": [give_up]}})
+
+
+def _compression() -> Json:
+    """Return the handler of responses with text. Others bypass it, as it holds headers back."""
+    headers = {"Content-Type": _COMPRESSED_TYPES, "Content-Disposition": None}
+    encode = {"handler": "encode", "encodings": {"gzip": {"level": _GZIP_LEVEL}}}
+    is_wanted = {"header": {"Accept-Encoding": ["*gzip*"], "Range": None}}
+    return {
+        "match": {"status_code": [_OK], "headers": headers},
+        "routes": [route(is_wanted, encode), route({}, {"handler": "copy_response"})],
+    }

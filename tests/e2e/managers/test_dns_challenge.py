@@ -1,0 +1,118 @@
+"""Certificates through DNS, with the real lego, Knot and Pebble. No name has an address."""
+
+import base64
+import io
+import os
+import re
+import signal
+import tarfile
+from functools import partial
+
+import pytest
+
+from cluster.features.proxy.lego import CONTAINER
+from stack.engine_api.dns_challenge import LEGO_IMAGE
+from stack.engine_api.proxy import SERVICE
+from tools.availability.outside import ZONE, start_name_server
+from tools.lab.cluster import wait_for
+from tools.lab.host import run
+from tools.lab.programs import tool
+from tools.soak.proxy import echo, get
+from tools.support.small_image import busybox_archive
+from tools.workloads.proxy_lab import Authority, import_caddy
+
+MANAGERS = (1, 2, 3)
+WIKI = f"wiki.{ZONE}"
+WILDCARD = f"*.{ZONE}"
+
+
+def import_lego(lab, file):
+    """Give the managers an image that is laid out like the official one."""
+    program = tool("lego") / "usr/bin/lego"
+    archive = io.BytesIO(busybox_archive())
+    with tarfile.open(fileobj=archive, mode="a", dereference=True) as tar:
+        tar.add(program, "lego")
+        for library in re.findall(r"/\S+", run("ldd", str(program)).stdout):
+            tar.add(library)
+    file.write_bytes(archive.getvalue())
+    for host in MANAGERS:
+        lab.enter(host, "docker", "import", str(file), LEGO_IMAGE)
+
+
+@pytest.fixture
+def knot(group, tmp_path):
+    yield start_name_server(group.lab, tmp_path / "knot")
+    os.kill(int((tmp_path / "knot/knot.pid").read_text()), signal.SIGKILL)
+
+
+@pytest.mark.timeout(900)
+def test_a_private_name_and_a_wildcard_are_issued_and_renewed_by_the_next_leader(
+    group, knot, tmp_path
+):
+    lab = group.lab
+    name_server = f"{knot['DNS_SERVER']}:53"
+    secret = knot["DNS_KEY"].split()[1]
+    authority = Authority(lab, tmp_path / "authority", name_server=name_server)
+    import_caddy(lab, hosts=[4])
+    import_lego(lab, tmp_path / "lego.tar")
+
+    def up(key):
+        (tmp_path / "dns.env").write_text(
+            f"PROVIDER=rfc2136\nZONES={ZONE}\nRESOLVERS={name_server}\n"
+            f"RFC2136_NAMESERVER={name_server}\nRFC2136_TSIG_ALGORITHM=hmac-sha256.\n"
+            f"RFC2136_TSIG_KEY=site\nRFC2136_TSIG_SECRET='{key}'\nRFC2136_POLLING_INTERVAL=1\n"
+        )
+        options = (*authority.options, "--constraint", "node.hostname==h4", "--stable", "0")
+        group.stack("proxy", "up", *options, "--dns", f"{tmp_path}/dns.env")
+
+    def served(name):
+        options = ("--connect-to", f"::{group.address(4)}:", "-o/dev/null", "-w%{certs}")
+        said = get(group, authority.root, f"https://{name}/", *options)
+        return said if "curl: " not in said else ""
+
+    for host in MANAGERS:  # lego asks the zone's own server too
+        lab.enter(host, "sh", "-c", f"echo {knot['DNS_SERVER']} ns.{ZONE} ns.{ZONE}. >>/etc/hosts")
+    wrong = base64.b64encode(b"a wrong key").decode()
+    up(wrong)
+    group.deploy("corp", {"web": echo("corp", [WIKI, WILDCARD])})
+
+    def errors():
+        routes = group.api("GET", "/stackyard/entry")["Routes"]
+        return all(route["CertificateError"] for route in routes)
+
+    wait_for("both orders to fail", errors, pause_s=1)
+    found = str(group.findings(code=None))
+    assert f"domain {WIKI} has no certificate yet: the DNS challenge has failed" in found
+    assert wrong not in found
+
+    up(secret)
+    names = {WIKI: WIKI, WILDCARD: f"any.{ZONE}"}
+    for domain in names:
+        group.stack("proxy", "renew", domain)
+    first = set(map(served, names.values()))
+    assert len(first - {""}) == len(names)
+    group.stack("exec", f"{SERVICE}.1", "cat", "/run/secrets/dns", code=1)
+
+    services = {"web": echo("pr", [WIKI, f"api.{ZONE}"])}
+    group.deploy("pr", services, "--preview", "--preview-domain", f"pr.{ZONE}")
+    routes = group.api("GET", "/stackyard/entry")["Routes"]
+    previews = [route["Name"] for route in routes if route["Service"] == "pr_web"]
+    [shared] = {wait_for(name, partial(served, name), pause_s=1) for name in previews}
+    assert f"*.pr.{ZONE}" in shared
+    group.stack("rm", "--preview", "pr")
+
+    leader = group.leader()
+    lab.kill_stackd(leader)
+    group.asked = next(host for host in MANAGERS if host != leader)
+    wait_for("another leader", lambda: group.leader() != leader)
+    for domain, name in names.items():
+        group.stack("proxy", "renew", domain)
+        assert served(name) not in {"", *first}
+    assert (authority.counts()["accounts"], authority.counts()["failed checks"]) == (1, 0)
+    for host in MANAGERS:
+        assert CONTAINER not in str(lab.engine(host, "GET", "/containers/json?all=1"))
+        log = lab.host(host).log("stackd").read_text()
+        assert secret not in log
+        assert wrong not in log
+    group.stack("proxy", "down", "--yes")
+    authority.stop()

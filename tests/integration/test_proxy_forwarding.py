@@ -1,0 +1,194 @@
+"""How a real Caddy keeps connections, lets requests wait, compresses, and counts failures."""
+
+import asyncio
+from collections import Counter
+from types import SimpleNamespace
+
+import aiohttp
+import pytest
+from aiohttp import web
+
+from cluster.features.proxy import rules
+from cluster.features.proxy.failures.leader import FailureWatch
+from cluster.features.proxy.failures.node import read_sample
+from stack.engine_api.proxy import REUSE_S
+from tests.integration.proxy_site import HERE, site
+from tests.support.proxy_leader import start_replica
+from tests.unit.cluster.rules.shop_project import shop
+from tools.support.free_port import free_port
+
+__all__ = ["shop", "site"]
+
+PAGE = "<p>A page with many words.</p>" * 100
+
+
+class Application:
+    """A server whose queries choose its responses, and which notes what arrives."""
+
+    def __init__(self, site):
+        self.site = site
+        self.port = free_port()
+        self.arrivals = Counter()
+        self.connections = []
+        self.may_go_on = asyncio.Semaphore(0)
+
+    async def start(self):
+        runner = web.ServerRunner(web.Server(self.respond), shutdown_timeout=0.1)
+        await runner.setup()
+        self.site.stack.push_async_callback(runner.cleanup)
+        await web.TCPSite(runner, HERE, self.port).start()
+
+    async def respond(self, request):
+        self.arrivals[request.path] += 1
+        self.connections.append(request.transport)
+        headers = {"Content-Type": "text/html", **request.query}
+        if request.headers.get("If-None-Match") == '"1"':
+            return web.Response(status=304)
+        if request.path == "/crash":
+            request.transport.abort()
+        if request.path != "/stream":
+            body = await request.read() or PAGE.encode()
+            return web.Response(body=body, status=int(headers.pop("status", 200)), headers=headers)
+        response = web.StreamResponse(headers=headers)
+        await response.prepare(request)
+        for _ in range(2):
+            await self.may_go_on.acquire()
+            await response.write(f"{PAGE}\n".encode())
+        return response
+
+
+@pytest.fixture
+async def app(site, monkeypatch):
+    """It has a.test on the proxy's short way, and b.test on the long one."""
+    monkeypatch.setattr("stack.features.proxy.forwarding.MAX_WAITING_OF_SERVICE", 5)
+    made = Application(site)
+    await site.up("--ca", "local")
+    routes = [f"a.test:{made.port}", f"b.test:{made.port}", f"b.test:{free_port()}/dead"]
+    await site.deploy(routes)
+    return made
+
+
+@pytest.fixture
+async def visitor(site):
+    async with aiohttp.ClientSession(
+        f"https://{HERE}:{site.https}",
+        connector=aiohttp.TCPConnector(ssl=False),
+        headers={"Host": "a.test"},
+        timeout=aiohttp.ClientTimeout(total=20),
+    ) as session:
+        yield session
+
+
+async def test_a_connection_serves_one_visitor_for_a_second(site, app):
+    await app.start()
+    for domain in ("a.test", "b.test"):
+        app.connections.clear()
+        await site.get(f"https://{domain}/[1-50]")
+        assert len(set(app.connections)) < len(app.connections) / 2
+        await site.get(f"https://{domain}/")
+        assert app.connections.count(app.connections[-1]) == 1
+    await site.get("https://a.test/[1-15]", "--rate", f"{10 / REUSE_S:.0f}/s")
+    assert app.connections[-15] is not app.connections[-1]
+
+
+async def test_only_a_get_on_the_visitors_own_kept_connection_is_repeated_and_only_once(site, app):
+    await app.start()
+    for paths, method, most in (("crash", "GET", 1), ("a,crash", "POST", 1), ("a,crash", "GET", 2)):
+        app.arrivals.clear()
+        await site.get("https://a.test/[1-20]", "-Z", "--http1.1")
+        said = await site.get(f"https://a.test/{{{paths}}}", f"-X{method}", "-HAccept: text/html")
+        assert "error=connection_terminated" in said
+        assert "refresh" not in said
+        assert 1 <= app.arrivals["/crash"] <= most
+
+
+async def test_requests_wait_for_their_service_although_the_queue_of_another_is_full(app, visitor):
+    async def ask(path, body=None):
+        headers = {"Host": "b.test", "Accept": "text/html"}
+        response = await visitor.request(
+            "POST" if body else "GET", path, data=body, headers=headers
+        )
+        return response.status, await response.text()
+
+    queue = []
+    while not any(request.done() for request in queue):
+        queue.append(asyncio.ensure_future(ask("/dead")))
+        await asyncio.sleep(0.1)
+    status, page = next(request.result() for request in queue if request.done())
+    assert (status, 'http-equiv="refresh"' in page) == (502, True)
+    assert sum(not request.done() for request in queue) >= 5
+
+    waiting = [*map(asyncio.ensure_future, (ask("/read"), ask("/write", 100 * PAGE)))]
+    await asyncio.sleep(1.5)
+    await app.start()
+    assert [await request for request in waiting] == [(200, PAGE), (200, 100 * PAGE)]
+    assert app.arrivals == {"/read": 1, "/write": 1}
+    for request in queue:
+        request.cancel()
+
+
+async def test_in_a_lasting_outage_and_after_a_stop_browsers_get_the_page_at_once(site, app):
+    for path in rules.outage_files(site.shop.state):
+        (site.top / "task/0" / path).parent.mkdir(exist_ok=True)
+        (site.top / "task/0" / path).touch()
+    browser = ("https://a.test/", "-m20", "-HAccept: text/html")
+    said = await site.get(*browser)
+    assert all(text in said for text in (" 502", "connection_refused", "refresh", "no-store"))
+    assert "content-length: 0" in await site.get(*browser, "-dform")
+    await app.start()
+    assert " 200" in await site.get(*browser)
+    await site.shop("stop", "shop_web")
+    await site.lead()
+    said = await site.get(*browser)
+    assert all(text in said for text in (" 503", "retry-after: 60", "refresh"))
+
+
+async def test_pages_are_compressed_but_no_range_or_download_and_no_stream_waits(app, visitor):
+    await app.start()
+    for query, headers, encoding in (
+        ("", {}, "gzip"),
+        ("Content-Type=text/css;charset=utf-8", {}, "gzip"),
+        ("", {"Accept-Encoding": "identity"}, None),
+        ("", {"Range": "bytes=0-"}, None),
+        ("Content-Disposition=attachment", {}, None),
+        ("Content-Type=application/json", {}, None),
+        ("Cache-Control=no-transform", {}, None),
+    ):
+        response = await visitor.get(f"/?{query}", headers=headers)
+        assert (response.headers.get("Content-Encoding"), await response.text()) == (encoding, PAGE)
+    tag = (await visitor.get('/?ETag="1"')).headers["ETag"]
+    assert (await visitor.get("/", headers={"If-None-Match": tag})).status == 304
+    for kind in ("text/event-stream", "application/x-ndjson", "text/html"):
+        if kind == "text/html":  # a page's headers come with its first bytes
+            app.may_go_on.release()
+        async with visitor.get(f"/stream?Content-Type={kind}") as response:
+            for line in range(2):
+                if line or kind != "text/html":
+                    app.may_go_on.release()
+                assert await response.content.readline() == f"{PAGE}\n".encode()
+
+
+async def test_a_route_fails_with_its_front_page_or_many_paths_but_not_with_a_few(site, app):
+    async def ask(_node, step, *_, **__):
+        return read_sample(site.top, step.after_s)
+
+    async def failing_after(url, *options):
+        await site.get(url, *options)
+        await watch.look()
+        return site.shop.state.service_by_name("shop_web").failing_addresses
+
+    await app.start()
+    store = site.shop.node.store()
+    await store.update(start_replica)
+    watch = FailureWatch(SimpleNamespace(store=store, requests=SimpleNamespace(ask=ask)))
+    await watch.look()
+    assert not await failing_after("https://a.test/[1-30]", "-HHost: unknown.test")
+    assert not read_sample(site.top, 0).routes
+    assert not await failing_after("https://a.test/{hush,b,c}?status=500&n=[1-20]")
+    assert "hush" not in (site.top / "requests.log").read_text()
+    assert not await failing_after("https://a.test/[1-20]?status={200,404,500}")
+    assert await failing_after("https://a.test/?status=500&n=[1-20]") == ("a.test",)
+    assert await failing_after("https://b.test/[1-20]?status=503") == ("a.test", "b.test")
+    assert await failing_after("https://a.test/[1-20]") == ("b.test",)
+    await site.deploy(f"b.test:{app.port}")
+    assert not await failing_after("https://b.test/")

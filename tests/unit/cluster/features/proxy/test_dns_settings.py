@@ -1,0 +1,52 @@
+"""The file of ``stack proxy up --dns``, and what the cluster does with it."""
+
+from pathlib import Path
+
+import pytest
+
+from cluster.features.proxy.dns_zones import dns_settings_for
+from cluster.features.proxy.lego import _reason
+from stack.engine_api.dns_challenge import parse_dns_settings
+from tests.unit.cluster.features.proxy.proxied_projects import UP, add_nodes, project, upgrade_nodes
+from tests.unit.cluster.rules.shop_project import DEPLOY, shop
+
+__all__ = ["shop"]
+
+FILE = "PROVIDER=cloudflare\nZONES=Corp.test., b.test\nTOKEN=hush/hush\n"
+
+
+def test_the_file_is_read_as_people_save_it():
+    settings = parse_dns_settings(f"\ufeff# DNS\r\n{FILE}\nexport A = 'a #b' # c\r\nB=$x#y\n")
+    assert settings.variables == {"TOKEN": "hush/hush", "A": "a #b", "B": "$x#y"}
+    names = ("corp.test", "*.corp.test", "a.b.test", "acorp.test", "*.test")
+    assert [settings.covers(name) for name in names] == [True, True, True, False, False]
+    assert "hush" not in repr(settings)
+
+
+@pytest.mark.parametrize(
+    ("text", "error"),
+    [(f"{FILE}hush", "line 4"), ("ZONES=a.test", "PROVIDER="), (f"{FILE}ZONES=*.a.test", "ZONES=")],
+)
+async def test_a_wrong_file_is_refused_without_its_credentials(shop, text, error):
+    Path("dns.env").write_text(text)
+    said = await shop(*UP, "--dns", "dns.env", code=2)
+    assert error in said
+    assert "hush" not in said
+
+
+def test_an_error_of_lego_hides_the_credentials():
+    said = "2027/01/03 05:00:00 GET /?key=hush%2Fhush: hush/hush is invalid"
+    assert _reason(said, parse_dns_settings(FILE)) == "GET /?key=$TOKEN: $TOKEN is invalid"
+
+
+async def test_the_option_needs_new_managers_and_stays_while_a_wildcard_needs_it(shop):
+    Path("dns.env").write_text(FILE)
+    await add_nodes(shop, "manager")
+    assert "stack cluster upgrade" in await shop(*UP, "--dns", "dns.env", code=1)
+    await shop.node.store().update(upgrade_nodes)
+    await shop(*UP, "--dns", "dns.env")
+    await shop(*DEPLOY, file=project(web="*.corp.test"))
+    await shop(*UP)
+    assert dns_settings_for(shop.state, "*.corp.test")
+    assert "would lose its certificate" in await shop(*UP, "--reset", "dns", code=1)
+    assert "--dns FILE" in await shop(*DEPLOY, file=project(web="*.other.test"), code=1)
