@@ -14,6 +14,7 @@ COMMANDS = (
     "failover --rounds 1",
     "mesh --changes 100 --requests 50000",
     "data_plane --paths --seconds 0.3",
+    "proxy",
     "names --rounds 3 --seconds 1",
     "footprint --quiet 10",
     "commands",

@@ -164,7 +164,7 @@ def main() -> int:
     """Run the soak test in a lab of its own, or prepare the lab of `scripts/lab` for trying by hand."""
     parser = argparse.ArgumentParser(
         prog="scripts/soak proxy",
-        description="POST over kept HTTPS connections, and keep WebSockets open, during updates,"
+        description="POST and GET over kept connections, and keep WebSockets open, during updates,"
         " scaling, drained nodes and moves of the proxy. Needs root.",
     )
     parser.add_argument("--requests", type=int, default=100_000)

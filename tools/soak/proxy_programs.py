@@ -6,6 +6,7 @@ import base64
 import hashlib
 import json
 import os
+import random
 import select
 import signal
 import sys
@@ -19,10 +20,12 @@ from typing import Any
 class Echo(BaseHTTPRequestHandler):
     """Returns the body of a POST, short messages of a WebSocket, and else what it was asked.
 
-    The query of a POST is the number of seconds that its response takes.
+    The query of a POST is the number of seconds that its response takes. A GET of /crash ends
+    the server.
     """
 
     protocol_version = "HTTP/1.1"
+    timeout = 2  # for idle connections, as in Gunicorn
 
     def do_POST(self) -> None:
         body = self.rfile.read(int(self.headers["Content-Length"]))
@@ -30,6 +33,8 @@ class Echo(BaseHTTPRequestHandler):
         self._respond(body)
 
     def do_GET(self) -> None:
+        if self.path == "/crash":
+            os._exit(1)
         if not (key := self.headers["Sec-WebSocket-Key"]):
             client = self.headers["X-Forwarded-For"]
             self._respond(f"{os.environ.get('WHO')} {self.path} {client}".encode())
@@ -41,6 +46,7 @@ class Echo(BaseHTTPRequestHandler):
         self.send_header("Sec-WebSocket-Accept", base64.b64encode(digest).decode())
         self.end_headers()
         self.close_connection = True
+        self.connection.settimeout(None)
         while len(head := self.rfile.read(6)) == 6:
             data = bytes(b ^ head[2 + n % 4] for n, b in enumerate(self.rfile.read(head[1] & 127)))
             self.wfile.write(bytes([head[0], len(data)]) + data)
@@ -68,7 +74,7 @@ def serve() -> None:
 
 
 async def load(root: str, posted: str, chat: str, clients: int, sockets: int) -> None:
-    """POST over kept connections, without a second try; each line of input gets the counts."""
+    """POST and GET in turn, without a second try; each line of input gets the counts."""
     import asyncio  # servers start sooner without these, and have no aiohttp
     import ssl
 
@@ -79,13 +85,17 @@ async def load(root: str, posted: str, chat: str, clients: int, sockets: int) ->
     async def connected(*_: object) -> None:
         counts["connections"] += 1
 
-    async def post(session: aiohttp.ClientSession) -> None:
+    async def post(session: aiohttp.ClientSession, pause_s: float = 0) -> None:
         while True:
             body = os.urandom(100)
             try:
                 async with session.post(posted, data=body) as response:
                     is_right = await response.read() == body
                     counts["answered" if is_right else f"lost: {response.status}"] += 1
+                async with session.get(posted) as response:
+                    await response.read()
+                    counts["answered" if response.ok else f"lost: {response.status}"] += 1
+                await asyncio.sleep(pause_s * random.uniform(0.99, 1.01))
             except (aiohttp.ClientError, TimeoutError) as error:
                 counts[f"lost: {error!r:.100}"] += 1
                 await asyncio.sleep(0.1)
@@ -101,6 +111,10 @@ async def load(root: str, posted: str, chat: str, clients: int, sockets: int) ->
         finally:
             counts["closed sockets"] += 1
 
+    async def post_when_servers_close() -> None:
+        async with aiohttp.ClientSession(connector=aiohttp.TCPConnector(ssl=context)) as own:
+            await post(own, Echo.timeout)
+
     trace = aiohttp.TraceConfig()
     trace.on_connection_create_end.append(connected)
     context = ssl.create_default_context(cafile=root)
@@ -109,7 +123,9 @@ async def load(root: str, posted: str, chat: str, clients: int, sockets: int) ->
         timeout=aiohttp.ClientTimeout(total=60),
         trace_configs=[trace],
     ) as session:
+        session._retry_connection = False  # or it would repeat a GET
         work = [*(talk(session) for _ in range(sockets)), *(post(session) for _ in range(clients))]
+        work.append(post_when_servers_close())
         running = [asyncio.ensure_future(one) for one in work]
         while await asyncio.to_thread(sys.stdin.readline):
             print(json.dumps(counts), flush=True)

@@ -4,10 +4,12 @@ To add one, write a function and list it in `EVENTS`. The wait for the site's re
 judging, come after it.
 """
 
+import time
 from collections.abc import Callable
 
 from tools.lab.host import LabError
 from tools.visitors.project import CAPACITY_PER_S, Release
+from tools.visitors.records import Span
 from tools.visitors.site import FIRST_RELEASE, Site
 from tools.visitors.traffic import USUAL_RATE_PER_S
 
@@ -22,6 +24,7 @@ CHECK_INTERVAL_S = 30
 
 def good_release(site: Site) -> None:
     """A new release is deployed."""
+    site.record.is_lossless = True
     site.launch()
     site.deploy(Release("2"))
 
@@ -36,9 +39,31 @@ def deaf_release(site: Site) -> None:
 
 def crash(site: Site) -> None:
     """A replica is killed, as when memory runs out."""
+    site.record.is_lossless = True
     site.launch()
     site.strike("web", "KILL")
     site.wait(site.times.start_s)
+
+
+def volume_move(site: Site) -> None:
+    """The web server's volume moves to another node. Under Compose, the server restarts."""
+    # Of several replicas, the first that returns gets all waiting requests, and is overloaded.
+    site.record.is_lossless = site.form == "plain"
+    site.launch(Release(has_uploads=True))
+    site.side.move_uploads()
+
+
+def deadly_page(site: Site) -> None:
+    """A visitor asks once for a page that ends its server."""
+    site.launch()
+    before = set(site.containers("web"))
+    began_s = time.monotonic()
+    site.side.visit("/crash")
+    site.record.signals.append(Span(began_s, time.monotonic()))
+    site.wait(site.times.start_s)
+    ended = before - set(site.containers("web"))
+    if site.side.replaces_unhealthy and len(ended) != 1:
+        raise LabError(f"{site.side.name}: one request has ended {len(ended)} replicas")
 
 
 def hang(site: Site) -> None:
@@ -125,6 +150,8 @@ EVENTS = (
     slow_import,
     database_away,
     peak,
+    volume_move,
+    deadly_page,
     good_release,
     crash,
 )

@@ -41,6 +41,7 @@ class Release(NamedTuple):
     """A version of the project. Each answer of the site carries its `name`.
 
     With `uploads_check_s`, the web server has a volume with backups, and a check of that interval.
+    With `has_uploads`, it has only the volume.
     """
 
     name: str = "1"
@@ -48,6 +49,7 @@ class Release(NamedTuple):
     import_s: int = 0
     recovery_s: int = 0
     uploads_check_s: int = 0
+    has_uploads: bool = False
 
 
 def write_project(directory: Path, form: str, domain: str, release: Release, times: Times) -> None:
@@ -61,8 +63,10 @@ def write_project(directory: Path, form: str, domain: str, release: Release, tim
     }
     if form == "guide":
         _follow_guide(file, times)
+    if release.has_uploads or release.uploads_check_s:
+        _add_uploads(file)
     if release.uploads_check_s:
-        _add_uploads(file, release, times)
+        _add_checks_and_backups(file, release, times)
     shutil.copy(Path(__file__).with_name("web.py"), directory)
     (directory / "init.sql").write_text(_INIT.format(import_s=release.import_s))
     (directory / "compose.yaml").write_text(json.dumps(file, indent=1))
@@ -116,13 +120,17 @@ def _follow_guide(file: Json, times: Times) -> None:
     file["x-stack"] = {"volumes": backups}
 
 
-def _add_uploads(file: Json, release: Release, times: Times) -> None:
+def _add_uploads(file: Json) -> None:
     web = file["services"]["web"]
     web["volumes"] = ["uploads:/tmp"]
     web["environment"]["UPLOADS"] = "/tmp"
+    file["volumes"]["uploads"] = {"x-stack": {"shared": True}}
+
+
+def _add_checks_and_backups(file: Json, release: Release, times: Times) -> None:
+    web = file["services"]["web"]
     web["healthcheck"] = _check(_WEB_CHECK, times) | {"interval": f"{release.uploads_check_s}s"}
     file["services"]["db"].setdefault("healthcheck", _check(_DATABASE_CHECK, times))
-    file["volumes"]["uploads"] = {"x-stack": {"shared": True}}
     file.setdefault("x-stack", {"volumes": {"backups": 1}})
 
 

@@ -25,11 +25,13 @@ def violations(compose: Record, cluster: Record) -> Iterator[str]:
         yield "the site did not recover"
     ours = len(counted_failures(cluster))
     theirs = len(counted_failures(compose))
-    allowed = theirs + TIE_REQUESTS if theirs else 0
+    allowed = theirs + TIE_REQUESTS if theirs and not cluster.is_lossless else 0
     if ours > allowed:
         yield f"{ours} requests failed that were not under way, and {theirs} under Compose"
     if lost := lost_writes(cluster):
         yield f"acknowledged writes are lost: {', '.join(lost)}"
+    if cluster.orders is not None and len(set(cluster.orders)) < len(cluster.orders):
+        yield "an order was stored twice"
     for source in SOURCES:
         if green := false_greens(cluster, source):
             yield f"{source}: green while the site was down, in {len(green)} of the readings"

@@ -43,6 +43,17 @@ class Side(ABC):
     def back_up(self) -> None:
         """Back the project's volumes up."""
 
+    @abstractmethod
+    def move_uploads(self) -> None:
+        """Take the web server's volume to another server."""
+
+    def visit(self, path: str) -> None:
+        """Ask for a page once, whatever comes of it."""
+        lab = self.servers.lab
+        way = f"::{lab.host(self.hosts[0]).address}:{self.port}"
+        url = f"https://{self.domain}{path}"
+        lab.enter(self.hosts[0], "curl", "-sk", "-m60", "--connect-to", way, url, check=False)
+
     def command(self, *arguments: str) -> Done:
         """Run `stack` or Compose in the directory, and keep what it prints there."""
         began_s = time.monotonic()
@@ -90,6 +101,9 @@ class ComposeSide(Side):
     def back_up(self) -> None:
         """Compose has no backups, so its visitors are not disturbed at all."""
 
+    def move_uploads(self) -> None:
+        output_of(self.command("restart", "web"))
+
     def _run(self, *arguments: str) -> Done:
         return compose(self.servers.lab, *arguments, host=self.hosts[0], directory=self.directory)
 
@@ -116,6 +130,11 @@ class ClusterSide(Side):
                 "backup", "run", "--keep", "0", f"{self.name}_uploads", f"{self.name}_data"
             )
         )
+
+    def move_uploads(self) -> None:
+        used = {container.host for container in self.containers("web")}
+        target = min(set(self.hosts) - used)
+        output_of(self.command("volume", "move", f"{self.name}_uploads", f"h{target}"))
 
     def _run(self, *arguments: str) -> Done:
         return stack(self.servers.lab, *arguments, directory=self.directory)

@@ -29,7 +29,7 @@ class Site:
         self.times = times
         self.traffic = Traffic(side)
         self.record = Record()
-        self._form = form
+        self.form = form
         self._together = together
 
     def launch(self, release: Release = FIRST_RELEASE) -> None:
@@ -50,7 +50,7 @@ class Site:
 
     def deploy(self, release: Release, timeout_s: int = DEPLOY_LIMIT_S) -> None:
         """Deploy a release, and write the exit code down."""
-        write_project(self.side.directory, self._form, self.side.domain, release, self.times)
+        write_project(self.side.directory, self.form, self.side.domain, release, self.times)
         done = self.side.deploy(timeout_s)
         self.record.deployments.append(Deployment(release.name, time.monotonic(), done.returncode))
 

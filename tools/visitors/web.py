@@ -3,6 +3,7 @@
     GET /about          a page that needs no database
     GET /orders         lists the orders
     POST /orders/NAME   stores an order
+    GET /crash          ends the server
     GET /               for the health check, which waits its turn and needs the database
 
 The server works on one request at a time, and sleeps where a real one would compute. It copies
@@ -76,6 +77,8 @@ class Handler(BaseHTTPRequestHandler):
     database = Database()
 
     def do_GET(self) -> None:
+        if self.path == "/crash":
+            os._exit(1)
         self.worker.work(0 if self.path == "/" else WORK_S)
         if self.path == "/about":
             self._send(HTTPStatus.OK, "A small shop.\n")
