@@ -66,7 +66,7 @@ def test_help_and_completion_list_no_former_option(cli: Cli, line: str) -> None:
 
 
 def test_the_commands_of_the_proxy_are_completed() -> None:
-    assert completed("proxy", "") == {"up", "status", "renew", "down"}
+    assert completed("proxy", "") == {"up", "status", "renew", "root", "down"}
 
 
 def completed(line: str, incomplete: str) -> set[str]:
