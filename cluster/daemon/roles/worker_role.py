@@ -34,7 +34,7 @@ from cluster.daemon.settings.config import DaemonConfig
 from cluster.engine.client import EngineClient
 from cluster.engine.engine import Engine
 from cluster.engine.network_process import NetworkProcessClient
-from cluster.errors import Unavailable
+from cluster.errors import ClusterError, Unavailable
 from cluster.executor.container_access import ContainerAccess
 from cluster.executor.disks import measure, nearly_full, read_network_mounts
 from cluster.executor.engine_networks import EngineNetworks
@@ -54,7 +54,7 @@ from cluster.rpc.methods import REPORT_PATHS
 from cluster.rpc.settings import CHANNEL_OPTIONS, SESSION_OPTIONS, Options
 from cluster.runtime.clock import Clock
 from cluster.runtime.log import log
-from cluster.runtime.task_group import TaskGroup
+from cluster.runtime.task_group import TaskGroup, wait_at_most
 from cluster.store.formats import FORMAT_FEATURES
 from stack.version import package_version
 
@@ -63,6 +63,9 @@ STOP_TIMEOUT_S = 20.0
 
 LEAVE_TIMEOUT_S = 35.0
 """Limit for stopping and removing all containers."""
+
+LEAVE_NETWORKS_TIMEOUT_S = 10.0
+"""Limit for telling ``stack-netd`` after that, so that the client still gets its response."""
 
 NETWORK_CHECK_INTERVAL_S = 2.0
 DISK_CHECK_INTERVAL_S = 5.0
@@ -257,6 +260,9 @@ class WorkerRole:
                 await self.agent.drop_all(STOP_TIMEOUT_S)
         except TimeoutError:
             log.warning("cannot remove all containers in time", seconds=LEAVE_TIMEOUT_S)
+            # Or the ports would stay open, and the networks would outlast their last container.
+            with log.warning_on(ClusterError, event="cannot remove the networks"):
+                await wait_at_most(LEAVE_NETWORKS_TIMEOUT_S, self.networks.leave())
         await remove_kept_logs(self._engine, self.credentials.identity.cluster_id)
         if self._executor.engine_directory:
             await asyncio.to_thread(remove_spare, Path(self._executor.engine_directory))
