@@ -183,6 +183,8 @@ async def test_a_route_fails_with_its_front_page_or_many_paths_but_not_with_a_fe
     watch = FailureWatch(SimpleNamespace(store=store, requests=SimpleNamespace(ask=ask)))
     await watch.look()
     assert not await failing_after("https://a.test/[1-30]", "-HHost: unknown.test")
+    as_stack_proxy = ("-XOPTIONS", "-HUser-Agent:")
+    assert not await failing_after("https://a.test/?status=501&n=[1-20]", *as_stack_proxy)
     assert not read_sample(site.top, 0).routes
     assert not await failing_after("https://a.test/{hush,b,c}?status=500&n=[1-20]")
     assert "hush" not in (site.top / "requests.log").read_text()

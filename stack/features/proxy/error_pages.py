@@ -7,7 +7,7 @@ from typing import Final
 
 from stack.engine.payloads import Json
 from stack.features.proxy.caddy_json import matches, response, route, then
-from stack.features.proxy.request_logs import UNLOGGED, log_failure
+from stack.features.proxy.request_logs import LOGGED, UNLOGGED, log_failure
 
 ERROR: Final = "{http.error.message}"
 
@@ -44,7 +44,8 @@ def error_routes() -> list[Json]:
 
     A request that was sent may have crashed its server, so no page must repeat it.
     """
-    routes = [route(matches(ERROR, "left", "context canceled"), UNLOGGED)]  # the client has left
+    has_left = matches(ERROR, "left", "context canceled")  # the client, that is
+    routes = [route({}, LOGGED), route(has_left, UNLOGGED)]
     for pattern, name in (_UNSENT | _SENT).items():
         was_sent = pattern in _SENT
         respond = response if was_sent else _page_or_text

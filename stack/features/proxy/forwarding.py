@@ -13,7 +13,7 @@ from stack.engine.payloads import Json
 from stack.engine_api.proxy import LASTING_OUTAGES
 from stack.features.proxy.caddy_json import exists, matches, route, then
 from stack.features.proxy.error_pages import ERROR
-from stack.features.proxy.request_logs import SAMPLED
+from stack.features.proxy.request_logs import SAMPLED, UNLOGGED
 
 WAIT_S: Final = 30
 """A request waits this long for a connection, which covers the restart of most applications."""
@@ -42,6 +42,9 @@ _COMPRESSED_TYPES: Final = (
 )
 """Compression changes an ETag, which clients of APIs and of WebDAV send back with their changes."""
 
+_IS_PROBE: Final = {"method": ["OPTIONS"], "header": {"User-Agent": None}}
+"""``stack proxy`` wants to know an error at once, and many servers do not implement its method."""
+
 _GZIP_LEVEL: Final = 3  # higher levels cost much more time than they save bytes
 _OK: Final = 200
 
@@ -58,7 +61,8 @@ def forward(*, reuses: bool = False, **transport: object) -> list[Json]:
         _unless_unconnected(plain | _admitting(MAX_WAITING)),
         route({}, plain | _retrying(try_duration=f"{WAIT_S}s", try_interval=_RETRY_INTERVAL)),
     )
-    return [*SAMPLED, then(_unless_unconnected(first), route({}, waiting))]
+    routes = then(route(_IS_PROBE, UNLOGGED), _unless_unconnected(first), route({}, waiting))
+    return [*SAMPLED, routes]
 
 
 def _reverse_proxy(transport: Json) -> Json:
@@ -101,9 +105,8 @@ def _admitting(count: int) -> Json:
 def _unless_unconnected(handler: Json) -> Json:
     """Return a route that passes on the requests that have got no connection, and may wait."""
     other_error = {"not": [matches(ERROR, "unconnected", "^dial ")]}
-    is_probe = {"method": ["OPTIONS"], "header": {"User-Agent": None}}  # of `stack proxy`
     give_up = {
-        "match": [other_error, is_probe, exists(f"/{LASTING_OUTAGES}/{_TARGET}")],
+        "match": [other_error, _IS_PROBE, exists(f"/{LASTING_OUTAGES}/{_TARGET}")],
         "handle": [{"handler": "error", "error": ERROR}],
     }
     return route({}, then(route({}, handler)) | {"errors": {"routes": [give_up]}})

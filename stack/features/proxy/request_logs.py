@@ -26,8 +26,9 @@ _SAMPLE: Final = "sample"
 
 SERVER_LOGS: Final = {"default_logger_name": _SAMPLE}
 UNLOGGED: Final = {"handler": "vars", "log_skip": True}
+LOGGED: Final = {"handler": "vars", "log_skip": False}
 SAMPLED: Final = (
-    {"handler": "vars", "log_skip": False},
+    LOGGED,
     {"handler": "log_append", "key": "route", "value": ROUTE},
     {"handler": "log_append", "key": "path", "value": "{http.request.orig_uri.path}"},
 )
