@@ -48,7 +48,7 @@ class Round(NamedTuple):
     per_connection: float
 
 
-def main(description: str) -> int:
+def compare(description: str) -> int:
     """Bring up a cluster, measure, and print."""
     parser = argparse.ArgumentParser(
         description=description, formatter_class=argparse.RawDescriptionHelpFormatter
