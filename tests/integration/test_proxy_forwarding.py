@@ -44,6 +44,8 @@ class Application:
         headers = {"Content-Type": "text/html", **request.query}
         if request.headers.get("If-None-Match") == '"1"':
             return web.Response(status=304)
+        if request.headers.get("If-Match", '"1"') != '"1"':
+            return web.Response(status=412)
         if request.path == "/crash":
             request.transport.abort()
         if request.path != "/stream":
@@ -156,8 +158,6 @@ async def test_pages_are_compressed_but_no_range_or_download_and_no_stream_waits
     ):
         response = await visitor.get(f"/?{query}", headers=headers)
         assert (response.headers.get("Content-Encoding"), await response.text()) == (encoding, PAGE)
-    tag = (await visitor.get('/?ETag="1"')).headers["ETag"]
-    assert (await visitor.get("/", headers={"If-None-Match": tag})).status == 304
     for kind in ("text/event-stream", "application/x-ndjson", "text/html"):
         if kind == "text/html":  # a page's headers come with its first bytes
             app.may_go_on.release()
@@ -166,6 +166,21 @@ async def test_pages_are_compressed_but_no_range_or_download_and_no_stream_waits
                 if line or kind != "text/html":
                     app.may_go_on.release()
                 assert await response.content.readline() == f"{PAGE}\n".encode()
+
+
+async def test_the_etag_of_a_compressed_page_revalidates_and_saves_it_but_resumes_nothing(
+    app, visitor
+):
+    await app.start()
+    tag = (await visitor.get('/?ETag="1"')).headers["ETag"]
+    assert tag != '"1"'
+    for method, headers, status in (
+        ("GET", {"If-None-Match": tag}, 304),
+        ("PUT", {"If-Match": tag}, 200),
+        ("PUT", {"If-Match": tag.replace("1", "2")}, 412),
+        ("GET", {"If-Match": tag, "Range": "bytes=10-"}, 412),
+    ):
+        assert (await visitor.request(method, "/", headers=headers)).status == status
 
 
 async def test_a_route_fails_with_its_front_page_or_many_paths_but_not_with_a_few(site, app):

@@ -11,7 +11,7 @@ from typing import Final
 
 from stack.engine.payloads import Json
 from stack.engine_api.proxy import LASTING_OUTAGES
-from stack.features.proxy.caddy_json import exists, matches, route, then
+from stack.features.proxy.caddy_json import exists, matches, request_headers, route, then
 from stack.features.proxy.error_pages import ERROR
 from stack.features.proxy.request_logs import SAMPLED, UNLOGGED
 
@@ -45,6 +45,9 @@ _COMPRESSED_TYPES: Final = (
 _IS_PROBE: Final = {"method": ["OPTIONS"], "header": {"User-Agent": None}}
 """``stack proxy`` wants to know an error at once, and many servers do not implement its method."""
 
+_SERVICES_ETAG: Final = ({"search": '-gzip"', "replace": '"'},)
+"""This takes from a request's ETags what compression has appended to them."""
+
 _GZIP_LEVEL: Final = 3  # higher levels cost much more time than they save bytes
 _OK: Final = 200
 
@@ -61,15 +64,29 @@ def forward(*, reuses: bool = False, **transport: object) -> list[Json]:
         _unless_unconnected(plain | _admitting(MAX_WAITING)),
         route({}, plain | _retrying(try_duration=f"{WAIT_S}s", try_interval=_RETRY_INTERVAL)),
     )
-    routes = then(route(_IS_PROBE, UNLOGGED), _unless_unconnected(first), route({}, waiting))
+    routes = then(
+        route(_IS_PROBE, UNLOGGED),
+        _with_services_etag(),
+        _unless_unconnected(first),
+        route({}, waiting),
+    )
     return [*SAMPLED, routes]
+
+
+def _with_services_etag() -> Json:
+    """Return the route that lets a client save a page that it has got compressed.
+
+    A range is never compressed, so it must not continue a compressed response.
+    """
+    is_conditional = {"header": {"If-Match": ["*"], "Range": None}}
+    return route(is_conditional, request_headers(replace={"If-Match": _SERVICES_ETAG}))
 
 
 def _reverse_proxy(transport: Json) -> Json:
     client = dict.fromkeys(("X-Forwarded-For", "X-Real-IP"), ("{http.vars.client_ip}",))
     headers = {
         "set": {"Host": ["{http.request.hostport}"], **client},
-        "replace": {"If-None-Match": [{"search": '-gzip"', "replace": '"'}]},  # the service's ETag
+        "replace": {"If-None-Match": _SERVICES_ETAG},
     }
     defaults = {"protocol": "http", "keep_alive": {"enabled": False}, "compression": False}
     return {
