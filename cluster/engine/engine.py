@@ -30,7 +30,7 @@ from cluster.engine.client import EngineClient, RunningEngine, lines_of
 from cluster.engine.disk_usage import read_usage, usage_path
 from cluster.engine.errors import EngineFailure, response_error
 from cluster.engine.exchange import upgraded_exchange
-from cluster.engine.freezes import engine_time_s, freezes
+from cluster.engine.freezes import freezes
 from cluster.engine.log_reader import LogReader
 from cluster.engine.sdk_calls import CALL_TIMEOUT_S, SdkCalls
 from cluster.errors import ClusterError, InvalidArgument, NotFound, Unavailable
@@ -485,7 +485,8 @@ class Engine:
 
     async def past_events(self, since_s: float) -> list[Json]:
         """Return the events since a Unix time; an engine remembers only its latest 256."""
-        now_s = engine_time_s()
+        # The engine holds the response open until its own clock has reached the end of the period.
+        now_s = datetime.fromisoformat((await self.info())["SystemTime"]).timestamp()
         query = urlencode({"since": f"{min(since_s, now_s):.6f}", "until": f"{now_s:.6f}"})
         response = await self._client.request("GET", f"/events?{query}", timeout_s=CALL_TIMEOUT_S)
         if response.status != _OK:
