@@ -135,9 +135,9 @@ def test_services_with_dots_and_long_names_work_and_stop_after_their_dependents(
     look_up = "import socket, sys; print(*map(socket.gethostbyname, sys.argv[1:]))"
     found = cluster.stack("exec", f"{agent}.1", "python3", "-c", look_up, *names.split())
     short, full, task, same_task, own, own_task = found.stdout.split()
-    assert (short, task) == (full, same_task)
+    assert short == full == task == same_task, "the name of the only replica leads to its address"
     assert own == own_task, "the only replica finds itself under its service's name"
-    assert len({short, task, own}) == 3
+    assert own != task
     assert cluster.stack("exec", "wazuh.manager.1", "hostname").stdout == "wazuh.manager\n"
     assert f"{manager}.1" in cluster.stack("ps", stack).stdout
 
