@@ -61,14 +61,19 @@ def a_fill_leaves_no_mark(patch: pytest.MonkeyPatch) -> None:
     patch.setattr(preview_data, "begin_filling", lambda tx, one: preview_of(tx.state, one.preview))
 
 
+ANOTHER_BUG = pytest.mark.variant(of="test_a_bug_is_found")
+
+
 @pytest.mark.slow
 @pytest.mark.timeout(1200)
 @pytest.mark.parametrize(
     ("bug", "invariants", "first_seed"),
     [
         (any_name_is_free, {SHARED_DATA, OTHERS_DATA}, 0),
-        (removal_goes_by_a_bare_prefix, {OTHERS_DATA, EARLY_REMOVAL}, 68),
-        (a_fill_leaves_no_mark, {HALF_FILLED}, 7),
+        pytest.param(
+            removal_goes_by_a_bare_prefix, {OTHERS_DATA, EARLY_REMOVAL}, 68, marks=ANOTHER_BUG
+        ),
+        pytest.param(a_fill_leaves_no_mark, {HALF_FILLED}, 7, marks=ANOTHER_BUG),
     ],
 )
 def test_a_bug_is_found(
