@@ -10,6 +10,9 @@ from tools.lab.host import NETNS, run
 from tools.lab.lab import Lab
 from tools.lab.switch import SUBNET6
 
+_MAC = "02:00:00:00:00:64"
+"""Hosts remember an earlier client's hardware address, and would not reach another for seconds."""
+
 
 class ClientHost:
     """The client on a lab's switch; `address` is what servers are to see of it."""
@@ -30,7 +33,7 @@ class ClientHost:
         try:
             run(
                 *("ip", "link", "add", "client", "netns", switch, "type", "veth", "peer"),
-                *("name", "eth0", "netns", self._namespace),
+                *("name", "eth0", "address", _MAC, "netns", self._namespace),
             )
             run("ip", "-n", switch, "link", "set", "client", "master", "bridge", "up")
             address = f"{self.address}/{self._lab.subnet.prefixlen}"
