@@ -14,7 +14,7 @@ async def test_the_events_come_at_once_even_if_the_daemons_clock_is_ahead(
     engine, monkeypatch, ahead_s
 ):
     earlier = engine.api("POST", "/containers/create", {"Image": engine.image})
-    real_time = time.time
+    real_time = time.time  # noqa: TID251 - the engine does not use the cluster's clock
     since_s = real_time()
     later = engine.api("POST", "/containers/create", {"Image": engine.image})
     monkeypatch.setattr(time, "time", lambda: real_time() + ahead_s)
