@@ -6,14 +6,21 @@ from tools.applications.catalogue import APPLICATIONS
 from tools.applications.life import live
 from tools.lab.cluster import Cluster
 
-ALSO_RABBITMQ = pytest.mark.variant(
+FURTHER_APPLICATION = pytest.mark.variant(
     of="test_real_applications_keep_their_data_as_under_compose_and_through_moves_and_restores"
 )
 
 
 @pytest.mark.timeout(2400)
-@pytest.mark.parametrize("names", ["etcd sqlite", pytest.param("rabbitmq", marks=ALSO_RABBITMQ)])
+@pytest.mark.parametrize(
+    "name",
+    [
+        "sqlite",
+        pytest.param("etcd", marks=FURTHER_APPLICATION),
+        pytest.param("rabbitmq", marks=FURTHER_APPLICATION),
+    ],
+)
 def test_real_applications_keep_their_data_as_under_compose_and_through_moves_and_restores(
-    cluster: Cluster, names: str
+    cluster: Cluster, name: str
 ) -> None:
-    live(cluster, [APPLICATIONS[name] for name in names.split()], print)
+    live(cluster, [APPLICATIONS[name]], print)

@@ -100,7 +100,7 @@ def test_nobody_reaches_a_task_while_it_reads_a_dump(cluster: Cluster) -> None:
 
 
 @pytest.mark.variant(
-    of="test_real_applications_keep_their_data_as_under_compose_and_through_moves_and_restores"
+    of="test_a_starting_task_is_reached_in_its_network_but_not_in_place_of_a_healthy_one"
 )
 def test_the_manuals_etcd_with_three_replicas_forms_and_comes_back(cluster: Cluster) -> None:
     section = (

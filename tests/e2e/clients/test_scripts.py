@@ -154,6 +154,7 @@ def test_a_plan_is_applied_and_rolled_back_and_both_leave_a_history(stack: Scrip
     assert re.fullmatch(ID * 3, stack("ps -q --all web").data)
 
 
+@pytest.mark.variant(of="test_a_rolled_back_update_has_exit_code_3")
 def test_a_crash_ends_with_3_after_a_rollback_and_otherwise_with_1(stack: Script) -> None:
     stack(f"deploy {QUICK} -c - other", 0, (stack.directory / "good.yaml").read_bytes())
     stack(f"deploy {OFFLINE} --atomic -c crash.yaml other", 3)
@@ -226,6 +227,7 @@ def test_the_output_of_a_run_is_found_later_except_with_read_only_access(stack: 
     assert sorted(everything.lines) == ["to-stderr", "to-stdout"]
 
 
+@pytest.mark.variant(of="test_a_database_keeps_its_rows_while_its_volume_moves")
 def test_data_comes_back_from_a_backup_and_from_an_archive(stack: Script) -> None:
     def read_and_change() -> bytes:
         stack("wait --stable 0 shop")
@@ -263,6 +265,7 @@ def test_a_printed_token_deploys_only_its_stack_and_the_audit_log_has_that(stack
     assert "stack deploy" in {entry["Action"] for entry in entries}
 
 
+@pytest.mark.variant(of="test_data_outlasts_every_command_but_down_with_its_option")
 def test_stop_start_and_down_wait_and_only_yes_removes_data(stack: Script) -> None:
     stack(f"deploy {QUICK}")
     stack("stop web")

@@ -75,6 +75,7 @@ services:
 """
 
 
+@pytest.mark.variant(of="test_services_are_stopped_listed_and_removed")
 def test_services_are_chosen_scaled_listed_and_removed_as_by_compose(either: Shell) -> None:
     up = UP if either.program.name == "stack" else "up -d"
     either.write(f"{SERVICES}  old: {{{LEAN}, {IDLE}}}")

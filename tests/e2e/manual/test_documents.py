@@ -204,6 +204,7 @@ def test_the_command_of_a_careful_pipeline_deploys(desk: Desk, remote_token: str
 
 
 @pytest.mark.timeout(900)  # with the installation
+@pytest.mark.variant(of="test_one_file_runs_as_production_and_as_two_previews")
 def test_the_github_action_builds_deploys_and_says_why_it_fails(
     desk: Desk, action: Path, remote_token: str
 ) -> None:
@@ -233,6 +234,7 @@ def test_the_github_action_builds_deploys_and_says_why_it_fails(
 
 
 @pytest.mark.timeout(900)  # with the installation
+@pytest.mark.variant(of="test_the_command_of_a_careful_pipeline_deploys")
 def test_the_gitlab_job_deploys(desk: Desk, action: Path, remote_token: str) -> None:
     [document] = [b for b in blocks("docs/reference/ci.md", "yaml") if "stages" in b]
     job = yaml.safe_load(document)["deploy"]

@@ -11,7 +11,7 @@ from tests.e2e.networks.name_lookups import eventually
 from tools.lab.cluster import Cluster, Container
 from tools.support.small_image import SMALL, import_small
 
-ON_BOTH_ENGINES = pytest.mark.parametrize("host", [1, 2])
+SECOND_ENGINE = pytest.mark.variant(of="test_no_name_resolves_through_ingress[1]")
 
 IN_INGRESS = ["8091:80", "[::]:8092:80"]
 """A container with these ports has an interface in ``ingress``, as its network lacks IPv6."""
@@ -49,7 +49,7 @@ def ingress_parts(cluster: Cluster, host: int) -> list[str]:
     return [network["Name"] for network in networks if network["Name"].startswith("ingress.")]
 
 
-@ON_BOTH_ENGINES
+@pytest.mark.parametrize("host", [1, pytest.param(2, marks=SECOND_ENGINE)])
 def test_no_name_resolves_through_ingress(cluster: Cluster, host: int) -> None:
     import_small(cluster.lab, host)
 
@@ -122,7 +122,7 @@ def test_the_network_of_a_task_that_was_removed_meanwhile_is_swept(cluster: Clus
     assert cluster.http(3, 8091, "/who").strip() == "live"
 
 
-@ON_BOTH_ENGINES
+@pytest.mark.parametrize("host", [1, 2])  # they have different engines
 def test_names_prefer_the_own_stack_in_shared_networks(cluster: Cluster, host: int) -> None:
     import_small(cluster.lab, host, 3)
     cluster.api("POST", "/networks/create", {"Name": "common", "Driver": "overlay"})

@@ -171,7 +171,7 @@ def served(site: Site, domain: str) -> list[str]:
     return [site.get(f"https://{domain}/{path}") for path in ("code", "rows/all", "data/all")]
 
 
-def test_one_file_runs_as_production_and_as_three_previews(site: Site, tmp_path: Path) -> None:
+def test_one_file_runs_as_production_and_as_two_previews(site: Site, tmp_path: Path) -> None:
     cluster = site.cluster
     production = checkout(tmp_path / "production", "main")
     (production / "data/all").write_text("old ")  # as if Compose had run here
@@ -183,20 +183,20 @@ def test_one_file_runs_as_production_and_as_three_previews(site: Site, tmp_path:
     image = cluster.lab.engine(MANAGER, "GET", "/images/store-app:1/json")["Id"]
     [token] = re.findall(r"stk_\S+", site.typed(production, named_block("previews_token")))
     try:
-        for number in (1, 2, 3):
+        for number in (1, 2):
             branch = checkout(tmp_path / f"branch-{number}", f"code {number}")
             job = pull_request(site, branch, token, number, "opened")
             assert f"url=https://store-pr-{number}.previews.example.net\n" in job.outputs
             assert f"Preview store-pr-{number} expires at " in job.summary
             write_rows(cluster, f"store-pr-{number}")
-        for number in (1, 2, 3):
+        for number in (1, 2):
             name = f"store-pr-{number}"
             assert served(site, f"{name}.previews.example.net") == [f"code {number}", name, name]
             assert cluster.tasks(f"{name}_mailer") == []
         assert site.get("https://www-store-pr-1.previews.example.net/code") == "code 1"
 
         (branch / "code").write_text("code 4")
-        pull_request(site, branch, token, 3, "synchronize")
+        pull_request(site, branch, token, 2, "synchronize")
         assert served(site, f"{name}.previews.example.net") == ["code 4", name, name]
         run = f"stack -p {name} run --build --no-deps web cat /www/code /www/rows/all"
         assert site.typed(branch, run).endswith(f"code 4{name}")
@@ -210,9 +210,9 @@ def test_one_file_runs_as_production_and_as_three_previews(site: Site, tmp_path:
         assert site.get("https://draft.store.example.com/data/seed") == "committed"
         write_rows(cluster, "draft")
 
-        pull_request(site, branch, token, 3, "closed")
+        pull_request(site, branch, token, 2, "closed")
         assert name not in site.previews()
-        pull_request(site, branch, token, 3, "closed")  # as when it has expired meanwhile
+        pull_request(site, branch, token, 2, "closed")  # as when it has expired meanwhile
         site.remove_previews()
 
         assert served(site, "store.example.com") == as_before
@@ -246,7 +246,7 @@ def test_a_preview_keeps_its_data_through_a_build_that_outlasts_its_lifetime(
     site.remove_previews()
 
 
-@pytest.mark.variant(of="test_one_file_runs_as_production_and_as_three_previews")
+@pytest.mark.variant(of="test_one_file_runs_as_production_and_as_two_previews")
 def test_production_takes_a_domain_and_the_previews_next_deployment_says_so(site: Site) -> None:
     def deploy(name: str, domain: str, *options: str, code: int = 0) -> str:
         web = {

@@ -62,6 +62,7 @@ def project(top: Path, script: str, *mounts: str) -> Path:
 @pytest.mark.slow
 @pytest.mark.skipif(os.geteuid() != 0, reason="the projects' files have several owners")
 @pytest.mark.parametrize("name", PROJECTS)
+@pytest.mark.variant(of="test_a_path_is_planned_as_it_is_deployed")
 def test_plan_and_deployment_agree_on_a_sample_project_before_and_after_it_has_written(
     tmp_path: Path, name: str
 ) -> None:

@@ -400,8 +400,21 @@ async def test_a_backup_that_is_being_read_holds_up_no_run(lab: Lab) -> None:
     assert await taken(lab, read) == before
 
 
+FURTHER_FAULT = pytest.mark.variant(
+    of="test_a_run_that_fails_leaves_the_last_backup_whole_and_frees_its_blocks[publish]"
+)
+
+
 @needs_root
-@pytest.mark.parametrize("fault", ["full disk", "receive blocks", "copy", "publish"])
+@pytest.mark.parametrize(
+    "fault",
+    [
+        "full disk",
+        pytest.param("receive blocks", marks=FURTHER_FAULT),
+        pytest.param("copy", marks=FURTHER_FAULT),
+        "publish",
+    ],
+)
 async def test_a_run_that_fails_leaves_the_last_backup_whole_and_frees_its_blocks(
     lab: Lab, monkeypatch: pytest.MonkeyPatch, fault: str
 ) -> None:
@@ -499,8 +512,21 @@ async def test_a_description_creates_nothing_outside_its_directory(
     assert list(outside.iterdir()) == [root]
 
 
+FURTHER_DAMAGE = pytest.mark.variant(
+    of="test_damage_costs_only_its_file_until_the_next_run_repairs_it[block]"
+)
+
+
 @needs_root
-@pytest.mark.parametrize("part", ["block", "index", "segment", "small file"])
+@pytest.mark.parametrize(
+    "part",
+    [
+        "block",
+        pytest.param("index", marks=FURTHER_DAMAGE),
+        pytest.param("segment", marks=FURTHER_DAMAGE),
+        "small file",
+    ],
+)
 async def test_damage_costs_only_its_file_until_the_next_run_repairs_it(
     lab: Lab, part: str
 ) -> None:

@@ -17,7 +17,7 @@ from cluster.features.volumes.node.files import disk_usage
 from cluster.features.volumes.node.mirror import Mirror
 from tests.support.root_mark import needs_root
 from tests.support.volume_trees import MIB
-from tools.support.random_cases import seeds
+from tools.support.random_cases import seeds, variants_after
 
 PAGE = 8192
 on_xfs = pytest.mark.parametrize("disk", ["xfs"], indirect=True)
@@ -122,7 +122,7 @@ def check_changes(before, mirror):
 
 @needs_root
 @pytest.mark.slow
-@pytest.mark.parametrize("seed", seeds(2))
+@pytest.mark.parametrize("seed", variants_after(1, seeds(2)))
 def test_the_changes_cover_all_that_differs(root, seed):
     rng = random.Random(seed)
     mirror = mirror_of(root)
