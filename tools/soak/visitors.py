@@ -1,10 +1,12 @@
 """`scripts/soak visitors`: visitors are no worse off than under Compose on one server.
 
 A site with PostgreSQL goes through each event under Compose and on three nodes. The cluster may
-fail no more requests and lose no write, and its reports must be true. Needs root.
+fail no more requests and lose no write, and its reports must be true. The events that strike a
+whole server come last, one at a time. Needs root.
 """
 
 import argparse
+import os
 import sys
 import tempfile
 from collections.abc import Sequence
@@ -18,11 +20,15 @@ from tools.visitors import table
 from tools.visitors.comparison import Case, compare
 from tools.visitors.events import EVENTS, name_of
 from tools.visitors.project import FORMS
+from tools.visitors.server_cases import ServerCase, compare_in_turn
+from tools.visitors.server_events import SERVER_EVENTS
 from tools.visitors.servers import COMPOSE_HOST, Servers, serving, start_hosts
 
 JOBS = 6
 """So many cases at a time leave two cores mostly idle."""
 _EVENTS = {name_of(event): event for event in EVENTS}
+_SERVER_EVENTS = {event.name: event for event in SERVER_EVENTS}
+_NAMES = (*_EVENTS, *_SERVER_EVENTS)
 
 
 def soak(cases: Sequence[Case], servers: Servers, jobs: int) -> list[str]:
@@ -39,12 +45,38 @@ def soak(cases: Sequence[Case], servers: Servers, jobs: int) -> list[str]:
     return violations
 
 
+def soak_servers(cases: Sequence[ServerCase], servers: Servers) -> list[str]:
+    """Print the table of some server events, and return the rules that they have broken."""
+    violations = []
+    print(table.SERVER_HEAD, flush=True)
+    for comparison in compare_in_turn(cases, servers):
+        compose = comparison.compose.record if comparison.compose else None
+        records = (compose, comparison.cluster.record, comparison.fault)
+        if comparison.errors:
+            print(f"{comparison.name}: {'; '.join(comparison.errors)}", flush=True)
+        else:
+            print(table.server_lines(*comparison.case, *records), flush=True)
+        violations += [f"{comparison.name}: {text}" for text in comparison.violations()]
+    print(f"\n{table.SERVER_LEGEND}\n")
+    return violations
+
+
 def main() -> int:
     """Run the soak test in a lab of its own."""
     options = _options()
-    events = [_EVENTS[name] for name in dict.fromkeys(options.events)] or EVENTS
+    # scripts/soak sets this, and the programs of `--checkout` would import this checkout's code.
+    os.environ.pop("PYTHONPATH", None)
+    names = list(dict.fromkeys(options.events)) or _NAMES
+    events = [_EVENTS[name] for name in names if name in _EVENTS]
     forms = [options.form] if options.form else FORMS
     cases = [Case(event, form) for event in events for form in forms]
+    server_events = [_SERVER_EVENTS[name] for name in names if name in _SERVER_EVENTS]
+    server_cases = [
+        ServerCase(event, form)
+        for event in server_events
+        for form in event.forms_to_run(options.form)
+    ]
+    violations = []
     results = ROOT / ".lab/results"
     results.mkdir(parents=True, exist_ok=True)
     directory = Path(tempfile.mkdtemp(prefix="visitors-", dir=results))
@@ -55,7 +87,10 @@ def main() -> int:
         try:
             start_hosts(lab)
             with serving(lab, COMPOSE_HOST, directory) as servers:
-                violations = soak(cases, servers, options.jobs)
+                if cases:
+                    violations += soak(cases, servers, options.jobs)
+                if server_cases:
+                    violations += soak_servers(server_cases, servers)
         finally:
             save_evidence(lab, directory)
     for violation in violations:
@@ -67,7 +102,8 @@ def main() -> int:
 
 
 def _options() -> argparse.Namespace:
-    listed = "".join(f"\n  {name:<17}{event.__doc__}" for name, event in _EVENTS.items())
+    listed = "".join(f"\n  {name:<26}{event.__doc__}" for name, event in _EVENTS.items())
+    listed += "".join(f"\n  {event.name:<26}{event.summary}" for event in SERVER_EVENTS)
     parser = argparse.ArgumentParser(
         "scripts/soak visitors",
         description=__doc__,
@@ -75,7 +111,12 @@ def _options() -> argparse.Namespace:
         formatter_class=argparse.RawDescriptionHelpFormatter,
     )
     parser.add_argument("events", nargs="*", metavar="EVENT", help="default: all")
-    parser.add_argument("--form", choices=FORMS, help="of the compose file; default: both")
+    parser.add_argument(
+        "--form", choices=FORMS, help="of the compose file; default: all of an event"
+    )
+    parser.add_argument(
+        "--servers", action="store_true", help="add all events that strike a server to those named"
+    )
     parser.add_argument(
         "--jobs", type=int, default=JOBS, help="how many sites each side runs at once"
     )
@@ -85,8 +126,12 @@ def _options() -> argparse.Namespace:
     )
     options = parser.parse_args()
     for name in options.events:
-        if name not in _EVENTS:
-            parser.error(f"{name} is no event; choose from {', '.join(_EVENTS)}")
+        if name not in _NAMES:
+            parser.error(f"{name} is no event; choose from {', '.join(_NAMES)}")
+        if name in _SERVER_EVENTS and not _SERVER_EVENTS[name].forms_to_run(options.form):
+            parser.error(f"--form: {name} does not run in the form {options.form}")
+    if options.servers:
+        options.events += _SERVER_EVENTS
     if options.jobs < 1:
         parser.error(f"--jobs: {options.jobs} is below the minimum of 1")
     if not (options.checkout / ".venv/bin/stackd").exists():

@@ -1,7 +1,5 @@
 """Leads one form of the site through one event, on both sides at the same time."""
 
-import dataclasses
-import json
 import subprocess
 import threading
 import time
@@ -73,11 +71,7 @@ class Comparison:
         except BaseException:
             self.break_off()  # or the other side would wait for ever
             raise
-        site.record.requests = site.traffic.requests()
-        record = json.dumps(dataclasses.asdict(site.record))
-        (site.side.directory / "record.json").write_text(record)
-        site.side.command("ps", "--all", "--no-trunc")
-        site.side.command("down")
+        site.close()
 
     def _play(self, site: Site) -> bool:
         """Run the event, and return whether the site has recovered."""

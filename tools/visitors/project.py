@@ -41,7 +41,8 @@ class Release(NamedTuple):
     """A version of the project. Each answer of the site carries its `name`.
 
     With `uploads_check_s`, the web server has a volume with backups, and a check of that interval.
-    With `has_uploads`, it has only the volume.
+    With `has_uploads`, it has only the volume. Its database driver gives up after
+    `database_limit_s`. With `obeys_labels`, a service avoids the nodes with its `barring_label`.
     """
 
     name: str = "1"
@@ -50,6 +51,9 @@ class Release(NamedTuple):
     recovery_s: int = 0
     uploads_check_s: int = 0
     has_uploads: bool = False
+    database_limit_s: int = 3
+    failover_after: str = "2m"
+    obeys_labels: bool = False
 
 
 def write_project(directory: Path, form: str, domain: str, release: Release, times: Times) -> None:
@@ -62,7 +66,9 @@ def write_project(directory: Path, form: str, domain: str, release: Release, tim
         "volumes": {"data": {}},
     }
     if form == "guide":
-        _follow_guide(file, times)
+        _follow_guide(file, release, times)
+    if release.obeys_labels:
+        _add_constraints(file)
     if release.has_uploads or release.uploads_check_s:
         _add_uploads(file)
     if release.uploads_check_s:
@@ -70,6 +76,11 @@ def write_project(directory: Path, form: str, domain: str, release: Release, tim
     shutil.copy(Path(__file__).with_name("web.py"), directory)
     (directory / "init.sql").write_text(_INIT.format(import_s=release.import_s))
     (directory / "compose.yaml").write_text(json.dumps(file, indent=1))
+
+
+def barring_label(service: str) -> str:
+    """Return the label that keeps a service off a node."""
+    return f"no-{service}"
 
 
 def _web(domain: str, release: Release, times: Times) -> Json:
@@ -82,6 +93,7 @@ def _web(domain: str, release: Release, times: Times) -> Json:
         "depends_on": ["db"],
         "environment": {
             "DATABASE_URL": f"postgresql://app:{PASSWORD}@db/app",
+            "DATABASE_LIMIT_S": str(release.database_limit_s),
             "RELEASE": release.name,
             "START_S": str(times.start_s if release.listens else day_s),
             "WORK_S": str(1 / CAPACITY_PER_S),
@@ -105,7 +117,7 @@ def _database(release: Release, times: Times) -> Json:
     return db
 
 
-def _follow_guide(file: Json, times: Times) -> None:
+def _follow_guide(file: Json, release: Release, times: Times) -> None:
     web = file["services"]["web"]
     db = file["services"]["db"]
     limits = {"resources": {"limits": {"memory": "256M"}}}
@@ -116,8 +128,19 @@ def _follow_guide(file: Json, times: Times) -> None:
     web["environment"]["WORK_S"] = str(_GUIDE_REPLICAS / CAPACITY_PER_S)
     db.setdefault("healthcheck", _check(_DATABASE_CHECK, times) | {"start_period": "2m"})
     db["deploy"] = limits
-    backups = {"backups": 1, "every": "5m", "before_deploy": True, "failover_after": "2m"}
+    backups = {
+        "backups": 1,
+        "every": "5m",
+        "before_deploy": True,
+        "failover_after": release.failover_after,
+    }
     file["x-stack"] = {"volumes": backups}
+
+
+def _add_constraints(file: Json) -> None:
+    for name, service in file["services"].items():
+        placement = {"constraints": [f"node.labels.{barring_label(name)} != true"]}
+        service["deploy"] = service.get("deploy", {}) | {"placement": placement}
 
 
 def _add_uploads(file: Json) -> None:

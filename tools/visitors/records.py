@@ -64,3 +64,33 @@ class Record:
     readings: list[Reading] = field(default_factory=list)
     last_readings: list[Reading] = field(default_factory=list)
     orders: list[str] | None = None
+
+
+class Finding(NamedTuple):
+    """Of the doctor, with any severity."""
+
+    node: str
+    check: str
+    text: str
+
+
+@dataclass
+class FaultRecord:
+    """What a server event has done to the cluster, and what the cluster has said about it.
+
+    Attributes:
+        host: the name of the struck host.
+        statuses: the outputs of `stack status`.
+        alerts: the problems that were announced during the fault.
+        lock_wait_s: from the fault until another replica got the lock; None if none did.
+    """
+
+    host: str = ""
+    was_leader: bool = False
+    began_s: float = 0
+    repair_began_s: float = 0
+    repaired_s: float = 0
+    findings: list[Finding] = field(default_factory=list)
+    statuses: list[str] = field(default_factory=list)
+    alerts: list[str] = field(default_factory=list)
+    lock_wait_s: float | None = None

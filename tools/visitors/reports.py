@@ -37,7 +37,7 @@ class Reports:
         program = str(Path(__file__).with_name("webhook.py"))
         command = client.argv(sys.executable, "-P", program, client.address, _WEBHOOK_PORT)
         url = f"http://{client.address}:{_WEBHOOK_PORT}/"
-        with self._alerts.open("w") as log, subprocess.Popen(command, stdout=log) as webhook:
+        with self._alerts.open("a") as log, subprocess.Popen(command, stdout=log) as webhook:
             try:
                 wait_for("the webhook", lambda: client.run("ss", "-Hltn").stdout)
                 output_of(stack(lab, "alert", "add", url))
@@ -58,6 +58,11 @@ class Reports:
             *messages, _unfinished = self._alerts.read_text().split("\n")
             problems = problems_of(name, open_alerts(messages))
         return Reading(source, began_s, time.monotonic(), problems)
+
+    def announced(self) -> list[str]:
+        """Return all problems that the webhook has been told of, in their order."""
+        *messages, _unfinished = self._alerts.read_text().split("\n")
+        return [problem for message in messages for problem in json.loads(message)["firing"]]
 
     def _status(self, name: str) -> tuple[str, ...]:
         done = stack(self._servers.lab, "status", "--json", name)

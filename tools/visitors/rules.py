@@ -19,19 +19,8 @@ ALERT_DELAY_S = 140
 
 def violations(compose: Record, cluster: Record) -> Iterator[str]:
     """Yield a sentence for each rule that was broken."""
-    if compose.orders is None:
-        yield "the site did not recover under Compose, so there is nothing to compare with"
-    if cluster.orders is None:
-        yield "the site did not recover"
-    ours = len(counted_failures(cluster))
-    theirs = len(counted_failures(compose))
-    allowed = theirs + TIE_REQUESTS if theirs and not cluster.is_lossless else 0
-    if ours > allowed:
-        yield f"{ours} requests failed that were not under way, and {theirs} under Compose"
-    if lost := lost_writes(cluster):
-        yield f"acknowledged writes are lost: {', '.join(lost)}"
-    if cluster.orders is not None and len(set(cluster.orders)) < len(cluster.orders):
-        yield "an order was stored twice"
+    yield from comparison_violations(compose, cluster)
+    yield from data_violations(cluster)
     for source in SOURCES:
         if green := false_greens(cluster, source):
             yield f"{source}: green while the site was down, in {len(green)} of the readings"
@@ -40,6 +29,27 @@ def violations(compose: Record, cluster: Record) -> Iterator[str]:
     for deployment in false_exit_codes(cluster):
         state = "served" if deployment.exit_code else "did not serve"
         yield f"release {deployment.release} {state} after exit code {deployment.exit_code}"
+
+
+def comparison_violations(compose: Record, cluster: Record) -> Iterator[str]:
+    """Yield a sentence if the cluster's visitors were worse off, or if that cannot be told."""
+    if compose.orders is None:
+        yield "the site did not recover under Compose, so there is nothing to compare with"
+    ours = len(counted_failures(cluster))
+    theirs = len(counted_failures(compose))
+    allowed = theirs + TIE_REQUESTS if theirs and not cluster.is_lossless else 0
+    if ours > allowed:
+        yield f"{ours} requests failed that were not under way, and {theirs} under Compose"
+
+
+def data_violations(cluster: Record) -> Iterator[str]:
+    """Yield a sentence unless the site lists each acknowledged order once in the end."""
+    if cluster.orders is None:
+        yield "the site did not recover"
+    if lost := lost_writes(cluster):
+        yield f"acknowledged writes are lost: {', '.join(lost)}"
+    if cluster.orders is not None and len(set(cluster.orders)) < len(cluster.orders):
+        yield "an order was stored twice"
 
 
 def public_requests(record: Record) -> list[Request]:

@@ -6,7 +6,7 @@ from abc import ABC, abstractmethod
 from collections.abc import Iterator, Sequence
 from urllib.parse import quote
 
-from tools.lab.cluster import HOSTS, Container
+from tools.lab.cluster import HOSTS, MANAGER, Container
 from tools.lab.programs import tool
 from tools.visitors.project import WEB_PORT
 from tools.visitors.servers import NO_REGISTRY, ZONE, Done, Servers, compose, output_of, stack
@@ -22,9 +22,13 @@ _CADDYFILE = """\
 
 
 class Side(ABC):
-    """A project, whose visitors connect to `port` of `hosts`."""
+    """A project, whose visitors connect to `port` of `hosts`.
+
+    With `has_balancer`, they leave out the hosts that fail the check of the guide's load balancer.
+    """
 
     replaces_unhealthy = False
+    has_balancer = False
 
     def __init__(self, servers: Servers, name: str, hosts: Sequence[int], port: int) -> None:
         self.servers = servers
@@ -63,10 +67,10 @@ class Side(ABC):
             log.write(f"{time.monotonic():.1f} exit code {done.returncode}\n\n")
         return done
 
-    def containers(self, service: str) -> Iterator[Container]:
-        """Yield the running containers of a service."""
+    def containers(self, service: str, hosts: Sequence[int] = ()) -> Iterator[Container]:
+        """Yield the running containers of a service, on all hosts or on some."""
         filters = quote(json.dumps({"label": self._labels(service)}))
-        for host in self.hosts:
+        for host in hosts or self.hosts:
             for listed in self.servers.lab.engine(host, "GET", f"/containers/json?{filters=!s}"):
                 yield Container(host, listed["Id"], service, task="", state="running")
 
@@ -112,13 +116,15 @@ class ComposeSide(Side):
 
 
 class ClusterSide(Side):
-    """Three nodes with the built-in proxy."""
+    """Three nodes with the built-in proxy. Commands go to the stackd of `command_host`."""
 
     replaces_unhealthy = True
     _more_options: tuple[str, ...] = ()
 
-    def __init__(self, servers: Servers, name: str) -> None:
+    def __init__(self, servers: Servers, name: str, *, has_balancer: bool = False) -> None:
         super().__init__(servers, name, HOSTS, HTTPS_PORT)
+        self.has_balancer = has_balancer
+        self.command_host = MANAGER
 
     def deploy(self, timeout_s: int) -> Done:
         options = ("--atomic", "--strict", "--timeout", str(timeout_s))
@@ -137,7 +143,7 @@ class ClusterSide(Side):
         output_of(self.command("volume", "move", f"{self.name}_uploads", f"h{target}"))
 
     def _run(self, *arguments: str) -> Done:
-        return stack(self.servers.lab, *arguments, directory=self.directory)
+        return stack(self.servers.lab, *arguments, host=self.command_host, directory=self.directory)
 
     def _labels(self, service: str) -> list[str]:
         return [f"com.docker.swarm.service.name={self.name}_{service}"]

@@ -1,5 +1,7 @@
 """The steps of which `tools.visitors.events` are made, which are the same on both sides."""
 
+import dataclasses
+import json
 import threading
 import time
 from collections.abc import Iterator
@@ -9,7 +11,7 @@ from tools.lab.cluster import Container
 from tools.lab.host import LabError
 from tools.visitors.project import Release, write_project
 from tools.visitors.records import Deployment, Record, Span
-from tools.visitors.servers import output_of
+from tools.visitors.servers import Done, output_of
 from tools.visitors.sides import Side
 from tools.visitors.times import Times
 from tools.visitors.traffic import Traffic
@@ -44,15 +46,24 @@ class Site:
         self.meet()
         self.record.opened_s = time.monotonic()
 
+    def close(self) -> None:
+        """Complete the record, keep it in the directory, and remove the site."""
+        self.record.requests = self.traffic.requests()
+        record = json.dumps(dataclasses.asdict(self.record))
+        (self.side.directory / "record.json").write_text(record)
+        self.side.command("ps", "--all", "--no-trunc")
+        self.side.command("down")
+
     def meet(self) -> None:
         """Wait until the other side has come as far."""
         self._together.wait()
 
-    def deploy(self, release: Release, timeout_s: int = DEPLOY_LIMIT_S) -> None:
+    def deploy(self, release: Release, timeout_s: int = DEPLOY_LIMIT_S) -> Done:
         """Deploy a release, and write the exit code down."""
         write_project(self.side.directory, self.form, self.side.domain, release, self.times)
         done = self.side.deploy(timeout_s)
         self.record.deployments.append(Deployment(release.name, time.monotonic(), done.returncode))
+        return done
 
     def command(self, *arguments: str) -> None:
         """Run a command that `stack` and Compose share."""

@@ -30,8 +30,9 @@ class Traffic:
     def flowing(self) -> Iterator[None]:
         """Send requests for as long as the context lasts, and then wait for their answers."""
         side = self._side
+        options = ["--balance"] if side.has_balancer else []
         command = side.servers.client.argv(
-            sys.executable, "-P", str(Path(__file__).with_name("visitor.py")),
+            sys.executable, "-P", str(Path(__file__).with_name("visitor.py")), *options,
             str(side.servers.certificate), side.domain, str(side.port), *self._addresses,
         )  # fmt: skip
         with (

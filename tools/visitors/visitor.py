@@ -1,10 +1,11 @@
 """Requests the site's pages over HTTPS at a fixed rate. `tools.visitors.traffic` runs it.
 
-    visitor.py CERTIFICATE DOMAIN PORT ADDRESS...
+    visitor.py [--balance] CERTIFICATE DOMAIN PORT ADDRESS...
 
 Each line of its input sets the requests per second, and the end of the input ends it. It prints a
 line of JSON for each request. No request waits for an earlier one, and none is sent twice. Like a
 load balancer, it takes the addresses in turn, and passes over one that accepts no connection.
+With `--balance` it also checks each address as the guide's load balancer does.
 """
 
 import http.client
@@ -17,6 +18,7 @@ import ssl
 import sys
 import threading
 import time
+from collections.abc import Sequence
 from contextlib import closing, suppress
 from http import HTTPStatus
 
@@ -25,13 +27,44 @@ PATIENCE_S = 30
 CONNECT_LIMIT_S = 3
 KINDS = ("page", "read", "page", "write")
 """These are four, so that each kind meets each of three servers and replicas."""
+CHECK_PATH = "/.well-known/stackyard-node"
+CHECK_S = 2
+"""The interval and the timeout of the balancer's check."""
+CHECKS_TO_CHANGE = 2
+
+
+class Rotation:
+    """Says which addresses get requests, from the results of their checks."""
+
+    def __init__(self, addresses: Sequence[str]) -> None:
+        self._is_in = dict.fromkeys(addresses, True)
+        self._contrary_checks = dict.fromkeys(addresses, 0)
+
+    def note(self, address: str, *, has_passed: bool) -> None:
+        """Take an address out, or back in, after enough such results in a row."""
+        if has_passed == self._is_in[address]:
+            self._contrary_checks[address] = 0
+            return
+        self._contrary_checks[address] += 1
+        if self._contrary_checks[address] == CHECKS_TO_CHANGE:
+            self._is_in[address] = has_passed
+            self._contrary_checks[address] = 0
+
+    def addresses(self) -> list[str]:
+        """Return the addresses that pass their checks, or all if none does."""
+        return [address for address, is_in in self._is_in.items() if is_in] or list(self._is_in)
 
 
 class Visitor:
     def __init__(self, certificate: str, domain: str, port: str, *addresses: str) -> None:
         self._tls = ssl.create_default_context(cafile=certificate)
         self._domain = domain
-        self._servers = [(address, int(port)) for address in addresses]
+        self._port = int(port)
+        self._rotation = Rotation(addresses)
+
+    def start_checks(self) -> None:
+        for address in self._rotation.addresses():
+            threading.Thread(target=self._keep_checking, args=[address], daemon=True).start()
 
     def visit(self, number: int) -> None:
         kind = KINDS[number % len(KINDS)]
@@ -59,15 +92,37 @@ class Visitor:
         return {"release": response.headers["X-Release"]}
 
     def _connect(self, number: int) -> socket.socket:
-        first = number % len(self._servers)
-        for server in self._servers[first:] + self._servers[:first]:
+        addresses = self._rotation.addresses()
+        # With two addresses, the plain number would send all reads and writes to the same one.
+        turn = number if len(addresses) % 2 else number + number // len(KINDS)
+        first = turn % len(addresses)
+        for address in addresses[first:] + addresses[:first]:
             with suppress(OSError):
-                return socket.create_connection(server, CONNECT_LIMIT_S)
+                return socket.create_connection((address, self._port), CONNECT_LIMIT_S)
         raise ConnectionError
+
+    def _keep_checking(self, address: str) -> None:
+        while True:
+            due_s = time.monotonic() + CHECK_S
+            has_passed = _passes_check(address) and time.monotonic() <= due_s
+            self._rotation.note(address, has_passed=has_passed)
+            time.sleep(max(0, due_s - time.monotonic()))
+
+
+def _passes_check(address: str) -> bool:
+    try:
+        with closing(http.client.HTTPConnection(address, timeout=CHECK_S)) as connection:
+            connection.request("GET", CHECK_PATH)
+            return connection.getresponse().status == HTTPStatus.OK
+    except (OSError, http.client.HTTPException):
+        return False
 
 
 def main() -> None:
-    visitor = Visitor(*sys.argv[1:])
+    arguments = [argument for argument in sys.argv[1:] if argument != "--balance"]
+    visitor = Visitor(*arguments)
+    if "--balance" in sys.argv:
+        visitor.start_checks()
     rates = sys.stdin.buffer.raw  # select does not see what a buffer holds
     rate = float(rates.readline())
     due_s = time.monotonic()

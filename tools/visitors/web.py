@@ -4,6 +4,8 @@
     GET /orders         lists the orders
     POST /orders/NAME   stores an order
     GET /crash          ends the server
+    GET /lock/hold      locks a row, in a transaction that stays open
+    GET /lock/try       locks that row for a moment, and fails if it is locked
     GET /               for the health check, which waits its turn and needs the database
 
 The server works on one request at a time, and sleeps where a real one would compute. It copies
@@ -25,7 +27,8 @@ import psycopg2
 
 PORT = 8000
 WORK_S = float(os.environ["WORK_S"])
-DATABASE_LIMIT_S = 3
+DATABASE_LIMIT_S = int(os.environ["DATABASE_LIMIT_S"])
+LOCK = "select name from orders where name = 'first' for update nowait"
 IS_BROKEN = threading.Event()
 
 
@@ -49,6 +52,13 @@ class Database:
 
     def __init__(self) -> None:
         self._idle = queue.SimpleQueue()
+        self._held = []
+
+    def hold_lock(self) -> None:
+        connection = self._connection()
+        connection.autocommit = False
+        connection.cursor().execute(LOCK)
+        self._held.append(connection)
 
     def query(self, statement: str, *values: str) -> str:
         connection = self._connection()
@@ -82,6 +92,11 @@ class Handler(BaseHTTPRequestHandler):
         self.worker.work(0 if self.path == "/" else WORK_S)
         if self.path == "/about":
             self._send(HTTPStatus.OK, "A small shop.\n")
+        elif self.path == "/lock/hold":
+            self.database.hold_lock()
+            self._send(HTTPStatus.OK, "The row is locked.\n")
+        elif self.path == "/lock/try":
+            self._send_rows(LOCK)
         else:
             self._send_rows("select name from orders")
 

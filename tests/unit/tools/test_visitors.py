@@ -5,12 +5,16 @@ from collections.abc import Collection
 
 import pytest
 
-from tools.visitors import rules, table
+from tools.visitors import rules, server_rules, table
 from tools.visitors.project import IMPORTED_ORDERS
-from tools.visitors.records import Deployment, Reading, Record, Request, Span
+from tools.visitors.records import Deployment, FaultRecord, Finding, Reading, Record, Request, Span
 from tools.visitors.reports import open_alerts, problems_of
+from tools.visitors.server_events import SERVER_EVENTS
+from tools.visitors.visitor import Rotation
 
 OUTAGE = range(100, 300)
+EVENTS = {event.name: event for event in SERVER_EVENTS}
+NO_PATH = "h1 has no connection with h2"
 
 
 def record(failing: Collection[int] = (), kind: str = "read", **members) -> Record:
@@ -131,3 +135,86 @@ def test_problems_of_other_stacks_of_backups_and_of_the_past_do_not_make_a_site_
 def test_an_alert_is_open_until_it_is_resolved():
     messages = [{"firing": ["a", "b"], "resolved": []}, {"firing": ["c"], "resolved": ["a"]}]
     assert open_alerts(map(json.dumps, messages)) == ["b", "c"]
+
+
+def fault(*findings: Finding, **members) -> FaultRecord:
+    """Return a fault of h2 that begins at 100 seconds, and is repaired from 200 to 205."""
+    times = {"began_s": 100.2, "repair_began_s": 200, "repaired_s": 205}
+    return FaultRecord("h2", findings=list(findings), **times, **members)
+
+
+def server_violations(name: str, cluster: Record, struck: FaultRecord, compose=None) -> list[str]:
+    return list(server_rules.violations(EVENTS[name], compose, cluster, struck))
+
+
+@pytest.mark.parametrize(
+    ("second", "is_excused"),
+    [(99, False), (100, True), (123, True), (124, False), (199, False), (228, True), (229, False)],
+)
+def test_requests_may_fail_only_soon_after_a_fault_and_its_repair(second, is_excused):
+    struck = fault(Finding("h1", "network", NO_PATH))
+    assert (server_violations("cut-link", record([second]), struck) == []) == is_excused
+
+
+def test_a_stall_may_fail_no_request_that_compose_answers():
+    struck = fault(Finding("h2", "node", "it stood still for 6 s"))
+    assert server_violations("stall-6-leader", record(), struck, record()) == []
+    assert server_violations("stall-6-leader", record([101]), struck, record())
+
+
+def test_a_server_event_may_lose_no_write():
+    cluster = record(kind="write", orders=[*IMPORTED_ORDERS, *map(str, range(399))])
+    assert server_violations("cut-link", cluster, fault(Finding("h1", "network", NO_PATH))) == [
+        "acknowledged writes are lost: 399"
+    ]
+
+
+@pytest.mark.parametrize(
+    ("name", "finding", "is_named"),
+    [
+        ("stall-6-leader", Finding("h1", "node", "it stood still, says h2"), False),
+        ("packet-loss", Finding("h2", "network", "it loses packets"), True),
+        ("packet-loss", Finding("h1", "network", "h21 loses packets"), False),
+        ("hung-netd", Finding("h2", "stack-netd", "no answer"), True),
+        ("hung-netd", Finding("h2", "engine", "no answer"), False),
+        ("hung-stackd", Finding("h2", "node", "h2 is down: its host does not respond"), False),
+    ],
+)
+def test_one_finding_must_name_both_the_cause_and_the_host(name, finding, is_named):
+    assert (server_rules.silent_sources(EVENTS[name], fault(finding)) == []) == is_named
+
+
+def test_blocked_tunnels_must_be_named_by_the_status_and_an_alert_too():
+    event = EVENTS["blocked-tunnels"]
+    finding = Finding("h1", "network", NO_PATH)
+    assert server_rules.silent_sources(event, fault(finding)) == ["status", "alerts"]
+    named = fault(finding, statuses=[NO_PATH], alerts=[NO_PATH])
+    assert server_rules.silent_sources(event, named) == []
+
+
+@pytest.mark.parametrize(("wait_s", "is_met"), [(60, True), (61, False), (None, False)])
+def test_the_lock_of_a_dead_host_is_free_within_a_minute(wait_s, is_met):
+    finding = Finding("h2", "node", "h2 is down: heartbeat failure; its host does not respond")
+    struck = fault(finding, lock_wait_s=wait_s)
+    assert (server_violations("power-cut-in-transaction", record(), struck) == []) == is_met
+
+
+def test_the_table_has_no_figures_of_compose_where_it_has_no_such_event():
+    lines = table.server_lines(EVENTS["cut-link"], "guide", None, record([110, 207]), fault())
+    theirs, ours = lines.splitlines()
+    assert theirs.split()[-3:] == ["-", "-", "-"]
+    assert ours.split()[-7:] == ["9.8", "s", "2.0", "s", "h2,", "follower", "MISSING"]
+
+
+def test_the_balancer_changes_after_two_checks_in_a_row_and_uses_all_if_all_fail():
+    rotation = Rotation(["a", "b"])
+
+    def after(address: str, *results: bool) -> list[str]:
+        for has_passed in results:
+            rotation.note(address, has_passed=has_passed)
+        return rotation.addresses()
+
+    assert after("a", False, True, False) == ["a", "b"]
+    assert after("a", False) == ["b"]
+    assert after("b", False, False) == ["a", "b"]
+    assert after("a", True, True) == ["a"]
