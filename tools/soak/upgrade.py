@@ -2,8 +2,8 @@
 
 The client of that release sets up three hosts with systemd, the reverse proxy, PostgreSQL with
 backups, and a service that mounts a SQLite file. This checkout's client then takes the steps of
-docs/reference/upgrade.md. All the while, a laptop requests the domain over HTTPS through each node,
-and writes rows over one connection. Needs root.
+docs/reference/upgrade.md, which must replace no container of the site. All the while, a laptop
+requests the domain over HTTPS through each node, and writes rows over one connection. Needs root.
 """
 
 from __future__ import annotations
@@ -37,7 +37,6 @@ from tools.workloads.real_databases import ACCOUNT, PASSWORD, PGDATA, POSTGRES_I
 HOSTS = (1, 2, 3)
 NOTES_HOST = 1
 NOTE = "first"
-RESTART_NOTES = "restart shop_notes"
 DOMAIN = "shop.test"
 PAUSE_S = 0.1
 """Between two requests, and between two rows."""
@@ -208,18 +207,6 @@ def same_containers(site: Site) -> Iterator[None]:
         raise LabError(f"containers were replaced: {containers} are now {site.containers()}")
 
 
-def restart_notes(site: Site, client: Path) -> None:
-    """Follow the doctor's advice for the SQLite file, which must keep its note."""
-
-    def is_advised() -> bool:
-        return f"stack {RESTART_NOTES}" in site.type(f"{client} cluster doctor --json")
-
-    wait_for("the doctor to name the SQLite file", is_advised)
-    site.type(f"{client} {RESTART_NOTES}")
-    wait_for("the note from before the upgrade", lambda: site.notes() == [NOTE])
-    wait_for("the doctor to accept the SQLite file", lambda: not is_advised())
-
-
 def upgrade(site: Site) -> None:
     """Take the manual's steps, and then restore the database from a backup of the new release."""
     new = Path(sys.executable).with_name("stack")
@@ -229,12 +216,14 @@ def upgrade(site: Site) -> None:
             began = time.monotonic()
             site.type(f"{new} cluster upgrade --package {package}")
             print(f"the upgrade took {time.monotonic() - began:.0f} s")
-        restart_notes(site, new)
+            site.type(f"{new} proxy up {NO_REGISTRY}")
         with same_containers(site):
             site.type(f"{new} image prune --yes")
             site.type(f"{new} diff {NO_REGISTRY}")
             site.type(f"{new} deploy {NO_REGISTRY}")
             site.type(f"{new} cluster doctor")
+    if site.notes() != [NOTE]:
+        raise LabError("the SQLite file has lost its note")
     nodes = json.loads(site.type(f"{new} node ls --format json"))
     if not all(f"-{node['StackdVersion']}-linux" in package.name for node in nodes):
         raise LabError(f"not all nodes run {package.name}")
