@@ -160,6 +160,10 @@ class PermissionDenied(ClusterError):
     """The caller is authenticated, but not allowed to do this."""
 
 
+class Removed(PermissionDenied):
+    """The calling node was removed from the cluster."""
+
+
 class Unauthenticated(ClusterError):
     """The caller's credentials are missing or invalid."""
 

@@ -52,14 +52,22 @@ class EngineWatch:
         self._times = times
         self._outage_since_s: float | None = None  # since when the engine does not respond
         self._reported_outage = ""  # the reason that the managers know
+        self._is_hanging = False  # the last failure was no refusal, but took long
+
+    @property
+    def has_outage(self) -> bool:
+        """Whether the engine did not respond when it was last asked."""
+        return self._outage_since_s is not None
 
     async def describe(self) -> NodeDescription:
         """Describe the node, and record when an outage of its engine begins or ends."""
+        began_s = self._clock.monotonic_s()
         try:
             description = await self._node.describe()
         except ClusterError as error:
+            self._is_hanging = self._clock.monotonic_s() - began_s >= self._times.outage_after_s
             if self._outage_since_s is None:
-                self._outage_since_s = self._clock.monotonic_s()
+                self._outage_since_s = began_s
             raise EngineOutage(str(error)) from error
         self._outage_since_s = None
         return description
@@ -75,22 +83,26 @@ class EngineWatch:
                     raise
                 await asyncio.sleep(self._times.engine_retry_s)
 
-    async def report_outage(self, addr: str, outage: EngineOutage) -> ClusterError:
+    async def report_outage(
+        self, addr: str, outage: EngineOutage, *, has_ended_session: bool
+    ) -> ClusterError:
         """Report to a manager that this node's engine does not respond, once for each reason.
 
-        An engine that is only restarting is not reported: its tasks would move at once.
+        An engine that is only restarting is not reported: its tasks would move at once. The
+        leader of a session that the outage has just ended is told in any case. It refuses the
+        report for now, but knows that this node's containers are not merely silent.
 
         Returns:
             What the next attempt depends on: the outage, or the manager's error.
         """
         reason = str(outage)
         lasted_s = self._clock.monotonic_s() - (self._outage_since_s or 0.0)
-        is_restarting = lasted_s < self._times.outage_after_s
+        is_restarting = lasted_s < self._times.outage_after_s and not has_ended_session
         if is_restarting or not addr or reason == self._reported_outage:
             return outage
         try:
             async with self._connect(addr) as link:
-                request = OutageRequest(reason=reason)
+                request = OutageRequest(reason=reason, is_hanging=self._is_hanging)
                 await link.call(
                     methods.REPORT_OUTAGE, request, timeout_s=self._times.outage_timeout_s
                 )

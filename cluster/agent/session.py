@@ -20,9 +20,10 @@ from cluster.agent.engine_watch import Connect, DescribedNode, EngineOutage, Eng
 from cluster.agent.session_times import USUAL_TIMES, SessionTimes
 from cluster.agent.session_traffic import SessionEnded, SessionTraffic
 from cluster.agent.worker import Worker
-from cluster.errors import ClusterError, NotLeader, Unavailable, Unimplemented
+from cluster.errors import ClusterError, NotLeader, Removed, Unavailable, Unimplemented
 from cluster.model.generation import generation_of
 from cluster.model.node import NodeDescription
+from cluster.model.units import SECOND_NS
 from cluster.rpc import methods
 from cluster.rpc.channel import NodeChannel
 from cluster.rpc.error_status import LeaderRedirect, NotConnected
@@ -52,6 +53,9 @@ _SHORTEST_PAUSE_SHARE: Final = 0.5
 
 _SHORTEST_TURN_SHARE: Final = 0.25
 """A node that a busy manager has failed waits at least this share of `Session.spread_s`."""
+
+_STALL_NEWS_S: Final = 60.0
+"""A stall that ended longer ago is not why the node registers again."""
 
 _MAX_DOUBLINGS: Final = 16
 """Pauses and timeouts reach their limits long before this; it only keeps the numbers small."""
@@ -115,6 +119,10 @@ class Session:
         self.generation = generation
         self.note = ""  # shown to users with the node; `wait_unreachable` returns if it changes
         self.is_bound: Callable[[], bool] = lambda: False  # a manager must keep its generation
+        self.longest_stall_s: Callable[[float], float] = lambda _: 0.0  # within the last seconds
+        self._opened_at_s: float | None = None  # when the last session began
+        self._leader = ""  # the manager that has last led, or was last named as the leader
+        self._unreached = ""  # that leader, if no connection to it could be opened since
         self._is_outdated = False  # the known managers are of an older generation
         self._next_addr = ""
         self._addr_now = ""
@@ -180,7 +188,13 @@ class Session:
             if not isinstance(error, LeaderRedirect) or self._error is None:
                 self._error = error
             if isinstance(error, EngineOutage):
-                error = await self._engine.report_outage(addr, error)
+                error = await self._engine.report_outage(
+                    addr, error, has_ended_session=self._last_attempt_opened
+                )
+            elif isinstance(error, Removed):
+                self._worker.stop_all()
+            elif isinstance(error, NotConnected) and addr == self._leader:
+                self._unreached = addr
             redirects = redirects + 1 if isinstance(error, LeaderRedirect) else 0
             self._choose_next_addr(addr, error)
             if not _is_followed_at_once(error, failures, redirects):
@@ -190,7 +204,7 @@ class Session:
         """Choose the manager for the next attempt, after the one at `addr` ended with `error`."""
         if isinstance(error, LeaderRedirect) and error.leader_addr:
             self._next_addr = error.leader_addr
-            self._reported_leader = error.leader_addr
+            self._reported_leader = self._leader = error.leader_addr
         elif isinstance(error, TurnedAway) and addr == self._reported_leader:
             self._reported_leader = ""  # it is tried once more, before another manager is asked
         elif not isinstance(error, DescriptionChanged):
@@ -257,6 +271,31 @@ class Session:
                 self._is_urgent.set()
             raise Unavailable("no session with a manager is open; try again")
         return await self._opened.link.call(method, request, timeout_s=timeout_s)
+
+    @property
+    def has_outage(self) -> bool:
+        """Whether this node has no session because its engine does not respond."""
+        return self._opened is None and self._engine.has_outage
+
+    async def call_leader(
+        self, method: Method[Request, Response], request: Request, *, timeout_s: float
+    ) -> Response:
+        """Call a method without a session, at one manager after the other until it is the leader.
+
+        Raises:
+            ClusterError: the leader's error, or that of the last manager.
+        """
+        failure = Unavailable("no address of a manager is known")
+        for addr in sorted(self._known_addrs(), key=lambda addr: addr != self._leader):
+            try:
+                async with self._connect(addr) as link:
+                    response = await link.call(method, request, timeout_s=timeout_s)
+            except Unavailable as error:
+                failure = error
+            else:
+                self._leader = addr
+                return response
+        raise failure
 
     async def goodbye(self, *, is_leaving: bool = False, timeout_s: float | None = None) -> None:
         """Inform the manager that this node stops, so that its tasks are replaced at once.
@@ -383,6 +422,9 @@ class Session:
             manager_addr=self._manager_addr,
             note=note,
             running=await self._worker.running_tasks(self._times.engine_timeout_s),
+            had_session=self._opened_at_s is not None,
+            stall_ns=round(self._recent_stall_s() * SECOND_NS),
+            unreached_leader=self._unreached,
         )
         messages = link.stream(methods.SESSION, request)
         timeout_s = self._first_response_timeout_s(self._addr_now)
@@ -401,6 +443,9 @@ class Session:
         self._handle_message(first)
         self._opened = _OpenSession(link, first.session_id)
         self._last_attempt_opened = True
+        self._opened_at_s = self._clock.monotonic_s()
+        self._leader = self._addr_now
+        self._unreached = ""
         self._engine.forget_report()
         self._timeouts.clear()
         self._is_urgent.clear()
@@ -416,6 +461,13 @@ class Session:
             group.create_task(self._traffic.report_statuses(link, first.session_id))
             group.create_task(self._watch_description(description, note))
             group.create_task(self._traffic.acknowledge_views(link, first.session_id))
+
+    def _recent_stall_s(self) -> float:
+        """Return for how long this process has stood still lately, since its last session began."""
+        if self._opened_at_s is None:
+            return 0.0
+        within_s = min(_STALL_NEWS_S, self._clock.monotonic_s() - self._opened_at_s)
+        return self.longest_stall_s(within_s)
 
     def use_new_certificate(self) -> None:
         """Register again once `wait_unreachable` returns.

@@ -11,7 +11,8 @@ The worker owns one `task_runner` for each assigned task. It works with:
 
 What the worker guarantees:
 
-- Without a session nothing changes: tasks keep running as they were last assigned.
+- Without a session nothing changes: tasks keep running as they were last assigned. Only a node
+  that learns of its removal stops them.
 - Cancelling `run` leaves the containers as they are. The next process adopts them.
 - A task that is no longer assigned is stopped, and its container is removed. If it is assigned
   again meanwhile, the new runner starts when the old one has ended. A task that takes over one of
@@ -157,6 +158,18 @@ class Worker:
         if managers and tuple(managers) != self.managers:
             self.managers = tuple(managers)
             self._save_soon()
+
+    def stop_all(self) -> None:
+        """Stop every task and keep its container, as the cluster has removed this node."""
+        wanted = [task for task in self.tasks.values() if task.is_wanted]
+        if not wanted:
+            return
+        log.warning("stopping all tasks, as this node was removed", tasks=len(wanted))
+        self._networks.shorten_drains()
+        for task in wanted:
+            self.tasks[task.id] = replace(task, desired_state=TaskState.SHUTDOWN)
+            self._runners[task.id].update(self.tasks[task.id])
+        self._save_soon()
 
     async def drop_all(self, timeout_s: float) -> None:
         """Stop and remove every container, as the node leaves the cluster; `run` must be running.

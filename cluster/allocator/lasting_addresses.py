@@ -8,6 +8,9 @@ The name of a single replica leads to its address, which is then *named*. Client
 remember it, so the service keeps it even when no replica has it any more, and nodes treat it as a
 second virtual address.
 
+A replica gets a new address if its node is down while the host responds, and it has no data. The
+old task probably still serves, and needs its own address until the new one does.
+
 An address that no task holds gives way if its network is full, or if a user asks for it.
 """
 
@@ -18,6 +21,7 @@ from msgspec.structs import replace
 
 from cluster.allocator.address_allocator import AddressAllocator
 from cluster.allocator.service_networks import fixed_addresses, has_vip, named_networks
+from cluster.locality.silent_tasks import serves_beside_successor
 from cluster.locality.task_places import TaskPlaces
 from cluster.model.endpoint import LASTING_ADDRESSES, LastingAddress
 from cluster.model.ids import NodeId, ServiceId
@@ -106,6 +110,8 @@ class Inheritance:
 
     def _leaves_before(self, holder: Task, task: Task) -> bool:
         """Whether the orchestrator lets a task run only once a holder has ended or is given up."""
+        if serves_beside_successor(self._state, holder):
+            return False
         if holder.place == task.place:
             return not holder.is_wanted or task.desired_state is TaskState.READY
         node = self._state.node(holder.node_id)

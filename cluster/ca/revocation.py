@@ -14,7 +14,7 @@ import msgspec
 
 from cluster.ca.chain import digest_of, leads_to
 from cluster.ca.identity import NodeIdentity
-from cluster.errors import PermissionDenied, Superseded, Unauthenticated
+from cluster.errors import PermissionDenied, Removed, Superseded, Unauthenticated
 from cluster.model.cluster import Cluster, RemovedNode
 from cluster.model.ids import NodeId
 from cluster.model.node import IssuedCertificate, Node
@@ -48,7 +48,7 @@ def check_member(
         root_ahead: the result of `root_ahead_of`, which counts in place of the state's root.
 
     Raises:
-        PermissionDenied: the node was removed.
+        Removed: the node was removed.
         Unauthenticated: a replaced root has signed the certificate, and the cluster did not issue
             it.
     """
@@ -56,7 +56,7 @@ def check_member(
     if cluster is None:
         return
     if any(removed.id == caller.node_id for removed in cluster.removed_nodes):
-        raise not_a_member(caller.node_id)
+        raise Removed(str(not_a_member(caller.node_id)))
     if cluster.root_rotation is None and not cluster.retired_roots:
         return
     if leads_to(chain_pem, root_ahead or cluster.signing_root.cert_pem):

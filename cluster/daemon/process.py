@@ -588,6 +588,7 @@ class NodeProcess:
             rng=self._rng,
             new_id=new_id,
             on_news=self._news.set,
+            longest_stall_s=self._metrics.loop_watch.longest_stall_s,
         )
         return Member(membership, context)
 

@@ -15,7 +15,8 @@ A node (`cluster.agent.session`) must
 * report its tasks with `UpdateTaskStatus` and applied network views with `AcknowledgeView`;
 * call `Goodbye` before it leaves, so that its tasks are replaced at once, `AnnounceRestart` before
   its stackd alone ends, so that they are not (`restarts`), and `ReportOutage` when its engine does
-  not respond.
+  not respond;
+* report the paths to other nodes that do not work with `ReportReach`.
 
 The dispatcher guarantees that
 
@@ -38,6 +39,8 @@ from collections.abc import AsyncGenerator, Awaitable, Callable, Sequence
 from random import Random
 from typing import Any, Final
 
+import msgspec
+
 from cluster.ca.identity import NodeIdentity
 from cluster.dispatcher import restarts
 from cluster.dispatcher.assignments import Assignments
@@ -45,7 +48,6 @@ from cluster.dispatcher.leader_term import LeaderTerm
 from cluster.dispatcher.node_queries import NodeQueries
 from cluster.dispatcher.node_status import (
     DOWN_MESSAGE,
-    GOODBYE_MESSAGE,
     LEFT_MESSAGE,
     readable_note,
 )
@@ -54,6 +56,8 @@ from cluster.dispatcher.status_writer import in_leaders_time
 from cluster.errors import NotFound, NotLeader, PermissionDenied, Unavailable
 from cluster.model.ids import NewId, NodeId
 from cluster.model.manager_lag import ManagerLag
+from cluster.model.node import GOODBYE_MESSAGE
+from cluster.model.reach import MAX_BAD_PATHS, Reach
 from cluster.rpc import methods
 from cluster.rpc.messages import (
     AcknowledgeViewRequest,
@@ -76,7 +80,7 @@ from cluster.rpc.messages import (
 from cluster.rpc.server import RpcServer
 from cluster.runtime.clock import Clock
 from cluster.runtime.task_group import TaskGroup
-from cluster.store.transaction import ClusterStore
+from cluster.store.transaction import ClusterStore, Transaction
 
 LINE_TIMEOUT_S: Final = 10.0
 """For how long a node gets the order to open a line."""
@@ -99,6 +103,7 @@ class Dispatcher:
         lagging: Callable[[], Sequence[ManagerLag]] = tuple,
         is_shut_out: Callable[[NodeId], bool] = lambda _: False,
         responds: restarts.HostResponds = restarts.never_responds,
+        on_unreached: Callable[[NodeId, str], None] = lambda *_: None,
     ) -> None:
         """Create the handlers, which raise `NotLeader` until `run` is running.
 
@@ -110,6 +115,7 @@ class Dispatcher:
             lagging: returns the managers that lag behind the leader; the doctor calls it.
             is_shut_out: whether a node may be silent by this manager's fault. It is not down then.
             responds: probes the host of a node whose stackd may be restarting.
+            on_unreached: is told on a follower that a node cannot reach the manager at an address.
         """
         self.lagging = lagging
         # This returns when the calls that have arrived so far have reached their handlers.
@@ -121,6 +127,7 @@ class Dispatcher:
         self._new_id = new_id
         self._is_shut_out = is_shut_out
         self._responds = responds
+        self._on_unreached = on_unreached
         self._term: LeaderTerm | None = None
 
     def serve_on(self, server: RpcServer) -> None:
@@ -134,6 +141,7 @@ class Dispatcher:
         server.handle(methods.GOODBYE, self.goodbye)
         server.handle(methods.ANNOUNCE_RESTART, self.announce_restart)
         server.handle(methods.REPORT_OUTAGE, self.report_outage)
+        server.handle(methods.REPORT_REACH, self.report_reach)
         server.handle(methods.REPORT_DIAGNOSIS, self.report_diagnosis)
         server.handle(methods.REPORT_COUNTERS, self.report_answer)
         server.handle(methods.REPORT_IMAGES, self.report_answer)
@@ -160,6 +168,7 @@ class Dispatcher:
                     group.create_task(term.mark_late_nodes(self._is_shut_out, self.catch_up))
                     group.create_task(term.update_peers())
                     group.create_task(term.restarts.run())
+                    group.create_task(term.hosts.run())
                     group.create_task(term.statuses.run())
             finally:
                 self._term = None
@@ -176,6 +185,8 @@ class Dispatcher:
             PermissionDenied: the node is not in the cluster.
             NotFound: the session was replaced, or the node was silent for too long.
         """
+        if self._term is None and request.unreached_leader:
+            self._on_unreached(caller.node_id, request.unreached_leader)
         if pause_s := self._leading().until_next_group_s(caller.node_id):
             await asyncio.sleep(pause_s)
         term = self._leading()
@@ -290,12 +301,29 @@ class Dispatcher:
 
         Raises:
             Unavailable: its last session has not ended yet. A late report must not end a new one.
+                That of an engine which hangs is taken at once, as the next would be long in coming.
         """
         term = self._leading()
-        if term.has_session(caller.node_id):
+        term.hosts.note_outage(caller.node_id, is_hanging=request.is_hanging)
+        if term.has_session(caller.node_id) and not request.is_hanging:
             raise Unavailable("the node still has a session: report again when that has ended")
         reason = readable_note(request.reason) or DOWN_MESSAGE
         await term.mark_down([caller.node_id], reason, has_outage=True)
+        return Empty()
+
+    async def report_reach(self, caller: NodeIdentity, request: Reach) -> Empty:
+        """Store the caller's bad paths, as far as they lead to other members."""
+
+        def work(tx: Transaction) -> None:
+            node = tx.state.node(caller.node_id)
+            others = (path for path in request.bad_paths if path.node_id != caller.node_id)
+            paths = tuple(path for path in others if tx.state.node(path.node_id) is not None)
+            reach = msgspec.structs.replace(request, bad_paths=paths[:MAX_BAD_PATHS])
+            if node is not None and node.reach != reach:
+                tx.update(msgspec.structs.replace(node, reach=reach))
+
+        self._leading()
+        await self._store.update(work)
         return Empty()
 
     async def report_diagnosis(self, caller: NodeIdentity, request: DiagnosisRequest) -> Empty:

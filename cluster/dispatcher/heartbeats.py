@@ -181,6 +181,11 @@ class Heartbeats:
         since_s = now_s - _OVERDUE_PERIODS * period_s
         return any(w.heard_s < since_s or w.deadline_s <= now_s for w in self._nodes.values())
 
+    def overdue(self, now_s: float, period_s: float) -> list[NodeId]:
+        """Return the nodes that have missed a heartbeat, sorted."""
+        since_s = now_s - _OVERDUE_PERIODS * period_s
+        return sorted(node_id for node_id, one in self._nodes.items() if one.heard_s < since_s)
+
     def extend(self, seconds: float) -> None:
         """Extend all deadlines."""
         for watched in self._nodes.values():

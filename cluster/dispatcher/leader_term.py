@@ -18,6 +18,7 @@ from cluster.ca.revocation import not_a_member
 from cluster.dispatcher import restarts
 from cluster.dispatcher.connection_draining import ConnectionDraining
 from cluster.dispatcher.heartbeats import GRACE_FACTOR, RETURN_FACTOR, Heartbeats, beat_period_s
+from cluster.dispatcher.live_hosts import LiveHosts
 from cluster.dispatcher.network_views import NetworkViews
 from cluster.dispatcher.node_queries import NodeQueries
 from cluster.dispatcher.node_status import (
@@ -28,6 +29,7 @@ from cluster.dispatcher.node_status import (
     is_restarting,
     readable_note,
     update_with_retries,
+    with_silence,
     with_status,
 )
 from cluster.dispatcher.session import Session, spread_s
@@ -90,6 +92,7 @@ class LeaderTerm:
             begin_grace=self.await_restart,
             end_grace=lambda node_id: self.mark_down([node_id], DOWN_MESSAGE),
         )
+        self.hosts = LiveHosts(responds, clock)
         self.views = NetworkViews(start)
         self._draining = ConnectionDraining(start, self.views.nodes_in)
         self._store = store
@@ -142,7 +145,6 @@ class LeaderTerm:
         check_address(request.addr)
         check_description(request)
         session = Session(node_id, self._new_id(), self._new_id())
-        session.drained = self._draining.drained_on(node_id)
 
         def start_deadline() -> None:
             now_s = self._clock.monotonic_s()
@@ -156,8 +158,9 @@ class LeaderTerm:
                 node = drop_former_nodes(tx, node, request.description.hostname)
             start_deadline()  # so that the node is not marked down during the write
             self.restarts.forget(node_id)
+            self.hosts.forget(node_id)
             described = msgspec.structs.replace(
-                node,
+                with_silence(node, request, tx.now),
                 description=with_own_key(request.description, node, tx.state),
                 manager_addr=request.manager_addr or node.manager_addr,
             )
@@ -168,6 +171,8 @@ class LeaderTerm:
 
         if kept := await self._store.update(work):
             log.info("node keeps tasks that ran while it was down", node=node_id, tasks=kept)
+        drained = map(self._store.view().task, self._draining.drained_on(node_id))
+        session.drained = frozenset(task.id for task in drained if task and not task.is_serving)
         self._heartbeats.check(node_id, session.id)  # a later registration may have been faster
         start_deadline()  # the node could send no heartbeat during the write
         self._end_session(node_id, NotFound("the session was replaced by a newer one"))
@@ -237,6 +242,8 @@ class LeaderTerm:
             wake_s = max(now_s, min(poll_s, self._heartbeats.next_deadline_s() or poll_s))
             await asyncio.sleep(wake_s - now_s)
             if self._heartbeats.is_any_overdue(wake_s, period_s):
+                overdue = map(self._store.view().node, self._heartbeats.overdue(wake_s, period_s))
+                self.hosts.ask(list(filter(None, overdue)))
                 await catch_up()
                 await update_with_retries(self._store, lambda _: [])
             if late := self._take_late_nodes(wake_s, period_s, is_shut_out):
@@ -282,9 +289,17 @@ class LeaderTerm:
                 node = tx.state.node(node_id)
                 if node is None or node_id in self._heartbeats:
                     continue  # removed, or registered again
-                tx.update(
-                    with_status(node, tx, "down", message, has_left=has_left, has_outage=has_outage)
+                is_stopping = not has_outage and message != DOWN_MESSAGE
+                down = with_status(
+                    node,
+                    tx,
+                    "down",
+                    message,
+                    has_left=has_left,
+                    has_outage=has_outage,
+                    may_serve=not is_stopping and self.hosts.may_serve(node_id),
                 )
+                tx.update(down)
                 if has_left:  # the node disconnects its plain containers
                     for attachment in tx.state.attachments.find("node", node_id):
                         tx.delete(attachment)
@@ -370,6 +385,7 @@ class LeaderTerm:
         if isinstance(change, Deleted):
             self._heartbeats.end(node.id)
             self.restarts.forget(node.id)
+            self.hosts.forget(node.id)
             self._end_session(node.id, not_a_member(node.id))
         else:
             self._expect_if_new(node)

@@ -13,11 +13,13 @@ from msgspec.structs import replace
 from cluster.allocator.service_networks import is_in_ipv6_network
 from cluster.dispatcher.address_holders import is_superseded
 from cluster.dispatcher.compose_names import as_under_compose, names_of_only_replica
+from cluster.locality.silent_tasks import is_last_resort, is_silent, is_untried, would_lose_writes
 from cluster.model.endpoint import NetworkAttachment
 from cluster.model.ids import NetworkId, NodeId, ServiceId, TaskId
 from cluster.model.ipv6 import Ipv6Subnet, ipv6_subnet, named_by, unique_local
 from cluster.model.network import MIN_IPV6_MTU, MTU_OPTION, Network
 from cluster.model.network_view import SHORT_ID, EndpointState, ServiceEndpoint, TaskEndpoint
+from cluster.model.node import Node
 from cluster.model.port_guard import FEATURE as PORTS
 from cluster.model.service import Service, ServiceSpec
 from cluster.model.stack import stack_of
@@ -33,7 +35,8 @@ _FAULTS_OF_CLOSED_PORT: Final = 2  # a failed check is one
 
 def task_endpoints(state: ClusterState, task: Task) -> dict[NetworkId, TaskEndpoint | None]:
     """Return a task's endpoint in each of its networks, None while it cannot be reached there."""
-    index = reachable_index(state, task.node_id)
+    silent_node = _silent_node(state, task)
+    index = silent_node.network_index if silent_node else reachable_index(state, task.node_id)
     has_ports = task.endpoint_spec is not None and bool(task.endpoint_spec.ports)
     endpoints = {}
     for attachment in task.used_networks:
@@ -43,6 +46,8 @@ def task_endpoints(state: ClusterState, task: Task) -> dict[NetworkId, TaskEndpo
         if has_ports:
             endpoint = _with_ipv6(state, task, attachment.network_id, endpoint)
             endpoint = _standing_in(state, task, attachment.network_id, endpoint)
+        if endpoint is not None and silent_node is not None:
+            endpoint = _as_silent(state, task, silent_node, endpoint)
         endpoints[attachment.network_id] = endpoint
     return endpoints
 
@@ -108,6 +113,14 @@ def reachable_index(state: ClusterState, node_id: NodeId) -> int:
     return 0 if node is None or node.status.state == "down" else node.network_index
 
 
+def node_facts(state: ClusterState, node_id: NodeId) -> object:
+    """Return what the endpoints of a node's tasks depend on."""
+    node = state.node(node_id)
+    if node is None or node.status.state != "down":
+        return reachable_index(state, node_id)
+    return node.status.is_stopping, node.status.may_serve, node.status.has_lease
+
+
 def ingress_ipv6(network: Network) -> Ipv6Subnet:
     """Return the IPv6 subnet of the ingress network; without one it is derived from the ID."""
     return ipv6_subnet(network) or unique_local(network.id)
@@ -117,6 +130,28 @@ def mtu_of(network: Network) -> int:
     """Return the MTU in bytes that the options of a network ask for, 0 for none."""
     text = (network.spec.options or {}).get(MTU_OPTION, "")
     return int(text) if text.isdecimal() else 0
+
+
+def _silent_node(state: ClusterState, task: Task) -> Node | None:
+    """Return the node of a silent task, unless it has said that it stops."""
+    node = state.node(task.node_id)
+    if node is None or not is_silent(state, task):
+        return None
+    return None if node.status.is_stopping else node
+
+
+def _as_silent(state: ClusterState, task: Task, node: Node, endpoint: TaskEndpoint) -> TaskEndpoint:
+    """Keep a task's connections, and give it new ones only as the last resort."""
+    is_used = is_last_resort(state, task)
+    return replace(
+        endpoint,
+        state="draining",
+        is_named_early=is_used,
+        is_fallback=is_used,
+        is_silent=True,
+        may_serve=node.status.may_serve,
+        is_held=would_lose_writes(state, task, node),
+    )
 
 
 def _is_of_compose(state: ClusterState, task: Task, network_id: NetworkId) -> bool:
@@ -157,6 +192,7 @@ def _endpoint(
         faults=_faults(task) if shown == "serving" else 0,
         is_slow=task.status.failed_check is not None and task.status.failed_check.is_slow,
         shares_address=bool(task.spec.extensions and task.spec.extensions.addresses),
+        is_untried=shown == "serving" and is_untried(state, task),
     )
 
 

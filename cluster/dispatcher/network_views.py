@@ -9,8 +9,8 @@ are close to each other in the ring of node indexes, and the doctor probes the p
 hub has a task that any node may send to: in the ingress network, or behind a port with
 ``x-allow: cluster``. A peer arrives in the same view as the first route to it.
 
-A node has moved if its index, addresses or keys have changed. A plain container is one that is
-attached to a network without being a task.
+A node has moved if its index, addresses, keys or standing have changed. A plain container is one
+that is attached to a network without being a task.
 """
 
 from bisect import insort
@@ -30,8 +30,8 @@ from cluster.dispatcher.address_holders import (
 from cluster.dispatcher.network_endpoints import (
     ingress_ipv6,
     mtu_of,
+    node_facts,
     plain_endpoints,
-    reachable_index,
     service_endpoint,
     stand_in_service,
     task_endpoints,
@@ -51,17 +51,19 @@ from cluster.model.network_view import (
     PeerNode,
     PublishedPort,
     ServiceEndpoint,
+    Standing,
     TaskEndpoint,
     neighbours,
 )
 from cluster.model.node import Node
+from cluster.model.reach import WATCHES_PATHS
 from cluster.model.service import Service
 from cluster.model.spec_struct import ObjectStruct
 from cluster.model.task import Task
 from cluster.store.change import Change
 from cluster.store.deployed_services import changed_owners
 from cluster.store.proxy import proxy_service
-from cluster.store.state import ClusterState, carried_key
+from cluster.store.state import ClusterState, carried_key, place_key
 from stack.engine_api.extensions import CLUSTER_SOURCE, routes_of
 
 K = TypeVar("K")
@@ -149,7 +151,7 @@ class NetworkViews:
                     networks.add(network.id)
                     self._peers_cache.clear()
                 case Node() as node:
-                    if reachable_index(before, node.id) != reachable_index(state, node.id):
+                    if node_facts(before, node.id) != node_facts(state, node.id):
                         tasks.update((task.id, node.id) for task in state.tasks_of_node(node.id))
                         networks |= self._joined_by(node.id)
                     is_all = is_all or _has_new_key(before.node(node.id), node)
@@ -158,8 +160,9 @@ class NetworkViews:
                     pass
         for owned in filter(None, map(state.service_by_name, changed_owners(before, state))):
             tasks.update((task.id, task.node_id) for task in state.tasks_of_service(owned.id))
-        changed_tasks = (state.task(task_id) or before.task(task_id) for task_id in tasks)
+        changed_tasks = [state.task(task_id) or before.task(task_id) for task_id in tasks]
         networks |= self._update_removed(changed_tasks)
+        tasks.update(_tasks_near_silent(before, state, changed_tasks))
         for task_id, node_id in tasks.items():
             if altered := self._apply_task(task_id, node_id, before):
                 networks |= altered
@@ -430,6 +433,8 @@ def peer_of(node: Node | None) -> PeerNode | None:
         node_id=node.id,
         public_key=node.wireguard.public_key,
         next_public_key=node.wireguard.next_public_key,
+        is_watched=node.supports(WATCHES_PATHS),
+        standing=_standing(node),
     )
 
 
@@ -456,7 +461,26 @@ def _put(table: dict[K, dict[L, V]], row: K, key: L, value: V | None) -> bool:
 def _peer_facts_of(state: ClusterState, node_id: NodeId) -> object:
     """Return what other nodes know of a node."""
     node = state.node(node_id)
-    return node and (node.network_index, node.status.addr, node.ingress_address, node.wireguard)
+    return node and (node.network_index, node.ingress_address, node.wireguard, peer_of(node))
+
+
+def _standing(node: Node) -> Standing:
+    if node.status.state == "down":
+        return "down"
+    if not node.reach.bad_paths:
+        return ""
+    return "lacking" if node.reach.lacks_service else "whole"
+
+
+def _tasks_near_silent(
+    before: ClusterState, state: ClusterState, tasks: Iterable[Task | None]
+) -> dict[TaskId, NodeId]:
+    """Return the tasks at work in the slots of some tasks, if any of them may be a silent one."""
+    if not (before.nodes.count("state", "down") or state.nodes.count("state", "down")):
+        return {}
+    slots = {place_key(task.service_id, task.place) for task in tasks if task is not None}
+    at_work = (task for slot in sorted(slots) for task in state.tasks.find("load", slot))
+    return {task.id: task.node_id for task in at_work}
 
 
 def _has_new_key(before: Node | None, node: Node) -> bool:

@@ -10,15 +10,19 @@ import msgspec
 from cluster.errors import InvalidArgument, NotLeader, Unavailable
 from cluster.model.ids import NodeId
 from cluster.model.node import Node, NodeState, NodeStatus
+from cluster.model.reach import Silence
+from cluster.model.units import SECOND_NS, Timestamp
+from cluster.rpc.messages import SessionRequest
 from cluster.runtime.log import log
 from cluster.store.transaction import ClusterStore, Transaction
 
 DOWN_MESSAGE: Final = "heartbeat failure"
-GOODBYE_MESSAGE: Final = "the node has shut down or left"
 LEFT_MESSAGE: Final = "the node has left the cluster"
 RESTART_MESSAGE: Final = "stackd was stopped: waiting for it to start again"
 UNKNOWN_MESSAGE: Final = "the leader changed: waiting for the node to register"
 
+_SHORTEST_STALL_NS: Final = 5 * SECOND_NS  # a shorter one seldom takes a node down
+_KEPT_SILENCES: Final = 5
 _WRITE_RETRY_S: Final = 0.5
 _SHOWN: Final = 60  # characters of a wrong address
 _LONGEST_NOTE: Final = 400
@@ -33,6 +37,7 @@ def with_status(
     addr: str | None = None,
     has_left: bool = False,
     has_outage: bool = False,
+    may_serve: bool = False,
 ) -> Node:
     """Return the node with a new status; `since` stays the same if the state does.
 
@@ -44,6 +49,7 @@ def with_status(
         addr: its IP address, if that has changed.
         has_left: whether it has left the cluster.
         has_outage: whether it reports that its engine does not respond.
+        may_serve: whether its containers probably work, although it is down.
     """
     status = NodeStatus(
         state=state,
@@ -52,8 +58,25 @@ def with_status(
         since=node.status.since if node.status.state == state else tx.now,
         has_left=has_left,
         has_outage=has_outage,
+        may_serve=may_serve,
     )
     return msgspec.structs.replace(node, status=status)
+
+
+def with_silence(node: Node, request: SessionRequest, now: Timestamp) -> Node:
+    """Return a node that registers, with the stall or the silence that has just ended, if any.
+
+    A node that has rebooted was not silent: it has neither tasks nor an earlier session.
+    """
+    was_alive = request.had_session or bool(request.running)
+    was_missed = node.status.state == "down" and node.status.message == DOWN_MESSAGE
+    if request.stall_ns >= _SHORTEST_STALL_NS:
+        silence = Silence(ended_at=now, length_ns=request.stall_ns, is_stall=True)
+    elif was_alive and was_missed:
+        silence = Silence(ended_at=now, length_ns=max(0, now - node.status.since))
+    else:
+        return node
+    return msgspec.structs.replace(node, silences=(*node.silences, silence)[-_KEPT_SILENCES:])
 
 
 def is_restarting(node: Node) -> bool:

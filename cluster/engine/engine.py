@@ -93,6 +93,10 @@ class Engine:
         """Return the engine that runs now, with its API version."""
         return await self._client.running(CALL_TIMEOUT_S)
 
+    async def ping(self, timeout_s: float) -> None:
+        """Return if the engine answers at all, or raise `Unavailable`."""
+        await self._client.request("GET", "/_ping", timeout_s=timeout_s)
+
     async def info(self, timeout_s: float = CALL_TIMEOUT_S) -> Json:
         """Return ``/info``; every node requests it once a minute, so without the SDK.
 

@@ -23,6 +23,7 @@ from cluster.model.encryption import KeyStatus, NodeKey
 from cluster.model.network_counters import NodeCounters
 from cluster.model.network_view import NodeView
 from cluster.model.port_guard import ContainerGuards
+from cluster.model.reach import Reach
 
 T = TypeVar("T")
 
@@ -150,6 +151,10 @@ class NetworkProcessClient:
         """
         body = await self._request("GET", "/view")
         return None if body == b"null" else _decoded(body, NodeView, "view")
+
+    async def next_reach(self, known: Reach) -> Reach:
+        """Wait a while for the node's reach to differ from `known`; errors as of `diagnose`."""
+        return _decoded(await self._request("POST", "/reach", known), Reach, "reach")
 
     async def diagnose(self, order: DiagnosisOrder) -> NetworkDiagnosis:
         """Test the paths to other nodes, which takes some seconds.

@@ -206,6 +206,8 @@ class ContainerController:
         if keeps_anonymous(task.service_labels) and not keeps_anonymous(self.task.service_labels):
             self.task = msgspec.structs.replace(self.task, service_labels=task.service_labels)
             self._request_adoption()
+        if task.anonymous_targets != self.task.anonymous_targets:
+            self._node.hooks.value.follow(task, self.container)
         if task.stop_timeout is not None:
             self._follow_stop_timeout(task.stop_timeout)
 
@@ -298,20 +300,13 @@ class ContainerController:
         except NotFound as error:
             if "image" not in str(error).lower():
                 raise
-            if pull_policy == "never" and not await self._is_on_managers(image):
+            if pull_policy == "never" and not await self._node.images.is_on_managers(image):
                 raise NotFound(
                     f"{NO_SUCH_IMAGE}: {image} ({NEVER_PULLED}: load it on this node, or "
                     "allow pulling)"
                 ) from error
             payload["Image"] = await self._node.images.pull(image, self._login())
             await self._create(payload, api_version)
-
-    async def _is_on_managers(self, image: str) -> bool:
-        """Whether the image was pushed to the managers; ``pull_policy`` allows fetching those."""
-        pushed = self._node.images.pushed.value
-        if pushed is None or not pushed.name_of(image):
-            return False
-        return await pushed.has(image)
 
     def _login(self) -> RegistryAuth | None:
         return self._node.source.registry_auth(self.task.service_id) if self._has_login else None

@@ -49,6 +49,7 @@ from cluster.model.node import ANNOUNCES_RESTART, NodeDescription
 from cluster.model.node_images import ImagesOrder, ImagesReport
 from cluster.model.observed_container import RunningContainer
 from cluster.model.port_guard import FEATURE as PORTS
+from cluster.model.reach import WATCHES_PATHS
 from cluster.model.task import STOP_TIMEOUTS, Task
 from cluster.runtime.extension_point import ExtensionPoint
 from cluster.runtime.log import log
@@ -62,6 +63,9 @@ STEP_PAUSE_S: Final = 0.5
 SETTINGS_EVENTS: Final = {"type": ["daemon", "plugin"], "event": ["reload", "enable", "disable"]}
 RETRY_PAUSE_S: Final = 1.0
 
+HANG_S: Final = 30.0
+"""Even a busy engine answers a ping at once. One that does not for so long hangs."""
+
 _FEATURES: Final = (
     HOOKS,
     PORTS,
@@ -73,6 +77,7 @@ _FEATURES: Final = (
     FILES_2,
     STOP_TIMEOUTS,
     LASTING_ADDRESSES,
+    WATCHES_PATHS,
 )
 
 
@@ -138,6 +143,7 @@ class DockerExecutor:
         await self._monitor.wait_unreachable()
 
     async def describe(self) -> NodeDescription:
+        await self._engine.ping(HANG_S)
         running = await self._engine.running()
         info = await self._engine.info()
         self._files.rules = file_rules(info)

@@ -173,6 +173,7 @@ class NodeContext(_Context):
     own_manager: str  # host:port, "" on a worker
     run_directory: Path  # of this node alone, and empty after a reboot
     forbidden: frozenset[str]  # by --forbid
+    describe_soon: Callable[[], None]  # to be called when `capabilities` have changed
     # the kinds of steps that the leader sends, by action, and what carries them out
     steps: list[tuple[Mapping[str, type[NodeStep]], StepHandler]] = field(default_factory=list)
     on_message: list[Callable[[SessionMessage], None]] = field(default_factory=list)  # the leader's

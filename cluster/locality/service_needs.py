@@ -9,7 +9,7 @@ import re
 from typing import Final
 
 from cluster.model.abort_flag import abort_if_asked
-from cluster.model.service import Service
+from cluster.model.service import Service, ServiceSpec
 from cluster.model.stack import stack_of
 from cluster.store.state import ClusterState
 from stack.engine_api.extensions import dependencies_of
@@ -26,7 +26,7 @@ def needed_services(state: ClusterState, service: Service) -> list[Service]:
     """Return the services that must run for a service to work, by name."""
     declared = dependencies_of(service.spec.labels)
     stack = stack_of(service.spec.labels)
-    hosts = _named_hosts(service)
+    hosts = _named_hosts(service.spec)
     found = []
     for other in state.services.find("stack", stack) if stack else ():
         name = other.spec.name
@@ -64,9 +64,15 @@ def partners_of(state: ClusterState, service: Service) -> list[Service]:
     return [other for other in related if other.spec.image != service.spec.image]
 
 
-def _named_hosts(service: Service) -> set[str]:
+def calls(spec: ServiceSpec, other: ServiceSpec) -> bool:
+    """Whether a service has the address of another one of its stack in its settings."""
+    short_name = other.name.removeprefix(f"{stack_of(other.labels)}_")
+    return not _named_hosts(spec).isdisjoint((other.name, short_name))
+
+
+def _named_hosts(spec: ServiceSpec) -> set[str]:
     abort_if_asked()
-    container = service.spec.task_template.container
+    container = spec.task_template.container
     check = container.health_check.test if container.health_check else ()
     text = "\n".join((*container.env, *container.command, *container.args, *check))
     return {name for address in _ADDRESSES for name in address.findall(text)}

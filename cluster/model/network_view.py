@@ -77,6 +77,10 @@ EndpointState = Literal["starting", "serving", "draining"]
 """`starting`: has an address, and is not healthy yet; `serving`: running and healthy;
 `draining`: will end soon, keeps its connections and gets no new ones."""
 
+Standing = Literal["", "down", "lacking", "whole"]
+"""`down`: the managers have given the node up. The other two have bad paths: a `lacking` node
+reaches no task of some service, and a `whole` one still reaches all services."""
+
 SelfLookup = Literal["never", "if alone", "always"]
 """When a task that looks up its own service gets its own address; alone is the only replica."""
 
@@ -86,7 +90,8 @@ class PeerNode(ObjectStruct, frozen=True, kw_only=True, gc=False):
 
     `index` is a number from 1 to 65535 that is unique among the members; `address` is the IP
     address for other nodes, and `public_key` its key for WireGuard, "" if the leader has none.
-    During a rotation the node may switch to `next_public_key` at any moment.
+    During a rotation the node may switch to `next_public_key` at any moment. With `is_watched` it
+    answers the probes of `cluster.network.paths`.
     """
 
     index: int
@@ -94,6 +99,8 @@ class PeerNode(ObjectStruct, frozen=True, kw_only=True, gc=False):
     node_id: NodeId
     public_key: str = ""
     next_public_key: str = ""
+    is_watched: bool = False
+    standing: Standing = ""
 
 
 def neighbours(ring: Sequence[int], index: int) -> set[int]:
@@ -118,6 +125,10 @@ class TaskEndpoint(ObjectStruct, frozen=True, kw_only=True, gc=False):
 
     With `shares_address`, a predecessor may still send from the task's address on another node.
     With `is_closed`, connections to that address are refused.
+
+    With `is_silent` the task's node is down, and with `may_serve` its host has still responded. A
+    task that `is_held` gets no packets, as a failover would discard its writes. One that
+    `is_untried` replaces a task that may serve, and has no check that says whether it listens yet.
     """
 
     task_id: TaskId
@@ -138,6 +149,10 @@ class TaskEndpoint(ObjectStruct, frozen=True, kw_only=True, gc=False):
     is_slow: bool = False
     shares_address: bool = False
     is_closed: bool = False
+    is_silent: bool = False
+    may_serve: bool = False
+    is_held: bool = False
+    is_untried: bool = False
 
 
 class ServiceEndpoint(ObjectStruct, frozen=True, kw_only=True, gc=False):

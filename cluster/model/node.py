@@ -9,6 +9,7 @@ from cluster.model.ids import NodeId
 from cluster.model.meta import Meta
 from cluster.model.network_view import DRIVER_NAME
 from cluster.model.placement import Platform
+from cluster.model.reach import Reach, Silence
 from cluster.model.resources import Resources
 from cluster.model.spec_struct import Labels, ObjectStruct, SpecStruct, always
 from cluster.model.units import Timestamp
@@ -40,6 +41,8 @@ NETWORK_PLUGIN: Final = EnginePlugin(type="Network", name=DRIVER_NAME)
 
 MOST_ROUTES: Final = 64
 """How many routes of a node count; a host in a VPN may have one for each peer."""
+
+GOODBYE_MESSAGE: Final = "the node has shut down or left"
 
 ANNOUNCES_RESTART: Final = "restart"
 """The feature of a stackd that informs the leader when it is told to end."""
@@ -83,6 +86,9 @@ class NodeStatus(ObjectStruct, frozen=True, kw_only=True, gc=False):
     `addr` is the IP address to which other nodes send the traffic of networks; see `Node.address`.
     With `has_left` the node is down for good: its host can only join again as another node. With
     `has_outage` the node itself reports that its engine does not respond.
+
+    Of a node that is down, `may_serve` says that its host responded, so that its containers
+    probably still work. With `has_lease` it goes on renewing the leases of its volumes.
     """
 
     state: NodeState = "unknown"
@@ -91,6 +97,13 @@ class NodeStatus(ObjectStruct, frozen=True, kw_only=True, gc=False):
     since: Timestamp = Timestamp(0)
     has_left: bool = False
     has_outage: bool = False
+    may_serve: bool = False
+    has_lease: bool = False
+
+    @property
+    def is_stopping(self) -> bool:
+        """Whether the node is down by its own word, as it shuts down or leaves."""
+        return self.has_left or self.message == GOODBYE_MESSAGE
 
 
 class IssuedCertificate(ObjectStruct, frozen=True, kw_only=True, gc=False):
@@ -112,7 +125,8 @@ class Node(ObjectStruct, frozen=True, kw_only=True, gc=False, tag="node", tag_fi
 
     Writers: `spec` the API's commands; `role` and `manager_status` the CA for a node that joins,
     then the role manager; `certificates` the CA; `description`, `status` and `manager_addr` the
-    dispatcher, and `volumes` too; `network_index` and `ingress_address` the allocator.
+    dispatcher, and `volumes`, `reach` and `silences` too; `network_index` and `ingress_address` the
+    allocator.
     """
 
     id: NodeId
@@ -130,6 +144,8 @@ class Node(ObjectStruct, frozen=True, kw_only=True, gc=False, tag="node", tag_fi
     is_unreported: bool = False  # it has not reported them since the cluster was restored
     # The backups that it keeps of other nodes' volumes; reported together with `volumes`.
     backups: tuple[VolumeBackup, ...] = msgspec.field(default=(), name="copies")
+    reach: Reach = Reach()
+    silences: tuple[Silence, ...] = ()  # the last ones, the oldest first
 
     @property
     def hostname(self) -> str:

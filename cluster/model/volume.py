@@ -15,6 +15,7 @@ import msgspec
 from cluster.model.ids import NodeId
 from cluster.model.spec_struct import Labels, ObjectStruct
 from cluster.model.units import Timestamp
+from cluster.model.volume_failover import Failover
 from stack.engine_api.path_records import Content
 from stack.engine_api.well_known import SCRATCH, VOLUME_LABEL
 
@@ -256,6 +257,7 @@ class VolumeHome(ObjectStruct, frozen=True, kw_only=True, gc=False):
     replaced: tuple[ReplacedData, ...] = ()
     shrinkage: Shrinkage | None = None
     setbacks: tuple[Setback, ...] = ()
+    failover: Failover | None = None  # the last one
 
 
 class AnonymousVolume(ObjectStruct, frozen=True, kw_only=True, gc=False):

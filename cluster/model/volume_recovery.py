@@ -16,6 +16,12 @@ from stack.engine_api import well_known
 FEATURE: Final = "recovery"
 """What a node reports if it keeps to leases, restores backups, and sets volumes aside."""
 
+UNFENCED: Final = "unfenced"
+"""What a node reports for as long as it may have a lease that never ends. It gets no failover."""
+
+SPARES_LEASES: Final = "needless leases"
+"""What a node reports if, as the leader, it heeds `UNFENCED`."""
+
 ASIDE_LABEL: Final = well_known.ASIDE_LABEL
 
 
@@ -33,6 +39,14 @@ class LeftVolume(ObjectStruct, frozen=True, kw_only=True, gc=False):
 
 
 class Lease(ObjectStruct, frozen=True, kw_only=True, gc=False):
-    """The volumes that a node asks to keep using; in the response, those that it may use."""
+    """The volumes that a node asks to keep using; in the response, those that it may use.
+
+    A node asks `in_outage` if its engine does not respond, while the containers of the volumes run.
+    The response `is_needless` if no failover could follow. It `is_endless` if the leader also knows
+    that the node is `UNFENCED`.
+    """
 
     volumes: Annotated[frozenset[str], msgspec.Meta(max_length=LEASE_VOLUMES)] = frozenset()
+    in_outage: bool = False
+    is_needless: bool = False
+    is_endless: bool = False

@@ -14,7 +14,6 @@ thread, the network thread.
 import asyncio
 import contextlib
 import functools
-import os
 import random
 import socket
 import time
@@ -33,6 +32,7 @@ from cluster.model.encryption import NodeKey
 from cluster.model.network_counters import NameCounts
 from cluster.model.network_view import INGRESS_LINKS, SHORT_ID, NodeView
 from cluster.model.port_guard import ContainerGuards
+from cluster.model.reach import Reach
 from cluster.network.balancing.half_open_connections import POLL_INTERVAL_S
 from cluster.network.encryption.wireguard import CONTROL_SOCKET
 from cluster.network.engine_listing import (
@@ -50,18 +50,23 @@ from cluster.network.kernel.nftables import CHANGES_GROUP, RulesError
 from cluster.network.names.dns_server import DnsServer
 from cluster.network.names.engine_outage import answer_without_engine
 from cluster.network.node_network import NodeNetwork
+from cluster.network.paths.node_check import NodeCheck, why_to_avoid
+from cluster.network.paths.quality import ROUND_S
+from cluster.network.paths.usable_view import reach_of
 from cluster.network.plugin import Plugin
 from cluster.network.probe import try_peers
 from cluster.runtime.log import log
 from cluster.runtime.loop_watch import LoopWatch
 from cluster.runtime.task_group import TaskGroup, results_of, wait_at_most
 from cluster.system.netlink_socket import NETLINK_NETFILTER
+from cluster.system.systemd import notify
 
 T = TypeVar("T")
 
 VERIFY_INTERVAL_S: Final = 15.0
 RETRY_INTERVAL_S: Final = 2.0
 SWEEP_INTERVAL_S: Final = 60.0
+REACH_WAIT_S: Final = 20.0  # well within the agent's timeout
 RESTART_PAUSE_S: Final = 0.1
 RULES_PAUSE_S: Final = 1.0
 """The least time between two checks of the engine's rules, which often change in bursts."""
@@ -90,6 +95,7 @@ class NetworkProcess:
         self._fallback = FallbackRules()
         self._have_rules_changed = asyncio.Event()  # those of the host, by any program
         self._must_verify = asyncio.Event()
+        self._may_reach_differ = asyncio.Event()
 
     async def run(self, stop: asyncio.Event) -> None:
         """Run until `stop` is set.
@@ -109,6 +115,7 @@ class NetworkProcess:
     async def _serve(self, network: NodeNetwork, tasks: TaskGroup, stop: asyncio.Event) -> None:
         dns = DnsServer(tasks, random.SystemRandom())
         plugin = Plugin(network, self._thread)
+        self._node_check = NodeCheck(functools.partial(_why_to_avoid, network))
         await self._update_names(network, dns)  # first: after a restart the namespaces still exist
         restored = tasks.create_task(self._restore(network, dns))
 
@@ -125,12 +132,14 @@ class NetworkProcess:
             await stack.enter_async_context(serving(self._plugin_socket, handle_plugin_call))
             await stack.enter_async_context(serving(self._control_socket, control))
             stack.callback(dns.close)
-            notify_ready()
+            stack.callback(self._node_check.close)
+            notify("READY=1")
             log.info("stack-netd is listening", plugin=str(self._plugin_socket))
             await restored
             for loop in (
                 self._loop_watch.run(),
                 self._verify(network, dns),
+                self._probe_paths(network, dns),
                 self._restore_guards(network),
                 self._replace_lost_rules(),
                 self._sweep(network),
@@ -146,7 +155,9 @@ class NetworkProcess:
         await self._call(network.reconcile)
         await self._update_names(network, dns)
 
-    async def _control(self, request: Request, network: NodeNetwork, dns: DnsServer) -> Response:
+    async def _control(  # noqa: C901 - one case for each request
+        self, request: Request, network: NodeNetwork, dns: DnsServer
+    ) -> Response:
         match request.method, request.path:
             case "GET", "/_ping":
                 return Response(HTTPStatus.OK, b'"OK"')
@@ -166,6 +177,8 @@ class NetworkProcess:
             case "GET", "/settled":
                 await self._wait_settled(network)
                 return Response(HTTPStatus.OK, b"{}")
+            case "POST", "/reach":
+                return _json(await self._next_reach(network, _decoded(request, Reach, "reach")))
             case "GET", "/view":
                 return _json(network.state.view)
             case "GET" | "PUT", "/key":
@@ -254,12 +267,29 @@ class NetworkProcess:
             waiting &= await self._call(network.poll_half_open)
 
     async def _update_names(self, network: NodeNetwork, dns: DnsServer) -> None:
-        """Give the stored view to the DNS server, and wake the two loops that watch WireGuard."""
+        """Give the view to the servers in the networks, and wake all that wait for a change."""
         self._has_applied.set()
         self._may_expect_keys.set()
+        self._may_reach_differ.set()
         async with self._names_lock:
-            if (view := network.state.view) is not None:
+            if (view := network.usable_view) is not None:
                 self._name_problems = await dns.update(view)
+                await self._node_check.update(view)
+
+    async def _probe_paths(self, network: NodeNetwork, dns: DnsServer) -> None:
+        while True:
+            await asyncio.sleep(ROUND_S)
+            if await self._call(network.probe_paths):
+                await self._update_names(network, dns)
+
+    async def _next_reach(self, network: NodeNetwork, known: Reach) -> Reach:
+        """Return this node's reach once it differs from the `known` one, or after a while."""
+        with contextlib.suppress(TimeoutError):
+            async with asyncio.timeout(REACH_WAIT_S):
+                while _reach(network) == known:
+                    self._may_reach_differ.clear()
+                    await self._may_reach_differ.wait()
+        return _reach(network)
 
     async def _verify(self, network: NodeNetwork, dns: DnsServer) -> None:
         """Check and repair the networks until cancelled, thoroughly in every second pass."""
@@ -382,14 +412,16 @@ class NetworkProcess:
         return await asyncio.get_running_loop().run_in_executor(self._thread, act, *arguments)
 
 
-def notify_ready() -> None:
-    """Notify systemd, if it started this process, that the sockets are ready."""
-    address = os.environ.get("NOTIFY_SOCKET")
-    if not address:
-        return
-    with socket.socket(socket.AF_UNIX, socket.SOCK_DGRAM) as channel:
-        channel.connect("\0" + address[1:] if address.startswith("@") else address)
-        channel.send(b"READY=1")
+def _reach(network: NodeNetwork) -> Reach:
+    view = network.state.view
+    return Reach() if view is None else reach_of(view, network.watch.seen)
+
+
+def _why_to_avoid(network: NodeNetwork, host: str) -> str:
+    view = network.state.view
+    watch = network.watch
+    assert view is not None  # the check is served only in a network of the view
+    return why_to_avoid(view, watch.seen, host, is_told_down=watch.is_told_down)
 
 
 def _decoded(request: Request, kind: type[T], what: str) -> T:

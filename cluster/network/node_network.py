@@ -6,6 +6,7 @@ the engine take effect in the order in which they arrive. The calls come from th
 
 - At the start `reconcile` restores the networks of the stored view. From then on `verify` checks
   them at intervals, and `adopt` completes the state from the engine whenever `is_partial` is set.
+  `probe_paths` finds out which nodes can be reached (`cluster.network.paths`).
 - The node's agent calls `set_view` whenever the manager has sent another view: all that a node must
   know of the cluster's networks.
 - The engine (`cluster.network.plugin`) calls `add_engine_network` before a network's first
@@ -35,7 +36,7 @@ place, so containers stay connected while `stack-netd` restarts.
 from collections.abc import Callable
 from functools import partial
 from pathlib import Path
-from typing import Any, Final, NamedTuple
+from typing import Any, Final
 
 import msgspec
 from msgspec.structs import replace
@@ -66,6 +67,9 @@ from cluster.network.local_routes import plan_containers, plan_vacant, with_loca
 from cluster.network.orphans import describe_orphans, find_orphans
 from cluster.network.overlay import Overlay, tunnel_end
 from cluster.network.overlay_plan import OverlayPlan, plan_ingress, plan_overlay, plan_tunnel
+from cluster.network.paths.dead_connections import DeadConnections
+from cluster.network.paths.usable_view import usable_view
+from cluster.network.paths.watch import PathWatch, TunnelEnd
 from cluster.network.ports.ingress import Ingress, host_mode_ports
 from cluster.network.ports.ingress_rules import REFUSED, render_tunnel_filter
 from cluster.network.ports.port_guards import PortGuards
@@ -77,13 +81,6 @@ HOST: Final = "host"
 """The key of problems that concern the whole node."""
 
 _UNDERLAY: Final = "wireguard"
-
-
-class _TunnelEnd(NamedTuple):
-    """This node's end of the plain tunnels, or of the encrypted ones."""
-
-    view: NodeView  # with the addresses that the nodes have for this kind of tunnel
-    mtu: int
 
 
 class NodeNetwork:
@@ -106,6 +103,11 @@ class NodeNetwork:
         self._ingress: Ingress | None = None
         self._links: dict[str, IngressLink] = {}  # by network ID
         self._closed_connections = ClosedConnections()
+        self._dead_connections = DeadConnections()
+        self.watch = PathWatch(self._host)
+        self.usable_view = self.state.view  # with the backends that this node reaches
+        if self.state.view is not None:
+            self.watch.choose_paths(self.state.view)
         self._tunnel_filter: str | None = None  # None: not known yet, as after a restart
         self._probes: list[ProbeNetwork] = []
         self._probes_encryption = False
@@ -134,7 +136,20 @@ class NodeNetwork:
             view, retained = retain_used_networks(view, old, self._used_networks())
             view = underlay_plan.retain_keys(view, old)
         self._save(view=view, retained=retained)
+        self.watch.follow(view)
         return self.reconcile()
+
+    def probe_paths(self) -> bool:
+        """Run a round of probes, and act on it; return whether `usable_view` may have changed."""
+        self.poll_half_open()  # clients that still call a backend which was left out get another
+        before = self.watch.seen
+        self.watch.run_round()
+        has_changed = self.watch.seen != before
+        if has_changed:
+            self.reconcile()
+        if self.usable_view is not None:
+            self._dead_connections.end_due(self.usable_view)
+        return has_changed
 
     def set_key(self, key: NodeKey) -> None:
         """Store a key for WireGuard and use it at once; errors as of `Underlay.set_key`."""
@@ -156,7 +171,8 @@ class NodeNetwork:
         self._problems = {}
         self._attempt(HOST, lambda: self._apply_tunnel_filter(stored))
         source, mtu = tunnel_end(self._host, stored.own_address)
-        view = replace(stored, own_address=source)
+        self.usable_view = usable_view(stored, self.watch.seen)
+        view = replace(self.usable_view, own_address=source)
         surroundings = (
             replace(view, networks=(), ingress=None, revision=0),
             mtu,
@@ -167,13 +183,14 @@ class NodeNetwork:
             self._last_applied.clear()
         encrypted: list[str] = [network.id for network in underlay_plan.encrypted_networks(view)]
         needs_underlay = bool(encrypted) or self._probes_encryption
-        ends = {False: _TunnelEnd(view, mtu)}  # by whether the tunnels are encrypted
+        ends = {False: TunnelEnd(view, mtu)}  # by whether the tunnels are encrypted
         if needs_underlay:
-            ends[True] = _TunnelEnd(underlay_plan.inner_view(view), mtu - ENCRYPTION_OVERHEAD_BYTES)
+            ends[True] = TunnelEnd(underlay_plan.inner_view(view), mtu - ENCRYPTION_OVERHEAD_BYTES)
             self._attempt(
                 _UNDERLAY, lambda: self.underlay.apply(underlay_plan.plan_underlay(view, mtu))
             )
         self._apply_networks(view, ends)
+        self._attempt(HOST, lambda: self._apply_watch(view, ends))
         if problem := self._problems.pop(_UNDERLAY, ""):
             self._problems.update(dict.fromkeys(encrypted or [HOST], problem))
         if not needs_underlay:
@@ -188,6 +205,7 @@ class NodeNetwork:
         """
         self._attempt(HOST, self.guards.verify)
         if thoroughly:
+            self.watch.verify()
             for network_id, link in self._links.items():
                 self._attempt(network_id, link.verify)
             for network_id, overlay in self._overlays.items():
@@ -250,6 +268,7 @@ class NodeNetwork:
             balancer.close()
         if self._ingress is not None:
             self._ingress.close()
+        self.watch.close()
         self.underlay.close()
         self._host_rules.close()
         self._host.close()
@@ -435,7 +454,7 @@ class NodeNetwork:
 
     # ---- internal
 
-    def _apply_networks(self, view: NodeView, ends: dict[bool, _TunnelEnd]) -> None:
+    def _apply_networks(self, view: NodeView, ends: dict[bool, TunnelEnd]) -> None:
         """Apply the view's changed networks, its ingress and its guards; remove other networks."""
         joined = self.state.joined_by_network()
         ingress = view.ingress
@@ -461,6 +480,13 @@ class NodeNetwork:
         for network_id in self._overlays.keys() - {network.id for network in view.all_networks}:
             self._attempt(network_id, partial(self._remove_network, network_id))
 
+    def _apply_watch(self, view: NodeView, ends: dict[bool, TunnelEnd]) -> None:
+        """Keep a probe network for each kind of tunnel that leads to other nodes."""
+        has_others = any(node.index != view.own_index and node.is_watched for node in view.nodes)
+        kinds = {is_encrypted(network.vni) for network in view.all_networks if has_others}
+        underlay = self.underlay.open() if any(kinds) else None
+        self.watch.apply({kind: ends[kind] for kind in kinds}, underlay)
+
     def _apply_link(
         self,
         network: NetworkView,
@@ -483,7 +509,7 @@ class NodeNetwork:
             link.remove()
             del self._links[network.id]
 
-    def _apply_network(self, network: NetworkView, local: OverlayPlan, end: _TunnelEnd) -> None:
+    def _apply_network(self, network: NetworkView, local: OverlayPlan, end: TunnelEnd) -> None:
         wanted = network, local
         if self._last_applied.get(network.id) == wanted:
             return
@@ -498,11 +524,14 @@ class NodeNetwork:
             family = "ip6" if ":" in of_family.gateway else "ip"
             if (network.id, family) not in self._balancers:
                 self._balancers[network.id, family] = Balancer(overlay.name, family)
-            self._balancers[network.id, family].apply(of_family, end.view.own_index)
+            balancer = self._balancers[network.id, family]
+            if left_open := balancer.apply(of_family, end.view.own_index):
+                endpoints = self.state.joined_by_network().get(network.id, {}).values()
+                self._dead_connections.add(left_open, endpoints, self.watch.seen.long_silent)
         self._last_applied[network.id] = wanted
 
     def _apply_ingress(
-        self, ingress: IngressView, local: OverlayPlan, view: NodeView, end: _TunnelEnd
+        self, ingress: IngressView, local: OverlayPlan, view: NodeView, end: TunnelEnd
     ) -> None:
         host_mode = host_mode_ports(self.state.endpoints)
         is_current = self._ingress is not None and not self._ingress.is_outdated

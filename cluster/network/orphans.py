@@ -14,7 +14,7 @@ from cluster.network.kernel import namespaces
 from cluster.network.kernel.conntrack import Conntrack
 from cluster.network.overlay import Overlay
 from cluster.network.ports.ingress import is_to_uplink
-from cluster.network.probe import PROBE_NETWORKS
+from cluster.network.probe import LASTING_NETWORKS, PROBE_NETWORKS
 
 
 def find_orphans(
@@ -31,6 +31,7 @@ def find_orphans(
         if device_names.is_router_link(name) and name not in links_of[network_id]
     ]
     wanted = {device_names.namespace_name(network_id) for network_id in links_of}
+    wanted.update(map(device_names.namespace_name, LASTING_NETWORKS))  # their watch removes them
     if is_probing:
         wanted.update(map(device_names.namespace_name, PROBE_NETWORKS))
     return links, sorted(namespaces.names(device_names.NAMESPACE_PREFIX) - wanted)

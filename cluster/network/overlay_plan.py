@@ -10,7 +10,7 @@ import msgspec
 
 from cluster.model.encryption import is_encrypted, vxlan_id
 from cluster.model.network import MIN_IPV6_MTU
-from cluster.model.network_view import IngressView, NetworkView, NodeView, by_family
+from cluster.model.network_view import IngressView, NetworkView, NodeView, TaskEndpoint, by_family
 from cluster.network.device_names import (
     TUNNEL,
     UPLINK_HOST_ADDRESS,
@@ -49,12 +49,16 @@ class TunnelEntry(msgspec.Struct, frozen=True, order=True):
 
 
 class Route(msgspec.Struct, frozen=True, order=True):
-    """A route; without a device the destination is unreachable, and with lo it is local."""
+    """A route; without a device the destination is unreachable, and with lo it is local.
+
+    A blackhole drops packets without an error, so their senders wait and try again.
+    """
 
     destination: str
     gateway: str = ""
     device: str = ""
     table: int = MAIN_TABLE
+    is_blackhole: bool = False
 
 
 class ReturnRule(msgspec.Struct, frozen=True, order=True):
@@ -111,7 +115,7 @@ def plan_overlay(network: NetworkView, view: NodeView) -> OverlayPlan:
     for one in by_family(network):
         plan.update((Address("lo", one.gateway), Route(one.subnet)))
         plan.update(Address("lo", service.vip) for service in one.services if service.vip)
-        plan.update(_to_node(t.address, t.node_index) for t in one.tasks if t.node_index in peers)
+        plan.update(_to_task(task) for task in one.tasks if task.node_index in peers)
     return OverlayPlan(plan)
 
 
@@ -172,6 +176,12 @@ def local_link(setting: Setting) -> str:
 def host_prefix(address: str) -> str:
     """Return the destination of a route to one address."""
     return f"{address}/128" if ":" in address else f"{address}/32"
+
+
+def _to_task(task: TaskEndpoint) -> Route:
+    if task.is_held:
+        return Route(host_prefix(task.address), is_blackhole=True)
+    return _to_node(task.address, task.node_index)
 
 
 def _to_node(address: str, index: int) -> Route:

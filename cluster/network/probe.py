@@ -3,6 +3,7 @@
 `cluster.network.netd_process` runs a probe for `stack cluster doctor`. Every node creates a
 temporary network, sends to all others through it, and echoes what it receives. So the probe tests
 what tasks depend on: the port, the rules that accept only nodes, and the packet size.
+`cluster.network.paths` keeps a *lasting* network of the same kind for its small probes.
 """
 
 import asyncio
@@ -21,7 +22,10 @@ from cluster.network.overlay_plan import Address, OverlayPlan, Route, Tunnel, tu
 PROBE_NETWORKS: Final = ("doctor00", "doctor01")
 """The plain one, and the one that goes through WireGuard."""
 
+LASTING_NETWORKS: Final = ("watch000", "watch001")
+
 PROBE_VNI: Final = 0xFFFFFE
+LASTING_VNI: Final = 0xFFFFFD
 PORT: Final = 7
 """The port of the echo protocol (RFC 862)."""
 
@@ -62,7 +66,13 @@ class ProbeNetwork:
     """The namespace of the probe network with its socket, for the network thread only."""
 
     def __init__(
-        self, host: Netlink, order: DiagnosisOrder, mtu: int, underlay: Netlink | None = None
+        self,
+        host: Netlink,
+        order: DiagnosisOrder,
+        mtu: int,
+        underlay: Netlink | None = None,
+        *,
+        is_lasting: bool = False,
     ) -> None:
         """Create it; `underlay` is as for `Overlay`.
 
@@ -73,16 +83,18 @@ class ProbeNetwork:
             _, mtu = tunnel_end(host, order.own_address, order.mtu)
         self.mtu = mtu
         self.max_periods = 1 if underlay is None else ENCRYPTED_PERIODS
-        self._overlay = Overlay(host, PROBE_NETWORKS[underlay is not None], underlay)
+        names = LASTING_NETWORKS if is_lasting else PROBE_NETWORKS
+        self._overlay = Overlay(host, names[underlay is not None], underlay)
+        self.namespace = self._overlay.name
         try:
-            tunnel = Tunnel(
-                vni=PROBE_VNI,
+            self._tunnel = Tunnel(
+                vni=LASTING_VNI if is_lasting else PROBE_VNI,
                 own_address=order.own_address,
                 port=order.data_port,
                 mac=tunnel_mac(order.own_index),
                 mtu=mtu,
             )
-            self._overlay.apply(probe_plan(order), tunnel, strict=False)
+            self.follow(order)
             with namespaces.inside(self._overlay.name):
                 self.socket = socket.socket(socket.AF_INET, socket.SOCK_DGRAM)
             self.socket.setblocking(False)  # noqa: FBT003 - the socket's own signature
@@ -91,6 +103,19 @@ class ProbeNetwork:
         except BaseException:
             self.remove()
             raise
+
+    def follow(self, order: DiagnosisOrder) -> None:
+        """Set up the ways to the peers of an order."""
+        self._overlay.apply(probe_plan(order), self._tunnel, strict=False)
+
+    def verify(self) -> bool:
+        """Return whether the namespace is unchanged."""
+        return self._overlay.verify()
+
+    def close(self) -> None:
+        """Close all sockets and leave the namespace in place."""
+        self.socket.close()
+        self._overlay.close()
 
     def remove(self) -> None:
         """Remove it."""

@@ -1,4 +1,4 @@
-"""Lets a node that was down keep the tasks that still run there, unless others took their place.
+"""Lets a node that was down keep its running tasks, unless others serve in their place.
 
 `slot_reconciler` shuts the tasks of a node down as soon as it is down, as it may never return. The
 node does not hear of that. When it registers again it names the tasks that it still runs, and the
@@ -10,13 +10,16 @@ from collections.abc import Collection
 
 from msgspec.structs import replace
 
+from cluster.locality.silent_tasks import has_data, is_checked
 from cluster.locality.task_places import TaskPlaces
 from cluster.model.constraint import node_fits
 from cluster.model.ids import NodeId, TaskId
 from cluster.model.placement import Placement
+from cluster.model.reach import SHORT_SILENCE_S
 from cluster.model.service import Service
 from cluster.model.task import Task
 from cluster.model.task_state import TaskState
+from cluster.model.units import SECOND_NS, Timestamp
 from cluster.orchestrator.outdated_tasks import OutdatedCheck
 from cluster.orchestrator.slots import with_desired_state
 from cluster.store.state import ClusterState, carried_key, place_key
@@ -26,7 +29,7 @@ from cluster.store.transaction import Transaction
 def keep_tasks(tx: Transaction, node_id: NodeId, running: Collection[TaskId]) -> int:
     """Undo the shutdown of a returning node's `running` tasks that may stay; return how many.
 
-    Their replacements that have found no node are removed.
+    Their replacements are removed.
     """
     state = tx.state
     places = TaskPlaces(state, tx.now)
@@ -36,23 +39,42 @@ def keep_tasks(tx: Transaction, node_id: NodeId, running: Collection[TaskId]) ->
         service = state.service(task.service_id)
         if service is None or task.desired_state is not TaskState.SHUTDOWN:
             continue
-        if is_replaced(tx.state, task) or _must_go(state, service, task, places):
+        if _has_lost_its_place(tx.state, task, tx.now) or _must_go(state, service, task, places):
             continue
+        replacements = _replacements(tx.state, task)
         goal = TaskState.COMPLETE if task.is_of_job else TaskState.RUNNING
         tx.update(replace(task, desired_state=goal))
-        for waiting in state.tasks_of_service(service.id, task.place):
-            if waiting.is_active and waiting.status.state < TaskState.ASSIGNED:
-                tx.update(with_desired_state(waiting, TaskState.REMOVE, tx.now))
+        for other in state.tasks_of_service(service.id, task.place):
+            is_waiting = other.is_active and other.status.state < TaskState.ASSIGNED
+            if is_waiting or other in replacements:
+                tx.update(with_desired_state(other, TaskState.REMOVE, tx.now))
         kept += 1
     return kept
 
 
 def is_replaced(state: ClusterState, task: Task) -> bool:
     """Whether another task of its slot has a node and may run there."""
-    return any(
-        other.id != task.id and other.is_wanted and other.desired_state is not TaskState.READY
-        for other in state.tasks.find("load", place_key(task.service_id, task.place))
-    )
+    return bool(_replacements(state, task))
+
+
+def _replacements(state: ClusterState, task: Task) -> list[Task]:
+    at_work = state.tasks.find("load", place_key(task.service_id, task.place))
+    wanted = (other for other in at_work if other.id != task.id and other.is_wanted)
+    return [other for other in wanted if other.desired_state is not TaskState.READY]
+
+
+def _has_lost_its_place(state: ClusterState, task: Task, now: Timestamp) -> bool:
+    """Whether a replacement serves, or may have begun to use the task's data or to do its job."""
+    replacements = _replacements(state, task)
+    if task.is_of_job or any(map(has_data, (task, *replacements))):
+        return bool(replacements)
+    return any(other.node_id == task.node_id or _serves(other, now) for other in replacements)
+
+
+def _serves(task: Task, now: Timestamp) -> bool:
+    """Whether a task serves; without a check, it is trusted once it has had time to start."""
+    has_had_time = now - task.running_since >= SHORT_SILENCE_S * SECOND_NS
+    return task.is_healthy and (is_checked(task) or has_had_time)
 
 
 def _must_go(state: ClusterState, service: Service, task: Task, places: TaskPlaces) -> bool:

@@ -24,6 +24,7 @@ from cluster.orchestrator.restart_policy import policy_of
 from cluster.store.outages import live_tasks, root_outages
 from cluster.store.service_domains import domains_of
 from cluster.store.state import ClusterState
+from cluster.store.unsteady_nodes import FLAPPING, bad_pairs, is_flapping
 from stack.engine_api import phrases
 from stack.engine_api.docker_phrases import NO_SUITABLE_NODE, UNHEALTHY
 from stack.engine_api.extensions import dependencies_of, routes_of
@@ -40,7 +41,9 @@ SLOW_START_NS: Final = 120 * SECOND_NS
 _REPEATED: Final = 2
 """So many ends of one replica within `MINUTES` are no accident."""
 
-ProblemKind = Literal["dependency", "unhealthy", "port", "exits", "replaced", "starting"]
+_ASK_DOCTOR: Final = "see what to do: `stack cluster doctor`"
+
+ProblemKind = Literal["dependency", "unhealthy", "port", "exits", "replaced", "starting", "node"]
 
 
 class ServiceProblem(NamedTuple):
@@ -70,9 +73,11 @@ def service_problem(state: ClusterState, service: Service, now: Timestamp) -> Se
         or dependencies_of(spec.labels)
         or any(map(attrgetter("status.error"), state.tasks.each("service", service.id)))
     )
-    if not may_have_problem:
-        return None  # clients ask often, and for all services
-    return _Replicas(state, service, now).problem()
+    # Clients ask often, and for all services.
+    own = _Replicas(state, service, now).problem() if may_have_problem else None
+    if not state.nodes.count("unsteady", ""):
+        return own
+    return _bad_path(state, service, own) or own or _flapping_node(state, service, now)
 
 
 def was_replaced_as_unhealthy(task: Task) -> bool:
@@ -250,6 +255,31 @@ class _Replicas:
 
     def _share(self, tasks: Sequence[Task]) -> str:
         return f"{len(tasks)} of {len(self._live)} tasks"
+
+
+def _bad_path(
+    state: ClusterState, service: Service, own: ServiceProblem | None
+) -> ServiceProblem | None:
+    """Name a bad path at a node of the service, as the likely cause of its `own` problem too."""
+    pairs = bad_pairs(state)
+    nodes = {task.node_id for task in live_tasks(state, service) if task.networks} if pairs else ()
+    pair = next((one for one in pairs if one.node.id in nodes or one.other.id in nodes), None)
+    if pair is None:
+        return None
+    path = f"{pair.node.shown_name} {pair.text}"
+    if own is not None and own.severity != "note":
+        return own._replace(summary=f"{own.summary}, while {path}")
+    return ServiceProblem("node", "warning", f"is affected, as {path}", remedy=_ASK_DOCTOR)
+
+
+def _flapping_node(state: ClusterState, service: Service, now: Timestamp) -> ServiceProblem | None:
+    flapping = [node for node in state.nodes.find("unsteady", "") if is_flapping(node, now)]
+    nodes = {task.node_id for task in live_tasks(state, service)} if flapping else ()
+    node = next((node for node in flapping if node.id in nodes), None)
+    if node is None:
+        return None
+    summary = f"has a task on {node.shown_name}, which {FLAPPING}"
+    return ServiceProblem("node", "note", summary, remedy=_ASK_DOCTOR, node_id=node.id)
 
 
 def _remedy_for(state: ClusterState, dependency: Service) -> str:

@@ -26,6 +26,7 @@ _CODES: Final[dict[type[errors.ClusterError], grpc.StatusCode]] = {
     errors.NotFound: grpc.StatusCode.NOT_FOUND,
     errors.AlreadyExists: grpc.StatusCode.ALREADY_EXISTS,
     errors.PermissionDenied: grpc.StatusCode.PERMISSION_DENIED,
+    errors.Removed: grpc.StatusCode.PERMISSION_DENIED,
     errors.Unauthenticated: grpc.StatusCode.UNAUTHENTICATED,
     errors.Unimplemented: grpc.StatusCode.UNIMPLEMENTED,
     errors.OutOfSequence: grpc.StatusCode.ABORTED,

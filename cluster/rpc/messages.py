@@ -57,6 +57,9 @@ class SessionRequest(ObjectStruct, frozen=True, kw_only=True, gc=False):
     `manager_addr` is the host:port on which other nodes reach it while it is a manager, with the
     address that it advertises. `note` is a message about the node for users. `running` are the
     tasks that it was last told to run and still runs; it may keep them if it was down.
+
+    `had_session` says that this process has had a session before, and `stall_ns` for how long it
+    has stood still since. `unreached_leader` is a manager to which it has just failed to connect.
     """
 
     description: NodeDescription
@@ -64,6 +67,9 @@ class SessionRequest(ObjectStruct, frozen=True, kw_only=True, gc=False):
     manager_addr: str = ""
     note: str = ""
     running: frozenset[TaskId] = frozenset()
+    had_session: bool = False
+    stall_ns: DurationNs = 0
+    unreached_leader: str = ""
 
 
 class LineOrder(ObjectStruct, frozen=True, kw_only=True, gc=False):
@@ -331,6 +337,13 @@ class OutageRequest(ObjectStruct, frozen=True, kw_only=True, gc=False):
     """The node cannot run tasks, as its engine does not respond; `reason` is for users."""
 
     reason: str
+    is_hanging: bool = False  # otherwise it has ended, and has probably stopped its containers
+
+
+class TakeOverRequest(ObjectStruct, frozen=True, kw_only=True, gc=False):
+    """A follower asks to lead, because a node reaches it and not the leader."""
+
+    node_id: NodeId
 
 
 class RenewCertificateRequest(ObjectStruct, frozen=True, kw_only=True, gc=False):

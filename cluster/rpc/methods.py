@@ -11,6 +11,7 @@ from cluster.model.network_counters import CountersReport
 from cluster.model.node import Role
 from cluster.model.node_images import CleanupAnswer, CleanupQuestion, ImagesReport
 from cluster.model.node_paths import PathsReport
+from cluster.model.reach import Reach
 from cluster.model.usage import UsageReport
 from cluster.model.volume_recovery import Lease
 from cluster.rpc import messages
@@ -107,6 +108,9 @@ ANNOUNCE_RESTART = StoredMethod(
     "Dispatcher/AnnounceRestart", messages.RestartRequest, messages.Empty
 )
 REPORT_OUTAGE = StoredMethod("Dispatcher/ReportOutage", messages.OutageRequest, messages.Empty)
+REPORT_REACH = StoredMethod(
+    "Dispatcher/ReportReach", Reach, messages.Empty, max_request_bytes=MAX_DESCRIPTION_BYTES
+)
 REPORT_DIAGNOSIS = NodeMethod(
     "Dispatcher/ReportDiagnosis", messages.DiagnosisRequest, messages.Empty
 )
@@ -163,6 +167,7 @@ RAFT_BATCH_CHUNK = Method("Raft/Piece", messages.BatchChunk, messages.BatchProgr
 RAFT_SNAPSHOT = Method("Raft/Snapshot", messages.SnapshotChunk, messages.SnapshotProgress)
 RAFT_READ_INDEX = Method("Raft/ReadIndex", messages.Empty, messages.ReadIndex)
 FORWARD = Method("Api/Forward", messages.ForwardRequest, messages.ForwardPart, is_streaming=True)
+TAKE_OVER = Method("Managers/TakeOver", messages.TakeOverRequest, messages.Empty)
 LEAVE = StoredMethod("Managers/Leave", messages.Empty, messages.Empty)
 
 ALL_METHODS: Final = tuple(value for value in vars().values() if isinstance(value, Method))

@@ -7,6 +7,7 @@ loop's thread tells them apart.
 
 import asyncio
 import time
+from collections import deque
 from typing import Final
 
 from cluster.metrics.histogram import Histogram
@@ -19,6 +20,8 @@ PERIOD_S: Final = 0.25
 STALL_S: Final = 1.0
 """A longer delay is logged, as an election may begin after this time."""
 
+_KEPT_STALLS: Final = 8
+
 
 class LoopWatch:
     """The delays of one event loop since the process started."""
@@ -26,6 +29,7 @@ class LoopWatch:
     def __init__(self) -> None:
         self._delays = Histogram()
         self._busy = Histogram()
+        self._stalls: deque[tuple[float, float]] = deque(maxlen=_KEPT_STALLS)  # end and length
 
     async def run(self) -> None:
         """Measure the running loop until cancelled."""
@@ -39,7 +43,13 @@ class LoopWatch:
             self._delays.observe(delay_s)
             self._busy.observe(busy_s)
             if delay_s > STALL_S:
+                self._stalls.append((loop.time(), delay_s))
                 log.warning("event loop stalled", delay_s=round(delay_s, 2), cpu_s=round(busy_s, 2))
+
+    def longest_stall_s(self, within_s: float) -> float:
+        """Return the longest stall that has ended within the last seconds, 0 for none."""
+        since_s = asyncio.get_running_loop().time() - within_s
+        return max((length_s for end_s, length_s in self._stalls if end_s >= since_s), default=0.0)
 
     def times(self) -> LoopTimes:
         """Return what has been measured so far."""

@@ -82,9 +82,13 @@ PASSED_OVER: Final = frozenset(
         "NetworkAttachment.step_address",  # none is given while the cluster has an older node
         "Node.backups",
         "Node.is_unreported",
+        "Node.reach",
+        "Node.silences",  # without it, the doctor does not name a node that flaps
         "NodeDescription.network_mounts",
         "NodeDescription.routes",
         "NodeDescription.wireguard",
+        "NodeStatus.has_lease",  # an older leader grants a node that is down no lease
+        "NodeStatus.may_serve",  # an older leader sends nothing to a node that is down
         "NodeVolume.content",
         "NodeVolume.directory",
         "NodeVolume.writers",
@@ -133,6 +137,7 @@ PASSED_OVER: Final = frozenset(
         "VolumeHome.backup_pause",  # without it, the next backup measures the pause again
         "VolumeHome.content",
         "VolumeHome.doubt",
+        "VolumeHome.failover",  # without it, the doctor names only the data that was set aside
         "VolumeHome.replaced",  # without it, stale backups stay until a user removes them
         "VolumeHome.setbacks",  # without it, those backups are stale ones like any other
         "VolumeHome.shrinkage",  # without it, the doctor warns once more of an inbox

@@ -21,6 +21,7 @@ from cluster.model.endpoint import LASTING_ADDRESSES, PortConfig, address_key
 from cluster.model.ids import ConfigId, NetworkId, NodeId, SecretId, ServiceId, TaskId
 from cluster.model.network import Network
 from cluster.model.node import Node
+from cluster.model.reach import WATCHES_PATHS
 from cluster.model.secrets_configs import Config, Secret
 from cluster.model.service import Service, ServiceSpec
 from cluster.model.spec_struct import ObjectStruct
@@ -148,11 +149,12 @@ class ClusterState(ObjectStruct, frozen=True, kw_only=True, gc=False, eq=False):
                 else ()
             ),
             "state": lambda node: (node.status.state,),
-            "lacks": lambda node: (
-                (LASTING_ADDRESSES,)
-                if node.description and not node.supports(LASTING_ADDRESSES)
-                else ()
+            "lacks": lambda node: tuple(
+                feature
+                for feature in (LASTING_ADDRESSES, WATCHES_PATHS)
+                if node.description and not node.supports(feature)
             ),
+            "unsteady": lambda node: ("",) if node.reach.bad_paths or node.silences else (),
             "unreported": lambda node: ("",) if node.is_unreported else (),
         }
     )

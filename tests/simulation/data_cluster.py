@@ -46,7 +46,7 @@ from cluster.executor.fills import volume_files
 from cluster.features.backups.leader import recovery, runs
 from cluster.features.backups.leader.control import BackupControl
 from cluster.features.backups.leader.preview_data import PreviewData
-from cluster.features.backups.restore_steps import RESTING_FEATURE
+from cluster.features.backups.restore_steps import FETCH_FEATURE, RESTING_FEATURE
 from cluster.features.backups.rules.groups import with_backups
 from cluster.features.previews import leader as preview_leader
 from cluster.features.run.leader import RunLeases
@@ -101,6 +101,8 @@ _CAPABILITIES = (
     volume.STACK_BACKUPS_FEATURE,
     volume.EXTRAS_FEATURE,
     RESTING_FEATURE,
+    FETCH_FEATURE,
+    volume_recovery.SPARES_LEASES,
     EXCHANGES,
     ANNOUNCES_RESTART,
     ONE_OFF,
@@ -277,7 +279,7 @@ class DataCluster:
         self.loop.run_forever()
 
     def cut(self, host: Host) -> None:
-        host.is_connected = False
+        host.is_connected = host.has_outage = False
         host.lose_session()
         if self.leader is not None:
             self.leader.expect(host.node_id)
@@ -397,7 +399,8 @@ class Leader:
     async def register(self, host: Host, running: Iterable[TaskId]) -> None:
         if not self._has_begun:  # the real dispatcher refuses such a session too
             raise Unavailable("the term has not begun")
-        request = SessionRequest(description=_description(host.name), running=frozenset(running))
+        description = _description(host.name, is_unfenced=host.is_unfenced)
+        request = SessionRequest(description=description, running=frozenset(running))
         await self._term.register(host.node_id, request)
 
     async def write_statuses(self, updates: Sequence[TaskStatusUpdate]) -> None:
@@ -454,8 +457,9 @@ def _cheap_scrypt(content: bytes, *, salt: bytes, dklen: int, **_: int) -> bytes
 
 
 @functools.cache
-def _description(hostname: str) -> Any:
-    return make_node(hostname, features=_CAPABILITIES).description
+def _description(hostname: str, *, is_unfenced: bool) -> Any:
+    features = (*_CAPABILITIES, volume_recovery.UNFENCED) if is_unfenced else _CAPABILITIES
+    return make_node(hostname, features=features).description
 
 
 class _Manager(MemoryNode):

@@ -48,6 +48,7 @@ from tests.simulation.data_volumes import HostVolumes
 
 if TYPE_CHECKING:
     from tests.simulation.data_cluster import DataCluster, Leader
+    from tests.simulation.data_leases import HostFences
 
 S = TaskState
 LATENCY_S = 0.1
@@ -66,6 +67,9 @@ class Host:
         self.has_reported = False  # its volumes, since the last restore of the cluster
         self.delays_volumes = False  # their reports
         self.delays_statuses = False
+        self.has_outage = False  # it has no session for lack of its engine, but a network
+        self.is_unfenced = False  # as it describes itself
+        self.fences: HostFences | None = None  # the real ones, in place of the leases here
         self.leader: Leader | None = None  # the one with which it has a session
         self.containers: dict[TaskId, Container] = {}
         self.storage = HostVolumes(cluster, self)
@@ -90,7 +94,7 @@ class Host:
     def lose_session(self) -> None:
         """Let the leases run out from now on."""
         self.leader = None
-        for one in self.running():
+        for one in self.running() if self.fences is None else ():
             if one.lease_ends is None and (limits := limits_of(one.task)):
                 loop = self._cluster.loop
                 one.lease_ends = loop.call_later(min(limits.values()), self.kill, one)
@@ -219,6 +223,8 @@ class Host:
         return has_lease and self.is_connected
 
     async def _has_lease(self, one: Container) -> bool:
+        if self.fences is not None:
+            return await self.fences.arm(one)
         if not (volumes := frozenset(limits_of(one.task))):
             return True
         with suppress(ClusterError):
@@ -298,6 +304,8 @@ class Host:
             return
         self._work(one)
         one.state = state
+        if self.fences is not None:
+            self.fences.end(one)
         for mounted in one.mounts:
             self._ledger.stop(mounted.use)
             if mounted.is_anonymous and mounted.use.name not in self.storage.volumes:

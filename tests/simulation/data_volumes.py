@@ -233,7 +233,9 @@ class HostVolumes:
                 return step.record.size_bytes
             case backup_steps.VerifyChecksums():
                 return ""
-            case backup_steps.SetAside() | backup_steps.ExpectBackups():
+            case (
+                backup_steps.SetAside() | backup_steps.ExpectBackups() | restore_steps.FetchImage()
+            ):
                 pass
             case _:
                 assert isinstance(step, backup_steps.RemoveMirror), f"no host knows {step}"

@@ -8,6 +8,7 @@ scripts/simulate --seeds 0..9999 --data      commands and faults, under which no
 scripts/simulate --seeds 0..999 --previews   of these, only those with previews beside other stacks
 scripts/simulate --seeds 0..999 --restores   of these, only restores of stacks that faults interrupt
 scripts/simulate --seeds 0..999 --mishaps    of these, only emptied or failing volumes, and Ctrl-C
+scripts/simulate --seeds 0..999 --leases     of these, only hanging engines and daemons, and fencing
 """
 
 from __future__ import annotations
@@ -24,6 +25,7 @@ from concurrent.futures import ProcessPoolExecutor
 from pathlib import Path
 
 from cluster.runtime.log import log
+from tests.simulation.data_leases import LeaseSimulation, lease_scenario_of
 from tests.simulation.data_mishaps import MishapSimulation, mishap_scenario_of
 from tests.simulation.data_previews import PreviewSimulation, preview_scenario_of
 from tests.simulation.data_restores import RestoreSimulation, restore_scenario_of
@@ -40,6 +42,7 @@ OF_DATA = {
     "previews": (PreviewSimulation, preview_scenario_of),
     "restores": (RestoreSimulation, restore_scenario_of),
     "mishaps": (MishapSimulation, mishap_scenario_of),
+    "leases": (LeaseSimulation, lease_scenario_of),
 }
 FAMILIES = ("group", "members", "storage", "store", *OF_DATA)
 SILENT = logging.CRITICAL
@@ -97,6 +100,7 @@ def main() -> int:
     parser.add_argument("--previews", action="store_true", help="only previews; --data has them")
     parser.add_argument("--restores", action="store_true", help="only restores; --data has them")
     parser.add_argument("--mishaps", action="store_true", help="only mishaps; --data has them")
+    parser.add_argument("--leases", action="store_true", help="only leases; --data has them")
     parser.add_argument("--steps", type=int, default=STEPS, help=f"of a group; {STEPS}")
     parser.add_argument("--hours", type=float, default=0.0, help="simulated time of a group; 0")
     parser.add_argument("--jobs", type=int, default=1, help="processes; 1")
@@ -104,6 +108,7 @@ def main() -> int:
     options.previews |= options.data
     options.restores |= options.data
     options.mishaps |= options.data
+    options.leases |= options.data
     begin = time.monotonic()
     default = FAMILIES[:1] if options.hours else FAMILIES[:3]
     families = [family for family in FAMILIES if getattr(options, family)] or default

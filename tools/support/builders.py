@@ -15,6 +15,7 @@ from cluster.model.meta import Meta
 from cluster.model.network import Network, NetworkAllocation, NetworkSpec
 from cluster.model.node import EngineDescription, Node, NodeDescription, NodeSpec, NodeStatus
 from cluster.model.placement import Placement, PlacementPreference, Platform, SpreadOver
+from cluster.model.reach import WATCHES_PATHS
 from cluster.model.resources import ResourceRequirements, Resources
 from cluster.model.service import (
     GlobalJobMode,
@@ -73,7 +74,13 @@ def make_node(
     generic: tuple[Any, ...] = (),
     arch: str = "x86_64",
     since: float = 0,
-    features: Sequence[str] = (FEATURE, "project files", LASTING_ADDRESSES, *FORMAT_FEATURES),
+    features: Sequence[str] = (
+        FEATURE,
+        "project files",
+        LASTING_ADDRESSES,
+        WATCHES_PATHS,
+        *FORMAT_FEATURES,
+    ),
 ) -> Node:
     return Node(
         id=NodeId(node_id),

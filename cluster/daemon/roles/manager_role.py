@@ -29,6 +29,7 @@ from cluster.control.controller import Controller
 from cluster.daemon.membership.addresses import listening_place
 from cluster.daemon.membership.autolock import Autolock
 from cluster.daemon.membership.state_dir import Membership
+from cluster.daemon.roles.cut_off_nodes import CutOffNodes
 from cluster.daemon.roles.leader_duties import Duty, all_reconcilers, run_duties
 from cluster.daemon.roles.leaderless_diagnosis import check_majority_lost
 from cluster.daemon.roles.leave import (
@@ -143,6 +144,10 @@ class ManagerRole:
             judge_former=self.rivals.judge,
         )
         self._peers.serve_on(self.server)
+        self._cut_off = CutOffNodes(
+            self.store.view, self.raft.transfer_leadership, self._channel_to_leader, clock
+        )
+        self.server.handle(methods.TAKE_OVER, self._cut_off.hand_over)
         self.dispatcher = Dispatcher(
             self.store,
             clock=clock,
@@ -151,6 +156,7 @@ class ManagerRole:
             lagging=self.raft.tracker.lagging,
             is_shut_out=clock.shuts_out,
             responds=host_responds,
+            on_unreached=self._cut_off.note,
         )
         self.dispatcher.serve_on(self.server)
         self._heartbeat_server = HeartbeatServer(credentials, self.dispatcher.beat_with_key)
@@ -490,6 +496,7 @@ class ManagerRole:
             duties = group.create_task(run_duties(self.store, self._duties), name="duties")
             group.create_task(self._become_informed(), name="catching up")
             group.create_task(self._follow_members(), name="members")
+            group.create_task(self._cut_off.run(), name="cut-off nodes")
             for loop in self.features.loops:
                 group.create_task(loop(), name=loop.__qualname__)
             counting = self.counts.follow(self.store, lambda: self.store.is_leader)

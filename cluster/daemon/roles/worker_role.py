@@ -19,6 +19,7 @@ from cluster.agent.node_networks import NodeNetworks
 from cluster.agent.path_lookup import PathLookup
 from cluster.agent.plain_containers import PlainContainerMonitor, PlainContainers
 from cluster.agent.query_responder import QueryResponder
+from cluster.agent.reach_reports import ReachReports
 from cluster.agent.session import Session
 from cluster.agent.task_dependencies import TaskDependencies
 from cluster.agent.volume_reports import VolumeReports
@@ -82,6 +83,7 @@ class RoleContext(msgspec.Struct, frozen=True, kw_only=True):
     new_id: NewId
     node_setups: Sequence[NodeSetup] = ()
     load_features: LoadFeatures = tuple
+    longest_stall_s: Callable[[float], float] = lambda _: 0.0
     on_news: Callable[[], None] = lambda: None
     """Called when another manager leads, and once a manager's state is current."""
 
@@ -148,6 +150,8 @@ class WorkerRole:
             generation=membership.generation,
             beat_without_rpc=beat_without_rpc,
         )
+        self.session.longest_stall_s = context.longest_stall_s
+        self._reach = ReachReports(self.session, self._network_process)
         self._had_networks = networks.is_available()
         self._full_disks: tuple[str, ...] = ()
         self._network_mounts: tuple[str, ...] = ()
@@ -177,6 +181,7 @@ class WorkerRole:
             own_manager=membership.manager_addr,
             run_directory=run_directory,
             forbidden=config.forbidden,
+            describe_soon=self._description_changed.set,
         )
         if "host-binds" not in config.forbidden:
             self._queries.handle(node_paths.PathsOrder, PathLookup().respond, REPORT_PATHS)
@@ -238,6 +243,7 @@ class WorkerRole:
             group.create_task(self._plain_monitor.run(), name="plain container events")
             group.create_task(self.plain_containers.run(), name="plain containers")
             group.create_task(self._queries.run(), name="queries")
+            group.create_task(self._reach.run(), name="reach")
             group.create_task(self._volumes.run(), name="volumes")
             group.create_task(self._node_volumes.watch(self._volumes.report_soon), name="contents")
             for loop in self.features.loops:
@@ -361,6 +367,7 @@ class WorkerRole:
         self._lines.receive(message.lines)
         self._volumes.follow(message.session_id)
         self._key.follow(message.node)
+        self._reach.follow(message.node)
         for follow in self.features.on_message:
             follow(message)
         self.node = message.node

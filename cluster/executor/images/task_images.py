@@ -171,6 +171,13 @@ class Images:
         self._from_managers.add(image)
         return pushed
 
+    async def is_on_managers(self, image: str) -> bool:
+        """Whether an image was pushed to the managers; ``pull_policy`` allows fetching those."""
+        pushed = self.pushed.value
+        if pushed is None or not pushed.name_of(image):
+            return False
+        return await pushed.has(image)
+
     async def pull_ahead(self, order: ImagesOrder) -> ImagesReport:
         """Pull the images of tasks that start later; one that was built here stays."""
         try:

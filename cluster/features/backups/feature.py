@@ -7,6 +7,7 @@ from typing import Final
 
 from cluster.features.backups import convert
 from cluster.features.backups.dependences import RecentDependences
+from cluster.features.backups.failover_findings import cost_findings, key_findings, key_warnings
 from cluster.features.backups.findings import (
     backup_findings,
     restore_test_findings,
@@ -81,9 +82,11 @@ BACKUPS: Final = Feature(
         *restores.ROUTES,
         *preview_data.ROUTES,
     ),
-    admission=Admission(lambda tx, spec, _: check_backups(tx, spec), on_write=check_filled),
+    admission=Admission(lambda tx, spec, _: check_backups(tx, spec), key_warnings, check_filled),
     findings=lambda state, now: (
         *volume_findings(state),
+        *cost_findings(state, now),
+        *key_findings(state),
         *restored_findings(state),
         *restore_findings(state, now),
         *interrupted_findings(state, now),

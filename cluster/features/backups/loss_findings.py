@@ -10,6 +10,7 @@ name. An *owner* is a stack, or a service outside of stacks.
 from collections.abc import Iterator, Sequence, Set
 from typing import Final
 
+from cluster.features.backups.failover_findings import costs_in
 from cluster.features.backups.rules.anonymous import holds_no_data, reported_anonymous
 from cluster.features.backups.rules.groups import group_of
 from cluster.features.backups.rules.obstacles import (
@@ -57,8 +58,13 @@ def loss_findings(state: ClusterState, needed: Set[str]) -> Iterator[Finding]:
 
 
 def left_findings(state: ClusterState) -> Iterator[Finding]:
-    """Yield the data that services have left on a node, while it is away and afterwards."""
+    """Yield the data that services have left on a node, while it is away and afterwards.
+
+    That of a failover is left to `failover_findings`.
+    """
     left = _left_places(state)
+    costs = costs_in(state)
+    awaited = {(cost.volume, cost.failover.node_id) for cost in costs if cost.is_awaited}
     anonymous = _anonymous_places(state)
     for node in state.nodes:
         waiting = [
@@ -68,10 +74,10 @@ def left_findings(state: ClusterState) -> Iterator[Finding]:
         ]
         if node.status.state == "ready":
             yield from (_not_aside(node, volume) for volume in waiting)
-            yield from _aside(state, node, anonymous)
-        elif waiting:
+            yield from _aside(state, node, anonymous, {cost.aside for cost in costs})
+        elif untold := [volume for volume in waiting if (volume.name, node.id) not in awaited]:
             names = (
-                anonymous.get(volume.name) or _plain_name(state, volume.name) for volume in waiting
+                anonymous.get(volume.name) or _plain_name(state, volume.name) for volume in untold
             )
             text = (
                 "services went on without data that is on this node:"
@@ -143,12 +149,14 @@ def _not_aside(node: Node, volume: NodeVolume) -> Finding:
     return finding("warning", "volumes", node, text, remedy)
 
 
-def _aside(state: ClusterState, node: Node, anonymous: dict[str, str]) -> Iterator[Finding]:
-    """Yield the volumes of a node that were set aside; anonymous ones in one finding."""
+def _aside(
+    state: ClusterState, node: Node, anonymous: dict[str, str], told: Set[str]
+) -> Iterator[Finding]:
+    """Yield a node's volumes that were set aside and are not `told`; anonymous ones together."""
     of_anonymous = []
     for volume in node.volumes or ():
         former = volume.labels.get(ASIDE_LABEL)  # the name that it had before
-        if former is None:
+        if former is None or volume.name in told:
             continue
         if until := kept_until(volume.labels):
             text = f"volume {volume.name} keeps what a restore replaced, until {time_text(until)}"

@@ -1,17 +1,30 @@
-"""The steps that find room for a restore, and that back up the data which it has replaced.
+"""The steps that prepare a restore, and that back up the data which it has replaced.
 
-`node.disk_room` and `node.resting_data` carry them out. Data *rests* while no container uses it.
+`node.disk_room`, `node.images` and `node.resting_data` carry them out. Data *rests* while no
+container uses it.
 """
 
 from typing import Final
 
 from cluster.features.volumes.steps import TransferStep
 from cluster.model.node_step import NodeStep
+from cluster.model.registry_login import RegistryAuth
 from cluster.model.spec_struct import ObjectStruct
 from cluster.model.volume import VolumeBackup
 
 RESTING_FEATURE: Final = "backups of resting data"
 """What a node reports if it accepts these steps, and as a leader carries out a whole rollback."""
+
+FETCH_FEATURE: Final = "images for failovers"
+"""What a node reports if it accepts `FetchImage`."""
+
+
+class FetchImage(NodeStep, frozen=True, kw_only=True, tag="fetch image"):
+    """Makes sure that a task with this image and pull policy can be created."""
+
+    image: str
+    pull_policy: str = ""
+    auth: RegistryAuth | None = None
 
 
 class VolumeRoom(ObjectStruct, frozen=True, kw_only=True, gc=False):

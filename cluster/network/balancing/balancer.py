@@ -17,8 +17,9 @@ from cluster.network.balancing import balancer_rules
 from cluster.network.balancing.half_open_connections import HalfOpenConnections
 from cluster.network.device_names import TABLE
 from cluster.network.kernel import namespaces
-from cluster.network.kernel.conntrack import Connection, Conntrack, keep_half_closed
+from cluster.network.kernel.conntrack import ESTABLISHED, Connection, Conntrack, keep_half_closed
 from cluster.network.kernel.nftables import Nftables
+from cluster.network.paths.dead_connections import OpenConnection
 
 
 class Balancer:
@@ -34,8 +35,12 @@ class Balancer:
         self._applied: balancer_rules.Balancing | None = None
         self._changes = 0
 
-    def apply(self, network: NetworkView, own_index: int) -> None:
-        """Apply one IP version of a network's view, then delete connections to removed tasks."""
+    def apply(self, network: NetworkView, own_index: int) -> list[OpenConnection]:
+        """Apply one IP version of a network's view, then delete connections to removed tasks.
+
+        Returns:
+            The TCP connections that removed tasks of other nodes have left open.
+        """
         wanted = balancer_rules.plan_balancing(network, own_index)
         added = vips_of(wanted) - vips_of(self._applied or balancer_rules.Balancing())
         self._changes += 1
@@ -56,8 +61,7 @@ class Balancer:
         # skipped if the counter shows that no datagram was sent to an unserved address.
         if added and self._nftables.counter(self._family, TABLE, balancer_rules.UNSERVED):
             self._conntrack.delete_if(lambda flow: was_refused(flow, added))
-        if self.half_open.follow(network.tasks):
-            self._conntrack.delete_if(self._is_stale)
+        return self._forget_removed(network, own_index)
 
     def verify(self) -> bool:
         """Return whether the rules still exist; if not, the next `apply` loads them again."""
@@ -77,6 +81,23 @@ class Balancer:
         """Close all sockets and leave the rules in place."""
         self._nftables.close()
         self._conntrack.close()
+
+    def _forget_removed(self, network: NetworkView, own_index: int) -> list[OpenConnection]:
+        before = self.half_open.tasks
+        if not self.half_open.follow(network.tasks) or not self._conntrack.count():
+            return []
+        lost = {
+            address: task
+            for address, task in before.items()
+            if task.node_index != own_index and self.half_open.has_ended(address)
+        }
+        left_open: list[OpenConnection] = []
+        for flow in self._conntrack.connections():
+            ends = (flow.client, flow.reply_source) if flow.state == ESTABLISHED else ()
+            left_open += (OpenConnection(lost[end], flow) for end in ends if end in lost)
+            if self._is_stale(flow):
+                self._conntrack.delete(flow)
+        return left_open
 
     def _is_stale(self, connection: Connection) -> bool:
         """Whether a connection is one of a task that ended, or a UDP flow to one that is ending."""

@@ -54,7 +54,7 @@ class HalfOpenConnections:
         paused = {
             address
             for address, task in before.items()
-            if task.state == "serving" and address in ids and not self.is_serving(address)
+            if address in ids and _is_paused(task, self.tasks[address])
         }
         self.withdraw(paused)
         # With no earlier view, tasks may have ended before this process started.
@@ -101,6 +101,12 @@ class HalfOpenConnections:
         opening = {c.reply_source for c in found if _key(c) not in lost} - overdue
         self._withdrawn = {a: until for a, until in self._withdrawn.items() if a in opening}
         return frozenset(self._withdrawn)
+
+
+def _is_paused(before: TaskEndpoint, now: TaskEndpoint) -> bool:
+    """Whether a task has ceased to serve, or to be the last resort of its service."""
+    was_dropped = before.is_fallback and not now.is_fallback
+    return now.state != "serving" and (before.state == "serving" or was_dropped)
 
 
 def _key(connection: Connection) -> bytes:

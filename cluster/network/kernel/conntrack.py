@@ -44,12 +44,14 @@ INFO_TCP = 1
 TCP_STATE = 1
 SYN_SENT = 1
 SYN_RECEIVED = 2
+ESTABLISHED = 3
 TIME_WAIT = 7
 STATISTICS_ENTRIES = 1
 TUPLE_IP = 1
 TUPLE_PROTO = 2
 SOURCE_AND_DESTINATION = {socket.AF_INET: (1, 2), socket.AF_INET6: (3, 4)}
 PROTO_NUM = 1
+PROTO_SRC_PORT = 2
 PROTO_DST_PORT = 3
 
 HALF_CLOSED_TIMEOUT_S = 3600
@@ -81,6 +83,7 @@ class Connection(msgspec.Struct, frozen=True, kw_only=True):
     tuple_bytes: bytes
     zone: bytes
     id: bytes = b""
+    client_port: int = 0
 
 
 class Conntrack:
@@ -168,6 +171,7 @@ def _connection(body: bytes, family: socket.AddressFamily) -> Connection | None:
         tuple_bytes=original,
         zone=top.get(ZONE, b""),
         id=top.get(ID, b""),
+        client_port=int.from_bytes(protocol.get(PROTO_SRC_PORT, b""), "big"),
     )
 
 

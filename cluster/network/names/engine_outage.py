@@ -1,4 +1,4 @@
-"""Answers the DNS queries of containers while the engine is down, as under ``live-restore``.
+"""Answers the DNS queries of containers while the engine hangs, or is down under ``live-restore``.
 
 Containers ask the engine's resolver in their own namespace, which ends with the engine. Until it is
 back, rules there lead queries over UDP to a socket of `dns_server`. The kernel removes the rules
@@ -8,7 +8,7 @@ when `cluster.network.netd_process` ends (``flags owner``, from Linux 5.12 on).
 import asyncio
 import contextlib
 import socket
-from collections.abc import Awaitable, Callable
+from collections.abc import AsyncGenerator, Awaitable, Callable
 from pathlib import Path
 from typing import Any, Final
 
@@ -21,8 +21,12 @@ from cluster.network.node_network import NodeNetwork
 from cluster.runtime.log import log
 
 RETRY_INTERVAL_S: Final = 0.5
-RARE_EVENTS: Final = b'GET /events?filters={"type":["daemon"]} HTTP/1.1\r\nHost: engine\r\n\r\n'
-"""The response begins when the engine is ready, and ends with the engine."""
+PING: Final = b"GET /_ping HTTP/1.1\r\nHost: engine\r\n\r\n"
+"""The engine answers once it is ready, and keeps the connection open until it ends."""
+
+PING_EVERY_S: Final = 3.0
+HANG_S: Final = 3.0
+"""An engine that takes longer to answer a ping keeps the queries of containers waiting too."""
 
 ENGINE_RESOLVER: Final = "127.0.0.11"
 RULES: Final = """table ip {table} {{
@@ -34,7 +38,7 @@ RULES: Final = """table ip {table} {{
     }}
 }}"""
 
-_READ_BYTES: Final = 1 << 16  # the events are dropped; only the end of their stream matters
+_READ_BYTES: Final = 1 << 16  # the answers are dropped; it only matters that they come
 
 
 async def answer_without_engine(
@@ -53,15 +57,13 @@ async def answer_without_engine(
         await call(rules.run, RULES.format(table=TABLE, resolver=ENGINE_RESOLVER, port=port))
 
     tried: set[str] = set()
-    async with contextlib.AsyncExitStack() as opened:
-        while True:
-            with contextlib.suppress(OSError):
-                reader, writer = await asyncio.open_unix_connection(engine_socket)
-                with contextlib.closing(writer):
-                    writer.write(RARE_EVENTS)
-                    while await reader.read(_READ_BYTES):
-                        await opened.aclose()
-                        tried.clear()
+    states = contextlib.aclosing(_engine_states(engine_socket))
+    async with contextlib.AsyncExitStack() as opened, states as answers:
+        async for is_answering in answers:
+            if is_answering:
+                await opened.aclose()
+                tried.clear()
+                continue
             for endpoint in network.state.endpoints.values():
                 is_in_ingress = endpoint.is_gateway and not endpoint.ingress_address
                 has_names = endpoint.is_joined and not is_in_ingress
@@ -75,4 +77,30 @@ async def answer_without_engine(
                         log.warning(
                             "cannot answer DNS queries without the engine", error=str(error)
                         )
-            await asyncio.sleep(RETRY_INTERVAL_S)
+
+
+async def _engine_states(engine_socket: Path) -> AsyncGenerator[bool, None]:
+    """Yield again and again whether the engine answers; its end is noticed at once."""
+    while True:
+        with contextlib.suppress(OSError):
+            reader, writer = await asyncio.open_unix_connection(engine_socket)
+            with contextlib.closing(writer):
+                while not reader.at_eof():
+                    writer.write(PING)
+                    while (answer := await _read(reader, HANG_S)) is None:
+                        yield False
+                    if answer:
+                        yield True
+                    while await _read(reader, PING_EVERY_S):
+                        pass  # this was the rest of the answer
+        yield False
+        await asyncio.sleep(RETRY_INTERVAL_S)
+
+
+async def _read(reader: asyncio.StreamReader, timeout_s: float) -> bytes | None:
+    """Return what arrives, which is empty at the end, or None if nothing does in time."""
+    try:
+        async with asyncio.timeout(timeout_s):
+            return await reader.read(_READ_BYTES)
+    except TimeoutError:
+        return None

@@ -11,6 +11,7 @@ limited time, to run the containers of a volume with `failover_after` (`node.fen
 
 import asyncio
 import contextlib
+import math
 from collections.abc import Callable, Sequence
 from functools import partial
 from typing import Final
@@ -23,23 +24,30 @@ from cluster.errors import ClusterError, FailedPrecondition, Unavailable
 from cluster.features.backups import steps
 from cluster.features.backups.leader.restores import Restores
 from cluster.features.backups.rules import failover, lost_volumes
-from cluster.features.backups.rules.restore_plan import RestorePlan, joined
+from cluster.features.backups.rules.leases import granted_lease
+from cluster.features.backups.rules.restore_plan import RestorePart, RestorePlan, joined
 from cluster.features.volumes.leader.host_directories import leave_directory
 from cluster.features.volumes.leader.transfers import Report
 from cluster.locality.homes import home_node, homes_of, left_volumes, set_home
 from cluster.model.audit import CLUSTER_ITSELF
 from cluster.model.node import Node
 from cluster.model.units import Timestamp
+from cluster.model.volume_failover import Failover
 from cluster.model.volume_recovery import Lease, LeftVolume
 from cluster.runtime.clock import Clock
 from cluster.runtime.log import log
-from cluster.runtime.task_group import run_beside
+from cluster.runtime.task_group import TaskGroup, run_beside
 from cluster.store.audit_log import record_volume
 from cluster.store.transaction import ClusterStore, Transaction
 
 LOOK_S: Final = 1.0
 RETRY_S: Final = 15.0
 ASIDE_TIMEOUT_S: Final = 60.0
+FETCH_TIMEOUT_S: Final = 600.0
+
+LAPSE_S: Final = 8.0
+"""A node renews its leases every two seconds. After so long, a failover is to be expected."""
+
 _ERROR_CHARACTERS: Final = 300  # the tasks that wait show the error of a failover
 
 Start = Callable[[str], object]
@@ -62,7 +70,11 @@ class VolumeRecovery:
     async def run(self, start: Start) -> None:
         """Recover what is due, and set aside what has come back; run while this manager leads."""
         try:
-            await run_beside(self._start_due_failovers(start), self._settle_left_volumes())
+            await run_beside(
+                self._start_due_failovers(start),
+                self._fetch_images_early(),
+                self._settle_left_volumes(),
+            )
         finally:
             self._down_s = {}
             self._tried_s = {}
@@ -72,11 +84,12 @@ class VolumeRecovery:
 
         def work(tx: Transaction) -> Lease:
             node = tx.state.node(caller.node_id)
-            homes = homes_of(tx.state)
-            if node is None or node.status.state == "down":
-                raise Unavailable("this node counts as down")
-            others = {name for name, home in homes.items() if home.node_id != node.id}
-            return Lease(volumes=request.volumes - others)
+            granted = granted_lease(tx.state, node, request)
+            if node is not None and node.status.state == "down":
+                outage = node.id, node.status.since
+                self._down_s = {**self._down_s, outage: self._clock.monotonic_s()}
+                _set_has_lease(tx, node, has_lease=True)
+            return granted
 
         return await self._store.update(work)
 
@@ -112,6 +125,8 @@ class VolumeRecovery:
         def record(tx: Transaction) -> None:
             for part in plan.parts:
                 _record(tx, failover.ACTION, part.volume, part.node)
+                if lost_node := lost_nodes.get(part.volume):
+                    _note_cost(tx, part, lost_node)
 
         async def wait() -> None:
             while left_s := self._due_in_s(names):  # noqa: ASYNC110
@@ -119,10 +134,39 @@ class VolumeRecovery:
             if _backups_in(self._plan(names)) != _backups_in(plan):
                 raise Unavailable(f"the newest backup of volume {names[0]} has changed meanwhile")
 
+        self._due_in_s(names)  # raises if there will be no failover
+        await self._fetch_images(self._plan(names))
         is_early = self._due_in_s(names) > 0
         plan = self._plan(names)
+        state = self._store.view()
+        with_data = (name for name in plan.targets if not lost_volumes.is_cache(state, name))
+        lost_nodes = {name: home_node(state, name) for name in with_data}
         await self._restores.replace(plan, report, check, record, wait if is_early else None)
         log.warning("volumes recovered from backups", volumes=",".join(plan.targets))
+
+    async def _fetch_images(self, plan: RestorePlan) -> None:
+        """Have the targets get their images; without them, data would be given up for nothing."""
+        for node, step in failover.images_to_fetch(self._store.view(), plan):
+            await self._requests.carry_out(node, step, timeout_s=FETCH_TIMEOUT_S)
+
+    async def _fetch_images_early(self) -> None:
+        """Use the wait for each failover to fetch its images once; the failover reports errors."""
+        begun: set[str] = set()
+        async with TaskGroup() as group:
+            while True:
+                state = self._store.view()
+                now_s = self._clock.monotonic_s()
+                awaited = failover.awaited_volumes(state, self._down_s)
+                begun.intersection_update(awaited)
+                for name in sorted(set(awaited) - begun):
+                    if math.isfinite(failover.due_in_s(state, name, self._down_s, now_s)):
+                        begun.add(name)
+                        group.create_task(self._try_fetching(name))
+                await asyncio.sleep(LOOK_S)
+
+    async def _try_fetching(self, name: str) -> None:
+        with contextlib.suppress(ClusterError):
+            await self._fetch_images(self._plan([name]))
 
     def _due_in_s(self, names: Sequence[str]) -> float:
         """Return the time until the failover of volumes is due, or raise if that is not soon."""
@@ -146,7 +190,20 @@ class VolumeRecovery:
                 if self._claim_attempt(lost_volumes.lost_with(state, name)):
                     with contextlib.suppress(FailedPrecondition):  # it is being recovered
                         start(name)
+            if any(map(self._has_lapsed, state.nodes.each("state", "down"))):
+                with log.warning_on(ClusterError, event="cannot record that a lease has lapsed"):
+                    await self._store.update(self._note_lapsed_leases)
             await asyncio.sleep(LOOK_S)
+
+    def _has_lapsed(self, node: Node) -> bool:
+        """Whether a node that is down has ceased to renew its leases."""
+        now_s = self._clock.monotonic_s()
+        renewed_s = self._down_s.get((node.id, node.status.since), now_s)
+        return node.status.has_lease and now_s - renewed_s > LAPSE_S
+
+    def _note_lapsed_leases(self, tx: Transaction) -> None:
+        for node in filter(self._has_lapsed, tx.state.nodes.find("state", "down")):
+            _set_has_lease(tx, node, has_lease=False)
 
     def _claim_attempt(self, work: object) -> bool:
         """Return whether `work` was not tried within `RETRY_S`; if so, it counts as tried now."""
@@ -190,6 +247,16 @@ class VolumeRecovery:
                 _record(tx, "volume set aside", left.aside, node)
 
         await self._store.update(end)
+
+
+def _set_has_lease(tx: Transaction, node: Node, *, has_lease: bool) -> None:
+    if node.status.has_lease != has_lease:
+        tx.update(replace(node, status=replace(node.status, has_lease=has_lease)))
+
+
+def _note_cost(tx: Transaction, part: RestorePart, lost: Node) -> None:
+    record = Failover(at=tx.now, taken_at=part.taken_at, node_id=lost.id, node_name=lost.shown_name)
+    set_home(tx, part.volume, replace(homes_of(tx.state)[part.volume], failover=record))
 
 
 def _cancelled(name: str) -> Unavailable:

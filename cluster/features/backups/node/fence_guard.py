@@ -34,14 +34,15 @@ def main(lease: str) -> None:
         except FileNotFoundError:
             return
         if time.clock_gettime(time.CLOCK_BOOTTIME) >= float(until_s):
-            _kill(_processes(container), f"{lease}~killed")
+            _kill(processes_of(container), f"{lease}~killed")
         # After SIGTERM, wait for the container: a host that shuts down stops its containers.
-        if stop_signals and not _processes(container):
+        if stop_signals and not processes_of(container):
             return
         time.sleep(_LOOK_S)
 
 
-def _processes(container: str) -> list[int]:
+def processes_of(container: str) -> list[int]:
+    """Return the IDs of the processes of a container."""
     found = []
     for name in filter(str.isdigit, os.listdir("/proc")):
         with contextlib.suppress(OSError), open(f"/proc/{name}/cgroup", "rb") as file:

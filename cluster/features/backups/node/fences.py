@@ -6,20 +6,27 @@ which this node has *asked* for it, so it ends before the leader thinks that it 
 that kills it when the lease ends, even if ``stackd`` has died. A guard that dies is replaced.
 Leases are files in memory, so they outlast ``stackd``, and a reboot ends them together with the
 containers.
+
+Where no failover could follow, killing a container would only do harm. The node then reports that
+it is `UNFENCED`, and the leader fails none of its volumes over. Its leases become *endless* only
+after the leader has confirmed that, and it takes the report back only after the last of them is
+limited again.
 """
 
 import asyncio
 import contextlib
 import fcntl
+import math
 import os
 import subprocess
 import sys
 import time
-from collections.abc import Awaitable, Callable
+from collections.abc import Awaitable, Callable, Iterator, Sequence
 from pathlib import Path
 from typing import Final, NamedTuple
 
 from cluster.errors import ClusterError, Unavailable
+from cluster.features.backups.node import fence_guard
 from cluster.features.backups.rules.lease_limits import limits_of
 from cluster.locality.policies import policies_of
 from cluster.model.ids import TaskId
@@ -55,12 +62,29 @@ class _Fenced(NamedTuple):
 class VolumeFences:
     """The leases of one node."""
 
-    def __init__(self, directory: Path, ask: AskLease) -> None:
-        """Keep them in `directory`, which a reboot empties; `ask` calls the leader."""
+    def __init__(
+        self,
+        directory: Path,
+        ask: AskLease,
+        has_outage: Callable[[], bool] = lambda: False,
+        report_unfenced: Callable[[bool], None] = lambda _: None,
+    ) -> None:
+        """Keep them in `directory`, which a reboot empties.
+
+        Args:
+            directory: has a file for each lease.
+            ask: calls the leader.
+            has_outage: whether the engine does not respond.
+            report_unfenced: sets whether the node reports `UNFENCED`, beginning with this call.
+        """
         self._directory = directory
         self._ask = ask
         self._fenced: dict[TaskId, _Fenced] = {}
         self._has_any = asyncio.Event()
+        self._has_outage = has_outage
+        self._report_unfenced = report_unfenced
+        self._is_unfenced = self._has_endless_lease()  # of an earlier stackd
+        report_unfenced(self._is_unfenced)
 
     async def run(self) -> None:
         """Renew the leases and keep their guards running, until cancelled."""
@@ -95,7 +119,7 @@ class VolumeFences:
             return
         if container.phase in {"ended", "removed"}:
             self.end(task.id)
-        elif container.phase == "running" and task.id not in self._fenced:
+        elif container.phase == "running" and not self._covers(task):
             fenced = self._add(task, container.container_id)
             if not (self._directory / task.id).exists():
                 with contextlib.suppress(OSError):  # the next renewal writes it
@@ -121,6 +145,11 @@ class VolumeFences:
                 self.end(task_id)
                 path.unlink(missing_ok=True)
 
+    def _covers(self, task: Task) -> bool:
+        """Whether a task has a lease, and it is for all the volumes that it names by now."""
+        fenced = self._fenced.get(task.id)
+        return fenced is not None and fenced.volumes.issuperset(limits_of(task))
+
     def _add(self, task: Task, container_id: str) -> _Fenced:
         self._fenced[task.id] = _Fenced(container_id, frozenset(limits_of(task)), _limit_s(task))
         self._has_any.set()
@@ -137,14 +166,30 @@ class VolumeFences:
 
     async def _renew(self) -> None:
         asked_s = _since_boot_s()
-        granted = set[str]()
-        volumes = sorted({name for fenced in self._fenced.values() for name in fenced.volumes})
-        for first in range(0, len(volumes), LEASE_VOLUMES):
-            part = frozenset(volumes[first : first + LEASE_VOLUMES])
-            granted |= (await self._ask(Lease(volumes=part))).volumes
+        in_outage = self._has_outage()
+        wanted = list(self._fenced.values())
+        if in_outage:  # the engine cannot say which containers have ended
+            wanted = await asyncio.to_thread(_running, wanted)
+        if not wanted:
+            return
+        try:
+            responses = [await self._ask(one) for one in _requests(wanted, in_outage=in_outage)]
+        except ClusterError:
+            if self._is_unfenced or any(fenced.volumes for fenced in wanted):
+                raise
+            responses = [Lease()]  # no container has data yet, so nothing can fail over
+        granted = {name for response in responses for name in response.volumes}
+        is_endless = self._is_unfenced and all(response.is_endless for response in responses)
         for task_id, fenced in self._fenced.items():
             if fenced.volumes <= granted:
-                self._write_lease(task_id, fenced, asked_s)
+                self._write_lease(task_id, fenced, math.inf if is_endless else asked_s)
+        is_needless = all(response.is_needless for response in responses)
+        self._is_unfenced = is_needless or (self._is_unfenced and self._has_endless_lease())
+        self._report_unfenced(self._is_unfenced)
+
+    def _has_endless_lease(self) -> bool:
+        leases = (path for path in self._directory.glob("*") if "~" not in path.name)
+        return any(path.read_text().endswith(f" {math.inf}") for path in leases)
 
     async def _guard_all(self) -> None:
         for task_id in tuple(self._fenced):
@@ -175,6 +220,17 @@ class VolumeFences:
                 timeout=GUARD_START_S,
                 check=True,
             )
+
+
+def _running(fenced: Sequence[_Fenced]) -> list[_Fenced]:
+    return [one for one in fenced if fence_guard.processes_of(one.container_id)]
+
+
+def _requests(fenced: Sequence[_Fenced], *, in_outage: bool) -> Iterator[Lease]:
+    """Yield at least one request, as its response also says whether leases are needless."""
+    volumes = sorted({name for one in fenced for name in one.volumes})
+    for first in range(0, max(1, len(volumes)), LEASE_VOLUMES):
+        yield Lease(volumes=frozenset(volumes[first : first + LEASE_VOLUMES]), in_outage=in_outage)
 
 
 def _limit_s(task: Task) -> int:

@@ -1,21 +1,23 @@
 """Adds leases (`fences`) and the restoring of dumps (`dumps`) to the life of a task's container."""
 
-from pathlib import Path
-
-from cluster.engine.engine import Engine
 from cluster.executor.volumes.volume_hooks import VolumeHooks
 from cluster.features.backups.node import dumps
-from cluster.features.backups.node.fences import AskLease, VolumeFences
+from cluster.features.backups.node.fences import ASK_TIMEOUT_S, VolumeFences
+from cluster.features.interface import NodeContext
 from cluster.model.hooks import HookResult
 from cluster.model.task import Task
+from cluster.model.volume_recovery import UNFENCED, Lease
+from cluster.rpc import methods
 
 
 class BackupHooks(VolumeFences, VolumeHooks):
     """The hooks of a node with backups; `VolumeHooks` describes the methods."""
 
-    def __init__(self, engine: Engine, leases: Path, ask: AskLease) -> None:
-        super().__init__(leases, ask)
-        self._engine = engine
+    def __init__(self, node: NodeContext) -> None:
+        self._node = node
+        self._engine = node.engine
+        leases = node.run_directory.with_name(f"{node.run_directory.name}.leases")
+        super().__init__(leases, self._ask_leader, lambda: node.session.has_outage, self._report)
 
     async def prepare(self, task: Task) -> None:
         await dumps.prepare_restore(self._engine, task)
@@ -25,3 +27,18 @@ class BackupHooks(VolumeFences, VolumeHooks):
 
     async def restore(self, task: Task, container_id: str) -> HookResult:
         return await dumps.restore(self._engine, task, container_id)
+
+    async def _ask_leader(self, request: Lease) -> Lease:
+        session = self._node.session
+        call = session.call_leader if request.in_outage else session.call
+        return await call(methods.RENEW_LEASE, request, timeout_s=ASK_TIMEOUT_S)
+
+    def _report(self, is_unfenced: bool) -> None:  # noqa: FBT001 - it is a callback
+        capabilities = self._node.capabilities
+        if is_unfenced == (UNFENCED in capabilities):
+            return
+        if is_unfenced:
+            capabilities.append(UNFENCED)
+        else:
+            capabilities.remove(UNFENCED)
+        self._node.describe_soon()

@@ -7,6 +7,10 @@ requested before the log entry that marked the node down. A leader that has seen
 waits on its own monotonic clock for longer than a lease lasts, and a new leader begins that wait
 anew. No wall clock counts. `leader.recovery` acts on these decisions.
 
+There are two exceptions (`leases`). A node that is down only for lack of its engine gets leases for
+the containers that still run, and each of them begins the wait anew. And a node that has reported
+itself as unfenced may have leases that never end, so it gets no failover at all.
+
 A service with only anonymous volumes has no lease, and waits only for as long as a reboot takes
 (`lost_volumes.is_cache`).
 
@@ -17,11 +21,12 @@ aside* by moving its data to a volume with another name.
 """
 
 import math
-from collections.abc import Mapping
+from collections.abc import Iterator, Mapping
 from itertools import islice
 from typing import Final, Literal
 
 from cluster.errors import FailedPrecondition
+from cluster.features.backups.restore_steps import FETCH_FEATURE, FetchImage
 from cluster.features.backups.rules.anonymous import holds_no_data
 from cluster.features.backups.rules.groups import BackupSet, backup_sets
 from cluster.features.backups.rules.lost_volumes import (
@@ -40,8 +45,9 @@ from cluster.locality.homes import home_node, homes_of
 from cluster.locality.renewal import REBOOT_NS
 from cluster.locality.restored import doubt_about
 from cluster.locality.storage import Storage, storage_map
-from cluster.model.hooks import runs_of
+from cluster.model.hooks import extensions_of, runs_of, step_task
 from cluster.model.ids import NodeId
+from cluster.model.image_origin import registry_host
 from cluster.model.node import Node
 from cluster.model.task_state import TaskState
 from cluster.model.units import SECOND_NS, Timestamp
@@ -61,7 +67,8 @@ STAGING_BYTES_PER_S: Final = 100 * 10**6
 needs, as the lost node may only be rebooting, and no user can restore the volume meanwhile."""
 
 SeenDown = Mapping[tuple[NodeId, Timestamp], float]
-"""For each outage of a node, the monotonic time at which this leader first saw it."""
+"""For each outage of a node, the monotonic time at which this leader first saw it, or has last
+granted a lease in it."""
 
 Fate = Literal["wait", "keep", "set aside", "discard"]
 """What happens to a volume that was left. "discard" sets it aside if its node finds data in it."""
@@ -75,10 +82,36 @@ def seen_down(state: ClusterState, before: SeenDown, now_s: float) -> SeenDown:
 
 def volumes_to_begin(state: ClusterState, seen: SeenDown, now_s: float) -> list[str]:
     """Return the volumes for which a task waits, and whose failover may begin."""
+    return [name for name in awaited_volumes(state, seen) if may_begin(state, name, seen, now_s)]
+
+
+def awaited_volumes(state: ClusterState, seen: SeenDown) -> list[str]:
+    """Return the volumes for which a task waits, if any volume may be lost."""
     is_any_lost = seen or any(home_node(state, name) is None for name in homes_of(state))
     waiting = state.tasks.find("state", TaskState.PENDING.name) if is_any_lost else ()
     names = {volume.name for task in waiting if task.is_wanted for volume in volumes_of(task)}
-    return [name for name in sorted(names) if may_begin(state, name, seen, now_s)]
+    return sorted(names)
+
+
+def images_to_fetch(state: ClusterState, plan: RestorePlan) -> Iterator[tuple[Node, FetchImage]]:
+    """Yield the images of the tasks that wait for a plan's volumes, each with its new node."""
+    for task in state.tasks.find("state", TaskState.PENDING.name):
+        service = state.service(task.service_id)
+        nodes = (plan.targets[one.name] for one in volumes_of(task) if one.name in plan.targets)
+        node = next(nodes, None)
+        if (
+            service is None
+            or not task.is_wanted
+            or node is None
+            or not node.supports(FETCH_FEATURE)
+        ):
+            continue
+        for run in (task, *(step_task(task, number) for number in task.steps)):
+            image = run.spec.container.image
+            has_login = registry_host(image) == registry_host(task.spec.container.image)
+            auth = service.registry_auth if has_login else None
+            pull_policy = extensions_of(run.spec).pull_policy
+            yield node, FetchImage(image=image, pull_policy=pull_policy, auth=auth)
 
 
 def may_begin(state: ClusterState, name: str, seen: SeenDown, now_s: float) -> bool:

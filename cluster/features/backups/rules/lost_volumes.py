@@ -16,6 +16,7 @@ from cluster.features.backups.rules import groups
 from cluster.features.backups.rules.anonymous import anonymous_with
 from cluster.features.backups.rules.health import max_age_ns, with_data
 from cluster.features.backups.rules.lease_limits import limits_of
+from cluster.features.backups.rules.members import membership_of
 from cluster.features.backups.rules.obstacles import shown_name, stranded
 from cluster.features.backups.rules.partial_runs import about_newer
 from cluster.features.backups.rules.restore_plan import DAMAGE_HINT
@@ -30,7 +31,7 @@ from cluster.model.task_state import TaskState
 from cluster.model.units import SECOND_NS, Timestamp
 from cluster.model.volume import STACK_BACKUPS_FEATURE
 from cluster.model.volume_mounts import volumes_of
-from cluster.model.volume_recovery import FEATURE
+from cluster.model.volume_recovery import FEATURE, UNFENCED
 from cluster.store.state import ClusterState
 from stack.engine_api.phrases import FAILS_OVER_AFTER, RESTORE_COMMAND
 from stack.engine_api.wording import counted
@@ -213,8 +214,18 @@ def stops_after_s(state: ClusterState, name: str) -> int:
     users = list(users_of(state, node, lost_with(state, name)))
     if reason := next(_against_failover(state, name, group, node, users), ""):
         raise FailedPrecondition(reason)
+    if node.supports(UNFENCED):
+        raise FailedPrecondition(
+            f"{node.shown_name} stops no containers, since no failover was possible before"
+        )
     limits_s = [min(limits_of(task).values()) for task in users if _may_run(task)]
     return max([failover_after_s, *limits_s])
+
+
+def can_never_fail_over(state: ClusterState, name: str, node: Node) -> bool:
+    """Whether the services of a volume on a node rule its failover out, whatever happens."""
+    group = groups.group_of(state, name)
+    return group is not None and any(_lasting_obstacles(state, name, group, node))
 
 
 def users_of(state: ClusterState, node: Node, names: Sequence[str]) -> Iterator[Task]:
@@ -302,7 +313,7 @@ def _against_failover(
     live = [task for task in users if _may_run(task)]
     if node.spec.availability == "drain":
         yield f"{node.shown_name} is drained"
-    yield from _left_behind(state, name, group, node)
+    yield from _lasting_obstacles(state, name, group, node)
     for task in live:
         if not limits_of(task):
             yield f"{task.name} was started without failover_after"
@@ -321,6 +332,17 @@ def _against_failover(
     ages_ns = [node.status.since - kept.taken_at for kept in groups.backup_sets(state, names)]
     if homes_of(state)[name].backup_error and min(ages_ns, default=0) > max_age_ns(group):
         yield "backups had been failing, and more would be lost than `every` says"
+
+
+def _lasting_obstacles(
+    state: ClusterState, name: str, group: groups.BackupGroup, node: Node
+) -> Iterator[str]:
+    """Yield the reasons against a failover that only a change of the services would end."""
+    yield from _left_behind(state, name, group, node)
+    spec = group.members[name].service.spec
+    membership = membership_of(state, spec)
+    if membership is not None and membership.is_certain:
+        yield f"{spec.name} replicates with {', '.join(membership.peers)}, and must not go back"
 
 
 def _may_run(task: Task) -> bool:

@@ -29,6 +29,7 @@ from cluster.model.stack import stack_of
 from cluster.model.task import Task
 from cluster.model.task_state import TaskState
 from cluster.model.units import SECOND_NS, Timestamp
+from cluster.model.volume_recovery import UNFENCED
 from cluster.orchestrator.restart_policy import policy_of
 from cluster.orchestrator.scheduled_services import is_scheduled
 from cluster.raft.quorum import majority
@@ -229,7 +230,9 @@ class _Loss:
             if service is None or task.node_id == self.trial.node.id:
                 continue
             limits_s = limits_of(task).values()
-            if limits_s and _is_serving(self._before, task):
+            node = self._before.node(task.node_id)
+            is_fenced = limits_s and node is not None and not node.supports(UNFENCED)
+            if is_fenced and _is_serving(self._before, task):
                 text = (
                     "It runs on another node, but failover_after stops it there after"
                     f" {min(limits_s)}s without a leader."

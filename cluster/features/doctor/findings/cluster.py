@@ -35,6 +35,7 @@ from cluster.features.doctor.findings.services import (
 from cluster.features.doctor.findings.storage import storage_findings
 from cluster.features.doctor.findings.subnets import subnet_findings
 from cluster.features.doctor.findings.tokens import token_findings
+from cluster.features.doctor.findings.unsteady import bad_path_findings, silence_findings
 from cluster.locality.restored import way_to_reports
 from cluster.model.address_family import family_of
 from cluster.model.certificate_expiry import RENEW
@@ -202,8 +203,9 @@ def findings(
         if response.content.network is not None
     }
     found += exposure.firewall_findings(state, bypassed)
-    # Plain and encrypted networks may give the same finding, which is shown once.
-    found += dict.fromkeys(path_findings(state, responses))
+    # The probes of plain and encrypted networks, and the nodes' own, may give the same finding.
+    found += dict.fromkeys((*path_findings(state, responses), *bad_path_findings(state)))
+    found += silence_findings(state, now)
     found += volume_port_findings(state, responses)
     return tuple(sorted(found, key=_rank))
 

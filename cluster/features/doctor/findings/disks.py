@@ -79,7 +79,8 @@ def aside_findings(
     described = (_aside_text(volume, sizes.get(volume.name), now) for volume in asides)
     text = f"keeps data that was set aside: {name_some(described, _MOST_NAMED)}"
     names = " ".join(quote(volume.name) for volume in asides[:_MOST_NAMED])
-    remedy = f"if nobody needs it: stack volume rm --node {typed_name} {names}"
+    removal = f"stack volume rm --node {typed_name} {names}"
+    remedy = f"it may have writes that exist nowhere else; once you have saved those: {removal}"
     yield finding("note", "disk", node, text, remedy)
 
 

@@ -58,6 +58,8 @@ def service_findings(state: ClusterState, now: Timestamp) -> Iterator[Finding]:
     down = {node.id: node for node in state.nodes if node.status.state == "down"}
     for service in state.services:
         problem = service_problem(state, service, now)
+        if problem is not None and problem.kind == "node":
+            problem = None  # the node has one finding for all its services
         if problem is not None and problem.severity != "note" and not _is_paused(service):
             yield _of_problem(state, service, problem)
         elif failures := list(_failure_findings(state, service, down, now)):

@@ -11,7 +11,6 @@ import pytest
 from cluster.dispatcher.heartbeats import BEATS_A_SECOND
 from cluster.dispatcher.node_status import (
     DOWN_MESSAGE,
-    GOODBYE_MESSAGE,
     LEFT_MESSAGE,
     UNKNOWN_MESSAGE,
 )
@@ -20,7 +19,7 @@ from cluster.model.attachment import Attachment
 from cluster.model.cluster import ClusterSpec, DispatcherConfig
 from cluster.model.ids import NetworkId, NodeId, TaskId
 from cluster.model.meta import Meta
-from cluster.model.node import ManagerStatus, NodeDescription, NodeSpec
+from cluster.model.node import GOODBYE_MESSAGE, ManagerStatus, NodeDescription, NodeSpec
 from cluster.model.task import TaskStatus
 from cluster.model.task_state import TaskState
 from cluster.model.units import SECOND_NS

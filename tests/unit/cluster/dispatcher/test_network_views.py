@@ -101,11 +101,6 @@ def test_an_unhealthy_task_is_draining_while_it_is_stopped() -> None:
     assert {t.task_id: t.state for t in front.tasks} == {"t1": "serving", "o": "draining"}
 
 
-def test_tasks_of_a_node_that_is_down_are_not_in_the_view() -> None:
-    (front,) = view("a", FRONT, A, node("b", 2, state="down"), WEB, T1, T2).networks
-    assert [t.task_id for t in front.tasks] == ["t1"]
-
-
 @pytest.mark.parametrize(
     ("before", "after", "owner"),
     [
@@ -299,10 +294,16 @@ def test_a_changed_peer_affects_only_a_few_nodes_at_once() -> None:
 
 def test_other_changes_of_a_node_affect_no_view() -> None:
     world = World(FRONT, A, B, C, WEB, T1, T2)
-    assert not world.put(replace(C, status=replace(C.status, state="down")))
+    assert not world.put(replace(A, status=replace(A.status, state="unknown")))
     assert not world.are_peers_news
+
+
+def test_a_node_that_goes_down_affects_its_partners_at_once_and_its_neighbours_later() -> None:
+    world = World(FRONT, A, B, C, WEB, T1, T2)
     assert world.put(replace(A, status=replace(A.status, state="down"))) == {"a", "b"}
-    assert not world.are_peers_news
+    assert world.are_peers_news
+    peers = world.views.view_of(NodeId("c")).nodes
+    assert [peer.standing for peer in peers] == ["down", "", ""]
 
 
 def test_cached_views_equal_new_ones() -> None:

@@ -47,6 +47,9 @@ class NamedEngine:
         self.questions = 0
         self.made: list[dict[str, Any]] = []
 
+    async def ping(self, timeout_s: float) -> None:
+        pass
+
     async def info(self) -> dict[str, Any]:
         self.questions += 1
         return {"Name": self.name}

@@ -197,6 +197,7 @@ def test_workers_may_call_only_what_a_node_needs() -> None:
         "Dispatcher/Goodbye",
         "Dispatcher/AnnounceRestart",
         "Dispatcher/ReportOutage",
+        "Dispatcher/ReportReach",  # of the caller's own paths
         "Dispatcher/ReportDiagnosis",
         "Dispatcher/ReportCounters",
         "Dispatcher/ReportImages",

@@ -7,7 +7,7 @@ from pathlib import Path
 
 import pytest
 
-from cluster.network.netd_process import notify_ready
+from cluster.system.systemd import notify
 
 
 def test_systemd_is_notified_when_the_sockets_are_ready(
@@ -18,10 +18,10 @@ def test_systemd_is_notified_when_the_sockets_are_ready(
         with socket.socket(socket.AF_UNIX, socket.SOCK_DGRAM) as heard:
             heard.bind(bound)
             monkeypatch.setenv("NOTIFY_SOCKET", named)
-            notify_ready()
+            notify("READY=1")
             assert heard.recv(100) == b"READY=1"
 
 
 def test_without_systemd_nothing_is_sent(monkeypatch: pytest.MonkeyPatch) -> None:
     monkeypatch.delenv("NOTIFY_SOCKET", raising=False)
-    notify_ready()
+    notify("READY=1")

@@ -1,0 +1,59 @@
+"""Names the bad paths that nodes have reported by themselves, and the nodes that were silent; pure.
+
+These findings need no query of the nodes, so alerts see them at once.
+"""
+
+from collections.abc import Iterator
+from typing import Final
+
+from msgspec.structs import replace
+
+from cluster.dispatcher.network_views import tunnel_ports
+from cluster.model.cron import exact_time
+from cluster.model.diagnosis import Finding, finding
+from cluster.model.node import Node
+from cluster.model.units import SECOND_NS, Timestamp
+from cluster.store.state import ClusterState
+from cluster.store.unsteady_nodes import (
+    FLAPPING,
+    SILENCE_MINUTES,
+    bad_pairs,
+    is_flapping,
+    recent_silences,
+)
+
+_STALL_REMEDY: Final = "check the host's load and swapping, and ask its provider if it was paused"
+_SILENCE_REMEDY: Final = "check the host's network, and 'journalctl -u stackd' there"
+
+
+def bad_path_findings(state: ClusterState) -> Iterator[Finding]:
+    """Yield the paths that lose packets; a dead one has the words of the doctor's own probe."""
+    plain_port, encrypted_port = tunnel_ports(state)
+    for pair in bad_pairs(state):
+        if pair.is_lossy:
+            remedy = "check the links and the load of both hosts, or ask their provider"
+            yield finding("warning", "packet loss", pair.node, pair.text, remedy)
+        else:
+            port = encrypted_port if pair.is_encrypted else plain_port
+            remedy = f"open UDP {port} between the nodes, in both directions"
+            yield finding("error", "data port", pair.node, pair.text, remedy)
+
+
+def silence_findings(state: ClusterState, now: Timestamp) -> Iterator[Finding]:
+    """Yield a note for each node that was silent lately; that of a flapping one causes an alert."""
+    for node in state.nodes.find("unsteady", ""):
+        if node.status.state != "down" and recent_silences(node, now):
+            yield _silence_finding(node, now)
+
+
+def _silence_finding(node: Node, now: Timestamp) -> Finding:
+    silences = recent_silences(node, now)
+    last = silences[-1]
+    event = "stood still" if last.is_stall else "was down without a reboot"
+    length_s = max(1, round(last.length_ns / SECOND_NS))
+    text = f"{event} for {length_s} s, until {exact_time(last.ended_at)}"
+    remedy = _STALL_REMEDY if last.is_stall else _SILENCE_REMEDY
+    if not is_flapping(node, now):
+        return finding("note", "nodes", node, text, remedy, "silence")
+    text = f"{FLAPPING}: {len(silences)} times within {SILENCE_MINUTES} minutes; it last {text}"
+    return replace(finding("note", "nodes", node, text, remedy, "flapping"), affects_visitors=True)

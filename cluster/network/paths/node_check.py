@@ -1,0 +1,104 @@
+"""Answers the health check of load balancers, which the reverse proxy passes on to its node.
+
+The check fails on a node that visitors should avoid, and only for what other nodes or the leader
+have said. So it passes everywhere while there is merely no leader. The proxy asks for ``/HOST``,
+with the host that the balancer has called. That may be a node without a proxy of its own.
+"""
+
+import asyncio
+import contextlib
+import socket
+from collections.abc import Callable
+from typing import Final
+
+from cluster.model.network_view import NodeView
+from cluster.network.device_names import namespace_name
+from cluster.network.kernel import namespaces
+from cluster.network.paths.usable_view import Observations, paths_to_watch, reach_of
+from cluster.runtime.task_group import listen
+from stack.engine_api.proxy import NODE_CHECK_HOST, NODE_CHECK_PORT
+
+_REQUEST_TIMEOUT_S: Final = 2.0
+_MAX_REQUEST_BYTES: Final = 4096
+
+_FEWEST_OTHERS: Final = 2
+"""A node that reaches none of so many others is more likely cut off than the last one alive."""
+
+_IS_DOWN: Final = "the other nodes count this one as down"
+_LACKS_SERVICE: Final = "this node cannot reach a service"
+
+
+def why_to_avoid(view: NodeView, seen: Observations, host: str, *, is_told_down: bool) -> str:
+    """Return why visitors should not enter at the node `host` and use this node's proxy, or ""."""
+    asked = (node for node in view.nodes if node.index == view.own_index or node.address == host)
+    standings = {node.standing for node in asked}
+    if is_told_down or "down" in standings:
+        return _IS_DOWN
+    if "lacking" in standings and any(node.standing == "whole" for node in view.nodes):
+        return _LACKS_SERVICE
+    # A node that is cut off from all others hears nothing of their opinion.
+    paths = paths_to_watch(view)
+    has_others = len({path.index_of_node for path in paths}) >= _FEWEST_OTHERS
+    if has_others and paths <= seen.dead and reach_of(view, seen).lacks_service:
+        return _LACKS_SERVICE
+    return ""
+
+
+class NodeCheck:
+    """The server in the namespace of the ingress network; lives in the event loop."""
+
+    def __init__(self, judge: Callable[[str], str]) -> None:
+        """Start without a socket; `judge` is `why_to_avoid` for a host."""
+        self._judge = judge
+        self._proxies: set[str] = set()  # their addresses, as other tasks get no answer
+        self._server: asyncio.Server | None = None
+        self._place: tuple[int, int] | None = None  # the identity of the server's namespace
+
+    async def update(self, view: NodeView) -> None:
+        """Listen for as long as this node has a task of the proxy."""
+        ingress = view.ingress
+        if ingress is None or not ingress.proxy_id:
+            self.close()
+            return
+        tasks = ingress.network.tasks
+        self._proxies = {task.address for task in tasks if task.service_id == ingress.proxy_id}
+        name = namespace_name(ingress.network.id)
+        if namespaces.identity(name) == self._place:
+            return
+        self.close()
+        with contextlib.suppress(OSError):  # the network is not complete; the next update retries
+            with namespaces.inside(name):
+                listener = socket.create_server((NODE_CHECK_HOST, NODE_CHECK_PORT))
+            self._server = await listen(
+                asyncio.start_server, self._answer, sock=listener, limit=_MAX_REQUEST_BYTES
+            )
+            self._place = namespaces.identity(name)
+
+    def close(self) -> None:
+        """Stop listening."""
+        if self._server is not None:
+            self._server.close()
+        self._server = None
+        self._place = None
+
+    async def _answer(self, reader: asyncio.StreamReader, writer: asyncio.StreamWriter) -> None:
+        failures = OSError, asyncio.IncompleteReadError, asyncio.LimitOverrunError
+        with contextlib.closing(writer), contextlib.suppress(*failures):
+            peer = writer.get_extra_info("peername")
+            if peer is None or peer[0] not in self._proxies:
+                return
+            async with asyncio.timeout(_REQUEST_TIMEOUT_S):
+                head = await reader.readuntil(b"\r\n\r\n")
+            host = head.partition(b"/")[2].partition(b" ")[0].decode("latin-1")
+            writer.write(_response(self._judge(host)))
+
+
+def _response(reason: str) -> bytes:
+    status = "503 Service Unavailable" if reason else "200 OK"
+    body = f"{reason or 'this node serves visitors'}\n"
+    headers = (
+        "Content-Type: text/plain",
+        "Cache-Control: no-store",
+        f"Content-Length: {len(body)}",
+    )
+    return "\r\n".join((f"HTTP/1.1 {status}", *headers, "Connection: close", "", body)).encode()
