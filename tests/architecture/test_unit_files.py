@@ -9,6 +9,7 @@ from pathlib import Path
 
 import pytest
 
+from cluster.daemon.interpreter.watchdog import START_LIMIT_S
 from tests.support.systemd_units import assert_systemd_accepts
 
 ROOT = Path(__file__).parents[2]
@@ -54,7 +55,7 @@ def test_a_restarted_unit_restarts_no_other(path: Path) -> None:
 def test_a_unit_is_restarted_forever_and_writes_no_core_dumps(path: Path) -> None:
     parts = unit(path.name)
     assert parts["Unit"]["StartLimitIntervalSec"] == "0"
-    assert parts["Service"]["LimitCORE"] == "0"
+    assert parts["Service"]["LimitCORE"] == "1"  # unlike 0, this also holds for a pipe
     assert parts["Service"]["UMask"] == "0077"
 
 
@@ -72,6 +73,17 @@ def test_a_unit_shares_the_mounts_of_the_engine(path: Path) -> None:
     )
     options = unit(path.name)["Service"]
     assert not [name for name in options if name.startswith((*own_mounts, "Root", "DynamicUser"))]
+
+
+@pytest.mark.parametrize("path", UNITS, ids=lambda path: path.name)
+def test_a_unit_has_the_limit_that_its_daemon_shortens(path: Path) -> None:
+    assert float(unit(path.name)["Service"]["WatchdogSec"]) == START_LIMIT_S
+
+
+def test_the_slice_protects_the_memory_of_both_units() -> None:
+    of_units = [unit(path.name)["Service"]["MemoryLow"] for path in UNITS]
+    total_mb = sum(int(size.removesuffix("M")) for size in of_units)
+    assert unit("system-slice.conf")["Slice"]["MemoryLow"] == f"{total_mb}M"
 
 
 def test_the_units_are_also_at_their_path_of_the_first_release() -> None:

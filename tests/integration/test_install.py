@@ -39,7 +39,7 @@ def host() -> Iterator[SystemdHost]:
 
 
 def started_processes(host: SystemdHost) -> list[str]:
-    return host.run("systemctl", "show", "-P", "MainPID", "stackd", "stack-netd").stdout.split()
+    return of_daemons(host, "MainPID")
 
 
 def of_engine(host: SystemdHost, name: str) -> str:
@@ -58,6 +58,10 @@ def check_that_wireguard_outlives_stack_netd(host: SystemdHost) -> None:
     host.run(*docker, "service", "rm", "web")
 
 
+def of_daemons(host: SystemdHost, name: str) -> list[str]:
+    return host.run("systemctl", "show", "-P", name, "stackd", "stack-netd").stdout.split()
+
+
 def test_installing_makes_a_node_and_uninstalling_restores_the_host(host: SystemdHost) -> None:
     before = host.run("sh", "-c", FILES).stdout
     engine_process = of_engine(host, "MainPID")
@@ -73,6 +77,8 @@ def test_installing_makes_a_node_and_uninstalling_restores_the_host(host: System
     assert engine in host.run("stack", "version").stdout
     completion = ". /usr/local/share/bash-completion/completions/stack && complete -p stack"
     assert "_stack_completion" in host.run("bash", "-c", completion).stdout
+
+    wait_for("the first pings", lambda: of_daemons(host, "WatchdogUSec") == ["20s", "20s"])
 
     processes = started_processes(host)
     host.run("stackd", "install")

@@ -24,6 +24,7 @@ COMPLETIONS: Final = {
 DROP_INS: Final = {
     "docker.conf": UNITS / "docker.service.d/10-stackyard.conf",
     "needrestart.conf": Path("/etc/needrestart/conf.d/stackyard.conf"),
+    "system-slice.conf": UNITS / "system.slice.d/10-stackyard.conf",
 }
 """Settings for other programs. needrestart gets its file in any case, as it may come later."""
 
@@ -64,7 +65,7 @@ def unit_files(programs: Path, settings: Settings) -> list[HostFile]:
 
 
 def drop_in_files() -> list[HostFile]:
-    """Return the settings that make the system's own reboots and updates harmless."""
+    """Return the settings that make reboots and updates harmless, and protect memory."""
     return [HostFile(path=path, text=_text_of(name)) for name, path in DROP_INS.items()]
 
 

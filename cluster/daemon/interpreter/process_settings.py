@@ -10,9 +10,10 @@ from typing import Final
 
 from cluster.daemon.interpreter.ending import Ending
 from cluster.daemon.interpreter.old_python import fix_timeouts
+from cluster.daemon.interpreter.watchdog import start_watchdog
 from cluster.runtime.log import configure_logging
 from cluster.runtime.task_group import TaskGroup
-from cluster.system import libc
+from cluster.system import libc, systemd
 
 _USUAL_FULL_EVERY: Final = 10  # collections of the middle generation; Python's own default
 _RARE_FULL_EVERY: Final = 100
@@ -36,6 +37,7 @@ def raise_file_limit() -> None:
 def prepare_process(log_level: str) -> None:
     """Make the settings that both daemons have, before any thread has started."""
     configure_logging(log_level)
+    systemd.take_variables()
     raise_file_limit()
     fix_timeouts()
     # glibc gives each thread its own heap, and what one of them frees is of no use to the others.
@@ -46,6 +48,7 @@ def prepare_process(log_level: str) -> None:
 async def run_process(run: Callable[[asyncio.Event], Awaitable[None]], trim_s: float) -> None:
     """Run a daemon whose modules are loaded; `run` gets the event that tells it to stop."""
     gc.freeze()  # or each full collection would visit all modules
+    start_watchdog()
     async with TaskGroup() as group:
         trimming = group.create_task(_return_free_memory(trim_s))
         await run(Ending().stop)
