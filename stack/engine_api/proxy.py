@@ -68,3 +68,10 @@ PLACEHOLDER_FILE: Final = "keys/_"
 
 PROBE_PATH: Final = "/.well-known/stackyard-entry"
 """The proxy answers this path with the cluster's ID."""
+
+NODE_CHECK_PATH: Final = "/.well-known/stackyard-node"
+"""The health check for load balancers. The proxy passes it to the stack-netd of its own node."""
+
+NODE_CHECK_HOST: Final = "169.254.90.2"
+NODE_CHECK_PORT: Final = 1
+"""There, stack-netd answers ``GET /HOST`` with 200 or 503; HOST is the one that was asked for."""

@@ -59,6 +59,16 @@ _MAX_HEADER_BYTES: Final = 64 * 1024
 _HEAP_GROWTH_PERCENT: Final = 300
 """With Go's default of 100, Caddy spends a tenth of its time on collecting its small heap."""
 
+_CPU_SHARES: Final = 8192
+"""The proxy's weight on a busy node, where other containers have 1024.
+
+The proxy has no other privilege. With a negative OOM score, it would not start on an engine that
+lacks CAP_SYS_RESOURCE. A reservation of memory would only keep it off a full node.
+"""
+
+_NODE_CHECK_TIMEOUT: Final = "2s"
+"""A load balancer gets an answer before its own time limit, even if stack-netd hangs."""
+
 _SILENT_STREAM: Final = "168h"
 """How long the client of a stream may send nothing. TCP's keepalive finds dead clients earlier."""
 
@@ -70,6 +80,7 @@ _OK: Final = 200
 _PERMANENT_REDIRECT: Final = 308
 _UNAUTHORIZED: Final = 401
 _NOT_FOUND: Final = 404
+_BAD_GATEWAY: Final = 502
 
 
 class StoredFile(NamedTuple):
@@ -128,6 +139,7 @@ def proxy_project(options: ProxyOptions, cluster_id: str, replicas: int) -> byte
         "environment": {"XDG_DATA_HOME": proxy.MEMORY_DIRECTORY, "GOGC": str(_HEAP_GROWTH_PERCENT)},
         "mem_limit": "1g",
         "memswap_limit": "1g",  # no swap, which would take keys to a disk
+        "cpu_shares": _CPU_SHARES,
         "cap_drop": ["ALL"],
         "cap_add": ["NET_BIND_SERVICE"],
         "configs": [{"source": "caddy", "target": "/entry.json"}],
@@ -185,6 +197,7 @@ def _public_servers(options: ProxyOptions, cluster_id: str) -> Json:
         _close_at_shutdown(),
         drop_claims,
         route({"path": [proxy.PROBE_PATH]}, response(_OK, cluster_id)),
+        _node_check(),
     ]
     not_found = route({}, response(_NOT_FOUND, "no service has this name and path\n"))
 
@@ -223,6 +236,25 @@ def _close_at_shutdown() -> Json:
         {"vars": {"{http.shutting_down}": ["true"]}},
         {"handler": "headers", "response": {"set": {"Connection": ["close"]}, "deferred": True}},
     )
+
+
+def _node_check() -> Json:
+    """Return the route that passes a load balancer's check to the stack-netd of this node.
+
+    Anybody can ask, so stack-netd gets nothing of the request but its host.
+    """
+    timeouts = ("dial_timeout", "response_header_timeout", "read_timeout")
+    transport = {"protocol": "http", "keep_alive": {"enabled": False}, "compression": False}
+    ask = {
+        "handler": "reverse_proxy",
+        "upstreams": [{"dial": f"{proxy.NODE_CHECK_HOST}:{proxy.NODE_CHECK_PORT}"}],
+        "rewrite": {"method": "GET", "uri": "/{http.request.host}?"},  # a GET drops the body
+        "headers": {"request": {"delete": ["*"]}},
+        "transport": transport | dict.fromkeys(timeouts, _NODE_CHECK_TIMEOUT),
+    }
+    unanswered = route({}, response(_BAD_GATEWAY, "this node's stack-netd does not answer\n"))
+    handler = then(route({}, ask)) | {"errors": {"routes": [unanswered]}}
+    return route({"path": [proxy.NODE_CHECK_PATH]}, handler)
 
 
 def _lower_case_host() -> Json:
