@@ -37,6 +37,7 @@ from cluster.dispatcher.network_endpoints import (
     task_endpoints,
 )
 from cluster.dispatcher.published_ports import guarded_ports_of, published_ports
+from cluster.locality.silent_tasks import knows_silent_tasks
 from cluster.model.attachment import Attachment
 from cluster.model.encryption import encryption_port
 from cluster.model.hooks import extensions_of
@@ -475,9 +476,12 @@ def _standing(node: Node) -> Standing:
 def _tasks_near_silent(
     before: ClusterState, state: ClusterState, tasks: Iterable[Task | None]
 ) -> dict[TaskId, NodeId]:
-    """Return the tasks at work in the slots of some tasks, if any of them may be a silent one."""
+    """Return the tasks that may have become silent, or untried, as some others have changed."""
     if not (before.nodes.count("state", "down") or state.nodes.count("state", "down")):
         return {}
+    if knows_silent_tasks(before) != knows_silent_tasks(state):
+        down = state.nodes.each("state", "down")
+        tasks = [*tasks, *(task for node in down for task in state.tasks_of_node(node.id))]
     slots = {place_key(task.service_id, task.place) for task in tasks if task is not None}
     at_work = (task for slot in sorted(slots) for task in state.tasks.find("load", slot))
     return {task.id: task.node_id for task in at_work}

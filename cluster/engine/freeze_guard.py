@@ -37,6 +37,7 @@ _SHORT_ID = 12
 def main(record: str, limit_s: float, targets: list[str]) -> None:
     """Freeze the containers for at most `limit_s`."""
     signal.signal(signal.SIGTERM, signal.SIG_IGN)  # stackd gets it too, and ends the input
+    signal.signal(signal.SIGABRT, signal.SIG_IGN)  # the same, when systemd's watchdog ends stackd
     begin_s = time.monotonic()
     try:
         _hold(record, begin_s + limit_s, targets)

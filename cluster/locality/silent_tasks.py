@@ -16,10 +16,15 @@ from cluster.model.volume_recovery import UNFENCED
 from cluster.store.state import ClusterState, carried_key, place_key
 
 
+def knows_silent_tasks(state: ClusterState) -> bool:
+    """Whether all nodes are of a release that tells such tasks from those that merely end."""
+    return not state.nodes.count("lacks", WATCHES_PATHS)
+
+
 def is_silent(state: ClusterState, task: Task) -> bool:
     """Whether a task was running when its node went down, and no other has taken its data over."""
     node = state.node(task.node_id)
-    if node is None or node.status.state != "down" or state.nodes.count("lacks", WATCHES_PATHS):
+    if node is None or node.status.state != "down" or not knows_silent_tasks(state):
         return False
     if task.status.state is not TaskState.RUNNING or task.desired_state >= TaskState.REMOVE:
         return False

@@ -49,16 +49,12 @@ class TunnelEntry(msgspec.Struct, frozen=True, order=True):
 
 
 class Route(msgspec.Struct, frozen=True, order=True):
-    """A route; without a device the destination is unreachable, and with lo it is local.
-
-    A blackhole drops packets without an error, so their senders wait and try again.
-    """
+    """A route; without a device the destination is unreachable, and with lo it is local."""
 
     destination: str
     gateway: str = ""
     device: str = ""
     table: int = MAIN_TABLE
-    is_blackhole: bool = False
 
 
 class ReturnRule(msgspec.Struct, frozen=True, order=True):
@@ -75,6 +71,11 @@ OverlayPlan = frozenset[Setting]
 
 _ORDER = (Address, Neighbour, TunnelEntry, Route, ReturnRule)
 """The order in which to add settings: each kind may depend on the kinds before it."""
+
+_DEAD_END = Neighbour("198.18.0.0", "02:4e:00:00:00:00")
+_DEAD_END6 = Neighbour("fe80::4e:0", _DEAD_END.mac)
+"""Gateways that no node has. The tunnel drops their packets, so the senders wait and try again.
+A blackhole route would cause errors, as the router would answer no ARP requests for its address."""
 
 
 class Tunnel(msgspec.Struct, frozen=True, kw_only=True):
@@ -116,6 +117,7 @@ def plan_overlay(network: NetworkView, view: NodeView) -> OverlayPlan:
         plan.update((Address("lo", one.gateway), Route(one.subnet)))
         plan.update(Address("lo", service.vip) for service in one.services if service.vip)
         plan.update(_to_task(task) for task in one.tasks if task.node_index in peers)
+        plan.update(_dead_end(task.address) for task in one.tasks if task.is_held)
     return OverlayPlan(plan)
 
 
@@ -180,8 +182,12 @@ def host_prefix(address: str) -> str:
 
 def _to_task(task: TaskEndpoint) -> Route:
     if task.is_held:
-        return Route(host_prefix(task.address), is_blackhole=True)
+        return Route(host_prefix(task.address), _dead_end(task.address).address, TUNNEL)
     return _to_node(task.address, task.node_index)
+
+
+def _dead_end(address: str) -> Neighbour:
+    return _DEAD_END6 if ":" in address else _DEAD_END
 
 
 def _to_node(address: str, index: int) -> Route:

@@ -8,6 +8,7 @@ from typing import Any
 
 import pytest
 
+from cluster.model.reach import SHORT_SILENCE_S
 from cluster.model.service import ReplicatedMode, RestartPolicy, ServiceMode, UpdateConfig
 from cluster.model.task import Task
 from cluster.model.task_state import TaskState
@@ -63,6 +64,7 @@ def test_tasks_of_a_lost_node_are_replaced_at_once_and_not_duplicated() -> None:
     model.lose_node("b")
     model.run_for(1)
     assert model.per_node("web") == {"a": 3, "c": 3}
+    model.run_for(SHORT_SILENCE_S)
     model.restore_node("b")
     model.run_for(2)
     assert model.per_node("web") == {"a": 3, "c": 3}

@@ -168,8 +168,8 @@ def test_a_host_with_the_old_name_does_not_start_on_the_volume_that_is_being_fil
 ) -> None:
     site.deploy(rows=SAVED, deploy=only_on("node.hostname == h2"))
     site.lose("h2")
-    same_name = data_cluster._description("h2")
-    monkeypatch.setattr(data_cluster, "_description", lambda _: same_name)
+    same_name = data_cluster._description("h2", is_unfenced=False)
+    monkeypatch.setattr(data_cluster, "_description", lambda *_, **__: same_name)
     at_start = []
     site.cluster.on_assigned = lambda host, _: at_start.append(site.writes(host.name))
     site.stack(REPLACE)

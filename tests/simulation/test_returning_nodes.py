@@ -7,7 +7,7 @@ from collections.abc import Callable
 import pytest
 from msgspec.structs import replace
 
-from cluster.model.container import ContainerSpec, Mount
+from cluster.model.container import ContainerSpec, HealthCheck, Mount
 from cluster.model.ids import NodeId
 from cluster.model.service import (
     GlobalJobMode,
@@ -152,3 +152,32 @@ def test_a_task_is_not_kept_against_what_users_did_meanwhile(
     assert not [task for task in model.wanted("app") if task.node_id == "a"]
     model.run_for(10)
     assert on_a(model) == []
+
+
+def checked() -> Service:
+    service = make_service("app")
+    container = ContainerSpec(image="web:1", health_check=HealthCheck(test=("CMD", "true")))
+    template = replace(service.spec.task_template, container_spec=container)
+    return replace(service, spec=replace(service.spec, task_template=template))
+
+
+@pytest.mark.parametrize(
+    ("service", "prepare_s", "away_s", "stays"),
+    [
+        (checked(), 20, 15, True),
+        (checked(), 1, 15, False),
+        (make_service("app"), 1, 15, True),  # nothing shows that the replacement listens yet
+        (make_service("app"), 1, 60, False),
+    ],
+)
+def test_a_task_gives_way_only_to_a_replacement_that_serves(
+    service: Service, prepare_s: float, away_s: float, stays: bool
+) -> None:
+    model, task = away(service)
+    model.behaviours["web:1"] = Behaviour(prepare_s=prepare_s)
+    model.run_for(away_s)
+    [replacement] = model.wanted("app")
+    assert replacement.node_id == "b"
+    model.restore_node("a")
+    model.run_for(60)
+    assert [one.id for one in model.running("app")] == [task if stays else replacement.id]

@@ -3,6 +3,7 @@
 Packets are dropped in the lab's switch, so that no host learns of it from its own firewall.
 """
 
+import itertools
 import signal
 import time
 from collections.abc import Iterator
@@ -16,7 +17,7 @@ from tools.lab.lab import Lab
 TUNNEL_PORTS = (4788, 4789)
 RESTART_DELAYS_S = {"stackd": 1.0, "netd": 0.1}
 """The `RestartSec` of the daemons' units."""
-_TABLE = "bridge faults"
+_FAULT_NUMBERS = itertools.count()  # several faults may last at once
 
 
 @contextmanager
@@ -104,13 +105,14 @@ def _dropping_at(lab: Lab, host: int, match: str) -> AbstractContextManager[None
 @contextmanager
 def _dropping(lab: Lab, *matches: str) -> Iterator[None]:
     nft = ("ip", "netns", "exec", lab.switch.name, "nft")
+    table = f"bridge fault{next(_FAULT_NUMBERS)}"
     commands = [
-        f"add table {_TABLE}",
-        f"add chain {_TABLE} passing {{ type filter hook forward priority 0; }}",
-        *(f"add rule {_TABLE} passing {match} drop" for match in matches),
+        f"add table {table}",
+        f"add chain {table} passing {{ type filter hook forward priority 0; }}",
+        *(f"add rule {table} passing {match} drop" for match in matches),
     ]
     run(*nft, "; ".join(commands))
     try:
         yield
     finally:
-        run(*nft, f"delete table {_TABLE}")
+        run(*nft, f"delete table {table}")

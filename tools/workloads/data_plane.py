@@ -106,6 +106,7 @@ class DataPlane:
         self.containers: dict[str, Container] = {}
         self.client = ClientHost(lab)
         self.keys: dict[int, NodeKey] = {}  # from the first encrypted network on
+        self.watches_paths = False
         self._revision = 0
 
     # ---- what there is
@@ -140,6 +141,7 @@ class DataPlane:
                     address=self.lab.host(i).address,
                     node_id=NodeId(f"node{i}"),
                     public_key=self.keys[i].public_key if i in self.keys else "",
+                    is_watched=self.watches_paths,
                 )
                 for i in range(1, self.count + 1)
             ),

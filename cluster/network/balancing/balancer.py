@@ -11,15 +11,22 @@ node and with each change, from which a new round-robin gets its starting point.
 
 import socket
 from collections.abc import Collection
+from typing import NamedTuple
 
-from cluster.model.network_view import NetworkView
+from cluster.model.network_view import NetworkView, TaskEndpoint
 from cluster.network.balancing import balancer_rules
 from cluster.network.balancing.half_open_connections import HalfOpenConnections
 from cluster.network.device_names import TABLE
 from cluster.network.kernel import namespaces
 from cluster.network.kernel.conntrack import ESTABLISHED, Connection, Conntrack, keep_half_closed
 from cluster.network.kernel.nftables import Nftables
-from cluster.network.paths.dead_connections import OpenConnection
+
+
+class OpenConnection(NamedTuple):
+    """A connection of a task that has left the view."""
+
+    task: TaskEndpoint
+    flow: Connection
 
 
 class Balancer:

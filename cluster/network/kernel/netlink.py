@@ -78,7 +78,6 @@ RTA_PREFSRC = 7
 RTA_TABLE = 15
 RTN_UNICAST = 1
 RTN_LOCAL = 2
-RTN_BLACKHOLE = 6
 RTN_UNREACHABLE = 7
 RT_SCOPE_LINK = 253
 RTNH_F_ONLINK = 4
@@ -316,8 +315,8 @@ class Netlink:
                 continue
             destination = f"{_address(attrs, RTA_DST) or _ANY_ADDRESS[family]}/{prefix}"
             table = _number(attrs, RTA_TABLE)
-            if kind in {RTN_UNREACHABLE, RTN_BLACKHOLE}:
-                yield Route(destination, table=table, is_blackhole=kind == RTN_BLACKHOLE)
+            if kind == RTN_UNREACHABLE:
+                yield Route(destination, table=table)
             elif kind == RTN_LOCAL:
                 yield Route(destination, device="lo", table=table)
             else:
@@ -415,7 +414,7 @@ def _route(route: Route, index_of: Callable[[str], int]) -> bytes:
         flags = RTNH_F_ONLINK
         way += _ip(RTA_GATEWAY, route.gateway)
     elif not route.device:
-        kind = RTN_BLACKHOLE if route.is_blackhole else RTN_UNREACHABLE
+        kind = RTN_UNREACHABLE
     elif route.device == "lo":
         kind = RTN_LOCAL
     else:

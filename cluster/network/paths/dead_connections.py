@@ -12,18 +12,12 @@ from typing import NamedTuple
 from cluster.model.ids import TaskId
 from cluster.model.network_view import NodeView, TaskEndpoint
 from cluster.model.reach import SHORT_SILENCE_S
+from cluster.network.balancing.balancer import OpenConnection
 from cluster.network.engine_endpoint import EngineEndpoint
 from cluster.network.kernel import tcp_resets
 from cluster.network.kernel.conntrack import Connection
 from cluster.network.kernel.tcp_resets import TcpEnd
 from cluster.runtime.log import log
-
-
-class OpenConnection(NamedTuple):
-    """A connection of a task that has left the view."""
-
-    task: TaskEndpoint
-    flow: Connection
 
 
 class _Waiting(NamedTuple):

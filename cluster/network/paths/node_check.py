@@ -34,7 +34,7 @@ def why_to_avoid(view: NodeView, seen: Observations, host: str, *, is_told_down:
     standings = {node.standing for node in asked}
     if is_told_down or "down" in standings:
         return _IS_DOWN
-    if "lacking" in standings and any(node.standing == "whole" for node in view.nodes):
+    if "lacking" in standings and _has_better_proxy(view):
         return _LACKS_SERVICE
     # A node that is cut off from all others hears nothing of their opinion.
     paths = paths_to_watch(view)
@@ -42,6 +42,16 @@ def why_to_avoid(view: NodeView, seen: Observations, host: str, *, is_told_down:
     if has_others and paths <= seen.dead and reach_of(view, seen).lacks_service:
         return _LACKS_SERVICE
     return ""
+
+
+def _has_better_proxy(view: NodeView) -> bool:
+    """Whether a proxy serves on a node that lacks nothing, so that not all checks fail."""
+    ingress = view.ingress
+    if ingress is None:
+        return False
+    fit = {node.index for node in view.nodes if node.standing in {"", "whole"}}
+    proxies = (task for task in ingress.network.tasks if task.service_id == ingress.proxy_id)
+    return any(task.state == "serving" and task.node_index in fit for task in proxies)
 
 
 class NodeCheck:

@@ -10,6 +10,7 @@ import pytest
 
 from tests.e2e.conftest import Measure
 from tools.lab.cluster import lean, wait_for
+from tools.lab.faults import cut_link
 from tools.lab.manager_group import HOSTS, MANAGERS, WORKERS, ManagerGroup, healed
 
 FAULTS = ("kill", "freeze", "cut")
@@ -151,6 +152,15 @@ def test_tasks_of_a_lost_worker_run_elsewhere(group: ManagerGroup, measure: Meas
             [moved] = group.wait_running("shop_web", 1, without={lost.id})
         assert group.leader() == leader
     assert group.wait_running("shop_web", 1) == [moved]
+
+
+def test_a_manager_takes_over_for_a_worker_that_does_not_reach_the_leader(
+    group: ManagerGroup,
+) -> None:
+    old = group.leader()
+    with cut_link(group.lab, old, WORKERS[0]):
+        wait_for("another leader", lambda: one_leads(group) and group.leaders() != {old})
+        wait_for("the workers' sessions", lambda: workers_ready(group))
 
 
 def test_the_only_manager_counts_no_node_as_down_that_its_clock_shuts_out(

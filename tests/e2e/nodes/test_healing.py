@@ -228,7 +228,8 @@ def test_a_manager_that_lost_power_returns_with_its_state(cluster: Cluster) -> N
 
 
 def test_tasks_of_a_disconnected_worker_are_replaced(cluster: Cluster, measure: Measure) -> None:
-    cluster.deploy("shop", {"web": lean(replicas=3)})
+    check = {"test": ["CMD", "true"], "interval": "1s"}  # so a replacement is known to serve
+    cluster.deploy("shop", {"web": {**lean(replicas=3), "healthcheck": check}})
     cut_off = {c.id for c in cluster.containers("shop_web") if c.host == 2}
     with measure("tasks run elsewhere after a cut cable"):
         cluster.lab.link(2, "down")

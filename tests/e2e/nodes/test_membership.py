@@ -152,6 +152,7 @@ def test_a_ready_node_is_removed_only_with_force_and_then_refused(cluster: Clust
         ),
     )
     assert node not in [n["ID"] for n in cluster.api("GET", "/nodes")]
+    wait_for("h3 to stop its tasks", lambda: {c.host for c in cluster.containers()} == {1, 2})
     cluster.stack("cluster", "leave", "--force", host=3)
     assert is_clean(cluster, 3)
     cluster.join(3)

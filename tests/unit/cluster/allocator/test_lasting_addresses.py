@@ -169,3 +169,21 @@ def test_a_serving_task_always_holds_its_address(seed):
         assert first in shop.names.named_addresses
     shop.run_for(SETTLE_S)
     assert Allocator().reconcile(shop.state, "service web", shop.now, shop.new_id).is_empty
+
+
+def test_a_replica_whose_host_still_responds_keeps_its_address_beside_its_successor():
+    shop = Shop()
+    before = shop.addresses()
+    [old] = shop.wanted("web")
+    silent = shop.node(old.node_id)
+    shop.unreachable.add(silent.id)
+    status = replace(silent.status, state="down", since=shop.now, may_serve=True)
+    shop.put(replace(silent, status=status))
+    after = shop.addresses()
+    assert after != before
+    [new] = shop.wanted("web")
+    shown = shop.views.view_of(new.node_id).networks[0].tasks
+    assert {one.address for one in shown} == {before[1], after[1]}
+    shop.restore_node(silent.id)
+    assert shop.addresses() == after
+    assert shop.names.address == after[1]

@@ -130,3 +130,23 @@ async def test_a_leader_of_an_earlier_release_is_waited_for_by_the_next(bench: B
     async with bench.term():
         assert await bench.state_after(29) == "unknown"
         assert await bench.state_after(2) == "down"
+
+
+def seconds_until_down(*, is_host_on):
+    async def main():
+        bench = Bench()
+        bench.is_host_on = is_host_on
+        async with bench.term() as peer:
+            await peer.register()
+            await peer.beat()
+            tenths = 0
+            while await bench.state_after(0.1) != "down":
+                tenths += 1
+            assert bench.store.view().node("n").status.may_serve == is_host_on
+            return tenths / 10
+
+    return run_virtual(main())
+
+
+def test_asking_the_host_tells_whether_it_may_serve_and_delays_no_replacement():
+    assert seconds_until_down(is_host_on=False) == seconds_until_down(is_host_on=True) < 5

@@ -77,7 +77,7 @@ class World:
         self.recovery = self.control.recovery
 
     async def carry_out(self, node: Node, step: NodeStep, *, timeout_s: float) -> bytes:
-        self.steps.append((node.id, step.action, step.volume))
+        self.steps.append((node.id, step.action, getattr(step, "volume", "")))
         self.on_step(step)
         return b""
 

@@ -46,3 +46,36 @@ async def test_more_volumes_than_one_request_holds_are_renewed_in_parts(
             await asyncio.sleep(0.01)
         running.cancel()
     assert sorted(path.name for path in tmp_path.iterdir()) == ["many", "other"]
+
+
+async def test_leases_are_endless_only_while_the_leader_knows_it(
+    tmp_path: Path, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    responses: asyncio.Queue[Lease] = asyncio.Queue()
+    asked = asyncio.Event()
+    reported: list[bool] = []
+
+    async def manager(request: Lease) -> Lease:
+        asked.set()
+        return replace(await responses.get(), volumes=request.volumes)
+
+    async def after(**response: bool) -> tuple[bool, bool]:
+        """Return whether the node reports that it is unfenced, and whether its lease is endless."""
+        await asked.wait()
+        asked.clear()
+        responses.put_nowait(Lease(**response))
+        await asked.wait()
+        return reported[-1], (tmp_path / "db").read_text().endswith(" inf")
+
+    monkeypatch.setattr(VolumeFences, "_guard", lambda *_: None)
+    monkeypatch.setattr("cluster.features.backups.node.fences.RENEW_S", 0)
+    fences = VolumeFences(tmp_path, manager, report_unfenced=reported.append)
+    fences.follow(task_with("db", 1), ObservedContainer(container_id="db", phase="running"))
+    async with asyncio.TaskGroup() as group, asyncio.timeout(60):
+        running = group.create_task(fences.run())
+        assert await after(is_needless=True, is_endless=True) == (True, False)  # an earlier report
+        assert await after(is_needless=True, is_endless=True) == (True, True)
+        VolumeFences(tmp_path, manager, report_unfenced=reported.append)  # as after a restart
+        assert reported[-1]
+        assert await after() == (False, False)
+        running.cancel()

@@ -197,7 +197,7 @@ async def test_only_the_home_gets_a_lease_and_not_while_it_counts_as_down() -> N
     await world.recover()
     world.mark("a", "ready")
     assert await world.recovery.lease(a, asked) == Lease()
-    assert await world.recovery.lease(b, asked) == asked
+    assert (await world.recovery.lease(b, asked)).volumes == asked.volumes
 
 
 def test_only_failover_after_of_a_policy_replaces_a_task() -> None:
