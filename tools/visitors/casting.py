@@ -4,10 +4,14 @@ Labels of nodes keep a service off some hosts during the first deployment. They 
 site opens, so they prevent neither a replacement nor a failover.
 """
 
+import json
 from collections.abc import Collection, Iterator
 from contextlib import contextmanager
 from typing import Any
+from urllib.parse import quote
 
+from stack.engine_api import proxy
+from stack.engine_api.well_known import NAMESPACE_LABEL
 from tools.lab import disk
 from tools.lab.cluster import HOSTS, MANAGER, wait_for
 from tools.lab.host import LabError
@@ -16,8 +20,11 @@ from tools.visitors.project import Release, barring_label
 from tools.visitors.server_events import Scene, ServerEvent, Target
 from tools.visitors.servers import output_of
 from tools.visitors.site import Site
+from tools.visitors.traffic import USUAL_RATE_PER_S
 
 DISK_BYTES = 8 << 30
+_RATE_BEFORE_OPENING_PER_S = 0.2
+"""The proxy holds these requests. More would keep the first replica busy until the fault begins."""
 
 
 def cast(site: Site, event: ServerEvent, release: Release) -> Scene:
@@ -76,8 +83,13 @@ def set_label(lab: Lab, host: int, label: str, *, is_set: bool, asked: int = MAN
 
 def _deploy_guide(site: Site, target: Target, release: Release, chosen: int, leader: int) -> int:
     # The database keeps two hosts, because `--strict` refuses backups that have nowhere to go.
-    barred = {Target.WEB: [chosen], Target.KEY_PART_ON_FOLLOWER: [leader]}.get(target, [])
-    with _barred(site.side.servers.lab, "db", barred):
+    lab = site.side.servers.lab
+    barred = {
+        Target.WEB: [chosen],
+        Target.KEY_PART_ON_FOLLOWER: [leader],
+        Target.KEY_PART_BESIDE_PROXY: _without_proxy(lab),
+    }
+    with _barred(lab, "db", barred.get(target, [])):
         _deploy(site, release)
     volume = f"{site.side.name}_data"
     if target is Target.KEY_PART_ON_LEADER and _hosts(site, "db") != [leader]:
@@ -90,7 +102,14 @@ def _deploy_guide(site: Site, target: Target, release: Release, chosen: int, lea
 
 
 def _deploy(site: Site, release: Release) -> None:
+    site.traffic.set_rate(_RATE_BEFORE_OPENING_PER_S)
     output_of(site.deploy(release._replace(obeys_labels=True)))
+    site.traffic.set_rate(USUAL_RATE_PER_S)
+
+
+def _without_proxy(lab: Lab) -> list[int]:
+    filters = quote(json.dumps({"label": [f"{NAMESPACE_LABEL}={proxy.STACK}"]}))
+    return [host for host in HOSTS if not lab.engine(host, "GET", f"/containers/json?{filters=!s}")]
 
 
 def _check(site: Site, target: Target, scene: Scene) -> None:
@@ -98,6 +117,8 @@ def _check(site: Site, target: Target, scene: Scene) -> None:
     fits = scene.host in _hosts(site, service)
     if target is Target.KEY_PART_ON_LEADER:
         fits = fits and scene.host == scene.leader
+    elif target is Target.KEY_PART_BESIDE_PROXY:
+        fits = fits and scene.host not in _without_proxy(scene.lab)
     elif target is not Target.KEY_PART:
         fits = fits and scene.host != scene.leader
     if not fits:

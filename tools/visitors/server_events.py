@@ -54,6 +54,7 @@ class Target(Enum):
     KEY_PART = "the host of the key part, in either role"
     KEY_PART_ON_FOLLOWER = "the host of the key part, which is a follower"
     KEY_PART_ON_LEADER = "the host of the key part, which is the leader"
+    KEY_PART_BESIDE_PROXY = "the host of the key part, which also runs the proxy"
     WEB = "a follower with a web replica and without the database"
 
 
@@ -127,7 +128,7 @@ SERVER_EVENTS = (
         "blocked-tunnels",
         "The tunnels of the database's host are blocked, until an alert has come.",
         lambda scene: faults.blocked_tunnels(scene.lab, scene.host),
-        Target.KEY_PART,
+        Target.KEY_PART_BESIDE_PROXY,
         duration_s=40,
         cause="path",
         is_reported_everywhere=True,
