@@ -4,6 +4,7 @@ from __future__ import annotations
 
 import json
 import tempfile
+import time
 from pathlib import Path
 
 import pytest
@@ -14,6 +15,7 @@ from tools.lab.systemd_host import SYSTEMD, SystemdHost
 
 pytestmark = pytest.mark.skipif(not SYSTEMD.exists(), reason="systemd is not installed")
 
+LEASE_S = 10
 IMAGE = "tar -chC / --transform=s,.*/,, $(which busybox) | docker import - idle"
 FILE = {
     "services": {
@@ -24,11 +26,11 @@ FILE = {
             "volumes": ["data:/data"],
         }
     },
-    "volumes": {"data": {"x-stack": {"copies": 1, "recover_after": "10s"}}},
+    "volumes": {"data": {"x-stack": {"copies": 1, "recover_after": f"{LEASE_S}s"}}},
 }
 
 
-def test_a_container_is_killed_while_the_whole_unit_of_stackd_stands_still() -> None:
+def test_only_the_end_of_a_lease_kills_a_container_while_stackd_stands_still() -> None:
     with (
         tempfile.TemporaryDirectory(prefix="sy-sd-", dir="/var/tmp") as directory,
         SystemdHost(Path(directory)) as host,
@@ -37,7 +39,14 @@ def test_a_container_is_killed_while_the_whole_unit_of_stackd_stands_still() -> 
         host.run("stack", "cluster", "init", "--advertise-addr", "10.0.0.1")
         host.run("sh", "-c", f'{IMAGE} && echo "$0" > /root/shop.yml', json.dumps(FILE))
         host.run("stack", "deploy", "-c", "/root/shop.yml", "--resolve-image", "never", "shop")
+        endless = ("grep", "-rl", "--exclude=*~*", " inf$", "/run/stackyard/tasks")
+        lease = wait_for("an endless lease", lambda: host.run(*endless).stdout, pause_s=0.5)
+        host.run("systemctl", "service-watchdogs", "no")
         host.run("systemctl", "kill", "--signal=STOP", "stackd")
+        time.sleep(LEASE_S + 2)
+        assert host.run("docker", "ps", "-q").stdout, "no failover could follow on a single manager"
+
+        host.run("sed", "-i", "s/ inf$/ 0/", lease.strip())  # as if the cluster had three managers
         wait_for("the kill", lambda: not host.run("docker", "ps", "-q").stdout, pause_s=0.5)
         host.run("systemctl", "kill", "--signal=KILL", "stackd")  # it is started again
         why = "its node has stopped it after 10s without a manager"
