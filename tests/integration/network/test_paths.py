@@ -48,9 +48,14 @@ def test_connections_with_a_lost_task_end_and_those_with_a_held_one_survive(watc
     tasks = plane.nets[FRONT].tasks
     before = dict(tasks)
 
-    def connected():
+    def peers():
         listed = plane.inside("web.1", "ss", "-Htn", "state", "established", f"sport = :{PORT}")
-        return {line.split()[-1].rpartition(":")[0] for line in listed.stdout.splitlines()}
+        return {line.split()[-1] for line in listed.stdout.splitlines()}
+
+    of_other_tests = peers()
+
+    def connected():
+        return {peer.rpartition(":")[0] for peer in peers() - of_other_tests}
 
     with plane.holding("web.2", "10.50.1.11"), plane.holding("rr.1", "10.50.1.11") as survivor:
         try:
