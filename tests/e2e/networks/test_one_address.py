@@ -77,7 +77,7 @@ def test_a_replica_keeps_its_address_and_clients_may_remember_it(cluster):
     answers_from(other)
 
 
-def test_a_returning_node_leaves_the_address_to_the_starting_replacement(cluster):
+def test_a_returning_task_takes_its_address_back_from_a_starting_replacement(cluster):
     check = {"test": ["CMD", "busybox", "ls", "/tmp/ready"], "interval": "1s", "retries": 300}
     db = server(0, healthcheck=check, stop_signal="SIGTERM", stop_grace_period="4s")
     cluster.deploy("s", {"db": db, "peer": server(1)}, "--detach")
@@ -89,10 +89,9 @@ def test_a_returning_node_leaves_the_address_to_the_starting_replacement(cluster
 
     cluster.lab.link(old.host, "down")
     try:
-        [new] = wait_for("its replacement", lambda: set(cluster.containers("s_db")) - {old})
+        wait_for("its replacement", lambda: set(cluster.containers("s_db")) - {old})
     finally:
         cluster.lab.link(old.host, "up")
-    eventually("the old container's end", [new], lambda: cluster.containers("s_db"))
-    shell(cluster, new, "busybox mkdir -p /tmp/ready")
+    eventually("the replacement's end", [old], lambda: cluster.containers("s_db"))
     cluster.wait_running("s_db", 1)
     assert ask(cluster, peer, "db")[0] == address
