@@ -88,6 +88,7 @@ class Ledger:
         self._running: list[Use] = []
         self._accepted: defaultdict[str, dict[str, bool]] = defaultdict(dict)  # host: by a user
         self._given_up: defaultdict[str, set[str]] = defaultdict(set)  # hosts
+        self._moved_from: defaultdict[str, set[str]] = defaultdict(set)  # hosts with old copies
         self._before_ruin: dict[str, Content] = {}
         self._emptied: set[Content] = set()
         self.put_back: set[str] = set()  # volumes whose disk has gone back to a snapshot
@@ -118,6 +119,7 @@ class Ledger:
         name, host = use.name, use.host
         if not use.is_single:
             return
+        self._moved_from[name].discard(host)
         if host in self._accepted[name]:
             for other in () if self._accepted[name][host] else self._running:
                 if other.name == name and other.host != host and other.is_written:
@@ -185,6 +187,8 @@ class Ledger:
 
     def moved(self, name: str, source: str, target: str) -> None:
         """Note that a host has received the data of another one."""
+        self._moved_from[name].add(source)
+        self._moved_from[name].discard(target)
         if source in self._accepted[name]:
             self._accepted[name][target] = self._accepted[name][source]
         if source not in self._given_up[name]:
@@ -201,11 +205,16 @@ class Ledger:
         self.newest[name] -= writes
 
     def leave(self, name: str, host: str) -> None:
-        """Note that services go on without a host's volume, whose writes must still be kept."""
+        """Note that services go on without a host's volume, whose writes must still be kept.
+
+        The old copy that a move has left does not stand in for the volume, even if the two are
+        still equal: the cluster cannot know that nothing was written since.
+        """
         self.left_behind.add((name, host))
         self._given_up[name].add(host)
-        if self.holders(name) == [host]:
-            self.newest[name] = EMPTY
+        old_copies = self._moved_from[name] - {host}
+        if set(self.holders(name)) - old_copies == {host}:
+            self.forget(name)
 
     def adopt(self, name: str, host: str, writes: Content) -> None:
         """Note that the newest data is now that of a host's directory, with at least `writes`."""

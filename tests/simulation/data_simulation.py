@@ -511,7 +511,9 @@ class DataSimulation:
         has_anonymous = any(map(host.storage.is_anonymous, host.storage.volumes))
         self.cluster.run_for(DOWN_AFTER_S + RETURN_S)
         running = {one.task.service_name for other in self._hosts() for one in other.running()}
-        for name in expected if faults == self._faults else ():
+        # A deployment with --atomic prunes a service only when its rollout has ended.
+        remaining = [name for name in expected if name in self._services()]
+        for name in remaining if faults == self._faults else ():
             self.seen["returns without data"] += 1
             if name not in running:
                 self._ledger.fail(NO_RETURN, f"{name} has only the project's files, and is down")

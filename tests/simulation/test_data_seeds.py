@@ -154,6 +154,8 @@ FORMER_FAILURES = {
     "a deployment that withholds a file follows a rollback at once": 455429,
     "such a deployment is repeated while its own update is under way": 268263,
     "a run still waits when the rename of its service is rolled back": 731590,
+    "a renamed service is pruned while its node is down": 710207,
+    "an unused anonymous volume moves to a node that is then lost": 710690,
 }
 
 
