@@ -1,4 +1,4 @@
-"""Has the kernel forget closed connections sooner on the way of visitors, for `node_network`.
+"""Has the kernel forget closed connections sooner on the way of visitors, for `data_plane`.
 
 Each namespace tracks a closed connection for two minutes, and drops new ones when its table is
 full. On a server with 1 GB of memory, 64 connections a second would fill it.

@@ -1,6 +1,6 @@
 """Reads the traffic counters of a node's networks from the kernel.
 
-`cluster.network.node_network` reads them on request. They slow no packet down: links count their
+`cluster.network.data_plane` reads them on request. They slow no packet down: links count their
 traffic, the reverse path filter counts packets with a forged source, and the counters of rules see
 only the first packet of a connection. Those start at zero whenever a rule is loaded again, as after
 a restart of `stack-netd`.

@@ -1,4 +1,4 @@
-"""Adds the routes to this node's containers to the plan of a network, for `node_network`; pure.
+"""Adds the routes to this node's containers to the plan of a network, for `data_plane`; pure.
 
 The engine says which containers exist, and the view says who holds an address. Where they disagree
 the view counts, as a container may still run after the cluster has given it up. It then has no

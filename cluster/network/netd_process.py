@@ -152,7 +152,7 @@ class NetworkProcess:
             await stop.wait()
 
     async def _restore(self, network: NodeNetwork, dns: DnsServer) -> None:
-        await self._call(network.reconcile)
+        await self._call(network.plane.reconcile)
         await self._update_names(network, dns)
 
     async def _control(  # noqa: C901 - one case for each request
@@ -172,7 +172,7 @@ class NetworkProcess:
             case "PUT", "/guards":
                 guards = _decoded(request, ContainerGuards, "guards")
                 await self._drop_guards(network)
-                await self._call(network.guards.guard, guards)
+                await self._call(network.plane.guards.guard, guards)
                 return Response(HTTPStatus.OK, b"{}")
             case "GET", "/settled":
                 await self._wait_settled(network)
@@ -183,18 +183,18 @@ class NetworkProcess:
                 return _json(network.state.view)
             case "GET" | "PUT", "/key":
                 if request.method == "PUT":
-                    await self._call(network.set_key, _decoded(request, NodeKey, "key"))
+                    await self._call(network.plane.set_key, _decoded(request, NodeKey, "key"))
                     self._has_applied.set()
-                return _json(network.underlay.key_status())
+                return _json(network.plane.underlay.key_status())
             case "POST", "/diagnosis":
                 order = _decoded(request, DiagnosisOrder, "order")
                 return _json(await self._diagnose(order, network))
             case "GET", "/status":
-                status = await self._call(network.status)
+                status = await self._call(network.plane.status)
                 status["names"] = {"queries": dns.queries, "problems": self._name_problems}
                 return _json(status)
             case "GET", "/counters":
-                counters = await self._call(network.counters)
+                counters = await self._call(network.plane.counters)
                 named = (
                     replace(n, names=dns.counted.get(n.id, NameCounts())) for n in counters.networks
                 )
@@ -210,18 +210,18 @@ class NetworkProcess:
         rng = random.SystemRandom()
         async with self._probes_lock:
             # The probes come first, as other nodes send theirs now.
-            probes = await self._call(network.open_probe, order)
+            probes = await self._call(network.plane.open_probe, order)
             try:
                 async with TaskGroup() as group:
                     bypassed = group.create_task(asyncio.to_thread(bypassed_firewalls, order))
                     firewall = group.create_task(self._check_firewall(network))
-                    orphans = group.create_task(self._call(network.orphans))
+                    orphans = group.create_task(self._call(network.plane.orphans))
                     began_s = time.monotonic()
                     tried = await results_of(try_peers(probe, order, rng) for probe in probes)
                     ended_s = time.monotonic() - max(result.extra_s for result in tried)
-                status = await self._call(network.status)
+                status = await self._call(network.plane.status)
             finally:
-                await self._call(network.close_probe)
+                await self._call(network.plane.close_probe)
         problems = {**self._name_problems, **status["problems"]}
         plain, *encrypted = (
             NetworkDiagnosis(mtu=probe.mtu, peers=result.peers)
@@ -248,23 +248,23 @@ class NetworkProcess:
             async with asyncio.timeout(PROBE_S):
                 backend = await firewall_backend(self._engine_socket)
                 await self._update_fallback()
-        return tuple(await self._call(network.check_firewall, backend))
+        return tuple(await self._call(network.plane.check_firewall, backend))
 
     async def _drop_guards(self, network: NodeNetwork) -> None:
         """Drop the guards of containers that have ended by themselves."""
         with contextlib.suppress(Unavailable):
-            for container_id in network.guards.of_containers:
+            for container_id in network.plane.guards.of_containers:
                 if await has_ended(self._engine_socket, container_id):
                     await self._call(
-                        network.guards.guard, ContainerGuards(container_id=container_id)
+                        network.plane.guards.guard, ContainerGuards(container_id=container_id)
                     )
 
     async def _wait_settled(self, network: NodeNetwork) -> None:
         """Return once the tasks that are withdrawn now have no half-open connections."""
-        waiting = await self._call(network.poll_half_open)
+        waiting = await self._call(network.plane.poll_half_open)
         while waiting:
             await asyncio.sleep(POLL_INTERVAL_S)
-            waiting &= await self._call(network.poll_half_open)
+            waiting &= await self._call(network.plane.poll_half_open)
 
     async def _update_names(self, network: NodeNetwork, dns: DnsServer) -> None:
         """Give the view to the servers in the networks, and wake all that wait for a change."""
@@ -272,14 +272,14 @@ class NetworkProcess:
         self._may_expect_keys.set()
         self._may_reach_differ.set()
         async with self._names_lock:
-            if (view := network.usable_view) is not None:
+            if (view := network.plane.usable_view) is not None:
                 self._name_problems = await dns.update(view)
                 await self._node_check.update(view)
 
     async def _probe_paths(self, network: NodeNetwork, dns: DnsServer) -> None:
         while True:
             await asyncio.sleep(ROUND_S)
-            if await self._call(network.probe_paths):
+            if await self._call(network.plane.probe_paths):
                 await self._update_names(network, dns)
 
     async def _next_reach(self, network: NodeNetwork, known: Reach) -> Reach:
@@ -296,7 +296,7 @@ class NetworkProcess:
         thoroughly = True
         while True:
             self._must_verify.clear()
-            firewall = network.firewall
+            firewall = network.plane.firewall
             if firewall and firewall.awaits_engine:
                 with contextlib.suppress(Unavailable):
                     # when the engine responds, it has created its rules
@@ -305,7 +305,7 @@ class NetworkProcess:
                     if not self._fallback.engine_uses_iptables:
                         await self._call(firewall.reset_policy)
             try:
-                await self._call(functools.partial(network.verify, thoroughly=thoroughly))
+                await self._call(functools.partial(network.plane.verify, thoroughly=thoroughly))
                 await self._update_names(network, dns)
                 await self._drop_guards(network)
             except FatalStorageError:
@@ -313,8 +313,9 @@ class NetworkProcess:
             except Exception:  # the data plane stays in place, and the next round retries
                 log.exception("cannot verify the data plane")
             thoroughly = not thoroughly
-            is_well = network.is_reconciled and not self._name_problems
-            is_well = is_well and not (network.firewall and network.firewall.awaits_engine)
+            is_well = network.plane.is_reconciled and not self._name_problems
+            firewall = network.plane.firewall
+            is_well = is_well and not (firewall and firewall.awaits_engine)
             pause_s = VERIFY_INTERVAL_S if is_well else RETRY_INTERVAL_S
             await wait_at_most(pause_s, self._must_verify.wait())
 
@@ -351,7 +352,7 @@ class NetworkProcess:
                         pass
                 self._have_rules_changed.set()
                 with contextlib.suppress(RulesError, OSError):  # `_verify` reports it, and retries
-                    await self._call(network.guards.verify)
+                    await self._call(network.plane.guards.verify)
 
     async def _restart_wireguard(self, network: NodeNetwork) -> None:
         """Apply the view again as soon as `wireguard-go` ends; it is no child of this process."""
@@ -365,7 +366,7 @@ class NetworkProcess:
             with contextlib.closing(writer), contextlib.suppress(OSError):
                 await reader.read()
             await asyncio.sleep(RESTART_PAUSE_S)  # its device goes a moment later
-            await self._call(network.reconcile)
+            await self._call(network.plane.reconcile)
 
     async def _follow_keys(self, network: NodeNetwork) -> None:
         """Watch for the first use of keys that other nodes have announced."""
@@ -373,7 +374,7 @@ class NetworkProcess:
             await self._may_expect_keys.wait()
             self._may_expect_keys.clear()
             with contextlib.suppress(ClusterError, OSError):  # `_verify` reports it, and retries
-                while (pause_s := await self._call(network.underlay.follow_keys)) is not None:
+                while (pause_s := await self._call(network.plane.underlay.follow_keys)) is not None:
                     await wait_at_most(pause_s, self._may_expect_keys.wait())
                     self._may_expect_keys.clear()
 
@@ -414,12 +415,12 @@ class NetworkProcess:
 
 def _reach(network: NodeNetwork) -> Reach:
     view = network.state.view
-    return Reach() if view is None else reach_of(view, network.watch.seen)
+    return Reach() if view is None else reach_of(view, network.plane.watch.seen)
 
 
 def _why_to_avoid(network: NodeNetwork, host: str) -> str:
     view = network.state.view
-    watch = network.watch
+    watch = network.plane.watch
     assert view is not None  # the check is served only in a network of the view
     return why_to_avoid(view, watch.seen, host, is_told_down=watch.is_told_down)
 

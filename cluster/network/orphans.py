@@ -1,7 +1,7 @@
 """Finds leftovers in the kernel: links, namespaces and connections that no network needs any more.
 
 These are links without an endpoint, namespaces without a network, and connections to ports that are
-no longer published. `cluster.network.node_network` removes the links and namespaces, and reports
+no longer published. `cluster.network.data_plane` removes the links and namespaces, and reports
 all of them to `stack cluster doctor`.
 """
 

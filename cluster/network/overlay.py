@@ -1,6 +1,6 @@
 """Manages the namespace of one network: its tunnel, its routes, and the links of containers.
 
-`cluster.network.node_network` has one `Overlay` for each network, and `overlay_plan` computes its
+`cluster.network.data_plane` has one `Overlay` for each network, and `overlay_plan` computes its
 settings. Packets flow while a plan is applied, so nothing is deleted that can stay. What an earlier
 process created is used again.
 """

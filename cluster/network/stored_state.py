@@ -11,8 +11,8 @@ from typing import Final
 
 import msgspec
 
-from cluster.errors import FatalStorageError
-from cluster.model.network_view import NodeView
+from cluster.errors import FatalStorageError, NotFound
+from cluster.model.network_view import NetworkView, NodeView
 from cluster.network.engine_endpoint import EngineEndpoint
 from cluster.runtime.log import log
 from cluster.system.durable_files import make_directory, write_atomically
@@ -33,6 +33,13 @@ class StoredState(msgspec.Struct, frozen=True, kw_only=True, omit_defaults=True)
     endpoints: Mapping[str, EngineEndpoint] = {}
     retained: tuple[str, ...] = ()
     is_partial: bool = False
+
+    def network(self, network_id: str) -> NetworkView:
+        """Return a network of the view, or raise `NotFound`."""
+        for network in self.view.all_networks if self.view else ():
+            if network.id == network_id:
+                return network
+        raise NotFound(f"network {network_id} is not on this node")
 
     def joined_by_network(self) -> dict[str, dict[str, EngineEndpoint]]:
         """Return the endpoints that have a link, by the ID of their network and their own."""

@@ -1,6 +1,6 @@
 """Balances connections to the virtual addresses of one network, with nftables and conntrack.
 
-`cluster.network.node_network` has one `Balancer` for each IP version of a network; the rules come
+`cluster.network.data_plane` has one `Balancer` for each IP version of a network; the rules come
 from `balancer_rules`. A change replaces rules in one transaction. Existing connections
 do not depend on the rules, since the kernel remembers their backend: a draining task keeps its
 connections, and those to a removed task are deleted from conntrack.

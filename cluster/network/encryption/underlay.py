@@ -1,6 +1,6 @@
 """Keeps this node's key, and the namespace through which encrypted networks reach other nodes.
 
-`cluster.network.node_network` has one `Underlay`, and `underlay_plan` computes its settings. The
+`cluster.network.data_plane` has one `Underlay`, and `underlay_plan` computes its settings. The
 vxlan devices of encrypted networks have their UDP socket in this namespace, whose only device is
 WireGuard's. So no rule has to keep plain text in or other hosts out: there is no other way, also
 while the device is missing. The namespace exists only while the node has such a network.

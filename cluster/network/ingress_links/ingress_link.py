@@ -1,6 +1,6 @@
 """Keeps the veth pair and the rules that link a network's router to the ingress namespace.
 
-`cluster.network.node_network` has one `IngressLink` for each network whose containers need it.
+`cluster.network.data_plane` has one `IngressLink` for each network whose containers need it.
 `link_plan` explains the link. Its routes are part of the plans of the two namespaces.
 """
 

@@ -1,6 +1,6 @@
 """Keeps probing the paths to other nodes, for the network thread only.
 
-`cluster.network.node_network` has one `PathWatch`, which keeps a probe network for each kind of
+`cluster.network.data_plane` has one `PathWatch`, which keeps a probe network for each kind of
 tunnel that the node's networks use. `quality` judges the answers, and `usable_view` acts on them.
 """
 

@@ -1,6 +1,6 @@
 """Publishes the ports of the cluster and of this node's containers, with nftables and conntrack.
 
-`cluster.network.node_network` has one `Ingress` while the node has an ingress network. The host is
+`cluster.network.data_plane` has one `Ingress` while the node has an ingress network. The host is
 connected to that network's namespace by the uplink, a veth pair; the rules on both sides come from
 `cluster.network.ports.ingress_rules`. IPv6 clients come through `cluster.network.ports.port_relay`.
 

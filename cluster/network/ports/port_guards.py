@@ -1,6 +1,6 @@
 """Maintains the host's rules that refuse published ports to all but their allowed sources.
 
-`cluster.network.node_network` has one `PortGuards`; the rules come from `port_guard_rules`. The
+`cluster.network.data_plane` has one `PortGuards`; the rules come from `port_guard_rules`. The
 guards of ports in mode host are stored in a file of their own, because nobody could send them again
 if they were lost with a damaged view.
 

@@ -57,7 +57,7 @@ def test_what_another_program_removes_comes_back(tmp_path, damage):
         before = kernel()
         shell(damage)
         assert kernel() != before
-        assert network.verify(thoroughly=True) == {}
+        assert network.plane.verify(thoroughly=True) == {}
         assert kernel() == before
 
     in_own_world(tmp_path, act)
@@ -69,7 +69,7 @@ def test_a_process_that_has_lost_its_state_cuts_no_container_off(tmp_path):
         before = kernel()
         with closing(NodeNetwork(tmp_path / "lost")) as restarted:
             restarted.set_view(VIEW)
-            restarted.verify(thoroughly=True)
+            restarted.plane.verify(thoroughly=True)
             assert kernel() == before
             restarted.adopt(StoredState())  # the engine has no such container
             for trace in ("10.0.1.9", "10.255.0.9", "out0"):

@@ -61,18 +61,20 @@ def test_without_stored_state_nothing_is_removed(tmp_path: Path) -> None:
         front = namespace_name(FRONT.id)
         for name in (draining, front):
             namespaces.create(name)
-        network.verify(thoroughly=True)  # no state has arrived yet
+        network.plane.verify(thoroughly=True)  # no state has arrived yet
         assert spaces() == {draining, front}
-        assert not network.orphans()
+        assert not network.plane.orphans()
         assert network.set_view(WITH_FRONT) == {}
-        network.verify(thoroughly=True)  # the engine may have containers that are not known here
+        network.plane.verify(
+            thoroughly=True
+        )  # the engine may have containers that are not known here
         assert spaces() == {draining, front}
         kept = msgspec.structs.replace(PLACE, network_id="draining", sandbox="s")
         network.adopt(StoredState(engine_networks={"e": "draining"}, endpoints={ENDPOINT: kept}))
-        network.verify(thoroughly=True)
+        network.plane.verify(thoroughly=True)
         assert spaces() == {draining, front}
         network.remove_endpoint(ENDPOINT)
-        network.verify(thoroughly=True)
+        network.plane.verify(thoroughly=True)
         assert spaces() == {front}
 
     in_own_world(tmp_path, act)
@@ -89,14 +91,14 @@ def test_links_of_containers_known_only_to_the_engine_are_kept(tmp_path: Path) -
         anew = NodeNetwork(tmp_path)
         try:
             assert anew.set_view(WITH_FRONT) == {}
-            anew.verify(thoroughly=True)
+            anew.plane.verify(thoroughly=True)
             with pytest.raises(NotFound, match="try again"):
                 anew.engine_network("e")
             joined = msgspec.structs.replace(PLACE, sandbox="sandbox")
             anew.adopt(StoredState(engine_networks={"e": FRONT.id}, endpoints={ENDPOINT: joined}))
-            anew.verify(thoroughly=True)
+            anew.plane.verify(thoroughly=True)
             assert anew.engine_network("e") == FRONT.id
-            (place,) = anew.status()["networks"][0]["endpoints"]
+            (place,) = anew.plane.status()["networks"][0]["endpoints"]
             assert place["joined"]
             assert place["link"]
         finally:
@@ -123,8 +125,8 @@ def test_a_new_ingress_network_replaces_the_old_one(
         for network_id, vni in (("ingress1", 7), ("ingress2", 8)):
             view = msgspec.structs.replace(EMPTY, ingress=ingress(network_id, vni))
             assert network.set_view(view) == {}
-            assert network.verify(thoroughly=True) == {}
-            assert network.is_reconciled
+            assert network.plane.verify(thoroughly=True) == {}
+            assert network.plane.is_reconciled
             name = namespace_name(network_id)
             assert spaces() == {name}
             inside = ("nsenter", f"--net=/run/netns/{name}")
@@ -144,12 +146,12 @@ def test_every_member_drops_tunnel_packets_from_other_hosts(tmp_path: Path) -> N
         assert network.set_view(EMPTY) == {}  # a member without networks
         assert has_rules()
         subprocess.run(["nft", "flush", "ruleset"], check=True, timeout=60)
-        network.verify(thoroughly=False)
+        network.plane.verify(thoroughly=False)
         assert has_rules()
         network.close()
         anew = NodeNetwork(tmp_path)
         try:
-            anew.reconcile()
+            anew.plane.reconcile()
             assert has_rules()
         finally:
             anew.close()
@@ -169,7 +171,7 @@ def test_changes_by_other_programs_are_reverted(tmp_path: Path) -> None:
 
     def act(network: NodeNetwork) -> None:
         network.set_view(WITH_FRONT)
-        network.verify(thoroughly=True)  # sees what was just made
+        network.plane.verify(thoroughly=True)  # sees what was just made
         changes = KernelChanges(place)
         for breaking, sign, shown in (
             (("route", "del", "unreachable", FRONT.subnet), FRONT.subnet, ("route",)),
@@ -177,14 +179,14 @@ def test_changes_by_other_programs_are_reverted(tmp_path: Path) -> None:
             (("link", "del", TUNNEL), TUNNEL, ("link",)),
         ):
             assert not changes.poll()
-            network.verify(thoroughly=True)
+            network.plane.verify(thoroughly=True)
             assert not changes.poll()
             subprocess.run([*inside, *breaking], check=True, timeout=60)
             assert sign not in said(*inside, *shown)
-            network.verify(thoroughly=True)
+            network.plane.verify(thoroughly=True)
             assert sign in said(*inside, *shown)
             assert changes.poll()
-            network.verify(thoroughly=True)
+            network.plane.verify(thoroughly=True)
         changes.close()
 
     in_own_world(tmp_path, act)
@@ -223,7 +225,7 @@ def test_only_changed_networks_are_applied(tmp_path: Path) -> None:
         assert change(FRONT, back) == {FRONT.id, back.id}
         assert change(FRONT, busy_back, revision=2) == {back.id}
         assert change(FRONT, busy_back, nodes=peers) == {FRONT.id, back.id}
-        assert not planned_by(lambda: network.verify(thoroughly=False))
+        assert not planned_by(lambda: network.plane.verify(thoroughly=False))
         assert not change(FRONT, nodes=peers)
         assert change(FRONT, back, nodes=peers) == {back.id}
         entry = ingress("ingress0", 3)
@@ -298,7 +300,7 @@ def test_a_verification_frees_the_caches_of_libnftables(tmp_path: Path) -> None:
         before = allocated_bytes()
         network.set_view(msgspec.structs.replace(WITH_FRONT, ingress=ingress("ingress0", 2)))
         for thoroughly in (True, False):
-            assert network.verify(thoroughly=thoroughly) == {}
+            assert network.plane.verify(thoroughly=thoroughly) == {}
             assert allocated_bytes() - before < 4 << 20  # the caches take more than 10 MiB
 
     in_own_world(tmp_path, act)
