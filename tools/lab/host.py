@@ -253,8 +253,9 @@ def environment() -> dict[str, str]:
     """What programs in a host are given: this one's variables, less what points at another engine.
 
     Python may keep its bytecode: after a change each start would compile everything again.
+    With the PYTHONPATH of our scripts, the programs of other releases would run this checkout's code.
     """
-    others = ("DOCKER_", "PYTHONDONTWRITEBYTECODE", "SUDO_")
+    others = ("DOCKER_", "PYTHONDONTWRITEBYTECODE", "PYTHONPATH", "SUDO_")
     own = {k: v for k, v in os.environ.items() if not k.startswith(others)}
     path = own.get("PATH", os.defpath)
     first = f"{ROOT / '.venv/bin'}:{DOCKER_CLIENT.parent}"

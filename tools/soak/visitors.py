@@ -6,7 +6,6 @@ whole server come last, one at a time. Needs root.
 """
 
 import argparse
-import os
 import sys
 import tempfile
 from collections.abc import Sequence
@@ -64,8 +63,6 @@ def soak_servers(cases: Sequence[ServerCase], servers: Servers) -> list[str]:
 def main() -> int:
     """Run the soak test in a lab of its own."""
     options = _options()
-    # scripts/soak sets this, and the programs of `--checkout` would import this checkout's code.
-    os.environ.pop("PYTHONPATH", None)
     names = list(dict.fromkeys(options.events)) or _NAMES
     events = [_EVENTS[name] for name in names if name in _EVENTS]
     forms = [options.form] if options.form else FORMS
