@@ -2,6 +2,8 @@
 
 from __future__ import annotations
 
+import json
+import re
 import signal
 from collections.abc import Iterator
 from functools import partial
@@ -39,6 +41,13 @@ def states(cluster: Cluster) -> dict[str, str]:
     return {one["Name"]: one.get("Aside", "") for one in listed if one["Node"] == f"h{LOST}"}
 
 
+def failover_cost(cluster: Cluster) -> dict[str, str]:
+    """The doctor's only finding about the writes that a failover has left behind."""
+    diagnosis = cluster.stack("cluster", "doctor", "--json", code=None).stdout
+    [cost] = (one for one in json.loads(diagnosis) if "after a failover" in one["Text"])
+    return cost
+
+
 def test_a_database_and_files_have_all_writes_from_before_their_backups(cluster: Cluster) -> None:
     cluster.load_images("guestbook")
     with ClientHost(cluster.lab).plugged_in() as machine:
@@ -47,7 +56,7 @@ def test_a_database_and_files_have_all_writes_from_before_their_backups(cluster:
 
 
 def test_a_node_out_of_reach_stops_only_what_asks_for_it_and_its_volumes_are_set_aside(
-    cluster: Cluster,
+    cluster: Cluster, tmp_path: Path
 ) -> None:
     def service(script: str, *volumes: str) -> dict[str, Any]:
         command = ["sh", "-c", f"trap exit TERM; {script}; sleep 100000 & wait"]
@@ -105,6 +114,7 @@ def test_a_node_out_of_reach_stops_only_what_asks_for_it_and_its_volumes_are_set
 
     lab.freeze(LOST)
     lab.link(LOST, "down")
+    run("auto", "echo unsaved >> /fenced/log", LOST)
     cluster.wait_for_node(LOST, "down")
     run("pair", "echo later >> /left/log", LOST)
     wait_for("the offer", lambda: "`stack backup restore far_left` restores it" in reason("pair"))
@@ -129,6 +139,8 @@ def test_a_node_out_of_reach_stops_only_what_asks_for_it_and_its_volumes_are_set
     assert ended["FinishedAt"] < started["StartedAt"]
     assert {one.host for one in cluster.containers("far_pair")} == {LOST, SPARE}
 
+    assert f"bring h{LOST} back" in failover_cost(cluster)["Remedy"]
+
     lab.link(LOST, "up")
     lab.thaw(LOST)
     wait_for("all to be set aside", lambda: list(states(cluster).values()).count("set aside") == 4)
@@ -141,6 +153,14 @@ def test_a_node_out_of_reach_stops_only_what_asks_for_it_and_its_volumes_are_set
     look = ("run", "--rm", "-v", f"{aside}:/old", "stackyard/test:1", "cat", "/old/log")
     assert cluster.docker(*look, host=LOST).stdout == "start\nlater\n"
     assert f"volume {aside} was set aside" in cluster.stack("cluster", "doctor", code=None).stdout
+
+    cost = failover_cost(cluster)
+    assert f"missing in far_fenced after a failover, and are on h{LOST}" in cost["Text"]
+    save, undo = re.findall(r"`stack (.+?)`", cost["Remedy"])
+    cluster.stack(*save.replace("FILE", str(tmp_path / "writes.tar")).split())
+    assert b"unsaved\n" in (tmp_path / "writes.tar").read_bytes()
+    cluster.stack(*undo.split())
+    assert run("auto", "cat /fenced/log", LOST) == "start\nunsaved\nstart\n"
 
     # by its name, this volume could be one of the stack far_eu
     [aside] = (name for name in states(cluster) if name.startswith("far_eu_right-aside-"))
