@@ -365,6 +365,8 @@ class DataSimulation:
         self._ledger.may_remove = names
         printed = self.user.stack(command).printed.splitlines()
         self._ledger.may_remove = set()
+        if any("removed; " in line and line.endswith("stays as it is") for line in printed):
+            self._deployments.edits.forget()  # the user has let go of the directory that had them
         for name in names:  # a host that is away keeps the files, but the user has given them up
             if any(f"{name} on {host}" in printed for host in self._ledger.holders(name)):
                 self._ledger.forget(name)

@@ -195,6 +195,8 @@ class HostVolumes:
                 return Measures(sizes=dict.fromkeys(step.volumes, 1), room_bytes=1 << 30)
             case FindRemains():
                 return self._remains(step.stack)
+            case steps.Remove() if step.volume not in self.volumes:
+                pass
             case steps.Remove():
                 self._check_unused(step.volume)
                 self._cluster.on_change(step.volume, self._host.name, None)

@@ -156,6 +156,8 @@ FORMER_FAILURES = {
     "a run still waits when the rename of its service is rolled back": 731590,
     "a renamed service is pruned while its node is down": 710207,
     "an unused anonymous volume moves to a node that is then lost": 710690,
+    "a volume is removed just after it has taken a directory over": 820139,
+    "a restored volume is removed before its node has reported it": 820647,
 }
 
 

@@ -56,6 +56,7 @@ from cluster.store.state import ClusterState
 from cluster.store.transaction import Transaction
 from stack.engine_api.anonymous_volumes import is_anonymous
 from stack.engine_api.project_files import FEATURE_2
+from stack.engine_api.project_files import FEATURE_2 as FILES_2
 from stack.engine_api.spare_volumes import unused_volumes
 
 ROUTES = Routes()
@@ -97,14 +98,21 @@ async def delete_volume(api: RequestContext, request: ApiRequest) -> web.StreamR
     home = homes_of(store.view()).get(name)
     node = home_node(store.view(), name)
     node_text = request.query.get("node", "")
-    if lenient_flag(request.query, "spare"):
+    is_spare = lenient_flag(request.query, "spare")
+    if is_spare:
         listed = volumes_json(store.view(), api.clock.now(), {})
         unused = unused_volumes([one for one in listed if one["Name"] == name])
         if not any(one["NodeID"] == node_text and not reason for one, reason in unused):
             raise FailedPrecondition(f"volume {name} has changed meanwhile, and was not removed")
     is_on_home_node = node is not None and node.has_volume(name)
     if home is not None and home.node_id == node_text and not is_on_home_node:
-        await store.update(lambda tx: forget_home(tx, name, home.node_id))
+        # The node may have made the volume after its last report. Its labels are unknown then, so
+        # only an administrator who has named it may remove it.
+        may_remove = api.caller.token is None and not is_spare
+        if may_remove and node is not None and _can_look_for_volume(node):
+            await api.node.leading_part(VolumeControl).remove(name, node)
+        else:
+            await store.update(lambda tx: forget_home(tx, name, home.node_id))
         await record(api, name, "removed", None)
         return empty_response(HTTPStatus.NO_CONTENT)
     node = find_node(store.view(), node_text)
@@ -117,6 +125,11 @@ async def delete_volume(api: RequestContext, request: ApiRequest) -> web.StreamR
     await api.node.leading_part(VolumeControl).remove(name, node)
     await record(api, name, "removed", node)
     return empty_response(HTTPStatus.NO_CONTENT)
+
+
+def _can_look_for_volume(node: Node) -> bool:
+    """Whether a node can remove a volume that it may lack; before release 0.5.0, that failed."""
+    return node.status.state == "ready" and node.supports(FILES_2)
 
 
 @ROUTES.add("POST", "/stackyard/volumes/{name}/use", audit="volume use")
