@@ -10,6 +10,7 @@ from pathlib import Path
 import pytest
 
 from cluster.daemon.interpreter.watchdog import START_LIMIT_S
+from cluster.features.proxy.memory import PROTECTED_BYTES
 from tests.support.systemd_units import assert_systemd_accepts
 
 ROOT = Path(__file__).parents[2]
@@ -80,10 +81,10 @@ def test_a_unit_has_the_limit_that_its_daemon_shortens(path: Path) -> None:
     assert float(unit(path.name)["Service"]["WatchdogSec"]) == START_LIMIT_S
 
 
-def test_the_slice_protects_the_memory_of_both_units() -> None:
-    of_units = [unit(path.name)["Service"]["MemoryLow"] for path in UNITS]
-    total_mb = sum(int(size.removesuffix("M")) for size in of_units)
-    assert unit("system-slice.conf")["Slice"]["MemoryLow"] == f"{total_mb}M"
+def test_the_slice_protects_the_memory_of_both_units_and_the_proxy() -> None:
+    of_units = [unit(path.name)["Service"]["MemoryMin"] for path in UNITS]
+    total_mb = sum(int(size.removesuffix("M")) for size in of_units) + PROTECTED_BYTES // 2**20
+    assert unit("system-slice.conf")["Slice"]["MemoryMin"] == f"{total_mb}M"
 
 
 def test_the_units_are_also_at_their_path_of_the_first_release() -> None:

@@ -17,7 +17,16 @@ from typing import Final
 from tools.lab.ending import until_signal
 from tools.lab.host import ROOT, LabError, missing_requirement
 from tools.lab.lab import Lab
-from tools.server import file_tests, installation, networks, nfs_share, outages, pauses, services
+from tools.server import (
+    file_tests,
+    installation,
+    networks,
+    nfs_share,
+    outages,
+    pauses,
+    pressure,
+    services,
+)
 from tools.server.site import Site
 
 Step = Callable[[Site], None]
@@ -46,6 +55,7 @@ PARTS: Final[Mapping[str, Sequence[Step]]] = {
         services.deploy,
         networks.traffic,
         pauses.freeze,
+        pressure.greedy_container,
         outages.power_cut,
         nfs_share.nfs,
         services.apparmor,

@@ -62,8 +62,7 @@ _HEAP_GROWTH_PERCENT: Final = 300
 _CPU_SHARES: Final = 8192
 """The proxy's weight on a busy node, where other containers have 1024.
 
-The proxy has no other privilege. With a negative OOM score, it would not start on an engine that
-lacks CAP_SYS_RESOURCE. A reservation of memory would only keep it off a full node.
+Each node protects the proxy's memory by itself, in `cluster.features.proxy.memory`.
 """
 
 _NODE_CHECK_TIMEOUT: Final = "2s"

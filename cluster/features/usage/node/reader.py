@@ -17,15 +17,13 @@ from typing import Final, NamedTuple
 from msgspec.structs import asdict
 
 from cluster.features.usage.node.control_groups import (
-    GroupMount,
-    group_directories,
-    group_mounts,
     read_file,
     read_group,
 )
 from cluster.model.network_counters import Traffic, device_traffic, total_traffic
 from cluster.model.observed_container import RunningContainer
 from cluster.model.usage import HostCounters, TaskCounters, UsageCounters
+from cluster.system.control_groups import GroupMount, group_directories, group_mounts
 
 _TICKS_PER_S: Final = os.sysconf("SC_CLK_TCK")
 _MOST_INTERFACES: Final = 64

@@ -12,14 +12,12 @@ from msgspec.structs import replace
 
 from cluster.features.usage.node import control_groups
 from cluster.features.usage.node.control_groups import (
-    GroupMount,
-    group_directories,
-    group_mounts,
     read_file,
 )
 from cluster.features.usage.node.reader import RunningContainer, UsageReader, uptime_s
 from cluster.model.ids import TaskId
 from cluster.model.usage import TaskCounters
+from cluster.system.control_groups import GroupMount, group_directories, group_mounts
 from tests.unit.cluster.features.usage.recorded_hosts import (
     CONTAINER,
     PID,
