@@ -51,6 +51,7 @@ from cluster.network.local_routes import plan_containers, plan_vacant, with_loca
 from cluster.network.orphans import describe_orphans, find_orphans
 from cluster.network.overlay import Overlay, tunnel_end
 from cluster.network.overlay_plan import OverlayPlan, plan_ingress, plan_overlay, plan_tunnel
+from cluster.network.paths import held_tasks
 from cluster.network.paths.dead_connections import DeadConnections
 from cluster.network.paths.usable_view import usable_view
 from cluster.network.paths.watch import PathWatch, TunnelEnd
@@ -388,6 +389,7 @@ class DataPlane:
         is_partial = self._state.is_partial
         plan |= plan_vacant(network, end.view.own_index, local, is_partial=is_partial)
         overlay.apply(plan, tunnel, strict=True, ipv6=network.ipv6, is_partial=is_partial)
+        overlay.hold(held_tasks.addresses_in(network))
         for of_family in by_family(network):
             family = "ip6" if ":" in of_family.gateway else "ip"
             if (network.id, family) not in self._balancers:
@@ -418,6 +420,7 @@ class DataPlane:
         plan = with_local(plan_ingress(ingress, end.view), local)
         is_partial = self._state.is_partial
         overlay.apply(plan, tunnel, strict=False, ipv6=ingress.network.ipv6, is_partial=is_partial)
+        overlay.hold(held_tasks.addresses_in(ingress.network))
         # Clients of published ports use the nodes' own addresses, not those inside WireGuard.
         self._ingress.apply(ingress, view, host_mode, self.guards)
         self._last_applied[ingress.network.id] = ingress, host_mode, local

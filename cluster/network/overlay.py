@@ -19,6 +19,7 @@ from cluster.network.encryption import wireguard
 from cluster.network.kernel import namespaces
 from cluster.network.kernel.netlink import KernelChanges, Netlink
 from cluster.network.overlay_plan import OverlayPlan, Tunnel, difference, local_link, reachable
+from cluster.network.paths import held_tasks
 
 DEFAULT_MTU_BYTES: Final = 1500
 MERGE_WAIT_NS: Final = 100_000
@@ -85,6 +86,7 @@ class Overlay:
         self._applied: OverlayPlan | None = None
         self._tunnel: Tunnel | None = None
         self._ipv6: Ipv6Subnet | None = None
+        self._held: frozenset[str] | None = None  # None: not known, as after a restart
         self.mtu = 0
         namespaces.write_sysctls(self.name, ROUTER_SYSCTLS)
         self.netlink.set_up("lo")
@@ -117,17 +119,29 @@ class Overlay:
             self.netlink.apply(add, [setting for setting in remove if setting not in kept])
             self._applied = plan | kept
 
+    def hold(self, addresses: frozenset[str]) -> None:
+        """Drop the tunnel's packets to and from these addresses, and no others."""
+        if addresses != self._held:
+            held_tasks.load(self.name, addresses)
+            self._held = addresses
+
     def invalidate(self) -> None:
         """Compare the next plan with the kernel's state instead of the last plan."""
         self._applied = None
         self._tunnel = None
+        self._held = None
 
     def verify(self) -> bool:
         """Return whether the namespace is unchanged; if not, invalidate the last plan."""
-        if not self._changes.poll() and (self._ipv6 is None or source_guard.exists(self.name)):
+        if not self._changes.poll() and self._has_tables():
             return True
         self.invalidate()
         return False
+
+    def _has_tables(self) -> bool:
+        if self._held and not held_tasks.exists(self.name):
+            return False
+        return self._ipv6 is None or source_guard.exists(self.name)
 
     def _set_links_up(self) -> None:
         for name, link in self.netlink.links().items():

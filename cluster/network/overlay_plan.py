@@ -10,7 +10,7 @@ import msgspec
 
 from cluster.model.encryption import is_encrypted, vxlan_id
 from cluster.model.network import MIN_IPV6_MTU
-from cluster.model.network_view import IngressView, NetworkView, NodeView, TaskEndpoint, by_family
+from cluster.model.network_view import IngressView, NetworkView, NodeView, by_family
 from cluster.network.device_names import (
     TUNNEL,
     UPLINK_HOST_ADDRESS,
@@ -72,11 +72,6 @@ OverlayPlan = frozenset[Setting]
 _ORDER = (Address, Neighbour, TunnelEntry, Route, ReturnRule)
 """The order in which to add settings: each kind may depend on the kinds before it."""
 
-_DEAD_END = Neighbour("198.18.0.0", "02:4e:00:00:00:00")
-_DEAD_END6 = Neighbour("fe80::4e:0", _DEAD_END.mac)
-"""Gateways that no node has. The tunnel drops their packets, so the senders wait and try again.
-A blackhole route would cause errors, as the router would answer no ARP requests for its address."""
-
 
 class Tunnel(msgspec.Struct, frozen=True, kw_only=True):
     """The tunnel device of a network; all but the MTU need a new device when they change."""
@@ -116,8 +111,7 @@ def plan_overlay(network: NetworkView, view: NodeView) -> OverlayPlan:
     for one in by_family(network):
         plan.update((Address("lo", one.gateway), Route(one.subnet)))
         plan.update(Address("lo", service.vip) for service in one.services if service.vip)
-        plan.update(_to_task(task) for task in one.tasks if task.node_index in peers)
-        plan.update(_dead_end(task.address) for task in one.tasks if task.is_held)
+        plan.update(_to_node(t.address, t.node_index) for t in one.tasks if t.node_index in peers)
     return OverlayPlan(plan)
 
 
@@ -178,16 +172,6 @@ def local_link(setting: Setting) -> str:
 def host_prefix(address: str) -> str:
     """Return the destination of a route to one address."""
     return f"{address}/128" if ":" in address else f"{address}/32"
-
-
-def _to_task(task: TaskEndpoint) -> Route:
-    if task.is_held:
-        return Route(host_prefix(task.address), _dead_end(task.address).address, TUNNEL)
-    return _to_node(task.address, task.node_index)
-
-
-def _dead_end(address: str) -> Neighbour:
-    return _DEAD_END6 if ":" in address else _DEAD_END
 
 
 def _to_node(address: str, index: int) -> Route:

@@ -7,6 +7,7 @@ from collections.abc import Iterator
 from dataclasses import dataclass
 
 import pytest
+from msgspec.structs import replace
 
 from cluster.model.encryption import ENCRYPTED_VNI
 from cluster.model.ids import ServiceId
@@ -138,6 +139,31 @@ def test_dnsrr_gives_the_tasks_in_turn(plane: DataPlane, cell: Cell) -> None:
     finally:
         cell.net.services[:] = [service]
         plane.send(1)
+
+
+def test_no_packet_passes_to_or_from_a_held_task(plane: DataPlane, cell: Cell) -> None:
+    def echoes(name: str) -> int:
+        lines = plane.inside(name, "nstat", "-asz", "IcmpInEchos", "Icmp6InEchos").stdout
+        return sum(int(line.split()[1]) for line in lines.splitlines()[1:])
+
+    def arrivals() -> list[int]:
+        counts = []
+        for sender, receiver, number in (("near", "far", FAR), ("far", "near", NEAR)):
+            before = echoes(receiver)
+            for version in cell.versions:
+                plane.inside(sender, "busybox", "ping", "-c1", "-W1", cell.at(number, version))
+            counts.append(echoes(receiver) - before)
+        return counts
+
+    far = cell.net.tasks["far"]
+    cell.net.tasks["far"] = replace(far, state="draining", is_silent=True, is_held=True)
+    try:
+        plane.send(1)
+        assert arrivals() == [0, 0]
+    finally:
+        cell.net.tasks["far"] = far
+        plane.send(1)
+    eventually(lambda: min(arrivals()) >= len(cell.versions), "packets in both directions")
 
 
 def test_a_draining_task_keeps_only_its_tcp_connections(plane: DataPlane, cell: Cell) -> None:
