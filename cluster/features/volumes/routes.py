@@ -56,7 +56,6 @@ from cluster.store.state import ClusterState
 from cluster.store.transaction import Transaction
 from stack.engine_api.anonymous_volumes import is_anonymous
 from stack.engine_api.project_files import FEATURE_2
-from stack.engine_api.project_files import FEATURE_2 as FILES_2
 from stack.engine_api.spare_volumes import unused_volumes
 
 ROUTES = Routes()
@@ -129,7 +128,7 @@ async def delete_volume(api: RequestContext, request: ApiRequest) -> web.StreamR
 
 def _can_look_for_volume(node: Node) -> bool:
     """Whether a node can remove a volume that it may lack; before release 0.5.0, that failed."""
-    return node.status.state == "ready" and node.supports(FILES_2)
+    return node.status.state == "ready" and node.supports(FEATURE_2)
 
 
 @ROUTES.add("POST", "/stackyard/volumes/{name}/use", audit="volume use")
