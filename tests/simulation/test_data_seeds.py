@@ -158,6 +158,7 @@ FORMER_FAILURES = {
     "an unused anonymous volume moves to a node that is then lost": 710690,
     "a volume is removed just after it has taken a directory over": 820139,
     "a restored volume is removed before its node has reported it": 820647,
+    "a tracked manifest names a new log that git does not track": 930944,
 }
 
 

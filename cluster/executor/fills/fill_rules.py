@@ -394,12 +394,20 @@ class _Planner:
 
     @cached_property
     def _directories_with_series(self) -> set[str]:
-        """The directories in which a tracked file and a container's differ at most in numbers."""
-        tracked = [path for path, one in self._wanted.items() if one.origin == "tracked"]
+        """The directories in which a project's file and a container's differ at most in numbers.
+
+        An untracked file counts only if the volume lacks it, as any two logs may share a name.
+        """
+        tracked = {path for path, one in self._wanted.items() if one.origin == "tracked"}
         directories = set(map(parent_of, tracked))
         written = (path for one in directories for path in self._before.written_in(one))
         series = {_NUMBER.sub("0", path) for path in written}
-        return {parent_of(path) for path in tracked if _NUMBER.sub("0", path) in series}
+        alike = (path for path in self._wanted if _NUMBER.sub("0", path) in series)
+        return {
+            parent_of(path)
+            for path in alike
+            if path in tracked or self._volume.kind(path) == "missing"
+        }
 
     def _is_directory(self, path: str) -> bool:
         return (self._wanted.get(path) or self._files[path]).is_directory

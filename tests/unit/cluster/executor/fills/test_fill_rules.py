@@ -384,6 +384,16 @@ def test_a_file_that_is_found_equal_beside_a_conflict_stays_the_containers(top: 
     assert content(top) == {"manifest": "log.1", "log.1": "rows"}
 
 
+@pytest.mark.parametrize(("local_log", "withheld"), [("log.2", ["manifest"]), ("log.1", [])])
+def test_a_newly_tracked_file_is_withheld_if_it_comes_with_a_further_log(
+    top: Path, local_log: str, withheld: list[str]
+) -> None:
+    deliver(top, git({"manifest": "?log.1", "log.1": "?seed", "main.py": "1"}))
+    write(top, {"log.1": "rows"})
+    project = git({"manifest": "edited", local_log: "?local", "main.py": "1"})
+    assert deliver(top, project, 2).withheld == withheld
+
+
 def test_local_data_that_is_committed_later_does_not_arrive(top: Path) -> None:
     deliver(top, git({"manifest": "?log.1", "log.1": "?seed", "main.py": "1"}))
     write(top, {"log.1": "rows"})
