@@ -2,7 +2,7 @@
 
 import asyncio
 from collections.abc import Mapping, Sequence
-from typing import Any, Final
+from typing import Any, Final, NamedTuple
 
 from cluster.dispatcher.dispatcher import Dispatcher
 from cluster.dispatcher.host_check import responding_hosts
@@ -10,16 +10,36 @@ from cluster.errors import NotFound, Unavailable
 from cluster.features.doctor.findings import cluster as diagnosis
 from cluster.features.doctor.leader import network_stats
 from cluster.features.interface import Findings, Loop, Monitor
-from cluster.model.diagnosis import Finding, NodeDiagnosis
+from cluster.model.diagnosis import PROBE_S, Finding, NodeDiagnosis
 from cluster.model.ids import NetworkId, NewId, NodeId
 from cluster.model.network_counters import CountersOrder, CountersReport
 from cluster.runtime.clock import Clock
 from cluster.runtime.computation import compute
 from cluster.runtime.task_group import TaskGroup
+from cluster.store.state import ClusterState
 from cluster.store.transaction import ClusterStore
 
 ASK_EVERY_S: Final = 900.0  # for alerts; the checks load all nodes for some seconds
 CONFIRM_AFTER_S: Final = 50.0  # a change in what nodes report is checked before it causes an alert
+
+HANG_S: Final = 2 * PROBE_S
+"""A query that takes longer, and in which a program does not answer, has met a hang."""
+
+
+class _Query(NamedTuple):
+    """What one query of all nodes has brought."""
+
+    responses: diagnosis.Responses
+    hosts: Mapping[NodeId, bool]
+    began_s: float
+    ended_s: float
+
+    def has_met_hang(self, state: ClusterState) -> bool:
+        """Whether it has waited in vain for a node, its ``stack-netd`` or its engine."""
+        reports = {node_id: response.content for node_id, response in self.responses.items()}
+        is_missing = any(node.id not in reports for node in state.nodes.each("state", "ready"))
+        is_partial = any(one.network is None or one.is_engine_slow for one in reports.values())
+        return self.ended_s - self.began_s > HANG_S and (is_missing or is_partial)
 
 
 class Doctor:
@@ -48,6 +68,7 @@ class Doctor:
         self._of_state = of_state
         self._asking = asyncio.Lock()  # nodes run one diagnosis at a time
         self._diagnosing = asyncio.Lock()  # held for a user
+        self._with_hang: _Query | None = None  # the last query, if it has met one
 
     async def diagnose(self) -> tuple[Finding, ...]:
         """Let all nodes run their checks, and return the problems found.
@@ -87,13 +108,27 @@ class Doctor:
         return current
 
     async def _ask_nodes(self) -> tuple[Finding, ...]:
+        """Query the nodes, unless a query that ends meanwhile has met a hang.
+
+        Another one would wait as long again, or miss a daemon that its watchdog has just restarted.
+        """
+        asked_s = self._clock.monotonic_s()
+        async with self._asking:
+            query = self._with_hang
+            if query is None or query.ended_s <= asked_s:
+                query = await self._query()
+                self._with_hang = query if query.has_met_hang(self._store.view()) else None
+        return await self._findings(query.responses, query.hosts)
+
+    async def _query(self) -> _Query:
         queries = self._dispatcher.queries
-        async with self._asking, TaskGroup() as group:
+        began_s = self._clock.monotonic_s()
+        async with TaskGroup() as group:
             group.create_task(self._try_logins())
             hosts = group.create_task(responding_hosts(self._store.view().nodes))
             orders = diagnosis.orders_for(self._store.view(), self._new_id())
             responses = await queries.run(orders, NodeDiagnosis, timeout_s=diagnosis.TIMEOUT_S)
-        return await self._findings(responses, hosts.result())
+        return _Query(responses, hosts.result(), began_s, self._clock.monotonic_s())
 
     async def _findings(
         self, responses: diagnosis.Responses | None, hosts: Mapping[NodeId, bool]

@@ -9,6 +9,7 @@ import pytest
 
 from cluster.errors import NotFound, Unavailable
 from cluster.features.doctor.findings.cluster import TIMEOUT_S
+from cluster.features.doctor.leader.queries import HANG_S
 from cluster.model.diagnosis import DiagnosisOrder, NodeDiagnosis
 from cluster.rpc.messages import DiagnosisRequest
 from tests.support.virtual_time import VirtualClock
@@ -89,6 +90,27 @@ async def test_one_diagnosis_runs_at_a_time_and_ends_after_its_timeout(store, di
         session.cancel()
     assert finding.node == "host-w1"
     assert finding.text == "did not respond in time: it is slow or hangs, and was not tested"
+
+
+@leading(node("w1"))
+async def test_a_user_gets_the_hang_that_the_query_for_alerts_has_met(store, dispatcher) -> None:
+    peer = DiagnosedNode(dispatcher, "w1")
+    doctor = doctor_of(store, dispatcher)
+    async with asyncio.TaskGroup() as group:
+        session = group.create_task(peer.run())
+        await asyncio.sleep(0.1)
+        for duration_s, is_shared in ((HANG_S + 1, True), (1, False)):
+            group.create_task(doctor.monitor()())
+            for_alerts = await peer.orders.get()
+            diagnosing = group.create_task(doctor.diagnose())
+            await asyncio.sleep(duration_s)
+            await peer.respond(for_alerts)
+            await asyncio.sleep(1)
+            assert peer.orders.empty() == is_shared
+            if not is_shared:
+                await peer.respond(await peer.orders.get())
+            assert [one.check for one in await diagnosing] == ["stack-netd"]
+        session.cancel()
 
 
 @leading(node("w1"))
