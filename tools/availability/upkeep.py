@@ -14,6 +14,7 @@ from tools.lab.host import ROOT, LabError
 PAGE = ROOT / "docs/reference/high-availability.md"
 DEAD_HOST = 2
 REPLICATED_SERVICES = 3
+_COUNT_PAUSE_S = 2
 
 
 def commands_under(heading: str) -> list[str]:
@@ -59,13 +60,29 @@ def replace_server(site: Site, traffic: Traffic) -> Iterator[Figure]:
     new_member = site.run_in(SPARE_HOST, "postgres", "hostname").strip()
     site.type(copy_again.replace("postgres-2", new_member))
     site.type("stack exec -T garage /garage stats")
-    wait_for(
-        "the earlier pictures on the new server",
-        lambda: len(blocks & _blocks_on(site, SPARE_HOST)) >= pictures,
-        limit_s=RECOVERY_LIMIT_S,
-        pause_s=2,
-    )
+    _wait_for_copies(site, blocks, pictures)
     site.wait_until_whole()
+
+
+def _wait_for_copies(site: Site, blocks: set[str], wanted: int) -> None:
+    """Wait until the new server has so many of the blocks, for as long as more of them arrive.
+
+    Garage copies them in the background, and rests the more the busier the machine is.
+    """
+    began_s = time.monotonic()
+    arrived = 0
+
+    def have_more_arrived() -> bool:
+        nonlocal arrived
+        before = arrived
+        arrived = len(blocks & _blocks_on(site, SPARE_HOST))
+        return arrived > before
+
+    while arrived < wanted:
+        what = f"more than {arrived} of the {wanted} earlier pictures on the new server"
+        wait_for(what, have_more_arrived, limit_s=RECOVERY_LIMIT_S, pause_s=_COUNT_PAUSE_S)
+        time.sleep(_COUNT_PAUSE_S)
+    print(f"the new server had {wanted} pictures after {time.monotonic() - began_s:.0f} s")
 
 
 def _blocks_on(site: Site, host: int) -> set[str]:
