@@ -32,6 +32,7 @@ from cluster.model.diagnosis import DiagnosisOrder
 from cluster.model.encryption import ENCRYPTION_OVERHEAD_BYTES, NodeKey, is_encrypted, vxlan_id
 from cluster.model.network_counters import NodeCounters
 from cluster.model.network_view import IngressView, NetworkView, NodeView, by_family
+from cluster.network import held_tasks
 from cluster.network.balancing.balancer import Balancer
 from cluster.network.balancing.balancer_rules import without_table
 from cluster.network.closed_connections import ClosedConnections
@@ -51,7 +52,6 @@ from cluster.network.local_routes import plan_containers, plan_vacant, with_loca
 from cluster.network.orphans import describe_orphans, find_orphans
 from cluster.network.overlay import Overlay, tunnel_end
 from cluster.network.overlay_plan import OverlayPlan, plan_ingress, plan_overlay, plan_tunnel
-from cluster.network.paths import held_tasks
 from cluster.network.paths.dead_connections import DeadConnections
 from cluster.network.paths.usable_view import usable_view
 from cluster.network.paths.watch import PathWatch, TunnelEnd

@@ -14,12 +14,11 @@ from cluster.errors import FailedPrecondition, Unavailable
 from cluster.model.encryption import USER_SPACE
 from cluster.model.ipv6 import Ipv6Subnet
 from cluster.model.network import MIN_IPV6_MTU
-from cluster.network import device_names, source_guard
+from cluster.network import device_names, held_tasks, source_guard
 from cluster.network.encryption import wireguard
 from cluster.network.kernel import namespaces
 from cluster.network.kernel.netlink import KernelChanges, Netlink
 from cluster.network.overlay_plan import OverlayPlan, Tunnel, difference, local_link, reachable
-from cluster.network.paths import held_tasks
 
 DEFAULT_MTU_BYTES: Final = 1500
 MERGE_WAIT_NS: Final = 100_000

@@ -5,7 +5,7 @@ from msgspec.structs import replace
 
 from cluster.model.network_view import PeerNode
 from cluster.model.reach import BadPath, Reach
-from cluster.network.overlay_plan import Neighbour, Route, TunnelEntry, plan_overlay
+from cluster.network import held_tasks
 from cluster.network.paths.node_check import why_to_avoid
 from cluster.network.paths.quality import NodePath
 from cluster.network.paths.usable_view import Observations, paths_to_watch, reach_of, usable_view
@@ -97,12 +97,9 @@ def test_a_silent_task_is_given_up_only_after_a_while(members, observed, is_kept
     assert bool(usable_view(cluster(web(2, **members)), observed).networks[0].tasks) == is_kept
 
 
-def test_the_packets_to_a_held_task_are_dropped_without_an_error():
-    of = cluster(web(2, **HELD))
-    plan = plan_overlay(of.networks[0], of)
-    [route] = (one for one in plan if isinstance(one, Route) and one.destination == "10.0.1.12/32")
-    [gateway] = (one for one in plan if isinstance(one, Neighbour) and one.address == route.gateway)
-    assert gateway.mac not in {one.mac for one in plan if isinstance(one, TunnelEntry)}
+def test_only_the_addresses_of_held_tasks_are_blocked():
+    of = cluster(web(1), web(2, **HELD), web(3, **ALIVE))
+    assert held_tasks.addresses_in(of.networks[0]) == {"10.0.1.12"}
 
 
 def test_only_nodes_with_backends_and_those_that_are_down_are_probed():
