@@ -69,9 +69,9 @@ def test_a_node_out_of_reach_stops_only_what_asks_for_it_and_its_volumes_are_set
     def reason(name: str) -> str:
         return "".join(one.error for one in cluster.tasks(f"far_{name}") if one.state == "pending")
 
-    def is_back(name: str) -> bool:
+    def is_back(name: str, host: int = SPARE) -> bool:
         tasks = {one.id for one in cluster.running_tasks(f"far_{name}")}
-        return any(c.host == SPARE and c.task in tasks for c in cluster.containers(f"far_{name}"))
+        return any(c.host == host and c.task in tasks for c in cluster.containers(f"far_{name}"))
 
     def reported() -> set[str]:
         listed = cluster.api("GET", "/stackyard/volumes")["Copies"]
@@ -160,7 +160,8 @@ def test_a_node_out_of_reach_stops_only_what_asks_for_it_and_its_volumes_are_set
     cluster.stack(*save.replace("FILE", str(tmp_path / "writes.tar")).split())
     assert b"unsaved\n" in (tmp_path / "writes.tar").read_bytes()
     cluster.stack(*undo.split())
-    assert run("auto", "cat /fenced/log", LOST) == "start\nunsaved\nstart\n"
+    wait_for("auto to run on its former node", partial(is_back, "auto", LOST))
+    wait_for("its start", lambda: run("auto", "cat /fenced/log", LOST) == "start\nunsaved\nstart\n")
 
     # by its name, this volume could be one of the stack far_eu
     [aside] = (name for name in states(cluster) if name.startswith("far_eu_right-aside-"))
