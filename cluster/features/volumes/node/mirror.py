@@ -557,9 +557,11 @@ def _check_not_removed(is_removed: Event) -> None:
 def _mapped_inodes() -> set[int]:
     """Return the files that processes can write to through memory, which sets no new time."""
     found: set[int] = set()
-    for maps in Path("/proc").glob("[0-9]*/maps"):
+    # A pattern that included "maps" would look the file up, and raise for a process that is ending.
+    for process in Path("/proc").glob("[0-9]*"):
         with contextlib.suppress(OSError):  # the process has ended
-            found.update(map(int, _SHARED_MAPPING.findall(maps.read_bytes())))
+            maps = (process / "maps").read_bytes()
+            found.update(map(int, _SHARED_MAPPING.findall(maps)))
     return found
 
 

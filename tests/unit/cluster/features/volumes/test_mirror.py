@@ -184,6 +184,24 @@ def test_a_change_through_shared_memory_is_found(root):
 
 
 @needs_root
+def test_a_process_that_is_ending_fails_no_update(root, monkeypatch):
+    def as_for_an_ending_process(call):
+        def look_up(path, *arguments, **options):
+            if path.match("/proc/*/maps"):
+                raise ProcessLookupError
+            return call(path, *arguments, **options)
+
+        return look_up
+
+    for name in ("stat", "open"):
+        monkeypatch.setattr(Path, name, as_for_an_ending_process(getattr(Path, name)))
+    (root / "file").write_text("text")
+    mirror = mirror_of(root)
+    mirror.update(is_quiet=False)
+    assert (mirror.files / "file").read_text() == "text"
+
+
+@needs_root
 def test_a_disk_that_is_mounted_as_the_volume_is_mirrored(root):
     (disk := root.with_name("disk")).mkdir()
     (disk / "file").write_text("text")
