@@ -105,6 +105,7 @@ def test_a_directory_is_a_volume_like_any_other_and_is_marked_when_its_data_leav
         assert run(cluster, "echo 3 >> /data/rows; cat /data/rows") == "1\n2\n3\n"
         assert DIRECTORY_LABEL not in cluster.lab.engine(2, "GET", f"/volumes/{VOLUME}")["Labels"]
         assert record(cluster)["LeftAt"]
+        assert run(cluster, "cat /logs/log", "kept_log") == before["logs/log"]
         with cluster.unchanged("kept_db"):
             machine.deploy(project)
         assert "would delete" in machine.deploy(project, "--overwrite", "./data", is_refused=True)
