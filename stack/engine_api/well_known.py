@@ -15,6 +15,9 @@ NAMESPACE_LABEL: Final = "com.docker.stack.namespace"
 IMAGE_LABEL: Final = "com.docker.stack.image"
 """On a service of a stack: its image as the compose file names it."""
 
+LOGIN_LABEL: Final = "com.stackyard.ssh"
+"""On a node: its SSH destination, as ``stack node add`` was given it."""
+
 EXTENSION_LABEL: Final = "com.stackyard.ext"
 """On a service: the settings that the Engine API has no member for."""
 
@@ -60,6 +63,9 @@ SHARED_BY_LABEL: Final = "com.stackyard.shared-by"
 
 REBALANCE_LABEL: Final = "com.stackyard.rebalance"
 """On the cluster: each new value requests once that tasks be spread over the nodes again."""
+
+REBOOT_LABEL: Final = "com.stackyard.reboot"
+"""On the cluster and on a node while ``stack node reboot`` works on them; alerts then wait."""
 
 CLEANUP_LABEL: Final = "com.stackyard.cleanup"
 """On the cluster: if it is "off", nodes remove no images and no build cache by themselves."""

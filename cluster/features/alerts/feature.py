@@ -3,7 +3,7 @@
 from typing import Final
 
 from cluster.features.alerts import routes
-from cluster.features.alerts.findings import receiver_findings
+from cluster.features.alerts.findings import reboot_findings, receiver_findings
 from cluster.features.alerts.leader import Alerter
 from cluster.features.interface import Feature, ManagerContext
 
@@ -13,5 +13,8 @@ def _on_manager(manager: ManagerContext) -> None:
 
 
 ALERTS: Final = Feature(
-    name="alerts", routes=routes.ROUTES, findings=receiver_findings, on_manager=_on_manager
+    name="alerts",
+    routes=routes.ROUTES,
+    findings=lambda state, now: (*receiver_findings(state, now), *reboot_findings(state)),
+    on_manager=_on_manager,
 )

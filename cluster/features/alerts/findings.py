@@ -1,8 +1,11 @@
-"""Reports the receivers of alerts that cannot be reached to the doctor."""
+"""Reports receivers of alerts that cannot be reached, and unfinished reboots, to the doctor."""
 
 from collections.abc import Iterator
 
+from msgspec.structs import replace
+
 from cluster.commands.cluster import the_cluster
+from cluster.features.alerts.announced_work import rebooting_nodes
 from cluster.model.diagnosis import Finding, finding
 from cluster.model.units import Timestamp
 from cluster.store.state import ClusterState
@@ -14,3 +17,11 @@ def receiver_findings(state: ClusterState, _: Timestamp) -> Iterator[Finding]:
         if receiver.error:
             text = f"receiver {name} cannot be reached: {receiver.error}"
             yield finding("warning", "alerts", None, text, "fix it, then: stack alert test", name)
+
+
+def reboot_findings(state: ClusterState) -> Iterator[Finding]:
+    """Yield a note for each node in a reboot, which causes an alert if it was given up."""
+    for node in rebooting_nodes(state):
+        text = "is in an unfinished `stack node reboot`"
+        remedy = "if that command no longer runs, run it again"
+        yield replace(finding("note", "reboot", node, text, remedy), affects_visitors=True)

@@ -16,6 +16,7 @@ import aiohttp
 
 from cluster.errors import ClusterError
 from cluster.features.alerts import rules
+from cluster.features.alerts.announced_work import Work, work_in
 from cluster.features.alerts.problem_stacks import stacks_by_name, without_previews
 from cluster.features.interface import Monitor
 from cluster.model.cluster import AlertReceiver
@@ -57,16 +58,19 @@ class Alerter:
                 log.exception("cannot check the cluster for alerts")
                 continue
             found = without_previews(self._store.view(), found)
+            work = work_in(self._store.view(), self._clock.now()) if has_webhook else Work()
             async with TaskGroup() as group:
                 for name, receiver in receivers.items():
-                    group.create_task(self._serve(name, receiver, found))
+                    group.create_task(self._serve(name, receiver, found, work))
 
-    async def _serve(self, name: str, receiver: AlertReceiver, found: Sequence[Finding]) -> None:
+    async def _serve(
+        self, name: str, receiver: AlertReceiver, found: Sequence[Finding], work: Work
+    ) -> None:
         """Send a receiver what is due, and store what it knows now or why the request failed."""
         state = self._states.get(name, rules.ReceiverState())
         stacks = stacks_by_name(self._store.view()) if found else {}
         now_s = self._clock.monotonic_s()
-        state, notice = rules.decide(state, name, receiver, found, stacks, now_s)
+        state, notice = rules.decide(state, name, receiver, found, stacks, now_s, work)
         self._states[name] = state
         if notice is None:
             return

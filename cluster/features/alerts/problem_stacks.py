@@ -6,6 +6,7 @@ the first service, volume, network, domain or stack that it names.
 
 import re
 from collections.abc import Mapping, Sequence
+from itertools import pairwise
 from typing import Final
 
 from cluster.model.diagnosis import Finding, headline
@@ -36,6 +37,12 @@ def stack_of_problem(problem: Finding, stacks: Mapping[str, str]) -> str:
     """Return the stack of a problem, "" for none; `stacks` is the result of `stacks_by_name`."""
     names = _NAME.findall(headline(problem.text))
     return next((stacks[name] for name in names if name in stacks), "")
+
+
+def names_in(text: str) -> set[str]:
+    """Return what may be names in a finding's text, each also with the word before it."""
+    words = _NAME.findall(text)
+    return {*words, *map(" ".join, pairwise(words))}
 
 
 def without_previews(state: ClusterState, found: Sequence[Finding]) -> Sequence[Finding]:

@@ -1,27 +1,31 @@
 """Decides which of the doctor's findings a receiver is told about, when, and in which words; pure.
 
 A problem is identified by the subject of its finding, NODE_ID/CHECK/TOPIC. It fires once it has
-lasted a while, and is resolved once it has been gone for a while. `leader` sends the messages.
+lasted a while, and is resolved once it has been gone for a while. One that begins during
+`announced_work` that explains it has to last longer. `leader` sends the messages.
 
 A *group* is the problems that one check finds in one stack, or outside all stacks. Limits apply to
 each group, so that the failures of one stack hide none of another.
 """
 
 import math
+import re
 from collections import defaultdict
-from collections.abc import Mapping, Sequence
+from collections.abc import Iterator, Mapping, Sequence
 from itertools import zip_longest
 from typing import Any, Final, NamedTuple
 
 from msgspec.structs import replace
 
 from cluster.commands.cluster import the_cluster
+from cluster.features.alerts.announced_work import OVERRUN_S, Work
 from cluster.features.alerts.problem_stacks import stack_of_problem
 from cluster.model.cluster import AlertReceiver
 from cluster.model.diagnosis import Finding, headline
 from cluster.store.audit_log import printable
 from cluster.store.state import ClusterState
 from cluster.store.transaction import Transaction
+from stack.engine_api.repetitions import Statement, said_once
 
 FIRING_AFTER_S: Final = 60.0  # shorter problems, such as a reboot, cause no message
 RESOLVED_AFTER_S: Final = 30.0  # a problem that comes and goes stays open
@@ -29,8 +33,11 @@ REPEAT_S: Final = 55.0  # at least, between two requests to a receiver
 _GROUPING_S: Final = 60.0  # how long a change that is due waits for younger ones
 _MAX_PER_MESSAGE: Final = 50  # of new problems, and of resolved ones; the others stay due
 _MAX_PER_GROUP: Final = _MAX_PER_MESSAGE - 1  # limits what is stored; a line counts the others
-_MAX_LINES: Final = 9  # of 200 characters each; Discord takes 2,000
+_MAX_LINES: Final = 9  # of `_MAX_LINE_CHARS` each; Discord takes 2,000
 _CLUSTER_ID_CHARS: Final = 12  # as in the tables of the command line
+_MAX_LINE_CHARS: Final = 200
+_LINE: Final = re.compile(r"(?:\[(.*?)\] )?(.*)", re.DOTALL)  # the node, if any, and the text
+_NO_WORK: Final = Work()
 
 
 class ReceiverState(NamedTuple):
@@ -64,6 +71,7 @@ def decide(
     found: Sequence[Finding],
     stacks: Mapping[str, str],
     now_s: float,
+    work: Work = _NO_WORK,
 ) -> tuple[ReceiverState, Notice | None]:
     """Return the next state of a receiver, and the notice to send it now if there is one.
 
@@ -74,7 +82,8 @@ def decide(
     reported = receiver.reported
     is_webhook = receiver.kind == "webhook"
     problems = _problems_for(name, receiver, found, stacks) if is_webhook else {}
-    due_at_s = _due_times(state.due_at_s, problems, reported, now_s)
+    delays_s = _delays_s(problems, reported, found, work)
+    due_at_s = {one: state.due_at_s.get(one, now_s + delay_s) for one, delay_s in delays_s.items()}
     due = _due_subjects(due_at_s, now_s)
     has_nothing_to_say = is_webhook and not due
     if has_nothing_to_say or now_s < state.quiet_until_s:
@@ -107,8 +116,8 @@ def reported_after(reported: Mapping[str, str], delivered: Notice) -> dict[str, 
 def message(state: ClusterState, firing: Sequence[str], resolved: Sequence[str]) -> dict[str, Any]:
     """Return the JSON for all kinds of receivers; without any problem it is a test message."""
     cluster_id = the_cluster(state).id
-    lines = [f"PROBLEM: {line}" for line in firing]
-    lines += [f"RESOLVED: {line}" for line in resolved]
+    lines = [f"PROBLEM: {line}" for line in _joined(firing)]
+    lines += [f"RESOLVED: {line}" for line in _joined(resolved)]
     if len(lines) > _MAX_LINES:
         lines = [*lines[:_MAX_LINES], f"and {len(lines) - _MAX_LINES} more"]
     if firing:
@@ -135,6 +144,17 @@ def update_receiver(tx: Transaction, url: str, **members: Any) -> None:
         new = replace(old, **members)
         if new != old:
             tx.update(replace(cluster, receivers={**cluster.receivers, name: new}))
+
+
+def _joined(lines: Sequence[str]) -> Iterator[str]:
+    """Yield one line for those that differ only in their node or their volume."""
+    parts = filter(None, map(_LINE.fullmatch, lines))
+    for joined in said_once(Statement((), part[1] or "", part[2]) for part in parts):
+        yield _line(joined.node, joined.text)
+
+
+def _line(node: str, text: str) -> str:
+    return printable(f"[{node}] {text}" if node else text, _MAX_LINE_CHARS)
 
 
 def _problems_for(
@@ -165,7 +185,20 @@ def _problems_for(
     of_groups = (_lines_of(group, problems, reported).items() for group, problems in groups.items())
     for turn in zip_longest(*of_groups):
         lines.update(filter(None, turn))
-    return lines
+    return _without_repetitions(lines, reported)
+
+
+def _without_repetitions(lines: Mapping[str, str], reported: Mapping[str, str]) -> dict[str, str]:
+    """Let problems with the same line count as one, which lasts until the last of them ends."""
+    present = set(lines.values())
+    going_on = {subject: line for subject, line in reported.items() if line in present}
+    said = set(going_on.values())
+    distinct = {}
+    for subject, line in lines.items():
+        if subject in reported or line not in said:
+            distinct[subject] = line
+            said.add(line)
+    return distinct | {subject: line for subject, line in going_on.items() if subject not in lines}
 
 
 def _lines_of(
@@ -176,8 +209,7 @@ def _lines_of(
     excess = 0
     for problem in problems:
         if len(lines) < _MAX_PER_GROUP or problem.subject in reported:
-            place = f"[{problem.node}] " if problem.node else ""
-            lines[problem.subject] = printable(place + headline(problem.text))
+            lines[problem.subject] = _line(problem.node, headline(problem.text))
         else:
             excess += 1
     if excess and group.stack:
@@ -202,24 +234,30 @@ def _node_of(subject: str) -> str:
     return subject.partition("/")[0]
 
 
-def _due_times(
-    earlier: Mapping[str, float],
-    problems: Mapping[str, str],
-    reported: Mapping[str, str],
-    now_s: float,
+def _delays_s(
+    problems: Mapping[str, str], reported: Mapping[str, str], found: Sequence[Finding], work: Work
 ) -> dict[str, float]:
-    """Return when each difference between `problems` and what was `reported` is due.
+    """Return how long each difference between `problems` and the `reported` ones has to last.
 
-    A difference keeps its `earlier` time for as long as it lasts, and is forgotten when it ends.
+    A rebooting node cannot report its problems, so they only seem to end. One that it shares with
+    other nodes then seems to begin on the next of those.
     """
-    due_at_s = {}
+    unseen = {one for one in reported if _node_of(one) in work.node_ids and not _is_lost_node(one)}
+    unseen.difference_update(problems)
+    unseen_topics = {subject.partition("/")[2] for subject in unseen}
+    by_subject = {problem.subject: problem for problem in found}
+    delays_s = {}
     for subject in problems:
-        if subject not in reported:
-            due_at_s[subject] = earlier.get(subject, now_s + FIRING_AFTER_S)
+        if subject in reported:
+            continue
+        patience_s = work.patience_s(by_subject[subject]) if subject in by_subject else 0.0
+        if subject.partition("/")[2] in unseen_topics:
+            patience_s = OVERRUN_S
+        delays_s[subject] = max(FIRING_AFTER_S, patience_s)
     for subject in reported:
         if subject not in problems:
-            due_at_s[subject] = earlier.get(subject, now_s + RESOLVED_AFTER_S)
-    return due_at_s
+            delays_s[subject] = OVERRUN_S if subject in unseen else RESOLVED_AFTER_S
+    return delays_s
 
 
 def _due_subjects(due_at_s: Mapping[str, float], now_s: float) -> list[str]:
@@ -228,7 +266,7 @@ def _due_subjects(due_at_s: Mapping[str, float], now_s: float) -> list[str]:
     A change that is due waits a while for younger ones, so that one failure causes one message.
     """
     due = [subject for subject, at_s in due_at_s.items() if at_s <= now_s]
-    has_younger = len(due) < len(due_at_s)
+    has_younger = any(now_s < at_s <= now_s + FIRING_AFTER_S for at_s in due_at_s.values())
     if has_younger and now_s < min(due_at_s.values()) + _GROUPING_S:
         return []
     return due

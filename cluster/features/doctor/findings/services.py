@@ -5,6 +5,7 @@ deployments (`cluster.orchestrator.rollout_outcome`), as if it had been deployed
 If `cluster.orchestrator.service_problems` knows a present cause, that comes first.
 """
 
+from collections import Counter
 from collections.abc import Iterator, Mapping, Sequence
 from typing import Final, NamedTuple
 
@@ -25,7 +26,7 @@ from cluster.orchestrator.service_problems import (
     was_replaced_as_unhealthy,
 )
 from cluster.orchestrator.update_failures import is_in_progress
-from cluster.store.outages import live_tasks, up_since, working_tasks
+from cluster.store.outages import live_tasks, needed_services, up_since, working_tasks
 from cluster.store.state import ClusterState
 from stack.engine_api import docker_phrases, phrases
 from stack.engine_api.log_search import FEATURE as KEPT_LOGS
@@ -169,7 +170,7 @@ def _failure_findings(
     elif not facts.is_done:
         if problem := _not_running(state, facts) or _down_with(lost_node, facts):
             yield problem
-    elif facts.crashes >= MOST_CRASHES:
+    elif facts.crashes >= MOST_CRASHES and not _has_lacked_dependency(state, service, facts):
         text = f"a task has failed {facts.crashes} times within {MINUTES} minutes"
         text += f": {facts.failed[-1].error or facts.failed[-1].message}"
         yield _finding(state, facts, "warning", text, _remedy(state, facts, text), facts.failed)
@@ -234,6 +235,14 @@ def _down_with(node: Node | None, facts: ServiceFacts) -> Finding | None:
     remedy = f"bring the node back, or see why its task waits: stack service ps {facts.name}"
     subject = _subject(facts.name)
     return Finding("error", "services", node.id, node.shown_name, text, remedy, subject)
+
+
+def _has_lacked_dependency(state: ClusterState, service: Service, facts: ServiceFacts) -> bool:
+    """Whether a service has crashed only until what it needs was back, as after a reboot."""
+    times = (up_since(state, needed) for needed in needed_services(state, service))
+    back_s = max(filter(None, times), default=0) / SECOND_NS
+    later = Counter(task.place for task in facts.failed if task.since_s > back_s)
+    return later.total() < len(facts.failed) and max(later.values(), default=0) < MOST_CRASHES
 
 
 def _crashes_after_update(

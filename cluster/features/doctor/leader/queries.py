@@ -85,14 +85,18 @@ class Doctor:
         """Return the function by which alerts get the current problems.
 
         Each call examines the state. The nodes are asked only now and then, and what they have
-        reported last is included until the next time.
+        reported last is included until the next time. That comes early if a node was away at the
+        last query and is back, as its problems would otherwise seem to have ended.
         """
         of_nodes: dict[str, Finding] = {}  # by subject, what only the last query of nodes found
         ask_at_s = self._clock.monotonic_s()
+        away: set[NodeId] = set()
 
         async def current() -> Sequence[Finding]:
-            nonlocal of_nodes, ask_at_s
-            is_due = self._clock.monotonic_s() >= ask_at_s
+            nonlocal of_nodes, ask_at_s, away
+            nodes = self._store.view().nodes
+            away_now = {node.id for node in nodes if node.status.state != "ready"}
+            is_due = self._clock.monotonic_s() >= ask_at_s or not away <= away_now
             asked = await self._ask_nodes() if is_due else ()
             in_state = {problem.subject: problem for problem in await self._findings(None, {})}
             if is_due:
@@ -102,6 +106,7 @@ class Doctor:
                 has_changed = latest.keys() != of_nodes.keys()
                 pause_s = CONFIRM_AFTER_S if has_changed else ASK_EVERY_S
                 of_nodes = latest
+                away = away_now
                 ask_at_s = self._clock.monotonic_s() + pause_s
             return list((in_state | of_nodes).values())
 

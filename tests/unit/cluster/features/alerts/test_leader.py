@@ -49,7 +49,8 @@ class World:
         await asyncio.sleep(5)
         network = NetworkDiagnosis(firewall=self.firewall)
         content = NodeDiagnosis(asked_at=0, answered_at=0, network=network)
-        return dict.fromkeys(orders, Response(sent_at=0, received_at=0, content=content))
+        ready = (one for one in orders if self.store.view().node(one).status.state == "ready")
+        return dict.fromkeys(ready, Response(sent_at=0, received_at=0, content=content))
 
     async def send(self, receiver, message):
         if receiver.url not in self.errors:

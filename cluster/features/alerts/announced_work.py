@@ -1,0 +1,153 @@
+"""Finds the problems that announced work explains, so that `rules` waits longer with them; pure.
+
+Work is *announced* if the state shows it: the reboot of a node by ``stack node reboot``, the
+transfer of a volume, and the rollback of a stack with its data. Nodes of two releases show an
+upgrade. As in `problem_stacks`, a finding is matched by the names in its text.
+"""
+
+from collections.abc import Iterator, Set
+from typing import Final, NamedTuple
+
+from cluster.commands.deployments.leases import held_lease
+from cluster.features.alerts.problem_stacks import names_in
+from cluster.locality.homes import homes_of
+from cluster.model.diagnosis import Finding, headline
+from cluster.model.node import Node
+from cluster.model.service import Service
+from cluster.model.stack import stack_of
+from cluster.model.task import Task
+from cluster.model.task_state import TaskState
+from cluster.model.units import Timestamp
+from cluster.model.volume_mounts import volumes_of_service
+from cluster.store.outages import live_tasks, needed_services, up_since
+from cluster.store.proxy import proxy_service
+from cluster.store.state import ClusterState
+from stack.engine_api.extensions import routes_of
+from stack.engine_api.well_known import REBOOT_LABEL
+
+OVERRUN_S: Final = 600.0
+"""A server reboots and starts its databases within this time, even if it tests its hardware."""
+
+UNFINISHED_S: Final = 3600.0
+"""Work that is still announced after this time was probably given up halfway."""
+
+_OF_WORK_ITSELF: Final = frozenset({"versions", "reboot"})
+"""The findings of these checks say no more than that work has begun."""
+
+_UNDISTURBED: Final = frozenset(
+    {"disk", "memory", "certificates", "logins", "tokens", "subnets", "alerts"}
+)
+"""No work explains the findings of these checks."""
+
+
+class Work(NamedTuple):
+    """What announced work disturbs at one moment.
+
+    Attributes:
+        node_ids: the nodes that are being rebooted.
+        node_names: their names and addresses, which a finding may give as its cause.
+        names: services, domains and volumes, which a finding may be about.
+    """
+
+    node_ids: Set[str] = frozenset()
+    node_names: Set[str] = frozenset()
+    names: Set[str] = frozenset()
+
+    def patience_s(self, problem: Finding) -> float:
+        """Return how long a problem that begins now is expected to last; 0 if it is unexpected."""
+        if problem.check in _OF_WORK_ITSELF:
+            return UNFINISHED_S
+        if problem.check in _UNDISTURBED:
+            return 0.0
+        is_explained = (
+            problem.node_id in self.node_ids
+            or not self.node_names.isdisjoint(names_in(problem.text))
+            or not self.names.isdisjoint(names_in(headline(problem.text)))
+        )
+        return OVERRUN_S if is_explained else 0.0
+
+
+def rebooting_nodes(state: ClusterState) -> list[Node]:
+    """Return the nodes whose reboot has begun, and has not ended."""
+    return [node for node in state.nodes if node.spec.labels.get(REBOOT_LABEL)]
+
+
+def work_in(state: ClusterState, now: Timestamp) -> Work:
+    """Return what the announced work of a state disturbs."""
+    nodes = rebooting_nodes(state)
+    node_ids = {node.id for node in nodes}
+    node_names = {name for node in nodes for name in (node.shown_name, node.address) if name}
+    stopped_volumes = set()
+    names = {backup.volume for node in nodes for backup in node.backups}
+    for name, home in homes_of(state).items():
+        node = state.node(home.node_id)
+        # The transfer of a lost node's volume ends an outage that nobody has announced.
+        hold = home.hold if node is not None and node.status.state != "down" else None
+        if home.node_id in node_ids or (hold is not None and not hold.is_open):
+            stopped_volumes.add(name)
+        elif hold is not None:
+            names.add(name)  # its services go on, but it gets no backups
+    stopped = list(_stopped_services(state, node_ids, stopped_volumes, now))
+    for service in (*stopped, *_sufferers(state, stopped)):
+        names.add(service.spec.name)
+        names.update(route.name for route in routes_of(service.spec.labels))
+    return Work(node_ids, node_names, _without_words(names | stopped_volumes))
+
+
+def _stopped_services(
+    state: ClusterState, node_ids: Set[str], volumes: Set[str], now: Timestamp
+) -> Iterator[Service]:
+    """Yield the services whose tasks the work stops, or has moved and that are still starting."""
+    rolling_back = {one.name for one in state.stacks if one.data_rollback and held_lease(one, now)}
+    has_round = state.cluster is not None and state.cluster.spec.labels.get(REBOOT_LABEL)
+    moves_tasks = bool(has_round or node_ids)  # a round ends by rebalancing them
+    if not (moves_tasks or volumes or rolling_back):
+        return
+    for service in state.services:
+        if (
+            stack_of(service.spec.labels) in rolling_back
+            or not volumes.isdisjoint(volumes_of_service(service))
+            or not node_ids.isdisjoint(_last_nodes(state, service))
+            or (moves_tasks and any(map(_is_starting, live_tasks(state, service))))
+        ):
+            yield service
+
+
+def _last_nodes(state: ClusterState, service: Service) -> set[str]:
+    """Return the node on which each replica of a service was placed last."""
+    placed = (task for task in state.tasks_of_service(service.id) if task.node_id)
+    in_order = sorted(placed, key=lambda task: task.meta.created_at)
+    return set({task.place: task.node_id for task in in_order}.values())
+
+
+def _is_starting(task: Task) -> bool:
+    """Whether a task has a node and is on its way there, without following a failure."""
+    is_on_its_way = TaskState.ASSIGNED <= task.status.state < TaskState.RUNNING
+    return is_on_its_way and not task.restarts and task.status.failed_check is None
+
+
+def _sufferers(state: ClusterState, stopped: list[Service]) -> Iterator[Service]:
+    """Yield the services that may fail because one of the `stopped` ones has no working task.
+
+    Many files declare no ``depends_on``, so all services of its stack count.
+    """
+    down = {one.id: one for one in stopped if not one.spec.is_job and up_since(state, one) is None}
+    if not down:
+        return
+    stacks = {stack_of(one.spec.labels) for one in down.values()} - {""}
+    proxy = proxy_service(state)
+    lacks_proxy = proxy is not None and proxy.id in down
+    for service in state.services:
+        if (
+            stack_of(service.spec.labels) in stacks
+            or (lacks_proxy and routes_of(service.spec.labels))
+            or any(needed.id in down for needed in needed_services(state, service))
+        ):
+            yield service
+
+
+def _without_words(names: Set[str]) -> set[str]:
+    """Return names as `names_in` finds them; a plain word counts only after its kind."""
+    words = {name for name in names if name.isalpha()}
+    with_kinds = {f"{kind} {word}" for kind in ("service", "volume", "domain") for word in words}
+    return {*with_kinds, *(name for name in names if name not in words)}
