@@ -3,30 +3,42 @@
 This concerns tasks that no other node can take, such as those with data. A worker may need its
 database to end cleanly, and Patroni needs etcd to hand its role over. `slot_reconciler` lets such a
 task wait, and `affected_services` wakes it when a dependent has ended.
+
+A reboot also postpones these stops with a label of the node, until all else is ready for it.
 """
 
+import re
 from typing import Final
 
+from cluster.model.node import Node
 from cluster.model.service import Service
 from cluster.model.task import Task
 from cluster.model.task_state import TaskState
 from cluster.model.units import SECOND_NS, Timestamp, after
 from cluster.store.state import ClusterState
 from stack.engine_api.extensions import dependencies_of
+from stack.engine_api.well_known import DRAIN_STOPS_LABEL
 
 LEAVING_NS: Final = 30 * SECOND_NS
 """A dependent has this long to be replaced, besides its grace period. This also ends a cycle."""
 
 
+def stops_begin_at(node: Node | None) -> Timestamp:
+    """Return until when a drained node keeps the tasks that cannot move; 0 without the label."""
+    text = node.spec.labels.get(DRAIN_STOPS_LABEL, "") if node is not None else ""
+    return Timestamp(int(text) * SECOND_NS if re.fullmatch(r"[0-9]{1,10}", text) else 0)
+
+
 def needed_until(state: ClusterState, task: Task, began_at: Timestamp) -> Timestamp:
-    """Return until when a task waits for the dependents that run on its node; 0 if none does."""
+    """Return until when a task waits for `stops_begin_at`, and for the dependents on its node."""
+    postponed_to = stops_begin_at(state.node(task.node_id))
     dependents = {one.id for one in state.services.find("dependency", task.service_name.lower())}
     deadlines = (
-        after(began_at, LEAVING_NS + other.stop_grace_ns)
+        after(max(began_at, postponed_to), LEAVING_NS + other.stop_grace_ns)
         for other in state.tasks_of_node(task.node_id)
         if other.service_id in dependents and other.status.state is TaskState.RUNNING
     )
-    return max(deadlines, default=Timestamp(0))
+    return max(deadlines, default=postponed_to)
 
 
 def waiting_for(state: ClusterState, task: Task) -> list[Service]:

@@ -16,6 +16,7 @@ from cluster.model.task_state import TaskState
 from cluster.model.units import Timestamp
 from cluster.orchestrator.affected_services import SlotKeys
 from cluster.orchestrator.dependencies import plan_running_spec, unmet_dependencies
+from cluster.orchestrator.drain_order import stops_begin_at
 from cluster.orchestrator.first_task import plan_first_task
 from cluster.orchestrator.pre_start import (
     has_steps_left,
@@ -88,7 +89,13 @@ def _reconcile_on_node(reconciler: SlotReconciler, slot: Slot) -> None:
     fitting = fitting_nodes(reconciler.state, reconciler.service, str(slot.key))
     if fitting and fitting[0].keeps_tasks:
         reconciler.reconcile(slot, may_create=fitting[0].accepts_tasks)
+    elif fitting and _is_stop_postponed(fitting[0], reconciler.now):
+        reconciler.wake_times.append(stops_begin_at(fitting[0]))
     elif str(slot.key) in reconciler.state.nodes:
         slot.set_all_desired(TaskState.SHUTDOWN, reconciler.now)
     else:
         slot.set_all_desired(TaskState.REMOVE, reconciler.now)
+
+
+def _is_stop_postponed(node: Node, now: Timestamp) -> bool:
+    return node.status.state != "down" and stops_begin_at(node) > now

@@ -67,6 +67,9 @@ REBALANCE_LABEL: Final = "com.stackyard.rebalance"
 REBOOT_LABEL: Final = "com.stackyard.reboot"
 """On the cluster and on a node while ``stack node reboot`` works on them; alerts then wait."""
 
+DRAIN_STOPS_LABEL: Final = "com.stackyard.drain-stops-at"
+"""On a drained node: tasks that cannot move run until this time, in seconds since 1970."""
+
 CLEANUP_LABEL: Final = "com.stackyard.cleanup"
 """On the cluster: if it is "off", nodes remove no images and no build cache by themselves."""
 

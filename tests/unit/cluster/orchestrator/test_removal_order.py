@@ -12,9 +12,10 @@ from cluster.commands.services import drop_services
 from cluster.dispatcher.network_views import NetworkViews
 from cluster.model.ids import NetworkId, NodeId
 from cluster.model.service import Service
+from cluster.model.units import SECOND_NS
 from cluster.store.transaction import Transaction
 from stack.engine_api.extensions import Dependency, Extensions, label_text
-from stack.engine_api.well_known import EXTENSION_LABEL
+from stack.engine_api.well_known import DRAIN_STOPS_LABEL, EXTENSION_LABEL
 from tests.support.cluster_model import Behaviour, ClusterModel
 from tests.support.networked_node import node
 from tools.support.builders import make_cluster, make_network, make_service
@@ -147,3 +148,28 @@ def test_a_dependent_that_does_not_end_delays_a_drain_for_a_limited_time() -> No
     model = drained("stuck")
     assert serving(model, 39) == {"etcd", "elsewhere"}
     assert serving(model, 2) == {"elsewhere"}
+
+
+@pytest.mark.parametrize("is_released", [False, True])
+def test_a_label_postpones_only_the_stops_of_tasks_that_cannot_move(is_released: bool) -> None:
+    pinned = {"constraints": ["node.hostname==a"]}
+    model = running(
+        service("db", **pinned),
+        service("app", "db", **pinned),
+        service("agent", is_global=True, **pinned),
+        service("web", replicas=2),
+    )
+
+    def postpone(by_s: int) -> None:
+        labels = {DRAIN_STOPS_LABEL: str(model.now // SECOND_NS + by_s)}
+        model.set_node("a", availability="drain", labels=labels)
+
+    postpone(600)
+    assert serving(model, 599) == {"db", "app", "agent", "web"}
+    assert {task.node_id for task in model.running("web")} == {"b"}
+    if is_released:
+        postpone(600)
+        model.run_for(300)
+        postpone(0)
+    assert serving(model, 5) == {"db", "web"}
+    assert serving(model, 10) == {"web"}
