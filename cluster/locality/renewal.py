@@ -4,6 +4,7 @@
   its node is down, removed or drained, or when the rest of its group is on another node.
 * An anonymous volume with data is *dispensable* if its group has no other data and no backups.
   Tasks leave it when its node is removed, drained, or down for longer than a reboot takes.
+  On a drained node it waits for as long as its stack has other data there.
 
 A group is the storage that must be on one node, with the services that need it (`storage`). A
 volume's home is the node with its data.
@@ -21,6 +22,7 @@ from msgspec.structs import replace
 
 from cluster.locality.exchanges import exchanges_in
 from cluster.locality.left_volumes import LEFT_FORMAT, is_left_on, with_left
+from cluster.locality.paths import homes_of_path
 from cluster.locality.place import AllowedNodes, condition_of
 from cluster.locality.places import suits
 from cluster.locality.restored import doubt_about
@@ -41,6 +43,9 @@ from stack.engine_api.backup_policy import BackupPolicy
 
 REBOOT_NS: Final = 90 * SECOND_NS
 """For so long after its node is down, a task waits for the data in its anonymous volumes."""
+
+STAYS_WITH_STACK: Final = "anonymous volumes stay with stack"
+"""The capability of a node that follows `stays_with_stack` when it leads."""
 
 REPORT_NS: Final = 3 * SECOND_NS
 """For so long after the end of a task, its node may still report a last write."""
@@ -85,6 +90,23 @@ def has_only_anonymous_data(state: ClusterState, group: StorageGroup) -> bool:
     anonymous = state.cluster.anonymous_volumes if state.cluster is not None else {}
     lasting = (one.name for one in group.storage if one.kind != "temporary")
     return all(name in anonymous or is_renewable(state, name) for name in lasting)
+
+
+def stays_with_stack(state: ClusterState, name: str) -> bool:
+    """Whether a volume is an anonymous one on a node where its stack has data that a drain leaves.
+
+    To take the volume away would spread the stack's data, and its backups, over one more node.
+    """
+    cluster = state.cluster
+    if cluster is None or name not in cluster.anonymous_volumes or name not in cluster.volume_homes:
+        return False
+    stack = cluster.anonymous_volumes[name].stack
+    if not stack:
+        return False
+    node_id = cluster.volume_homes[name].node_id
+    storages = storage_map(state)
+    needs = (storages.needs_of(service) for service in state.services.find("stack", stack))
+    return any(_is_left_by_drain(state, one, node_id) for one in frozenset[Storage]().union(*needs))
 
 
 def policies_for(state: ClusterState, name: str) -> Iterator[BackupPolicy]:
@@ -157,6 +179,17 @@ def runs_left_with(state: ClusterState, names: Sequence[str]) -> Iterator[Task]:
         mounted = (one.name for one, _ in mounted_by(task) if one.name in names)
         if any(homes[name].node_id == task.node_id for name in mounted):
             yield task
+
+
+def _is_left_by_drain(state: ClusterState, storage: Storage, node_id: NodeId) -> bool:
+    """Whether a node has the data of a path or a named volume, which no other node could make."""
+    assert state.cluster is not None
+    if storage.kind == "path":
+        return any(home.node_id == node_id for home in homes_of_path(state, storage))
+    home = state.cluster.volume_homes.get(storage.name)
+    if home is None or home.node_id != node_id or storage.name in state.cluster.anonymous_volumes:
+        return False
+    return not is_renewable(state, storage.name)
 
 
 def _movable(state: ClusterState, group: StorageGroup) -> dict[str, VolumeHome]:
@@ -265,6 +298,8 @@ def _reason_to_wait(state: ClusterState, name: str, home: VolumeHome, now: Times
     if not is_renewable(state, name):
         if node.status.state == "ready" and not any(state.service_of(one) for one in users):
             return Renewal(place=_refusal_until_move(name, node, now))
+        if node.spec.availability == "drain" and stays_with_stack(state, name):
+            return Renewal(place=_refusal_with_stack(name, node, now))
         return Renewal(place=_refusal_during_reboot(name, node, now))
     if node.status.state == "down":
         return Renewal()
@@ -289,6 +324,11 @@ def _refusal_until_move(name: str, node: Node, now: Timestamp) -> AllowedNodes:
     return AllowedNodes(
         refusal=f"{where}: `stack volume move {name} NODE` moves it to another node"
     )
+
+
+def _refusal_with_stack(name: str, node: Node, now: Timestamp) -> AllowedNodes:
+    where = f"volume {name} is on {node.shown_name}, which {condition_of(node, now)}"
+    return AllowedNodes(refusal=f"{where}: it waits there with the other data of its stack")
 
 
 def _refusal_during_reboot(name: str, node: Node, now: Timestamp) -> AllowedNodes:

@@ -54,6 +54,7 @@ from cluster.features.volumes import steps
 from cluster.features.volumes.leader import transfers
 from cluster.features.volumes.leader.control import VolumeControl
 from cluster.features.volumes.node import directories
+from cluster.locality.renewal import STAYS_WITH_STACK
 from cluster.model import container_request, hooks, node_paths, offsite, volume, volume_recovery
 from cluster.model.ids import NodeId, TaskId
 from cluster.model.node import ANNOUNCES_RESTART, ManagerStatus, Node
@@ -95,6 +96,7 @@ POLL_S = 2.0
 
 _ROUTES = RouteTable((*CORE_ROUTES, *(route for one in FEATURES for route in one.routes)))
 _CAPABILITIES = (
+    STAYS_WITH_STACK,
     *FORMAT_FEATURES,
     *(one.FEATURE for one in (container_request, hooks, offsite, volume, volume_recovery)),
     volume.BACKUPS_FEATURE,

@@ -15,7 +15,12 @@ from cluster.features.volumes.paths import kept_paths
 from cluster.locality.homes import homes_of, left_volumes
 from cluster.locality.left_volumes import aside_time
 from cluster.locality.places import VolumePlaces
-from cluster.locality.renewal import is_dispensable, is_renewable
+from cluster.locality.renewal import (
+    STAYS_WITH_STACK,
+    is_dispensable,
+    is_renewable,
+    stays_with_stack,
+)
 from cluster.locality.restored import doubt_about, unreported_nodes
 from cluster.locality.storage import Storage, StorageMap, storage_map
 from cluster.model.ids import NodeId, ServiceId
@@ -193,11 +198,16 @@ def _renewal_members(state: ClusterState, name: str) -> dict[str, bool]:
     """Say whether the services of a volume could move to another node without its data.
 
     A renewable volume can be made anew there without loss. A dispensable one is an anonymous volume
-    whose data is given up when its node is lost.
+    whose data is given up when its node is lost. One that stays with its stack outlasts a drain,
+    whichever manager leads.
     """
     if is_renewable(state, name):
         return {"IsRenewable": True}
-    return {"IsDispensable": True} if is_dispensable(state, name) else {}
+    shown = {"IsDispensable": True} if is_dispensable(state, name) else {}
+    managers = state.nodes.find("role", "manager")
+    if stays_with_stack(state, name) and all(one.supports(STAYS_WITH_STACK) for one in managers):
+        shown["StaysWithStack"] = True
+    return shown
 
 
 def _restore_test_json(test: RestoreTest) -> dict[str, str]:

@@ -9,6 +9,7 @@ from cluster.features.volumes.node.exchanges import Exchanges
 from cluster.features.volumes.node.host_directories import HostDirectories
 from cluster.features.volumes.node.steps import VolumeSteps
 from cluster.features.volumes.steps import COMPARES, MAKES_ROOM, TAKES_OVER
+from cluster.locality.renewal import STAYS_WITH_STACK
 from cluster.model.volume import FEATURE
 from cluster.model.volume_exchange import EXCHANGES
 
@@ -21,7 +22,7 @@ def set_up(node: NodeContext) -> None:
     directories = Directories(steps, node.engine, node.directories.tasks.parent)
     steps.handle(Comparisons(steps).action, directories.looking)
     Exchanges(steps, node.engine)
-    node.capabilities += (FEATURE, COMPARES, EXCHANGES, MAKES_ROOM)
+    node.capabilities += (FEATURE, COMPARES, EXCHANGES, MAKES_ROOM, STAYS_WITH_STACK)
     if "host-binds" not in node.forbidden:
         steps.handle(*directories.taking)
         HostDirectories(steps, node.engine)
