@@ -1,6 +1,9 @@
 """``stack node``: manages the nodes of the cluster."""
 
+import contextlib
+import sys
 from collections.abc import Iterable, Iterator
+from functools import partial
 from shlex import quote
 from typing import Final
 
@@ -22,6 +25,7 @@ from stack.engine.client import EngineClient, repeated_if_changed
 from stack.engine.payloads import Json, Node, node_name
 from stack.engine_api.anonymous_volumes import is_anonymous
 from stack.engine_api.docker_phrases import AMBIGUOUS
+from stack.engine_api.well_known import DRAIN_STOPS_LABEL
 from stack.errors import EngineError, StackError, UsageError
 
 _REBALANCE_TIMEOUT_S: Final = 600.0
@@ -266,38 +270,66 @@ def drain(
     """Move tasks to other nodes, and stop those that cannot move.
 
     A task with a writable bind mount or a local volume, such as a database, is stopped until its
-    node is active again. --move-volumes takes volumes along. Without it, a task whose only data is
-    in anonymous volumes starts empty on another node.
+    node is active again. --move-volumes takes volumes along. Anonymous volumes move without
+    it too, unless their stack has other data on the node.
 
     Other tasks stop as soon as their replacement is prepared, or has found no node. With update
     order start-first they stop only when the replacement runs.
     """
     found = [_find(client, name) for name in names]
     if move_volumes:
-        _move_volumes_away(client, found, no_mirror=no_mirror)
+        _move_volumes_away(client, found, moves_all=True, no_mirror=no_mirror)
+    else:
+        _take_anonymous_volumes_along(client, found)
     # The warnings are collected first, because a drain gives up some volumes at once.
     warnings = list(_drain_warnings(data_on(client, found)))
     for one in found:
         print_warnings(front_warnings(client, one["ID"]))
-        _update_node(client, one["ID"], {}, Availability="drain")
+        # An interrupted reboot may have left this label.
+        postponing = {DRAIN_STOPS_LABEL}.intersection(one["Spec"].get("Labels") or ())
+        _update_node(client, one["ID"], {}, postponing, Availability="drain")
         say(node_name(one))
     print_warnings(warnings)
     if wait:
         wait_until_empty(client, found, timeout_s=timeout_s, report=say)
 
 
-def _move_volumes_away(client: EngineClient, nodes: list[Node], *, no_mirror: bool) -> None:
+def _take_anonymous_volumes_along(client: EngineClient, nodes: list[Node]) -> None:
+    """Move the volumes that a reboot would move. The drain goes on if that fails."""
+    from stack.hosts.reboot_rules import leaves_unasked  # slow to import
+
+    volumes = data_on(client, nodes).volumes
+    with_data = (one for one in volumes if not one.get("IsRenewable") and not one.get("IsIdle"))
+    if not any(leaves_unasked(one) and one.get("NodeState") == "ready" for one in with_data):
+        return
+    try:
+        with contextlib.redirect_stdout(sys.stderr):  # scripts read the names of the nodes there
+            _move_volumes_away(client, nodes, moves_all=False, no_mirror=False)
+    except StackError as error:
+        print_warnings([f"anonymous volumes stay behind: {error}"])
+
+
+def _move_volumes_away(
+    client: EngineClient, nodes: list[Node], *, moves_all: bool, no_mirror: bool
+) -> None:
     """Pause nodes and move their volumes to others; after a failure, undo the pause."""
     from stack.features.volumes.transfers import move_volume  # slow to import
+    from stack.hosts.reboot_rules import volumes_to_move
+    from stack.hosts.volume_moves import Departures, take_snapshot
 
     try:
         for one in nodes:  # all first: no volume may move to a node that is drained next
-            _update_node(client, one["ID"], {}, Availability="pause")
-        for volume in data_on(client, nodes).volumes:
-            name = volume["Name"]
-            # It may have followed an earlier move.
-            if any(one["Name"] == name for one in data_on(client, nodes).volumes):
-                move_volume(client, name, source=volume["NodeID"], no_mirror=no_mirror)
+            if moves_all or one["Spec"].get("Availability") != "drain":
+                _update_node(client, one["ID"], {}, Availability="pause")
+        for one in nodes:
+            if moves_all:
+                names = [volume["Name"] for volume in data_on(client, [one]).volumes]
+            else:
+                names = volumes_to_move(take_snapshot(client), one["ID"], moves_all=False)
+            move = partial(move_volume, client, source=one["ID"], no_mirror=no_mirror)
+            departures = Departures(client, one["ID"], move)
+            for name in names:
+                departures.move(name)
     except BaseException:  # also Ctrl-C: services stopped for a move continue where they were
         for one in nodes:
             before = one["Spec"].get("Availability") or "active"
@@ -316,11 +348,10 @@ def _drain_warnings(data: NodeData) -> Iterator[str]:
         services = ", ".join(one["Services"])
         if one.get("IsRenewable"):
             continue
-        if one.get("IsDispensable"):
+        if one.get("IsDispensable") and not one.get("StaysWithStack"):
             yield (
                 f"{services} starts on another node without the data in its anonymous volume"
-                f" {name}, which is set aside on {one['Node']}: see 'stack volume ls'."
-                " A drain with --move-volumes takes such data along"
+                f" {name}, which is set aside on {one['Node']}: see 'stack volume ls'"
             )
             continue
         is_unsettled = one.get("IsInDoubt") or one.get("Hold")
@@ -334,6 +365,8 @@ def _drain_warnings(data: NodeData) -> Iterator[str]:
         reason = f"volume {name}: stack volume move {name} NODE"
         if name.startswith("/"):
             reason = f"path {name}: copy its files, then: stack volume use {quote(name)} NODE"
+        elif one.get("IsDispensable"):
+            reason += ". If the stack's other data leaves first, it starts empty"
         yield (
             f"the drain stops {services} on {one['Node']} until the node is active again."
             f" To run it on another node, move its {reason}"

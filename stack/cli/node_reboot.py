@@ -134,6 +134,6 @@ class _PrintedJobs:
         for name in (one["Name"] for one in listed if not one["Wanted"]):
             follow_job(self._client, name, self._client.start_volume_job(name, "offsite-backup"))
 
-    def move(self, name: str, source_id: str) -> None:
-        """Move a volume to the node that the leader chooses."""
-        move_volume(self._client, name, source=source_id, no_mirror=False)
+    def move(self, name: str, source_id: str, target_id: str) -> None:
+        """Move a volume to a node, or with "" to the one that the leader chooses."""
+        move_volume(self._client, name, target_id, source=source_id, no_mirror=False)

@@ -6,6 +6,9 @@ and the *turn*, from which a second run continues.
 
 A node stays drained for as long as its host may be away, because the volumes of a drained node get
 no failover. Each step of a turn can be repeated.
+
+Tasks that cannot move, such as databases, run on the drained node until all else is ready. Between
+their stop and their start lie only the last backup, an update of the engine, and the reboot.
 """
 
 import contextlib
@@ -23,7 +26,7 @@ from stack.deploy.node_data import data_on
 from stack.deploy.rebalancing import request_rebalancing, wait_until_balanced
 from stack.engine.client import EngineClient
 from stack.engine.payloads import Json, Node, node_name
-from stack.engine_api.wording import counted
+from stack.engine_api.well_known import DRAIN_STOPS_LABEL
 from stack.errors import NotConverged, StackError
 from stack.hosts import reboot_rules, restarts
 from stack.hosts.destination import SSH_LABEL, THIS_HOST
@@ -34,10 +37,18 @@ from stack.hosts.reboot_record import LABEL, Round, Turn, label_text, round_to_r
 from stack.hosts.reboot_rules import Snapshot
 from stack.hosts.restarts import AGAIN, NodeHosts
 from stack.hosts.steps import apt_step, step
+from stack.hosts.updates import Updates
 from stack.hosts.upgrade_order import Member, member_of, reason_to_wait, steps
+from stack.hosts.volume_moves import Departures, take_snapshot
 
 _REFUSAL_S: Final = 2 * 3600
 """A host whose turn was given up serves visitors again after this time; apt is given less."""
+
+_POSTPONEMENT_S: Final = 2 * 3600
+"""The drain of a turn that was given up stops the remaining tasks after this time."""
+
+_NO_TURN: Final = {LABEL: "", DRAIN_STOPS_LABEL: ""}
+"""The change of a node's labels that ends its turn."""
 
 _OWN_BOOT_ID: Final = Path("/proc/sys/kernel/random/boot_id")
 
@@ -60,8 +71,8 @@ class VolumeJobs(Protocol):
     def back_up(self, listed: Sequence[Json]) -> None:
         """Back up volumes, which are given as the API lists them in ``Copies``."""
 
-    def move(self, name: str, source_id: str) -> None:
-        """Move a volume away from a node."""
+    def move(self, name: str, source_id: str, target_id: str) -> None:
+        """Move a volume away from a node; the target is "" if the leader is to choose it."""
 
 
 class Reboot:
@@ -210,7 +221,7 @@ class Reboot:
         availability = node["Spec"]["Availability"]
         unfinished = turn_of(node)
         if unfinished is not None and unfinished.has_rebooted(self._round, boot_id):
-            self._hosts.wait_until_well(one)
+            self._hosts.wait_until_well(one, steadily=False)
             self._end_turn(one, unfinished)
             return
         earlier = unfinished.availability if unfinished else availability
@@ -218,14 +229,26 @@ class Reboot:
         if unfinished is not None and one.is_manager:
             self._hosts.why_silent(one)  # which unlocks it, in case it has booted
         self._wait_for_others(one)
-        self._prepare(one)
+        if self._request.updates:
+            self._updates(one).download()
         if unfinished is None or availability == "active":
             self._wait_for_services()
+        self._wait_for_others(one)
+        self._save_round()
         try:
-            self._drain(one, turn)
+            self._save_turn(one, turn)
+            has_engine_update = self._install(one)
+            self._back_up_running(one)
+            self._drain(one)
             self._refuse_visitors(one)
-            self._install(one)
+            self._wait_for_apt(one)
             self._wait_for_others(one, asks_managers=one.is_manager)
+            self._stop_remaining_tasks(one)
+            if turn.availability != "drain":
+                self._back_up_stopped(one)
+            if has_engine_update:
+                self._updates(one).install_engine()
+            self._wait_for_others(one, asks_managers=one.is_manager and has_engine_update)
             self._save_turn(one, replace(turn, ready_in_round=self._round.began_at_s))
         except StackError as error:
             error.add_note(self._undo_turn(one, turn))
@@ -233,54 +256,72 @@ class Reboot:
         self._reboot(one, turn)
         self._end_turn(one, turn)
 
-    def _prepare(self, one: Member) -> None:
-        """Do what takes time while the node's services still run."""
-        host = self._host(one)
-        if self._request.updates:
-            host.say("downloading packages")
-            lines = self._apt(one, "download_updates").splitlines()
-            count = sum(line.startswith("update ") for line in lines)
-            host.say(f"{counted(count, 'package')} to update")
-            if held := [line.removeprefix("held ") for line in lines if line.startswith("held ")]:
-                host.say(f"held back without --new-engine: {', '.join(held)}")
+    def _install(self, one: Member) -> bool:
+        """Install what leaves containers running; return whether the engine has an update."""
+        return self._request.updates and self._updates(one).install_beside_containers()
+
+    def _back_up_running(self, one: Member) -> None:
+        """Write the dumps, and send most of the files while their services still run."""
         if self._client.node(one.id)["Spec"]["Availability"] == "drain":
             return
         self._wait_for_volumes(one)
         listed = self._with_backups(reboot_rules.volumes_in_use(self._snapshot(), one.id))
         if listed and self._request.backs_up:
-            host.say("backing up its volumes")
+            self._host(one).say("backing up its volumes")
             try:
                 self._jobs.back_up(listed)
             except StackError as error:
                 error.add_note("With --no-backup, the host reboots without a new backup.")
                 raise
 
-    def _drain(self, one: Member, turn: Turn) -> None:
-        """Begin the turn, and wait until the node's tasks have moved or stopped."""
-        self._wait_for_others(one)
-        self._save_round()
-        is_drained = self._client.node(one.id)["Spec"]["Availability"] == "drain"
-        if not is_drained:  # the pause keeps new data away from the node
-            self._save_turn(one, turn, Availability="pause")
-            self._move_volumes(one)
-        self._save_turn(one, turn, Availability="drain")
-        self._host(one).say(f"draining {one.name}")
+    def _back_up_stopped(self, one: Member) -> None:
+        """Add the last writes to the backups. To give up now would double the outage."""
+        if not self._request.backs_up:
+            return
+        now = self._snapshot()
+        names = {volume["Name"] for volume in now.data.volumes}
+        if listed := reboot_rules.stopped_volumes(now, one.id, self._with_backups(names)):
+            self._host(one).say("backing up the last writes")
+            try:
+                self._jobs.back_up(listed)
+            except StackError as error:
+                self._host(one).say(f"warning: the backups lack the last writes: {error}")
 
+    def _drain(self, one: Member) -> None:
+        """Drain a node, and wait until only the tasks that cannot move are left there."""
+        self._wait_for_others(one)
+        if self._client.node(one.id)["Spec"]["Availability"] != "drain":
+            # The pause keeps new data away from the node.
+            change_spec(self._client, one.id, {}, Availability="pause")
+            self._move_volumes(one)
+        postponed = {DRAIN_STOPS_LABEL: str(int(self._client.now_s()) + _POSTPONEMENT_S)}
+        change_spec(self._client, one.id, postponed, Availability="drain")
+        self._host(one).say(f"draining {one.name}")
+        self._wait_for_ends(one, reboot_rules.still_moving)
+
+    def _stop_remaining_tasks(self, one: Member) -> None:
+        if names := reboot_rules.still_leaving(self._snapshot(), one.id):
+            self._host(one).say(f"stopping {', '.join(names)}")
+        due = {DRAIN_STOPS_LABEL: str(int(self._client.now_s()))}
+        change_spec(self._client, one.id, due)
+        self._wait_for_ends(one, reboot_rules.still_leaving)
+
+    def _wait_for_ends(self, one: Member, awaited: Callable[[Snapshot, str], list[str]]) -> None:
         def why_not() -> str:
-            names = reboot_rules.still_leaving(self._snapshot(), one.id)
+            names = awaited(self._snapshot(), one.id)
             return f"it still runs {', '.join(names)}" if names else ""
 
         self._wait(why_not)
 
     def _move_volumes(self, one: Member) -> None:
-        def remaining() -> list[str]:
-            moves_all = self._request.moves_volumes
-            return reboot_rules.volumes_to_move(self._snapshot(), one.id, moves_all=moves_all)
+        def move(name: str, target_id: str) -> None:
+            self._jobs.move(name, one.id, target_id)
 
-        for name in remaining():
-            if name in remaining():  # it may have followed an earlier move
-                self._jobs.move(name, one.id)
-                self._wait_for_services()
+        departures = Departures(self._client, one.id, move)
+        moves_all = self._request.moves_volumes
+        for name in reboot_rules.volumes_to_move(self._snapshot(), one.id, moves_all=moves_all):
+            departures.move(name)
+            self._wait_for_services()
 
     def _refuse_visitors(self, one: Member) -> None:
         """Make load balancers turn away from a host before it stops answering."""
@@ -293,12 +334,9 @@ class Reboot:
         host.say(f"refusing new connections to ports 80 and 443; balancers get {wait_s:g} s")
         time.sleep(wait_s)
 
-    def _install(self, one: Member) -> None:
-        if not self._request.updates:
-            self._apt(one, "check_apt_is_idle")
-            return
-        self._host(one).say("installing packages")
-        self._apt(one, "install_updates")
+    def _wait_for_apt(self, one: Member) -> None:
+        """Wait until no other program installs packages, which the reboot would interrupt."""
+        apt_step(self._host(one), "check_apt_is_idle", patience_s=self._request.timeout_s)
 
     def _undo_turn(self, one: Member, turn: Turn) -> str:
         """Put a node back to work after a failure, if it is sure to stay up; say how it is left."""
@@ -310,7 +348,7 @@ class Reboot:
             if not member_of(self._client.node(one.id)).trouble:
                 if turn.availability == "pause":
                     self._start_services(one)
-                change_spec(self._client, one.id, {LABEL: ""}, Availability=turn.availability)
+                change_spec(self._client, one.id, _NO_TURN, Availability=turn.availability)
                 return f"{one.name} was not rebooted, and has its earlier availability."
         return f"{one.name} was not rebooted, and may still be drained: see 'stack node ls'."
 
@@ -328,7 +366,7 @@ class Reboot:
             host.say(f"rebooting {one.name}")
             self._wait_for_login(one, former_boot_id=turn.boot_id)
             host.say(f"{one.name} has booted")
-            self._hosts.wait_until_well(one)
+            self._hosts.wait_until_well(one, steadily=False)
         except StackError as error:
             error.add_note(advice)
             raise
@@ -337,9 +375,12 @@ class Reboot:
         self._balancers_ready_at_s = time.monotonic() + self._request.balancer_wait_s
         if turn.availability != "drain":
             self._start_services(one)
+        self._hosts.wait_until_well(one)
+        if self._request.updates:
+            self._updates(one).tidy_up()
         self._round = replace(self._round, done=tuple(sorted({*self._round.done, one.id})))
         self._save_round()
-        change_spec(self._client, one.id, {LABEL: ""}, Availability=turn.availability)
+        change_spec(self._client, one.id, _NO_TURN, Availability=turn.availability)
         self._host(one).say(f"{one.name} is done")
 
     def _start_services(self, one: Member) -> None:
@@ -426,20 +467,21 @@ class Reboot:
         listed = (one for one in self._client.volumes().get("Copies", ()) if one["Name"] in names)
         return [one for one in listed if one["Wanted"] or "Elsewhere" in one]
 
-    def _apt(self, one: Member, name: str) -> str:
-        engine = "any" if self._request.allows_new_engine else "hold"
-        return apt_step(self._host(one), name, engine, patience_s=self._request.timeout_s)
+    def _updates(self, one: Member) -> Updates:
+        return Updates(
+            self._host(one),
+            allows_new_engine=self._request.allows_new_engine,
+            patience_s=self._request.timeout_s,
+        )
 
-    def _save_turn(self, one: Member, turn: Turn, **members: str) -> None:
-        change_spec(self._client, one.id, {LABEL: label_text(turn)}, **members)
+    def _save_turn(self, one: Member, turn: Turn) -> None:
+        change_spec(self._client, one.id, {LABEL: label_text(turn)})
 
     def _save_round(self) -> None:
         change_cluster_label(self._client, LABEL, lambda _: label_text(self._round))
 
     def _snapshot(self) -> Snapshot:
-        client = self._client
-        nodes = client.nodes()
-        return Snapshot(nodes, client.services(status=True), client.tasks(), data_on(client, nodes))
+        return take_snapshot(self._client)
 
     def _host(self, one: Member) -> Host:
         return self._hosts[one.id].host

@@ -1,7 +1,7 @@
 """Defines what `stack.hosts.reboot` keeps in labels, so that a second run can continue.
 
 A *round* is the work of one command line, which may take several runs. A *turn* is the part of a
-round in which one node is out of service.
+round in which one node is updated and rebooted.
 """
 
 from collections.abc import Mapping
@@ -10,9 +10,10 @@ from typing import Final, Literal
 import msgspec
 
 from stack.engine.payloads import Json, Node, node_name
+from stack.engine_api.well_known import REBOOT_LABEL
 from stack.errors import StackError
 
-LABEL: Final = "com.stackyard.reboot"
+LABEL: Final = REBOOT_LABEL
 """On the cluster it holds the `Round`, and on a node its `Turn`."""
 
 FORGOTTEN_AFTER_S: Final = 7 * 24 * 3600

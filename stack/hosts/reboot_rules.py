@@ -53,6 +53,19 @@ def left_stopped(now: Snapshot, at_first: Mapping[str, int]) -> list[str]:
     ]
 
 
+def still_moving(now: Snapshot, node_id: str) -> list[str]:
+    """Return the services whose tasks have yet to end on a drained node, and need not stay."""
+    staying = {one["ID"] for one in now.services if "Global" in one["Spec"]["Mode"]}
+    names = {one["ID"]: _name(one) for one in now.services}
+    unplaced = _unplaced_slots(now)
+    moving = set()
+    for task in _live_tasks(now, node_id):
+        service_id = task.get("ServiceID", "")
+        if not _is_wanted(task) or not (service_id in staying or _slot(task) in unplaced):
+            moving.add(names.get(service_id, f"task {task.get('ID')}"))
+    return sorted(moving)
+
+
 def still_leaving(now: Snapshot, node_id: str) -> list[str]:
     """Return the services whose tasks have yet to end on a drained node.
 
@@ -61,15 +74,9 @@ def still_leaving(now: Snapshot, node_id: str) -> list[str]:
     """
     services = {one["ID"]: one for one in now.services}
     with_data = _users(_binding_data(now, node_id))
-    unplaced = {
-        _slot(task)
-        for task in now.tasks
-        if state_of(task) == "pending" and task["Status"].get("Err") and _is_wanted(task)
-    }
+    unplaced = _unplaced_slots(now)
     names = set()
-    for task in now.tasks:
-        if task.get("NodeID") != node_id or has_ended(task):
-            continue
+    for task in _live_tasks(now, node_id):
         service = services.get(task.get("ServiceID", ""))
         if service is None:
             names.add(f"task {task['ID']}")
@@ -83,18 +90,40 @@ def still_leaving(now: Snapshot, node_id: str) -> list[str]:
 def volumes_to_move(now: Snapshot, node_id: str, *, moves_all: bool) -> list[str]:
     """Return the volumes that leave a node before its drain.
 
-    Without `moves_all` they are the anonymous volumes of services that have no other data there, as
-    a drain would start those services empty elsewhere.
+    Without `moves_all` they are the anonymous volumes of services whose stack has no other data
+    there, as the cluster would start those services empty elsewhere.
     """
     data = _binding_data(now, node_id)
     staying = [one for one in data if one in now.data.paths]
     if not moves_all:
-        staying = [one for one in data if not is_anonymous(one["Name"], one.get("Labels") or {})]
+        staying = [one for one in data if not leaves_unasked(one)]
     bound = _users(staying)
     bound |= {_name(one) for one in now.services if not _other_places(now, one, node_id)}
     for _ in data:  # services that share a volume stay together
         bound |= _users([one for one in data if bound.intersection(one["Services"])])
     return [one["Name"] for one in data if bound.isdisjoint(one["Services"])]
+
+
+def leaves_unasked(data: Json) -> bool:
+    """Whether data is of the kind that moves before a drain without --move-volumes."""
+    return is_anonymous(data["Name"], data.get("Labels") or {}) and not data.get("StaysWithStack")
+
+
+def stopped_volumes(now: Snapshot, node_id: str, listed: Sequence[Json]) -> list[Json]:
+    """Return those of some backups, listed as in ``Copies``, that an emptied node can renew.
+
+    A dump needs a running container, and so do the other volumes of its service.
+    """
+    data = _binding_data(now, node_id)
+    dumping = set()
+    for service in now.services:
+        mounts = service["Spec"]["TaskTemplate"]["ContainerSpec"].get("Mounts") or ()
+        if any(policy_in((one.get("VolumeOptions") or {}).get("Labels")).dump for one in mounts):
+            dumping.add(_name(service))
+    for _ in data:  # services that share a volume are backed up together
+        dumping |= _users([one for one in data if dumping.intersection(one["Services"])])
+    names = {one["Name"] for one in data if dumping.isdisjoint(one["Services"])}
+    return [one for one in listed if one["Name"] in names]
 
 
 def volumes_in_use(now: Snapshot, node_id: str) -> set[str]:
@@ -200,6 +229,19 @@ def _failover_after_s(now: Snapshot, service: Service) -> int:
 def _replicas_by_node(now: Snapshot, service: Service) -> Counter[str]:
     tasks = (task for task in now.tasks if task.get("ServiceID") == service["ID"])
     return Counter(task["NodeID"] for task in tasks if _is_at_work(task))
+
+
+def _live_tasks(now: Snapshot, node_id: str) -> list[Task]:
+    return [task for task in now.tasks if task.get("NodeID") == node_id and not has_ended(task)]
+
+
+def _unplaced_slots(now: Snapshot) -> set[str]:
+    """Return the slots with a task that finds no node."""
+    return {
+        _slot(task)
+        for task in now.tasks
+        if state_of(task) == "pending" and task["Status"].get("Err") and _is_wanted(task)
+    }
 
 
 def _is_at_work(task: Task) -> bool:

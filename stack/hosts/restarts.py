@@ -91,9 +91,13 @@ class NodeHosts:
         return ""
 
     def wait_until_well(
-        self, one: Member, objection: Callable[[Member], str] = lambda _: ""
+        self,
+        one: Member,
+        objection: Callable[[Member], str] = lambda _: "",
+        *,
+        steadily: bool = True,
     ) -> None:
-        """Unlock a node, and wait until it is steadily well and `objection` returns "" for it.
+        """Unlock a node, and wait until it is well and `objection` returns "" for it.
 
         Raises:
             HostError: the time is over.
@@ -110,7 +114,8 @@ class NodeHosts:
                 well_since.clear()
                 return f"it {problem}"
             since = well_since.setdefault(processes, time.monotonic())
-            return "" if time.monotonic() - since >= STEADY_S else "its services keep restarting"
+            is_steady = time.monotonic() - since >= STEADY_S
+            return "" if is_steady or not steadily else "its services keep restarting"
 
         with self._client.another() as client:
             reason = self.wait(why_not)

@@ -10,6 +10,7 @@ ENGINE_DATA=/var/lib/docker
 FORWARDING=/proc/sys/net/ipv4/ip_forward
 REDIRECTS=/proc/sys/net/ipv4/conf/all/accept_redirects # the kernel sets it with the former
 CLOSE_WAIT=/proc/sys/net/netfilter/nf_conntrack_tcp_timeout_close_wait # stack-netd raises it
+APT_LOG=/var/log/stackyard-apt.log
 APT_IS_LOCKED='not get lock'
 export DEBIAN_FRONTEND=noninteractive NEEDRESTART_SUSPEND=1
 
@@ -92,11 +93,12 @@ missing() {
     has apparmor_parser || ! grep -qs Y /sys/module/apparmor/parameters/enabled || echo apparmor
 }
 
-# apt and dpkg write into a file, so that they finish if the connection breaks.
+# apt and dpkg write into a file, so that they finish if the connection breaks. That of a failure stays.
 quietly() {
     said=$(mktemp)
     "$@" </dev/null >"$said" 2>&1 && code=0 || code=$?
     [ "$code" = 0 ] || grep -m 2 -E '^E: |rror|No space' "$said" >&2 || tail -n 1 "$said" >&2
+    [ "$code" = 0 ] || mv -f "$said" $APT_LOG || true
     rm -f "$said"
     return "$code"
 }
@@ -147,14 +149,18 @@ engine_majors() {
 }
 
 # Runs apt's upgrade, which removes nothing and keeps edited configuration files.
-# $1: "hold" keeps the engine in its major version, for this call only. Then options of apt.
+# $1: "hold" keeps the engine in its major version, and "keep" as it is, for this call only.
+# Then options of apt.
 upgrade() {
     pins=/run/stackyard-apt-preferences
     cat /etc/apt/preferences >$pins 2>/dev/null || true
-    [ "$1" != hold ] || engine_majors | while read -r name major; do
+    engine_majors | while read -r name major; do
+        installed=$(dpkg-query -W -f '${Version}' "$name")
         apt-cache madison "$name" | while read -r _ _ version _; do
-            [ "${version%%[!0-9:]*}" = "$major" ] ||
-                printf '\n\nPackage: %s\nPin: version %s\nPin-Priority: -1\n' "$name" "$version"
+            case $1 in
+                keep) [ "$version" = "$installed" ] ;;
+                hold) [ "${version%%[!0-9:]*}" = "$major" ] ;;
+            esac || printf '\n\nPackage: %s\nPin: version %s\nPin-Priority: -1\n' "$name" "$version"
         done
     done >>$pins
     shift
@@ -162,11 +168,21 @@ upgrade() {
         -o Dpkg::Options::=--force-confdef -o Dpkg::Options::=--force-confold "$@"
 }
 
-# Prints "update NAME" for each package, and "held NAME VERSION" for a new engine. $1: as for upgrade.
+# Prints "update NAME" for each package, and "kept NAME" for those that apt keeps back. $1: as for upgrade.
+list_updates() {
+    plan=$(upgrade "$1" --simulate)
+    echo "$plan" | awk '
+        $1 == "Inst" { print "update", $2 }
+        !/^ / { is_kept = /kept back:$/; next }
+        is_kept { for (n = 1; n <= NF; n++) print "kept", $n }'
+}
+
+# Prints the same, and "held NAME VERSION" for a new engine. $1: as for upgrade.
 download_updates() {
+    rm -f $APT_LOG
     quietly apt-get update -o APT::Update::Error-Mode=any
     quietly upgrade "$1" --download-only
-    upgrade "$1" --simulate | awk '$1 == "Inst" { print "update", $2 }'
+    list_updates "$1"
     [ "$1" != hold ] || engine_majors | while read -r name major; do
         version=$(apt-cache policy "$name" | awk '$1 == "Candidate:" { print $2 }')
         [ "${version%%[!0-9:]*}" = "$major" ] || echo "held $name $version"
@@ -177,6 +193,28 @@ download_updates() {
 install_updates() {
     quietly dpkg --force-confdef --force-confold --configure -a
     quietly upgrade "$1"
+}
+
+# Prints the last lines that a failing package has written, or else apt, and where the rest is.
+explain_apt_failure() {
+    [ -e $APT_LOG ] || return 0
+    tr -d '\r' <$APT_LOG | awk '
+        /^(Setting up|Preparing to unpack|Processing triggers for|Removing) / { first = count + 1 }
+        NF { lines[++count] = $0 }
+        /^dpkg: error processing/ { getline; lines[++count] = $0; exit }
+        END { for (n = first ? first : 1; n <= count; n++) print "apt: " lines[n] }' | tail -n 12
+    echo "all of apt's output is in $APT_LOG"
+}
+
+# Removes apt's downloads, and the kernels that apt calls unneeded. Prints "removed NAME" for those.
+# shellcheck disable=SC2086 # $old is a list of names
+remove_leftovers() {
+    rm -f $APT_LOG
+    quietly apt-get clean
+    old=$(apt-get --simulate autoremove | awk -v running="$(uname -r)" '
+        $1 == "Remv" && $2 ~ /^linux-.*-[0-9]+\.[0-9]+/ && !index($2, running) { print $2 }')
+    [ -z "$old" ] || quietly apt-get -y purge $old
+    for name in $old; do echo "removed $name"; done
 }
 
 boot_id() {
@@ -299,7 +337,7 @@ uninstall() {
     fi
     close_firewall
     [ ! -e $RECORD/close-wait ] || cat $RECORD/close-wait >$CLOSE_WAIT || true
-    rm -rf $SUDOERS $SUDOERS.demoted /opt/.stackyard-new.*
+    rm -rf $APT_LOG $SUDOERS $SUDOERS.demoted /opt/.stackyard-new.*
     rm -rf --one-file-system "$(engine_directory)/stackyard-logs" "$(engine_directory)/stackyard-spare"
     for directory in /opt/stackyard-*; do [ ! -e "$directory/release.json" ] || rm -rf "$directory"; done
     find /run/netns /run/wireguard /run/stackyard -xdev -type d -empty -delete 2>/dev/null || true

@@ -16,6 +16,7 @@ from tools.lab.cluster import wait_for
 from tools.lab.host import ROOT, environment, run
 from tools.lab.programs import tool
 from tools.lab.ssh_hosts import SshHosts
+from tools.lab.updates import publishing
 from tools.support.packages import release_archive
 from tools.workloads.proxy_lab import IMAGE, caddy_archive
 from tools.workloads.real_databases import ACCOUNT, PASSWORD, PGDATA, POSTGRES_IMAGE
@@ -86,19 +87,7 @@ while sleep 2; do
     printf '%s\\n' 'insert into items default values returning id \\watch 0.5' | "$@" 2>/dev/null
 done
 """
-_PUBLISH = """
-mkdir -p /updates /root/package/DEBIAN; cd /updates
-printf '%s\\n' 'Package: {name}' 'Version: {version}' 'Architecture: all' 'Maintainer: lab' \\
-    'Description: an update' >/root/package/DEBIAN/control
-printf '#!/bin/sh\\n[ ! -e /root/broken ]\\n' >/root/package/DEBIAN/postinst
-chmod +x /root/package/DEBIAN/postinst
-file={name}_{version}.deb
-dpkg-deb --build /root/package $file
-dpkg-deb --field $file >>Packages
-printf 'Filename: ./%s\\nSize: %s\\nSHA256: %.64s\\n\\n' $file $(stat -c %s $file) \\
-    "$(sha256sum $file)" >>Packages
-echo 'deb [trusted=yes] copy:/updates ./' >/etc/apt/sources.list
-"""
+_UNLESS_BROKEN = "[ ! -e /root/broken ] || { echo the disk has another ID; exit 1; }"
 
 
 class Site:
@@ -120,7 +109,7 @@ class Site:
         home = self.names[-2]
         self.give_postgres(home)
         self.publish("patched", "1")
-        self.on_each("dpkg --install /updates/patched_1.deb")
+        self.on_each("dpkg --install /root/updates/patched_1.deb")
         self.stack("node", "add", "--package", package, *(f"root@{name}" for name in self.names))
         self.stack("cluster", "lock", "on")
         laptop = self.hosts.laptop.address
@@ -138,7 +127,7 @@ class Site:
 
     def publish(self, name: str, version: str) -> None:
         """Put a package into the hosts' repositories; it fails to install beside /root/broken."""
-        self.on_each(_PUBLISH.format(name=name, version=version))
+        self.on_each(publishing(name, version, _UNLESS_BROKEN))
 
     def on_each(self, script: str) -> dict[str, str]:
         return {name: self.hosts.run(name, script).strip() for name in self.names}

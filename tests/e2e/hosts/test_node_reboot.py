@@ -72,6 +72,10 @@ class TestThreeManagers:
         assert site.versions("patched") == {"2"}
         assert "99.0" not in site.versions("docker.io")
         assert "held back without --new-engine: docker.io 99.0" in said
+        steps = ("installing", "draining", "refusing", "stopping", "backing up the last", "reboot")
+        places = [said.index(f"h2  {step}") for step in steps]
+        assert places == sorted(places)
+        assert "warning" not in said
         assert site.node_specs() == specs
         assert nodes_with(site, "shop_data") == ["h2"]
 
@@ -86,7 +90,9 @@ class TestThreeManagers:
         said = site.stack(*ROUND, code=1)
         site.on_each("rm /root/broken")
         assert "patched package post-installation script" in said
+        assert "apt: the disk has another ID" in said
         assert said.count("downloading") == 1
+        assert "draining" not in said
         assert site.rebooted_since(boot_ids) == []
         assert site.node_specs() == specs
         for name in site.names:
@@ -100,10 +106,11 @@ class TestThreeManagers:
         boot_ids = site.boot_ids()
         said = ""
         with site.in_use():
-            for step in ("downloading", "backing up", "draining", "refusing"):
+            for step in ("downloading", "installing", "backing up", "draining", "refusing"):
                 said += site.kill_at(f"h2  {step}", *ROUND)
             assert "Failed to connect" in site.page_through(site.hosts.lab.host(2).address)
-            for step in ("installing", "rebooting"):
+            assert site.hosts.run(2, "docker ps -q --filter name=shop_db")
+            for step in ("stopping", "backing up the last", "rebooting"):
                 said += site.kill_at(f"h2  {step}", *ROUND)
             wait_for("h2 to boot", lambda: "h2" in site.rebooted_since(boot_ids), pause_s=1)
             for words in ("h2  waiting for the services", "h2 is done", "Rebalancing"):
@@ -147,11 +154,12 @@ class TestThreeManagers:
         while json.loads(site.stack("node", "inspect", "h2"))[0]["ManagerStatus"].get("Leader"):
             site.stack(*REBOOT, "h2")  # as the leader it would come last
         site.publish("patched", "5")
-        row = site.sql("insert into items default values returning id")
         state = "cat /proc/sys/kernel/random/boot_id; dpkg-query -W patched"
         of_h3 = site.hosts.run(3, state)
         specs = site.node_specs()
         site.hosts.fail_next_reboot(2)
+        site.kill_at("h2  refusing", *REBOOT, "--update", "h2", "h3")
+        row = site.sql("insert into items default values returning id")  # after the first backup
         for _ in range(2):
             said = site.stack(*REBOOT, "--update", "--timeout", "90", "h2", "h3", code=1)
             assert "stack backup restore shop_data\n" in said
@@ -211,12 +219,12 @@ class TestOneManager:
     ) -> None:
         site = small_site
         site.publish("moby-cli", "1.0")  # a package of the engine that these hosts do not need
-        site.on_each("dpkg --install /updates/moby-cli_1.0.deb")
+        site.on_each("dpkg --install /root/updates/moby-cli_1.0.deb")
         site.publish("moby-cli", "1.1")
         site.publish("moby-cli", "2.0")
         site.stack("node", "drain", "--move-volumes", "--wait", "h2")
         specs = site.node_specs()
-        site.stack(*REBOOT, "--update", "h2")
+        assert "updating the Docker Engine" in site.stack(*REBOOT, "--update", "h2")
         assert site.versions("moby-cli") == {"1.0", "1.1"}
         assert "--no-backup" in site.stack(*REBOOT, "h1", code=1)  # no node can keep one
         site.stack(*REBOOT, "--update", "--new-engine", "--no-backup", "h1")

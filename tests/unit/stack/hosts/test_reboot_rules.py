@@ -7,6 +7,7 @@ from typing import Any
 import pytest
 
 from stack.deploy.node_data import NodeData
+from stack.engine_api.anonymous_volumes import anonymous_labels, anonymous_name
 from stack.engine_api.backup_policy import BackupPolicy
 from stack.errors import StackError
 from stack.hosts import reboot_rules as rules
@@ -178,3 +179,38 @@ def test_the_plan_names_a_starting_container_that_works_on_its_data(fault: Any) 
     now.tasks[0]["Status"] = {"State": "starting", **fault}
     assert "db is down until h1 is back" in said(now)
     assert rules.volumes_in_use(now, "h1") == {"data"}
+
+
+def test_tasks_that_cannot_move_are_not_awaited_until_they_are_told_to_stop() -> None:
+    now = cluster()
+    for name in ("db", "web", "agent"):
+        add_service(now, name, "h1")
+    now.services[-1]["Spec"]["Mode"] = {"Global": {}}
+    unplaced = {"NodeID": "", "Status": {"State": "pending", "Err": "its volume is on h1"}}
+    now.tasks.append(now.tasks[0] | unplaced)
+    assert rules.still_moving(now, "h1") == ["web"]
+    now.tasks[0]["DesiredState"] = "shutdown"  # as an older leader does at once
+    assert rules.still_moving(now, "h1") == ["db", "web"]
+
+
+def test_an_anonymous_volume_moves_unless_the_cluster_keeps_it_with_its_stack() -> None:
+    now = cluster()
+    name = anonymous_name("cache", 1, "/data")
+    add_service(now, "cache", "h1")
+    add_data(now, name, "cache", Labels=anonymous_labels("shop", "cache", 1, "/data"))
+    assert rules.volumes_to_move(now, "h1", moves_all=False) == [name]
+    now.data.volumes[0]["StaysWithStack"] = True
+    assert rules.volumes_to_move(now, "h1", moves_all=False) == []
+    assert "cache is down until h1 is back" in said(now)
+
+
+def test_the_backup_after_the_stop_leaves_out_services_with_a_dump() -> None:
+    now = cluster()
+    policy = BackupPolicy(backups=1, dump=("pg_dump",), restore=("psql",))
+    mount = {"VolumeOptions": {"Labels": policy.labels()}}
+    add_service(now, "db", ContainerSpec={"Mounts": [mount]})
+    add_data(now, "data", "db")
+    add_data(now, "log", "db")
+    add_data(now, "uploads", "web")
+    listed = [{"Name": name} for name in ("data", "log", "uploads", "elsewhere")]
+    assert rules.stopped_volumes(now, "h1", listed) == [{"Name": "uploads"}]
