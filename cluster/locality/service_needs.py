@@ -2,13 +2,15 @@
 
 Many compose files have no `depends_on`, and only name the database in a variable. So an address in
 the environment, the command or the health check counts too. Backups are ordered by this,
-restore tests know by it whether a service can be healthy alone, and new data is placed by it.
+restore tests know by it whether a service can be healthy alone, and `sites` are made of it.
 """
 
 import re
+from collections.abc import Iterable, Mapping, Sequence
 from typing import Final
 
 from cluster.model.abort_flag import abort_if_asked
+from cluster.model.ids import ServiceId
 from cluster.model.service import Service, ServiceSpec
 from cluster.model.stack import stack_of
 from cluster.store.state import ClusterState
@@ -24,21 +26,14 @@ _ADDRESSES: Final = (
 
 def needed_services(state: ClusterState, service: Service) -> list[Service]:
     """Return the services that must run for a service to work, by name."""
-    declared = dependencies_of(service.spec.labels)
     stack = stack_of(service.spec.labels)
-    hosts = _named_hosts(service.spec)
-    found = []
-    for other in state.services.find("stack", stack) if stack else ():
-        name = other.spec.name
-        if other.id == service.id or service.spec.name in dependencies_of(other.spec.labels):
-            continue
-        if name in declared:
-            is_needed = declared[name].condition != "service_completed_successfully"
-        else:
-            is_needed = not hosts.isdisjoint((name, name.removeprefix(f"{stack}_")))
-        if is_needed:
-            found.append(other)
-    return sorted(found, key=lambda other: other.spec.name)
+    return _needed_among(service, _by_name(state.services.find("stack", stack) if stack else ()))
+
+
+def needs_within(services: Sequence[Service]) -> dict[ServiceId, list[Service]]:
+    """Return the `needed_services` of all services of one stack."""
+    by_name = _by_name(services)
+    return {service.id: _needed_among(service, by_name) for service in services}
 
 
 def count_needed(state: ClusterState, service: Service) -> int:
@@ -52,22 +47,29 @@ def count_needed(state: ClusterState, service: Service) -> int:
     return len(found) - 1
 
 
-def partners_of(state: ClusterState, service: Service) -> list[Service]:
-    """Return the services that a service needs, and those that need it.
-
-    Those with the same image are left out: they are probably replicas, which must stay apart.
-    """
-    stack = stack_of(service.spec.labels)
-    others = state.services.find("stack", stack) if stack else ()
-    dependents = [other for other in others if service in needed_services(state, other)]
-    related = (*needed_services(state, service), *dependents)
-    return [other for other in related if other.spec.image != service.spec.image]
-
-
 def calls(spec: ServiceSpec, other: ServiceSpec) -> bool:
     """Whether a service has the address of another one of its stack in its settings."""
     short_name = other.name.removeprefix(f"{stack_of(other.labels)}_")
     return not _named_hosts(spec).isdisjoint((other.name, short_name))
+
+
+def _by_name(services: Iterable[Service]) -> dict[str, Service]:
+    return {service.spec.name: service for service in services}
+
+
+def _needed_among(service: Service, others: Mapping[str, Service]) -> list[Service]:
+    declared = dependencies_of(service.spec.labels)
+    hosts = _named_hosts(service.spec)
+    stack = stack_of(service.spec.labels)
+    names = {*declared, *hosts, *(f"{stack}_{host}" for host in hosts)}
+    found = []
+    for name in sorted(names & others.keys()):
+        other = others[name]
+        if other.id == service.id or service.spec.name in dependencies_of(other.spec.labels):
+            continue
+        if name not in declared or declared[name].condition != "service_completed_successfully":
+            found.append(other)
+    return found
 
 
 def _named_hosts(spec: ServiceSpec) -> set[str]:

@@ -10,6 +10,7 @@ anew do not count.
 """
 
 from collections import defaultdict
+from collections.abc import Collection
 from itertools import islice
 from shlex import quote
 
@@ -26,13 +27,10 @@ from cluster.locality.place import AllowedNodes, common_place, condition_of
 from cluster.locality.places import VolumePlaces, suits
 from cluster.locality.renewal import Renewal, renewal_of
 from cluster.locality.restored import has_begun_in_doubt
-from cluster.locality.service_needs import partners_of
-from cluster.locality.storage import Storage, StorageGroup, StorageMap, storage_map, uses_of
+from cluster.locality.storage import Storage, StorageGroup, StorageMap, storage_map
 from cluster.model.anonymous_volumes import anonymous_mounts_of
 from cluster.model.ids import NodeId, ServiceId
-from cluster.model.mount_policy import policy_of
 from cluster.model.node import Node
-from cluster.model.service import Service
 from cluster.model.task import Task
 from cluster.model.units import Timestamp
 from cluster.model.volume_mounts import all_mounts
@@ -110,22 +108,9 @@ class TaskPlaces:
         group = self.group_of(task) if not own.refusal and len(own.nodes) != 1 else None
         return own if group is None else self._in_group(group, task, own)
 
-    def nodes_of_partners(self, task: Task) -> frozenset[NodeId]:
-        """Return the nodes with the data that should fail over together with a task's new data.
-
-        A failover restores only what was on the lost node. If a database were on another node than
-        the uploads of its application, it would keep the rows of files that the backup lacks.
-        """
-        service = self._state.service_of(task)
-        if service is None or not _failing_over(service):
-            return frozenset()
-        nodes: set[NodeId] = set()
-        for partner in partners_of(self._state, service):
-            for storage in _failing_over(partner):
-                nodes.update(
-                    self._placed.get(storage) or self.volumes.nodes_with_data(storage.name)
-                )
-        return frozenset(nodes)
+    def nodes_bound_by(self, storage: Storage) -> Collection[NodeId]:
+        """Return the nodes that have some storage, or that tasks have just been given for it."""
+        return self._placed.get(storage) or self.nodes_of(storage)
 
     def is_misplaced(self, task: Task) -> bool:
         """Whether a task runs on another node than the recorded one of its data.
@@ -238,9 +223,3 @@ class TaskPlaces:
                         users = found.setdefault(key, {})
                         users.setdefault(task.node_id, set()).add(task.service_id)
         return self._users[group.storage]
-
-
-def _failing_over(service: Service) -> list[Storage]:
-    """Return a service's volumes with `failover_after`, other than those of single replicas."""
-    common = (use for use in uses_of(service) if use.is_binding and not use.is_of_slot)
-    return [use.storage for use in common if policy_of(use.mount).failover_after_s]

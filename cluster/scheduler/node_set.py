@@ -17,7 +17,13 @@ from cluster.model.task import Task
 from cluster.model.task_state import TaskState
 from cluster.scheduler.filters import Pipeline
 from cluster.scheduler.node_load import NodeLoad
-from cluster.scheduler.requirements import NodeRequirements, Requirements, SlotId, slot_id_of
+from cluster.scheduler.requirements import (
+    NodeRequirements,
+    Requirements,
+    SlotId,
+    memory_limit_of,
+    slot_id_of,
+)
 from cluster.store.state import PREPARED, ClusterState, carried_key, place_key, wanted_key
 
 
@@ -67,7 +73,7 @@ class LoadCache:
                 assert task is not None
                 load.hold(task)
                 if task.is_wanted:
-                    load.count(task.service_id)
+                    load.count(task.service_id, 1, memory_limit_of(task.spec))
         return loads
 
     def spoil(self, load: NodeLoad) -> None:
@@ -110,12 +116,15 @@ class NodeSet:
         self._contested = {slot for slot, number in waiting.items() if number > 1}
         self._placed_replaced: defaultdict[SlotId, list[Task]] = defaultdict(list)
         prepared = map(slot_id_of, () if only else state.tasks.find("load", PREPARED))
-        for slot in {*waiting, *prepared}:
-            for task in self._running_in(slot):
-                load = self.nodes.get(task.node_id)
-                if load is not None and task.is_wanted:
-                    self._cache.spoil(load)
-                    load.count(task.service_id, -1)
+        slots = {*waiting, *prepared}
+        leaving = {task.id: task for slot in slots for task in self._running_in(slot)}
+        # The parts of a site move together, and the first one chooses the node for all.
+        leaving.update((task.id, task) for task in state.tasks.find("move", "") if task.is_active)
+        for task in leaving.values():
+            load = self.nodes.get(task.node_id)
+            if load is not None and task.is_wanted:
+                self._cache.spoil(load)
+                load.count(task.service_id, -1, memory_limit_of(task.spec))
 
     def assign(
         self, task: Task, load: NodeLoad, requirements: Requirements, allowed: GenericPool | None
@@ -132,7 +141,7 @@ class NodeSet:
             placed = replace(task, node_id=load.id, assigned_generic_resources=given)
             self._placed_replaced[slot].append(placed)
         else:
-            load.count(task.service_id)
+            load.count(task.service_id, 1, requirements.limit_bytes)
             self._placed[task.service_id].add(load.id)
         return given
 

@@ -26,18 +26,20 @@ Path = tuple[str, ...]
 class Tree:
     """Nodes divided by the values of labels; a single leaf without labels."""
 
-    def __init__(self, loads: Sequence[NodeLoad], spread_over: Sequence[str]) -> None:
+    def __init__(
+        self, loads: Sequence[NodeLoad], spread_over: Sequence[str], *, counts_size: bool = False
+    ) -> None:
         self.spread_over = tuple(spread_over)
         self.branches: dict[str, Tree] = {}
         self.order: EmptiestFirst | None = None
         if not spread_over:
-            self.order = EmptiestFirst(loads)
+            self.order = EmptiestFirst(loads, counts_size=counts_size)
             return
         by_value: defaultdict[str, list[NodeLoad]] = defaultdict(list)
         for load in loads:
             by_value[attribute(load.node, spread_over[0])].append(load)
         for value, inside in by_value.items():
-            self.branches[value] = Tree(inside, spread_over[1:])
+            self.branches[value] = Tree(inside, spread_over[1:], counts_size=counts_size)
 
     def counts(self, service_id: ServiceId, loads: Iterable[NodeLoad]) -> Mapping[Path, int]:
         """Count the tasks of a service in each branch; `loads` are the nodes that run any."""

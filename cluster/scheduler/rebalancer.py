@@ -1,18 +1,19 @@
 """Moves running tasks on request, so that they are spread evenly again.
 
 A label of the cluster's spec requests it. The progress is stored with the cluster, and the task
-that is being moved has a mark, so a new leader continues. Tasks move one at a time, and only those
-of healthy services. A task is replaced as on a drained node, in the order of its service's update
-policy, except that it stays if its replacement fails or finds no node; then the rebalancing stops
-with the reason.
+that is being moved has a mark, so a new leader continues. Tasks move one at a time, or all parts of
+a site at once, and only those of healthy services. `task_moves` chooses them. A task is replaced as
+on a drained node, in the order of its service's update policy, except that it stays if its
+replacement fails or finds no node; then the rebalancing stops with the reason.
+
+A task that has moved keeps its mark until the next request, so that a slot's moves can be counted.
 """
 
 from collections.abc import Iterable
 
 from msgspec.structs import replace
 
-from cluster.locality.fronts.members import fronts_in
-from cluster.locality.storage import storage_map
+from cluster.locality.sites import RelationCache
 from cluster.model.cluster import Cluster, Rebalancing
 from cluster.model.ids import NewId
 from cluster.model.node import Node
@@ -21,8 +22,8 @@ from cluster.model.task import Task
 from cluster.model.task_state import TaskState
 from cluster.model.units import Timestamp
 from cluster.scheduler.node_set import LoadCache
-from cluster.scheduler.task_moves import is_settled, task_to_move
-from cluster.store.change import NOTHING, Change, ChangePlan, StoredObject
+from cluster.scheduler.task_moves import Moves, is_settled, may_move
+from cluster.store.change import NOTHING, Change, ChangePlan, StoredObject, Updated
 from cluster.store.state import ClusterState
 from stack.engine_api.well_known import REBALANCE_LABEL
 
@@ -37,7 +38,8 @@ class Rebalancer:
     writes = frozenset({"Cluster.rebalancing", "Task.is_moving"})
 
     def __init__(self) -> None:
-        self._cache = LoadCache()
+        self._loads = LoadCache()
+        self._relations = RelationCache()
 
     def keys_of(self, change: Change, state: ClusterState) -> Iterable[str]:
         match change.item:
@@ -68,45 +70,35 @@ class Rebalancer:
         progress = _progress(cluster)
         for task in moving:
             if why := _failure(state, task):
-                stopped = replace(progress, state="stopped", moved=progress.moved - 1, message=why)
+                moved = max(0, progress.moved - len(moving))
+                stopped = replace(progress, state="stopped", moved=moved, message=why)
                 return _progress_plan(cluster, stopped, unmarked)
         if moving or any(_awaits_replacement(state, task) for task in marked):
             return _progress_plan(cluster, progress, [])
-        return self._plan_next_move(state, cluster, progress)
+        if marked and not progress.moved:  # these are marks of an earlier request
+            cleared = [replace(task, is_moving=False) for task in marked]
+            without_marks = state.preview(map(Updated, cleared), state.revision)
+            plan = self._plan_next_move(without_marks, cluster, progress, now)
+            return ChangePlan(update=(*cleared, *plan.update))
+        return self._plan_next_move(state, cluster, progress, now)
 
     def _plan_next_move(
-        self, state: ClusterState, cluster: Cluster, progress: Rebalancing
+        self, state: ClusterState, cluster: Cluster, progress: Rebalancing, now: Timestamp
     ) -> ChangePlan:
         """Plan the next move, or a wait for unsettled services, or the end of the rebalancing."""
-        services = [service for service in state.services if _may_move(state, service)]
-        settled = [s for s in services if is_settled(state, s)]
-        if (moving := task_to_move(state, settled, self._cache)) is not None:
-            message = f"moving a task of {moving.service_name}"
-            progress = replace(progress, moved=progress.moved + 1, message=message)
-            return _progress_plan(cluster, progress, [replace(moving, is_moving=True)])
-        unsettled = [s for s in services if s not in settled]
-        if (waiting := task_to_move(state, unsettled, self._cache)) is not None:
-            message = f"waiting until all tasks of {waiting.service_name} run"
+        services = [service for service in state.services if may_move(state, service)]
+        settled = [service for service in services if is_settled(state, service)]
+        moves = Moves(state, now, self._loads, self._relations)
+        if moving := moves.next_of(settled):
+            message = f"moving a task of {', '.join(task.service_name for task in moving)}"
+            progress = replace(progress, moved=progress.moved + len(moving), message=message)
+            marked = [replace(task, is_moving=True) for task in moving]
+            return _progress_plan(cluster, progress, marked)
+        unsettled = [service for service in services if not is_settled(state, service)]
+        if waiting := moves.next_of(unsettled):
+            message = f"waiting until all tasks of {waiting[0].service_name} run"
             return _progress_plan(cluster, replace(progress, message=message), [])
         return _progress_plan(cluster, replace(progress, state="done", message=""), [])
-
-
-def _may_move(state: ClusterState, service: Service) -> bool:
-    """Whether a service is replicated, has no schedule, and neither data nor a front binds it."""
-    if service.spec.mode_name != "replicated" or service.timetable is not None:
-        return False
-    if fronts_in(state).has(service.id):
-        return False
-    policy = service.spec.task_template.restart_policy
-    if policy is not None and policy.condition == "none":
-        return False  # its task would get no replacement, so the move would never end
-    return not service.nodes_with_paths and not _is_bound_by_storage(state, service)
-
-
-def _is_bound_by_storage(state: ClusterState, service: Service) -> bool:
-    """Whether storage binds all tasks of a service to nodes; anonymous volumes bind one slot."""
-    anonymous = state.cluster.anonymous_volumes if state.cluster is not None else {}
-    return any(one.name not in anonymous for one in storage_map(state).needs_of(service))
 
 
 def _is_requested(cluster: Cluster) -> bool:

@@ -9,6 +9,7 @@ from cluster.model.ids import NetworkId, ServiceId
 from cluster.model.ipv6 import has_ipv6
 from cluster.model.placement import Placement, Platform
 from cluster.model.resources import Resources
+from cluster.model.service import TaskSpec
 from cluster.model.spec_struct import ObjectStruct
 from cluster.model.task import Task
 from cluster.model.volume_mounts import mounts_of
@@ -54,6 +55,7 @@ class Requirements(ObjectStruct, frozen=True, kw_only=True, gc=False):
     spec_version: int
     cpu_nano: int = 0
     memory_bytes: int = 0
+    limit_bytes: int = 0  # only ranks nodes
     generic: generic_resources.GenericAmounts = generic_resources.NO_GENERIC  # with `devices`
     devices: generic_resources.GenericAmounts = generic_resources.NO_GENERIC  # from device requests
     shared_devices: tuple[str, ...] = ()  # kinds of which the node must have at least one
@@ -82,6 +84,7 @@ def requirements_of(task: Task, state: ClusterState) -> Requirements:
         spec_version=task.spec_version,
         cpu_nano=reserved.nano_cpus,
         memory_bytes=reserved.memory_bytes,
+        limit_bytes=memory_limit_of(task.spec),
         generic=generic_resources.amounts_of((*reserved.generic_resources, *claims)),
         devices=generic_resources.amounts_of(claims),
         shared_devices=generic_resources.shared_kinds_of(task.spec),
@@ -125,6 +128,16 @@ def reservations_of(task: Task) -> Resources:
     """Return the task's reservations; limits are not counted."""
     resources = task.spec.resources
     return (resources.reservations if resources else None) or NO_RESOURCES
+
+
+def memory_limit_of(spec: TaskSpec) -> int:
+    """Return the bytes that a task may use: its limit, or else its reservation, or else 0."""
+    resources = spec.resources
+    if resources is None:
+        return 0
+    if resources.limits is not None and resources.limits.memory_bytes > 0:
+        return resources.limits.memory_bytes
+    return resources.reservations.memory_bytes if resources.reservations is not None else 0
 
 
 def host_ports(task: Task) -> tuple[Port, ...]:

@@ -21,7 +21,7 @@ A pass decides in this order, and each decision counts for the following ones:
    leaves a choice, they go where `cluster.locality.fronts.places` wants them.
 
 For a group `requirements` holds what its tasks need, `filters` exclude nodes, `preferences` spread
-the tasks over labels, and `ranking` picks the node with the fewest tasks of the service. `node_set`
+the tasks over labels, and `ranking` picks the best node by the service's `criteria`. `node_set`
 keeps count of what every node has left. A task that replaces another one of its slot may use the
 resources and host-mode ports of that task, as it starts only when that has ended.
 
@@ -29,7 +29,7 @@ A node whose disk is nearly full gets only tasks that belong there: those of glo
 with a volume on it, and, if no other node suits them, replacements whose image has run there.
 
 Equal states give equal plans: ties are broken by node ID, and `now` only dates the assignments and
-decides which failures are recent. The cache of node loads does not influence the result.
+decides which failures are recent. The caches do not influence the result.
 
 The caller runs the scheduler again for every key that `keys_of` returns, and applies a plan as a
 whole or not at all. Running tasks are never moved here; `rebalancer` does that on request.
@@ -52,6 +52,7 @@ from cluster.locality.place import AllowedNodes
 from cluster.locality.places import suits
 from cluster.locality.renewal import runs_left_with, with_renewed
 from cluster.locality.runs import tasks_at_work, why_not_beside, written_alone
+from cluster.locality.sites import RelationCache
 from cluster.locality.storage import Storage, StorageGroup, has_storage_of_slots, may_have_storage
 from cluster.locality.task_places import TaskPlaces
 from cluster.model.cluster import Cluster
@@ -62,8 +63,9 @@ from cluster.model.service import Service
 from cluster.model.task import Task, TaskStatus
 from cluster.model.task_state import TaskState, Writer, may_move
 from cluster.model.units import Timestamp
-from cluster.model.volume_mounts import all_mounts
+from cluster.model.volume_mounts import all_mounts, has_own_data, mounts_of
 from cluster.runtime.lazy_property import lazy_property
+from cluster.scheduler.criteria import Criteria
 from cluster.scheduler.filters import (
     NO_ALLOWANCE,
     Allowance,
@@ -73,7 +75,7 @@ from cluster.scheduler.filters import (
 from cluster.scheduler.node_load import NodeLoad
 from cluster.scheduler.node_set import LoadCache, NodeSet
 from cluster.scheduler.preferences import GroupPicker, Tree
-from cluster.scheduler.ranking import Accepts, RankingCriteria, RecentFailures
+from cluster.scheduler.ranking import Accepts, RankingCriteria
 from cluster.scheduler.requirements import NodeRequirements, Requirements, requirements_of
 from cluster.store.change import NOTHING, Change, ChangePlan, Deleted, Updated
 from cluster.store.state import ClusterState
@@ -103,6 +105,7 @@ class Scheduler:
 
     def __init__(self, offers: Sequence[FindOffer] = ()) -> None:
         self._cache = LoadCache()
+        self._relations = RelationCache()
         self._offers = offers
 
     def keys_of(self, change: Change, state: ClusterState) -> Iterable[str]:
@@ -128,7 +131,9 @@ class Scheduler:
     def reconcile(self, state: ClusterState, key: str, now: Timestamp, new_id: NewId) -> ChangePlan:
         waiting = state.tasks.find("state", TaskState.PENDING.name)
         pending = [task for task in waiting if task.is_wanted]
-        return _Pass(state, pending, now, self._cache, self._offers).plan() if pending else NOTHING
+        if not pending:
+            return NOTHING
+        return _Pass(state, pending, now, self._cache, self._relations, self._offers).plan()
 
 
 def nodes_with_room(
@@ -213,6 +218,7 @@ class _Pass:
         pending: list[Task],
         now: Timestamp,
         cache: LoadCache,
+        relations: RelationCache,
         offers: Sequence[FindOffer],
     ) -> None:
         self._state = state
@@ -229,8 +235,9 @@ class _Pass:
         self._nodes_with_room: dict[frozenset[Storage], frozenset[NodeId]] = {}  # by storage group
         self._wakes: list[Timestamp] = []  # when a wait ends, or a backup has another age
         self._nodes = NodeSet(state, self._pending, self._cache)
+        self._criteria = Criteria(state, now, self._nodes, relations)
         self._refused: list[_Refusal] = []
-        self._trees: dict[tuple[NodeRequirements, tuple[str, ...]], Tree] = {}
+        self._trees: dict[tuple[NodeRequirements, tuple[str, ...], bool], Tree] = {}
         self._assigned = TaskStatus(
             state=TaskState.ASSIGNED, timestamp=now, message=ASSIGNED_MESSAGE
         )
@@ -273,9 +280,11 @@ class _Pass:
             return True
         return has_anonymous(self._state, task.service_name)
 
-    @lazy_property
-    def _failures(self) -> RecentFailures:
-        return RecentFailures(self._state, self._now)
+    def _criteria_of(self, task: Task) -> RankingCriteria:
+        service = self._state.service_of(task)
+        if service is None:
+            return RankingCriteria(task.service_id)
+        return self._criteria.of(service, task.spec_version, self._places)
 
     def _refuse_if_data_unready(self, task: Task) -> bool:
         """Refuse a task whose volume is being transferred, or whose directory has old data.
@@ -333,14 +342,10 @@ class _Pass:
     def _assign(self, group: list[Task], pipeline: Pipeline) -> None:
         """Find nodes for tasks of one service and spec version."""
         requirements = pipeline.requirements
-        ranked = RankingCriteria(
-            requirements.service_id,
-            failures=self._failures.of(requirements.service_id, requirements.spec_version),
-            allowance_nodes=frozenset(
-                old.node_id for task in group for old in self._nodes.replaced_tasks(task)
-            ),
-        )
-        tree = self._tree(pipeline)
+        ranked = self._criteria_of(group[0])
+        if old_nodes := {old.node_id for task in group for old in self._nodes.replaced_tasks(task)}:
+            ranked = ranked._replace(allowance_nodes=frozenset(old_nodes))
+        tree = self._tree(pipeline, counts_size=ranked.counts_size)
         running = self._nodes.nodes_with(requirements.service_id) if tree.branches else ()
         counts = tree.counts(requirements.service_id, running)
         refused: list[Task] = []
@@ -450,16 +455,32 @@ class _Pass:
             return False
         last = node_of_unwritten(self._state, task)
         if last is not None and (not place.nodes or last in place.nodes):
-            has_failed = self._failures.of(task.service_id, task.spec_version).get(last)
-            if not has_failed and self._assign_among(task, (last,), pipeline):
+            failures = self._criteria.failures.of(task.service_id, task.spec_version)
+            if last not in failures.suspected and self._assign_among(task, (last,), pipeline):
                 return True
-        is_free = not place.nodes and not self._places.volumes.bound_volumes(task)
-        if is_free and self._assign_to_volumes(task, having, pipeline):
+        if self._prefers_volumes(task, place) and self._assign_to_volumes(task, having, pipeline):
             return True
         if self._assign_among(task, self._nodes_with_paths(task, place), pipeline):
             return True
-        partners = self._places.nodes_of_partners(task)
+        service = self._state.service_of(task)
+        if service is None:
+            return False
+        partners = self._criteria.sites.nodes_of_partners(service, self._places)
         return self._assign_among(task, partners & (place.nodes or partners), pipeline)
+
+    def _prefers_volumes(self, task: Task, place: AllowedNodes) -> bool:
+        """Whether a task that nothing binds should go to a node that has its volumes.
+
+        A volume that may begin empty must not draw a task back that the rebalancer moves.
+        """
+        if place.nodes or self._places.volumes.bound_volumes(task):
+            return False
+        if any(map(has_own_data, mounts_of(task.spec))):
+            return True
+        slot = self._state.tasks_of_service(task.service_id, task.slot)
+        placed = (other for other in slot if other.node_id)
+        last = max(placed, key=lambda other: (other.meta.created_at, other.id), default=None)
+        return last is None or not last.is_moving
 
     def _nodes_with_paths(self, task: Task, place: AllowedNodes) -> frozenset[NodeId]:
         """Return the nodes that had the absolute paths of a task, and if possible of its group."""
@@ -561,7 +582,7 @@ class _Pass:
     def _assign_among(
         self, task: Task, nodes: Iterable[NodeId], pipeline: Pipeline, *, is_alone: bool = False
     ) -> bool:
-        """Assign a task to the least loaded node where it belongs; return whether one accepts it.
+        """Assign a task to the best node where it belongs; return whether one accepts it.
 
         With `is_alone`, nodes with another task of the service are skipped.
         """
@@ -572,9 +593,7 @@ class _Pass:
         if is_alone:
             found = [load for load in found if not load.tasks_of_service.get(service_id)]
         elif len(found) > 1:
-            found.sort(key=lambda n: (n.tasks_of_service.get(service_id, 0), n.tasks, n.id))
-            failures = self._failures.of(service_id, pipeline.requirements.spec_version)
-            found.sort(key=lambda n: failures.get(n.id, 0))
+            found.sort(key=self._criteria_of(task).rank)
         for load in found:
             allowance = allowance_on(load.id, task, replaced)
             if pipeline.at_home.accepts(load, allowance):
@@ -582,12 +601,13 @@ class _Pass:
                 return True
         return False
 
-    def _tree(self, pipeline: Pipeline) -> Tree:
+    def _tree(self, pipeline: Pipeline, *, counts_size: bool) -> Tree:
         """Return the eligible nodes, divided by the spread preferences."""
         requirements = pipeline.requirements
-        key = (requirements.node, requirements.spread_over)
+        key = (requirements.node, requirements.spread_over, counts_size)
         if key not in self._trees:
-            self._trees[key] = Tree(self._cache.eligible(pipeline), requirements.spread_over)
+            loads = self._cache.eligible(pipeline)
+            self._trees[key] = Tree(loads, requirements.spread_over, counts_size=counts_size)
         return self._trees[key]
 
     def _place(
@@ -603,6 +623,7 @@ class _Pass:
         placed = replace(task, node_id=load.id, status=status, assigned_generic_resources=given)
         self._updated.append(placed)
         self._fronts.note(placed)
+        self._criteria.sites.note(placed)
         if task.one_off is not None:
             self._runs.append(placed)
 

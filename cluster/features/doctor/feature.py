@@ -4,6 +4,7 @@ from typing import Final
 
 from cluster.ca.root_expiry import root_findings
 from cluster.features.doctor import routes
+from cluster.features.doctor.findings.placement import placement_findings
 from cluster.features.doctor.leader.logins import LoginChecks
 from cluster.features.doctor.leader.queries import Doctor
 from cluster.features.interface import Feature, ManagerContext
@@ -14,6 +15,7 @@ def _on_manager(manager: ManagerContext) -> None:
     logins = LoginChecks(manager)
     findings.append(logins.findings)
     findings.append(lambda state, now: root_findings(state.cluster, now))
+    findings.append(placement_findings)
     of_state = [feature.findings for feature in manager.features]
     doctor = Doctor(
         manager.store,

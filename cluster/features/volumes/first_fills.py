@@ -32,7 +32,8 @@ from cluster.model.token import DeployToken
 from cluster.model.units import Timestamp
 from cluster.model.volume import VolumeHold
 from cluster.orchestrator.slot_reconciler import new_task
-from cluster.store.state import ClusterState, carried_key
+from cluster.scheduler.criteria import ranking_for_data
+from cluster.store.state import ClusterState
 from cluster.store.transaction import Transaction
 from stack.engine_api.volume_archive import BEING_FILLED, FIRST_FILL_LABEL
 
@@ -127,7 +128,8 @@ def plan_first_fill(state: ClusterState, fill: FirstFill, new_id: NewId) -> Fill
     if place.refusal:
         raise FailedPrecondition(place.refusal)
     candidates = [node for node in state.nodes if not place.nodes or node.id in place.nodes]
-    candidates.sort(key=lambda node: (state.tasks.count("load", carried_key(node.id)), node.id))
+    rank = ranking_for_data(tx.state, first.service, fill.now)
+    candidates.sort(key=lambda node: rank(node.id))
     with_front = nodes_with_front(tx.state, [fill.volume])
     candidates.sort(key=lambda node: node.id not in with_front)
     nodes = []

@@ -33,8 +33,10 @@ from cluster.model.task import Task
 from cluster.model.units import SECOND_NS, Timestamp
 from cluster.model.volume import FEATURE, Measures, is_own
 from cluster.model.volume_mounts import volumes_of, volumes_of_service
+from cluster.scheduler.criteria import ranking_for_data
 from cluster.scheduler.filters import Pipeline
 from cluster.scheduler.node_load import NodeLoad
+from cluster.scheduler.ranking import Rank
 from cluster.scheduler.requirements import requirements_of_replacement
 from cluster.store.state import ClusterState, carried_key
 from cluster.store.table import Table
@@ -193,7 +195,8 @@ def plan_moves(
     check_homes(state)
     names = companions(state, name)
     parts = _parts_of(state, name, names, now)
-    for service in _services_of(state, names):
+    services = _services_of(state, names)
+    for service in services:
         tasks = state.tasks_of_service(service.id)
         if any(task.node_id and not task.status.state.is_terminal for task in tasks):
             _check_restart(service)  # a job that has ended, or has not begun, loses nothing
@@ -208,13 +211,15 @@ def plan_moves(
             moves.append(move)
 
     with_front = nodes_with_front(state, names)
+    rank_of_node = ranking_for_data(state, next(iter(services), None), now)
 
-    def rank(move: Move) -> tuple[int, bool, int, str]:
+    def rank(move: Move) -> tuple[int, bool, Rank]:
         node_id = move.target.id
-        tasks = state.tasks.count("load", carried_key(node_id))
-        return len(move.parts), node_id not in with_front, tasks, node_id
+        return len(move.parts), node_id not in with_front, rank_of_node(node_id)
 
-    return sorted(moves, key=rank), refusals
+    if target is None:
+        moves.sort(key=rank)
+    return moves, refusals
 
 
 def nodes_with_front(state: ClusterState, names: Sequence[str]) -> set[NodeId]:

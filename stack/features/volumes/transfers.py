@@ -102,7 +102,7 @@ def move_volume(
 ) -> None:
     """Move a volume and print the steps; begin again if the leader changes.
 
-    Without a `node`, the leader chooses the node with the fewest tasks among those with room. A
+    Without a `node`, the leader chooses among those with room, as it would for a new task. A
     volume that has left the node with the ID `source` meanwhile stays where it is.
     """
     try:

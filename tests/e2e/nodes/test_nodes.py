@@ -3,7 +3,7 @@
 from __future__ import annotations
 
 from tests.e2e.conftest import Measure
-from tools.lab.cluster import Cluster, lean, wait_for
+from tools.lab.cluster import Cluster, idle, lean, wait_for
 
 
 def test_a_drained_node_loses_its_tasks_and_gets_new_ones_when_active(
@@ -125,6 +125,30 @@ def test_tasks_are_rebalanced_only_on_request(cluster: Cluster, measure: Measure
     assert sorted(c.host for c in after) == [1, 1, 2, 2, 3, 3]
     assert len({c.id for c in after} & {c.id for c in six}) == 4
     assert cluster.stack("node", "rebalance").stdout.splitlines()[-1] == "0 tasks moved"
+
+
+def test_the_parts_of_a_site_share_a_node_and_return_to_it(cluster: Cluster) -> None:
+    def hosts_of(*services: str) -> set[int]:
+        return {one.host for name in services for one in cluster.wait_running(name, 1)}
+
+    def notes() -> list[str]:
+        return [one["Text"] for one in cluster.findings(code=None) if "all replicas" in one["Text"]]
+
+    web = {**idle(), "ports": ["8080:80"], "environment": {"DB_HOST": "db"}}
+    db = lean(placement={"constraints": ["node.hostname == h3"]})
+    cluster.deploy("shop", {"web": web, "db": db})
+    assert hosts_of("shop_web", "shop_db") == {3}
+    cluster.stack("node", "drain", "--wait", "h2", "h3")
+    cluster.deploy("blog", {"web": lean(replicas=2)})
+    assert hosts_of("shop_web") == {1}
+    assert not notes()
+    for host in ("h2", "h3"):
+        cluster.stack("node", "update", "--availability", "active", host)
+    assert hosts_of("shop_db") == {3}
+    assert notes() == ["all replicas of blog_web run on this node, although others could take some"]
+    assert cluster.stack("node", "rebalance").stdout.splitlines()[-1] == "2 tasks moved"
+    assert hosts_of("shop_web", "shop_db") == {3}
+    assert not notes()
 
 
 def test_a_service_is_created_updated_and_rolled_back_without_a_file(cluster: Cluster) -> None:

@@ -5,21 +5,16 @@ failover puts it back to a backup. Members have one image, and each has a volume
 same path. Independent databases look the same, so something has to speak of replication too.
 """
 
-import re
-from typing import Final, NamedTuple
+from typing import NamedTuple
 
 from cluster.locality.service_needs import calls
+from cluster.locality.twins import speaks_of_replication
 from cluster.model.container import Mount
 from cluster.model.mount_policy import policy_of
 from cluster.model.service import ServiceSpec
 from cluster.model.stack import stack_of
 from cluster.model.volume_mounts import mounts_of
 from cluster.store.state import ClusterState
-
-_REPLICATION: Final = re.compile(
-    r"(?i)repl(icaof|ication|set)|slaveof|cluster[-_](enabled|nodes)|initial[-_]cluster"
-    r"|wsrep|galera|patroni|raft[-_]|retry[-_]join|quorum|(?<![a-z])(peers|seeds)(?![a-z])"
-)
 
 
 class Membership(NamedTuple):
@@ -66,7 +61,4 @@ def _is_twin(spec: ServiceSpec, other: ServiceSpec, mounts: list[Mount]) -> bool
 
 
 def _may_replicate(spec: ServiceSpec, other: ServiceSpec) -> bool:
-    container = spec.task_template.container
-    names = (entry.partition("=")[0] for entry in container.env)
-    settings = " ".join((*names, *container.command, *container.args))
-    return bool(_REPLICATION.search(settings)) or (other != spec and calls(spec, other))
+    return speaks_of_replication(spec) or (other != spec and calls(spec, other))

@@ -26,7 +26,7 @@ def group(
 ) -> GroupPicker:
     tree = Tree(loads, spread)
     counts = tree.counts(WEB, loads if busy else ())
-    group = RankingCriteria(WEB, {}, frozenset(load.id for load in allowance_nodes))
+    group = RankingCriteria(WEB, allowance_nodes=frozenset(load.id for load in allowance_nodes))
     return GroupPicker(group, tree, counts)
 
 

@@ -1,6 +1,7 @@
 from __future__ import annotations
 
 from cluster.model.ids import ServiceId
+from cluster.scheduler.failures import Failures
 from cluster.scheduler.node_load import NodeLoad
 from cluster.scheduler.ranking import EmptiestFirst, NodePicker, Ranking, RankingCriteria
 from tools.support.builders import make_node
@@ -13,7 +14,7 @@ def nodes(*names: str) -> list[NodeLoad]:
 
 
 def picked(order: EmptiestFirst, number: int, refused: str = "") -> list[str]:
-    choice = NodePicker(RankingCriteria(WEB, {}, frozenset()), order)
+    choice = NodePicker(RankingCriteria(WEB), order)
     found = []
     for _ in range(number):
         load = choice.pick(lambda n: n.id != refused)
@@ -31,7 +32,7 @@ def test_a_node_that_refused_is_not_checked_again() -> None:
         asked.append(load.id)
         return load.id != "a"
 
-    ranking = Ranking(RankingCriteria(WEB, {}, frozenset()), nodes("a", "b"))
+    ranking = Ranking(RankingCriteria(WEB), nodes("a", "b"))
     found = [ranking.pick(accepts) for _ in range(3)]
     assert [load and load.id for load in found] == ["b", "b", "b"]
     assert asked.count("a") == 1
@@ -39,14 +40,14 @@ def test_a_node_that_refused_is_not_checked_again() -> None:
 
 def test_the_node_of_an_old_task_is_checked_again() -> None:
     (home,) = nodes("a")
-    ranking = Ranking(RankingCriteria(WEB, {}, frozenset({home.id})), [home])
+    ranking = Ranking(RankingCriteria(WEB, allowance_nodes=frozenset({home.id})), [home])
     assert ranking.pick(lambda _: False) is None
     assert not ranking.is_exhausted
     assert ranking.pick(lambda _: True) is home
 
 
 def test_without_old_tasks_a_refusal_exhausts_the_ranking() -> None:
-    ranking = Ranking(RankingCriteria(WEB, {}, frozenset()), nodes("a"))
+    ranking = Ranking(RankingCriteria(WEB), nodes("a"))
     assert ranking.pick(lambda _: False) is None
     assert ranking.is_exhausted
 
@@ -55,7 +56,7 @@ def test_failures_count_most() -> None:
     first, second = nodes("a", "b")
     second.count(WEB)
     choice = NodePicker(
-        RankingCriteria(WEB, {first.id: 3}, frozenset()), EmptiestFirst([first, second])
+        RankingCriteria(WEB, Failures({first.id: 3}, {first.id: 3})), EmptiestFirst([first, second])
     )
     assert choice.pick(lambda _: True) is second
 
@@ -73,7 +74,7 @@ def test_consecutive_groups_see_earlier_placements() -> None:
     loads = nodes("a", "b")
     order = EmptiestFirst(loads)
     assert picked(order, 1) == ["a"]
-    other = NodePicker(RankingCriteria(ServiceId("other"), {}, frozenset()), order)
+    other = NodePicker(RankingCriteria(ServiceId("other")), order)
     assert other.pick(lambda _: True) is loads[1]
 
 

@@ -7,13 +7,14 @@ from hypothesis import given, settings
 from hypothesis import strategies as st
 from msgspec.structs import replace
 
+from cluster.locality.sites import RelationCache
 from cluster.model.placement import Placement
 from cluster.model.service import Service, UpdateConfig
 from cluster.model.task import Task
 from cluster.model.task_state import TaskState
 from cluster.scheduler.node_set import LoadCache
 from cluster.scheduler.schedule import PENDING_TASKS, Scheduler
-from cluster.scheduler.task_moves import is_settled, task_to_move
+from cluster.scheduler.task_moves import Moves, is_settled
 from cluster.store.change import StoredObject, Updated
 from cluster.store.state import ClusterState
 from tools.support.builders import (
@@ -39,7 +40,8 @@ def placed(service: Service, **numbers: int) -> list[Task]:
 
 
 def plan(state: ClusterState) -> Task | None:
-    return task_to_move(state, state.services, LoadCache())
+    found = Moves(state, seconds(9), LoadCache(), RelationCache()).next_of(list(state.services))
+    return found[0] if found else None
 
 
 def moves(*objects: StoredObject) -> tuple[int, ClusterState]:
