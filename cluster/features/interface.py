@@ -36,11 +36,12 @@ if TYPE_CHECKING:  # workers do not load the parts of managers
     from cluster.executor.executor import DockerExecutor
     from cluster.metrics.page import MetricsPage
     from cluster.model.diagnosis import Finding
-    from cluster.model.ids import NewId
+    from cluster.model.ids import NewId, NodeId
     from cluster.model.node_step import NodeStep
     from cluster.model.offsite import Destination
     from cluster.model.pushed_image import PushedImage
     from cluster.model.units import Timestamp
+    from cluster.model.usage import UsageSample
     from cluster.rpc.channel import NodeChannel
     from cluster.rpc.messages import SessionMessage
     from cluster.rpc.server import RpcServer
@@ -144,6 +145,10 @@ class ManagerContext(_Context):
     # the digests of images that need no registry
     served_digests: ExtensionPoint[Callable[[], set[str]]] = field(
         default_factory=lambda: ExtensionPoint(set)
+    )
+    # what the nodes have used lately; only the leader knows that
+    usage_samples: ExtensionPoint[Callable[[], Mapping[NodeId, UsageSample]]] = field(
+        default_factory=lambda: ExtensionPoint(dict)
     )
     new_monitor: ExtensionPoint[Callable[[], Monitor] | None] = field(
         default_factory=lambda: ExtensionPoint(None)

@@ -27,6 +27,15 @@ ByDevice = Mapping[str, Mapping[str, int]]
 """The parts of a sum by the member that has it, then by network interface or disk."""
 
 
+_LITTLE_MEMORY_SHARE: Final = 0.1
+_ENOUGH_MEMORY_BYTES: Final = 2 * 1024**3
+
+
+def little_memory_bytes(total_bytes: int) -> int:
+    """Return the free memory below which a node is short of it, and its page cache suffers."""
+    return min(round(total_bytes * _LITTLE_MEMORY_SHARE), _ENOUGH_MEMORY_BYTES)
+
+
 class NodeUsage(ObjectStruct, frozen=True, kw_only=True, gc=False):
     """What is in use on a host, by tasks and all else.
 

@@ -53,6 +53,7 @@ from cluster.errors import (
 )
 from cluster.features.backups.dependences import RecentDependences
 from cluster.features.backups.leader.control import BackupControl
+from cluster.features.backups.routes.node_loss import MeasuredUse
 from cluster.features.doctor.leader import network_stats
 from cluster.features.interface import Feature
 from cluster.features.registry.storage.image_store import ImageStore
@@ -97,6 +98,7 @@ from cluster.replication.backup_file import encrypt_backup
 from cluster.rpc.channel import NodeChannel
 from cluster.rpc.messages import AttachRequest, ForwardPart, ForwardRequest, ManagerAddress
 from cluster.runtime.clock import Clock, SystemClock
+from cluster.runtime.extension_point import ExtensionPoint
 from cluster.store.formats import FORMAT_FEATURES
 from cluster.store.state import ClusterState
 from cluster.store.transaction import ClusterStore
@@ -229,6 +231,7 @@ class MemoryNode:
             VolumeControl: self.volumes,
             ImageReplication: self.images,
             RecentDependences: RecentDependences,
+            MeasuredUse: lambda: MeasuredUse(ExtensionPoint(dict)),
         }
         return made[kind]() if kind in made else self
 

@@ -8,7 +8,7 @@ import subprocess
 from collections.abc import Mapping
 from typing import Any
 
-from cluster.features.backups.rules.pauses import SHORTER_PAUSES
+from cluster.features.backups.rules.pauses import LESS_LOAD, SHORTER_PAUSES
 from tools.lab.cluster import Container, wait_for
 from tools.workloads.deploying_machines import Machine
 
@@ -78,7 +78,8 @@ class Checkout:
         """
         found = json.loads(self.cluster.stack("cluster", "doctor", "--json", code=None).stdout)
         texts = (f"{one['Text']}: {one.get('Remedy', '')}" for one in found)
-        return [text for text in texts if self.name in text and SHORTER_PAUSES not in text]
+        on_pauses = (LESS_LOAD, SHORTER_PAUSES)
+        return [text for text in texts if self.name in text and not text.endswith(on_pauses)]
 
     def wait_for_content(self, volume: str, content: str) -> None:
         """Wait until the node has reported that a volume is "given", "empty" or "written"."""

@@ -56,6 +56,7 @@ def _on_manager(manager: ManagerContext) -> None:
     )
     saver = OffsiteBackups(store, requests, volumes, control, images, manager.directories, clock)
     manager.add(RecentDependences())
+    manager.add(node_loss.MeasuredUse(manager.usage_samples))
     manager.add(PreviewData(store, volumes, control.restores))
     shutil.rmtree(manager.directories.tasks / SCRATCH, ignore_errors=True)  # of a killed stackd
     manager.duties.append(manager.add(saver).run)

@@ -34,9 +34,9 @@ _LOSS_COLUMNS = table_columns("Kind", "Name", "Outcome", "Text=WHAT HAPPENS", "C
 def doctor(client: EngineClient, *, strict: bool, if_lost: str, listing: Listing) -> None:
     """Diagnose problems on all nodes and between them.
 
-    Takes about five seconds. Checks nodes, managers, engines, disks, services, cron jobs, volumes,
-    backups, registry logins, certificates, tokens, releases, due reboots, clocks, ports (2377,
-    2378, 4788, 4789), MTUs, firewalls and networks, and says which networks are encrypted.
+    Takes about five seconds. Checks nodes, managers, engines, disks, memory, services, cron jobs,
+    volumes, backups, registry logins, certificates, tokens, releases, due reboots, clocks, ports
+    (2377, 2378, 4788, 4789), MTUs, firewalls and networks, and says which networks are encrypted.
 
     Without a leader, and on a locked manager, only the managers are checked.
 

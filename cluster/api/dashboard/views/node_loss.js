@@ -11,7 +11,7 @@ import { finishedBackups, FirstRows } from "./backups.js";
 const EVERY_S = 15;
 const EFFECTS_SHOWN = 12; // of services, and of data
 const LOOKS = { error: "bad", warning: "warn", note: "ok" };
-const TITLES = { nodes: "Nodes", managers: "Managers", backups: "Backups kept here", domains: "Domains", images: "Pushed images" };
+const TITLES = { nodes: "Nodes", managers: "Managers", memory: "Memory", backups: "Backups kept here", domains: "Domains", images: "Pushed images" };
 
 // `changes` is a text that differs whenever the answer may.
 export function NodeLoss({ node, changes }) {
@@ -62,7 +62,7 @@ function Effect({ effect }) {
   </li>`;
 }
 
-const Outcome = ({ effect }) => html`<${Badge} kind=${LOOKS[effect.Severity]} title=${effect.Text}>${effect.Outcome}</${Badge}>`;
+const Outcome = ({ effect }) => html`<${Badge} kind=${effect.Kind === "memory" ? "warn" : LOOKS[effect.Severity]} title=${effect.Text}>${effect.Outcome}</${Badge}>`;
 
 // ---- the overview ----
 

@@ -1,10 +1,12 @@
 """Handles the question what the loss of a node would do; `rules.node_loss` has the answer.
 
-Any manager answers from its own state. Deploy tokens may not ask: whether a service finds room
-depends on other stacks, and the reasons name their data.
+The leader answers about one node, as it knows the memory in use; any manager lists the dependences.
+Deploy tokens may not ask: whether a service finds room depends on other stacks, and the reasons
+name their data.
 """
 
-from typing import Any
+from collections.abc import Callable, Mapping
+from typing import Any, NamedTuple
 
 from aiohttp import web
 
@@ -17,21 +19,31 @@ from cluster.commands.lookup import find_node
 from cluster.features.backups.dependences import RecentDependences
 from cluster.features.backups.rules.loss_trial import managers_without
 from cluster.features.backups.rules.node_loss import Dependence, Effect, LossForecast, uncertainty
+from cluster.model.ids import NodeId
+from cluster.model.usage import UsageSample
 from cluster.runtime.computation import compute
+from cluster.runtime.extension_point import ExtensionPoint
 
 ROUTES = Routes()
+
+
+class MeasuredUse(NamedTuple):
+    """Gives the route what the nodes have used lately."""
+
+    samples: ExtensionPoint[Callable[[], Mapping[NodeId, UsageSample]]]
 
 
 @ROUTES.add("GET", "/stackyard/nodes/{id}/loss", dashboard="look", is_plain=True)
 async def show_loss(api: RequestContext, request: ApiRequest) -> web.StreamResponse:
     """Say what happens to managers, services, data, domains and images if a node dies now."""
+    samples = api.node.leading_part(MeasuredUse).samples.value()
     state = api.state
     now = api.clock.now()
     node = find_node(state, request.parameter("id"))
     has_images = any(image.is_kept for image in api.node.manager().image_records())
 
     def answer() -> dict[str, Any]:
-        effects = LossForecast(state, now).effects(node, has_images=has_images)
+        effects = LossForecast(state, now).effects(node, has_images=has_images, samples=samples)
         return {
             "NodeID": node.id,
             "Node": node.shown_name,

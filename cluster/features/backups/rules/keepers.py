@@ -19,6 +19,7 @@ from cluster.errors import ClusterError, DiskFull
 from cluster.features.backups.rules.groups import (
     BackupGroup,
 )
+from cluster.features.backups.rules.memory import is_too_small, limits_with, size_class
 from cluster.features.backups.rules.partial_runs import ready_home
 from cluster.features.backups.rules.retention import current_on
 from cluster.locality.homes import home_node, homes_of, set_home
@@ -60,17 +61,34 @@ def common_first(
 
 
 def targets(state: ClusterState, group: BackupGroup, source: Node) -> list[Node]:
-    """Return the other nodes that can keep backups now, the best first."""
+    """Return the other nodes that can keep backups now, the best first.
+
+    A failover starts the services where the backups are, so the size of a node counts. But backups
+    go to a node that has none yet only if the present one is too small for the services' limits.
+    """
     services = storage_map(state).group_of(Storage("volume", group.names[0])).services
     has_files = any(has_project_files(service.spec.task_template) for service in services)
 
-    def rank(node: Node) -> tuple[bool, bool, int, int, str]:
+    needed_bytes = limits_with(state, group.names[0])
+
+    def rank(node: Node) -> tuple[float | str, ...]:
         newest = max(
             (backup.taken_at for backup in current_on(state, node, group.members)), default=0
         )
         kept_bytes = sum(backup.size_bytes for backup in node.backups if not backup.is_extra)
         is_old = has_files and not node.supports(FILES)  # it could not take the services over
-        return bool(node.full_disks), is_old, -newest, kept_bytes, node.id
+        size = size_class(node)
+        return (
+            bool(node.full_disks),
+            is_old,
+            is_too_small(node, needed_bytes),
+            not newest,
+            -min(size, size_class(source)),  # a node like the present one is large enough
+            -newest,
+            kept_bytes / 2**size,
+            -size,
+            node.id,
+        )
 
     others = _fitting_nodes(state, group, source)
     able = (node for node in others if node.accepts_tasks and node.supports(BACKUPS_FEATURE))

@@ -17,6 +17,7 @@ from cluster.features.backups.rules.anonymous import anonymous_with
 from cluster.features.backups.rules.health import max_age_ns, with_data
 from cluster.features.backups.rules.lease_limits import limits_of
 from cluster.features.backups.rules.members import membership_of
+from cluster.features.backups.rules.memory import size_class
 from cluster.features.backups.rules.obstacles import shown_name, stranded
 from cluster.features.backups.rules.partial_runs import about_newer
 from cluster.features.backups.rules.restore_plan import DAMAGE_HINT
@@ -152,12 +153,12 @@ def best_place(
         has_backup = any(b.volume == first and b.shows(kept.taken_at) for b in kept.node.backups)
         return has_backup and not why_not_on(state, kept.node, peer.names)
 
-    def rank(kept: groups.BackupSet) -> tuple[bool, bool, int, bool]:
+    def rank(kept: groups.BackupSet) -> tuple[bool, bool, int, bool, int]:
         cannot_start = bool(why_not_on(state, kept.node, kept.names))
         joined = sum(can_join(peer, kept) for peer in peers)
         of_stack = [*kept.names, *(peer.names[0] for peer in peers)]
         is_unseen = kept.node.id not in nodes_with_front(state, of_stack)
-        return kept.is_damaged, cannot_start, -joined, is_unseen
+        return kept.is_damaged, cannot_start, -joined, is_unseen, -size_class(kept.node)
 
     return usable[0] if len(usable) == 1 else min(usable, key=rank)
 

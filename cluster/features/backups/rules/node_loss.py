@@ -9,12 +9,16 @@ if one of its services has no task elsewhere, and does not surely start elsewher
 
 from collections import defaultdict
 from collections.abc import Iterator, Mapping, Sequence
+from contextlib import suppress
 from typing import Final, Literal, NamedTuple
 
+from cluster.errors import ClusterError
 from cluster.features.backups.rules import lost_data
 from cluster.features.backups.rules.lease_limits import limits_of
 from cluster.features.backups.rules.loss_trial import LossTrials, Trial, managers_without
 from cluster.features.backups.rules.lost_data import Fate
+from cluster.features.backups.rules.lost_volumes import choose_backups
+from cluster.features.backups.rules.memory import Move, Shortage, shortages
 from cluster.features.backups.rules.obstacles import shown_name
 from cluster.features.volumes.paths import kept_paths
 from cluster.locality.places import suits
@@ -29,6 +33,7 @@ from cluster.model.stack import stack_of
 from cluster.model.task import Task
 from cluster.model.task_state import TaskState
 from cluster.model.units import SECOND_NS, Timestamp
+from cluster.model.usage import UsageSample
 from cluster.model.volume_recovery import UNFENCED
 from cluster.orchestrator.restart_policy import policy_of
 from cluster.orchestrator.scheduled_services import is_scheduled
@@ -36,12 +41,12 @@ from cluster.raft.quorum import majority
 from cluster.store.outages import needed_services
 from cluster.store.proxy import claimed_routes, proxy_service
 from cluster.store.state import ClusterState
-from stack.engine_api.wording import counted, name_some
+from stack.engine_api.wording import counted, format_size, name_some
 
 _MOST_NAMED: Final = 5  # in one sentence; the others are counted
 _OWN_HOSTS: Final = ("localhost", "127.")  # a registry there is a service of the cluster
 
-Kind = Literal["nodes", "managers", "service", "data", "backups", "domains", "images"]
+Kind = Literal["nodes", "managers", "service", "data", "backups", "domains", "images", "memory"]
 
 _SEVERITIES: Final[Mapping[str, Severity]] = {
     "no majority": "error",
@@ -64,6 +69,9 @@ _DEPENDENT: Final = ("stops", "fails over", "may move")
 
 _ABSENCES: Final = (*_DEPENDENT, "moves")
 """The outcomes that leave a service without a task, the longest first."""
+
+_RESTORED: Final = ("fails over", "restore by hand")
+"""The outcomes of data that comes back on the node with its backup."""
 
 
 class Effect(NamedTuple):
@@ -105,13 +113,19 @@ class LossForecast:
             if _is_serving(state, task):
                 self._serving_on[task.service_id].add(task.node_id)
 
-    def effects(self, node: Node, *, has_images: bool) -> list[Effect]:
-        """Return all that follows from a node's loss; `has_images` if managers keep pushed ones."""
+    def effects(
+        self, node: Node, *, has_images: bool, samples: Mapping[NodeId, UsageSample] = {}
+    ) -> list[Effect]:
+        """Return all that follows from a node's loss.
+
+        `has_images` says that managers keep pushed ones, and `samples` what nodes use.
+        """
         loss = self._loss_of(node)
         services = self._services(loss)
         return [
             *_of_unregistered(self._state),
             _of_managers(loss.trial),
+            *_of_memory(list(shortages(self._state, loss.moves(self._now), samples))),
             *services,
             *(_of_data(self._state, fate) for fate in loss.fates.values()),
             *_of_backups(self._state, node),
@@ -222,6 +236,21 @@ class _Loss:
         if node.accepts_tasks and suits(spec, node) and not any(suits(spec, one) for one in others):
             return _effect(service, "stops", "No other node can take its runs.")
         return None
+
+    def moves(self, now: Timestamp) -> Iterator[Move]:
+        """Yield where the node's tasks would go on, at once or after a restore of their data."""
+        for task in self._before.tasks_of_node(self.trial.node.id):
+            service = self._before.service(task.service_id)
+            if service is None or not task.is_active or service.spec.is_job:
+                continue
+            new = self._replacement(task)
+            ties = self._ties(service, task.slot)
+            if new is not None and new.status.state >= TaskState.ASSIGNED:
+                yield Move(task, new.node_id)
+            elif ties and all(fate.outcome in _RESTORED for fate in ties):
+                with suppress(ClusterError):  # the user chooses among older backups
+                    chosen = choose_backups(self.trial.state, ties[0].storage.name, None, now)
+                    yield Move(task, chosen.node.id)
 
     def fenced(self) -> Iterator[tuple[ServiceId, Effect]]:
         """Yield the services that other nodes stop once they have no leader."""
@@ -349,6 +378,25 @@ def _of_managers(trial: Trial) -> Effect:
         f" deployed or restored until you bring a manager back or {way_out}."
     )
     return Effect("managers", "managers", "no majority", text)
+
+
+def _of_memory(found: Sequence[Shortage]) -> Iterator[Effect]:
+    """Describe the nodes that would run short; that is an estimate, and so fails no command."""
+    sentences = []
+    for one in found[:_MOST_NAMED]:
+        basis = "what is used now" if one.is_measured else "limits where no use is measured"
+        sentences.append(
+            f"With {name_some(one.arriving, _MOST_NAMED)}, {one.node.shown_name} would need"
+            f" {format_size(one.needed_bytes)} of its {format_size(one.total_bytes)}, going by"
+            f" {basis}."
+        )
+    if len(found) > _MOST_NAMED:
+        sentences.append(f"{counted(len(found) - _MOST_NAMED, 'more node')} would run short.")
+    if found:
+        sentences.append("Containers may be slow, or be killed. Add a server, or enlarge one.")
+        is_exceeded = any(one.is_measured and one.needed_bytes > one.total_bytes for one in found)
+        outcome = "does not fit" if is_exceeded else "may not fit"
+        yield Effect("memory", "memory", outcome, " ".join(sentences))
 
 
 def _of_data(state: ClusterState, fate: Fate) -> Effect:

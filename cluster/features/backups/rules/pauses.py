@@ -9,7 +9,8 @@ from typing import Final
 
 from msgspec.structs import replace
 
-from cluster.features.backups.rules.groups import BackupGroup, groups_of
+from cluster.features.backups.rules.groups import BackupGroup, backups_of, groups_of
+from cluster.features.backups.rules.offsite import saved_of
 from cluster.locality.homes import homes_of, set_home
 from cluster.model.cron import time_text
 from cluster.model.diagnosis import Finding, Severity, finding
@@ -37,14 +38,15 @@ _RETRY_PAUSES: Final = 10
 
 _MAX_NAMED_VOLUMES: Final = 5
 
-SHORTER_PAUSES: Final = (
-    "for a large database use a dump, or XFS in place of ext4:"
-    ' see "Long pauses" in docs/reference/backups.md'
+_SMALL_BYTES: Final = 200_000_000
+"""A node reads so much within a fraction of a second, on any file system."""
+
+ABOUT_PAUSES: Final = 'see "Long pauses" in docs/reference/backups.md'
+SHORTER_PAUSES: Final = f"for a large database use a dump, or XFS in place of ext4: {ABOUT_PAUSES}"
+LESS_LOAD: Final = (
+    f"the data is small, so the node was busy or there are many files: {ABOUT_PAUSES}"
 )
-WAYS_OUT: Final = (
-    "allow more with max_pause in x-stack, or use a dump:"
-    ' see "Long pauses" in docs/reference/backups.md'
-)
+WAYS_OUT: Final = f"allow more with max_pause in x-stack, or use a dump: {ABOUT_PAUSES}"
 
 
 def paused_volumes(group: BackupGroup) -> list[str]:
@@ -140,7 +142,7 @@ def long_pause(state: ClusterState, *together: BackupGroup) -> Finding | None:
         remedy = WAYS_OUT
     elif pause.length_s >= LONG_PAUSE_S:
         severity = "note"
-        remedy = SHORTER_PAUSES
+        remedy = LESS_LOAD if _are_small(state, together) else SHORTER_PAUSES
     else:
         return None
     return finding(severity, "volumes", homes_of(state).get(name), text, remedy, f"pause {name}")
@@ -149,3 +151,12 @@ def long_pause(state: ClusterState, *together: BackupGroup) -> Finding | None:
 def pause_findings(state: ClusterState) -> Iterator[Finding]:
     """Yield the groups whose last backup has paused their containers for long."""
     return long_pauses(state, groups_of(state))
+
+
+def _are_small(state: ClusterState, groups: Iterable[BackupGroup]) -> bool:
+    """Whether the backups of the paused volumes show that those have little data."""
+    total_bytes = 0
+    for name in (name for group in groups for name in paused_volumes(group)):
+        sizes = [backup.size_bytes for backup in backups_of(state, name)]
+        total_bytes += max([saved_of(state, name).size_bytes, *sizes])
+    return 0 < total_bytes < _SMALL_BYTES

@@ -6,6 +6,7 @@ from msgspec.structs import replace
 from cluster.errors import FailedPrecondition
 from cluster.features.backups.rules import plans
 from cluster.features.backups.rules.pauses import (
+    LESS_LOAD,
     LONG_PAUSE_S,
     RETRY_DELAYS_S,
     SHORTER_PAUSES,
@@ -69,7 +70,7 @@ async def test_a_long_pause_is_said_until_a_shorter_one(lab):
     pause_for(lab, 3.14)
     await lab.run_now()
     [found] = findings(lab)
-    assert (found.severity, found.node_id, found.remedy) == ("note", "a", SHORTER_PAUSES)
+    assert (found.severity, found.node_id, found.remedy) == ("note", "a", LESS_LOAD)
     assert "3.1 s" in found.text
     assert f"warning: {found.text}: {found.remedy}" in lab.said
 
@@ -77,7 +78,19 @@ async def test_a_long_pause_is_said_until_a_shorter_one(lab):
     pause_for(lab, LONG_PAUSE_S / 2)
     await lab.run_now()
     assert not findings(lab)
-    assert not [line for line in lab.said if SHORTER_PAUSES in line]
+    assert not [line for line in lab.said if LESS_LOAD in line]
+
+
+@needs_root
+@pytest.mark.slow
+async def test_only_large_data_gets_the_advice_to_use_xfs(lab):
+    pause_for(lab, 3.14)
+    await lab.run_now()
+    state = lab.store.view()
+    for node in state.nodes:
+        large = tuple(replace(backup, size_bytes=10**9) for backup in node.backups)
+        lab.store.put(replace(node, backups=large))
+    assert [found.remedy for found in findings(lab)] == [SHORTER_PAUSES]
 
 
 @needs_root
