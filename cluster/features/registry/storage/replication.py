@@ -53,6 +53,10 @@ STREAMS: Final = 16
 """Blobs that a manager sends at a time; others wait, as it also has to send heartbeats."""
 
 EXCHANGE_INTERVAL_S: Final = 60.0
+FIRST_RETRY_S: Final = 1.0
+"""A new manager may know no other yet, or be refused. Until it has all images, it tries again after
+this time, and then ever more rarely: a takeover depends on its copies."""
+
 CALL_TIMEOUT_S: Final = 25.0
 FETCH_WAIT_S: Final = 20.0
 """How long another manager fetches what it lacks before it responds; then it is asked again."""
@@ -78,6 +82,7 @@ class ImageReplication:
         self._source = BlobSource(self._others, self._connect, asks_all=True)
         self._fetching = asyncio.Lock()
         self._refused: dict[str, str] = {}  # by digest: why an image does not fit here
+        self._has_caught_up = False  # it has once had all images that the other managers named
         self._streams = asyncio.Semaphore(STREAMS)
 
     def serve_on(self, server: RpcServer) -> None:
@@ -87,18 +92,24 @@ class ImageReplication:
 
     async def run(self) -> None:
         """Exchange images with the other managers, and remove unused ones, until cancelled."""
+        retry_s = FIRST_RETRY_S
         while True:
             for work in (self._spread, self._clean_up):
                 try:
                     await work()
                 except (ClusterError, OSError) as error:
                     log.warning("cannot replicate images, retrying", error=str(error))
-            await asyncio.sleep(EXCHANGE_INTERVAL_S)
+            await asyncio.sleep(EXCHANGE_INTERVAL_S if self._has_caught_up else retry_s)
+            retry_s = min(2 * retry_s, EXCHANGE_INTERVAL_S)
 
     async def _spread(self) -> None:
-        await self._exchange_with_all()
+        is_alone = self._store.view().cluster is not None and not self._others()
+        responses = await self._exchange_with_all()
         await self.files.merge(self.images)  # with the stacks of tokens that exist now
         await self._fetch_missing()
+        if not self._has_caught_up:
+            is_complete = bool(responses) and not await self.files.incomplete()
+            self._has_caught_up = is_alone or is_complete
 
     async def _clean_up(self) -> None:
         if self.files.images:

@@ -15,6 +15,7 @@ import pytest
 from cluster.errors import FailedPrecondition, NotFound, NotLeader, Unavailable
 from cluster.features.registry.blob_source import BlobSource
 from cluster.features.registry.node import PullRegistry
+from cluster.features.registry.storage import replication
 from cluster.features.registry.storage.image_store import UNUSED_FOR_NS, ImageStore
 from cluster.features.registry.storage.replication import CHUNK_BYTES, ImageReplication
 from cluster.model.ids import TokenId
@@ -86,6 +87,26 @@ async def test_a_pushed_image_is_copied_to_all_managers_that_respond(
     for manager in (second, third):
         assert manager.replication.images == (copies.image,)
         assert (await manager.images.blobs_of(digest))[1] == ()
+
+
+async def test_a_new_manager_that_knows_no_other_at_first_fetches_the_images_soon(
+    managers: list[Manager], monkeypatch: pytest.MonkeyPatch
+) -> None:
+    monkeypatch.setattr(replication, "FIRST_RETRY_S", 0.01)
+    monkeypatch.setattr(replication, "EXCHANGE_INTERVAL_S", 86_400.0)
+    first, new, _ = managers
+    digest, blobs = image(b"app")
+    await fill(first.images, blobs.values())
+    await first.images.add("web", digest, "ann")
+    answers = iter([[]] * 4)  # as before the cluster's state has arrived
+    late = ImageReplication(
+        new.images, new.store, lambda: next(answers, new._others()), new.connect
+    )
+    async with asyncio.timeout(120), asyncio.TaskGroup() as group:
+        running = group.create_task(late.run())
+        while not late.images or await new.images.incomplete():
+            await asyncio.sleep(0.01)
+        running.cancel()
 
 
 async def test_an_image_is_removed_from_all_managers(managers: list[Manager]) -> None:
