@@ -3,6 +3,8 @@
 The order in which they are written survives a crash. `cluster_init` makes their content.
 """
 
+from typing import Final
+
 import msgspec
 
 from cluster.api.local_node import InitRequest
@@ -19,6 +21,11 @@ from cluster.runtime.clock import Clock
 from cluster.store.audit_log import record
 from cluster.store.state import ClusterState
 from cluster.store.transaction import Transaction
+
+_PAIR: Final = 2
+_AFTER_ALL_ENTRIES: Final = (2**63, 0)
+"""The fork if there were two managers. The other one could commit nothing without this one, so
+nobody was told of an entry that only it has, and such an entry does not make it a rival."""
 
 
 def write_member(
@@ -83,8 +90,11 @@ def write_alone(
 
     def work(tx: Transaction, fork: tuple[int, int]) -> None:
         before = tx.state
-        if sum(node.manager_status is not None for node in before.nodes) == 1:
+        managers = sum(node.manager_status is not None for node in before.nodes)
+        if managers == 1:
             fork = fork_of(the_cluster(before)) or fork  # the command was only repeated
+        elif managers == _PAIR:
+            fork = _AFTER_ALL_ENTRIES
         make_only_manager(tx, membership.node_id, membership.manager_addr, generation)
         if not request.depose_managers:
             tx.update(with_fork(the_cluster(tx.state), fork))
