@@ -10,18 +10,21 @@ from typing import Final, NamedTuple
 from stack.engine_api.wording import name_some
 
 _MAX_NAMED: Final = 5
-_VOLUME: Final = re.compile(r"\bvolume ([\w.-]*[_.\d-][\w.-]*\w)")  # no plain word
+_VOLUME: Final = re.compile(r"\bvolume ([\w.-]+)")
 _ANY_NAME: Final = "\0"
-_TAKES_NODES: Final = "stack node reboot "
 
 
 class Statement(NamedTuple):
-    """A problem in words; only those of one `kind` are joined. `node` may be "" or name several."""
+    """A problem in words; only those of one `kind` are joined. `node` may be "" or name several.
+
+    With `takes_nodes`, the remedy is a command that ends with the node, and can take several.
+    """
 
     kind: tuple[str, ...]
     node: str
     text: str
     remedy: str = ""
+    takes_nodes: bool = False
 
 
 def said_once(statements: Iterable[Statement]) -> list[Statement]:
@@ -40,7 +43,7 @@ def said_once(statements: Iterable[Statement]) -> list[Statement]:
 
 def _volume_of(statement: Statement) -> str:
     match = _VOLUME.search(statement.text)
-    return match[1] if match else ""
+    return match[1] if match and not match[1].isalpha() else ""  # a plain word may be no name
 
 
 def _without_volume(statement: Statement) -> Statement:
@@ -75,13 +78,13 @@ def _of_causes(alike: Sequence[Statement]) -> Statement:
 
 
 def _without_node(statement: Statement) -> Statement:
-    remedy = _TAKES_NODES if statement.remedy.startswith(_TAKES_NODES) else statement.remedy
+    remedy = statement.remedy.rpartition(" ")[0] if statement.takes_nodes else statement.remedy
     return statement._replace(node="", remedy=remedy)
 
 
 def _of_nodes(alike: Sequence[Statement]) -> Statement:
     first = alike[0]
     remedy = first.remedy
-    if remedy.startswith(_TAKES_NODES):
-        remedy = _TAKES_NODES + " ".join(one.remedy.removeprefix(_TAKES_NODES) for one in alike)
+    if first.takes_nodes:
+        remedy = " ".join((remedy, *(one.remedy.rpartition(" ")[2] for one in alike[1:])))
     return first._replace(node=name_some((one.node for one in alike), _MAX_NAMED), remedy=remedy)

@@ -70,13 +70,14 @@ def doctor(client: EngineClient, *, strict: bool, if_lost: str, listing: Listing
 
 def _joined(found: Sequence[Json]) -> list[Json]:
     """Return rows for people, in which each cause comes once."""
-    statements = (
-        Statement((one["Severity"], one["Check"]), one["Node"], one["Text"], one["Remedy"])
-        for one in found
-    )
+    statements = []
+    for one in found:
+        kind = (one["Severity"], one["Check"])
+        takes_nodes = one["Check"] == "reboot" and one["Remedy"].endswith(f" {one['Node']}")
+        statements.append(Statement(kind, one["Node"], one["Text"], one["Remedy"], takes_nodes))
     return [
         {"Severity": severity, "Check": check, "Node": node, "Text": text, "Remedy": remedy}
-        for (severity, check), node, text, remedy in said_once(statements)
+        for (severity, check), node, text, remedy, _ in said_once(statements)
     ]
 
 

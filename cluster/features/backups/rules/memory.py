@@ -57,7 +57,7 @@ def limits_with(state: ClusterState, volume: str) -> int:
     node_id = homes[volume].node_id if volume in homes else None
     for stack in {stack_of(one.spec.labels) for one in services.values()} - {""}:
         for service in state.services.find("stack", stack):
-            places = (homes[name].node_id for name in volumes_of_service(service) if name in homes)
+            places = {homes[name].node_id for name in volumes_of_service(service) if name in homes}
             if node_id in places:
                 services[service.id] = service
     return sum(_declared_bytes(one.spec.task_template) for one in services.values())

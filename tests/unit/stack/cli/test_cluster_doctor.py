@@ -108,3 +108,19 @@ def test_a_remedy_is_never_cut_off(engine: Any, capsys: Any, monkeypatch: Any) -
     monkeypatch.setattr("sys.stdout.isatty", lambda: True)
     assert run(["-H", host, "cluster", "doctor"]) == 0
     assert f"\n  Remedy: {remedy}\n" in capsys.readouterr().out
+
+
+def test_the_table_says_a_cause_once_and_programs_get_each_node(engine: Any, capsys: Any) -> None:
+    server, host = engine
+    server.findings = [
+        finding("warning", "reboot", node) | {"Remedy": f"stack node reboot {node}"}
+        for node in ("h1", "h2")
+    ]
+    assert run(["-H", host, "cluster", "doctor"]) == 0
+    _, row = capsys.readouterr().out.splitlines()
+    assert "h1, h2" in row
+    assert row.endswith("stack node reboot h1 h2")
+    assert run(["-H", host, "cluster", "doctor", "--json"]) == 0
+    assert json.loads(capsys.readouterr().out) == server.findings
+    assert run(["-H", host, "cluster", "doctor", "--quiet"]) == 0
+    assert capsys.readouterr().out == "h1\nh2\n"

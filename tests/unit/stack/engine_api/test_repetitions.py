@@ -13,8 +13,12 @@ def test_nodes_with_the_same_problem_share_a_row():
 
 
 def test_one_command_reboots_all_nodes_that_need_it():
-    found = [Statement(NOTE, name, "is due", f"stack node reboot {name}") for name in ("h1", "h2")]
-    assert said_once(found) == [Statement(NOTE, "h1, h2", "is due", "stack node reboot h1 h2")]
+    found = [
+        Statement(NOTE, name, "is due", f"stack node reboot {name}", takes_nodes=True)
+        for name in ("h1", "h2")
+    ]
+    [joined] = said_once(found)
+    assert (joined.node, joined.remedy) == ("h1, h2", "stack node reboot h1 h2")
 
 
 def test_volumes_with_the_same_problem_share_a_row():

@@ -15,10 +15,8 @@ from cluster.model.volume import VolumeHold, VolumeHome
 from stack.engine_api.well_known import EXTENSION_LABEL, NAMESPACE_LABEL, REBOOT_LABEL
 from tests.support.virtual_time import in_virtual_time
 from tests.unit.cluster.dispatcher.peers import CLUSTER
-from tests.unit.cluster.features.alerts.test_leader import WEB, fail_services, world
+from tests.unit.cluster.features.alerts.alerted_world import WEB, fail_services
 from tools.support.builders import make_node, make_service, make_state, make_task, seconds
-
-__all__ = ["world"]
 
 SHOP = {NAMESPACE_LABEL: "shop"}
 NEEDS_DB = {EXTENSION_LABEL: '{"depends_on": {"shop_db": {}}}'}

@@ -7,24 +7,27 @@ from cluster.features.backups.rules.groups import group_of
 from cluster.features.backups.rules.keepers import targets
 from cluster.features.backups.rules.lost_volumes import choose_backups
 from cluster.features.backups.rules.node_loss import LossForecast
+from cluster.model.node import ManagerStatus
 from cluster.model.resources import Limits, ResourceRequirements
 from cluster.model.usage import NodeUsage, TaskUsage, UsageSample
 from cluster.model.volume import BACKUPS_FEATURE, VolumeBackup
-from tests.unit.cluster.features.backups.backed_up_site import DATA, service, volume
-from tests.unit.cluster.features.backups.test_node_loss import LEASED, PINNED, site_of
+from tests.unit.cluster.features.backups.backed_up_site import DATA, Site, service, volume
 from tools.support.builders import GIB
+
+LEASED = volume("data", backups=1, failover_after_s=60)
 
 
 def limited(name, *mounts, limit_gib=0):
-    made = service(name, *mounts, image=PINNED)
+    made = service(name, *mounts)
     resources = ResourceRequirements(limits=Limits(memory_bytes=limit_gib * GIB))
     template = replace(made.spec.task_template, resources=resources)
     return replace(made, spec=replace(made.spec, task_template=template))
 
 
 def sized(*services, **gib):
-    site = site_of(*services)
-    for name, size in gib.items():
+    site = Site(*services)
+    for raft_id, (name, size) in enumerate(gib.items(), 1):
+        site.change(name, manager_status=ManagerStatus(raft_id=raft_id, addr=f"{name}:2377"))
         described = site.node(name).description
         resources = replace(described.resources, memory_bytes=round(size * GIB))
         features = (*described.features, BACKUPS_FEATURE)
