@@ -192,6 +192,10 @@ class NotManager(Unavailable):
 class NotLeader(Unavailable):
     """This manager is not the leader, or has lost leadership during the request."""
 
+    way_out = ""
+    """What to do if the majority is lost. It names a login and volumes of all stacks, so it is no
+    part of the message, and only callers without a token get it."""
+
 
 class FatalStorageError(Exception):
     """Durable state cannot be read or written; to continue could lose acknowledged changes."""

@@ -259,6 +259,17 @@ class VolumeHome(ObjectStruct, frozen=True, kw_only=True, gc=False):
     setbacks: tuple[Setback, ...] = ()
     failover: Failover | None = None  # the last one
 
+    def descends_from(self, backup: VolumeBackup) -> bool:
+        """Whether the volume's present data descends from a backup."""
+        if not backup.generation:
+            return False
+        if backup.generation == self.generation:
+            return True
+        origin = self.origin
+        if origin is None:
+            return False
+        return backup.generation == origin.generation and backup.taken_at <= origin.taken_at
+
 
 class AnonymousVolume(ObjectStruct, frozen=True, kw_only=True, gc=False):
     """A volume that keeps what the tasks of a slot have written at `target`; it has a home."""

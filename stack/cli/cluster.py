@@ -7,6 +7,7 @@
 import json
 import os
 import shlex
+from contextlib import suppress
 from pathlib import Path, PurePosixPath
 
 import click
@@ -43,6 +44,7 @@ from stack.features.doctor.commands import doctor
 from stack.features.logs.commands import kept_logs
 from stack.help_layout import SectionedCommand
 from stack.hosts.destination import parse_destination
+from stack.hosts.replacement import settled_nodes
 
 _FORCE_QUESTION = (
     "This manager becomes the only one, with the state it has. Other managers become workers if "
@@ -181,6 +183,10 @@ def init(  # noqa: PLR0913 - one for each option
             "the cluster was initialized, but this server does not encrypt: run 'stack cluster"
             " leave --force', upgrade stackd, and initialize it again"
         )
+    if force_new_cluster:
+        # A restore is refused until the lost nodes count as down. It says so if this wait fails.
+        with suppress(StackError):
+            settled_nodes(client)
     say(f"Cluster initialized: this node ({node_id}) is now a manager.\n")
     say(f"{_join_instructions(client, 'worker')}\n")
     say("To add a manager, run 'stack cluster token manager' here and follow the instructions.")

@@ -13,7 +13,7 @@ from typing import Final
 
 import click
 
-from stack.cli.node_replacement import Replacement
+from stack.cli.node_replacement import Replacement, offer_takeover
 from stack.cli.saved_cluster import confirm_other_cluster
 from stack.console.command_context import (
     api_client,
@@ -32,10 +32,11 @@ from stack.engine.client import EngineClient
 from stack.engine.endpoint import DOCKER_SOCKET
 from stack.engine.own_cluster import cluster_file, own_cluster, remember_cluster
 from stack.engine.payloads import Node
+from stack.engine_api.phrases import TAKE_OVER_WITH
 from stack.errors import EngineUnreachable, StackError, Unavailable, UsageError
 from stack.features.backups.cluster import write_backup
 from stack.features.backups.offsite import passphrase_option
-from stack.features.proxy.replicas import second_replica_advice
+from stack.features.proxy.replicas import second_replica_advice, start_second_replica
 from stack.features.volumes.transfers import move_volume
 from stack.help_layout import SectionedCommand
 from stack.hosts.adding import Addition, Request
@@ -145,6 +146,9 @@ def add(  # noqa: PLR0913
     tests the ports between the hosts before they join. If there is no cluster yet, it creates one,
     and later commands on this machine connect to it. After a failure, run it again.
 
+    On a terminal, it offers to make the second node a manager, so that either can take over. In a
+    script, add that host with --managers 1, and then run 'stack proxy up'.
+
     ADDRESS is where the other nodes reach the host. You are asked for the sudo password once for
     managers and once for workers, unless you set STACK_SUDO_PASSWORD and
     STACK_WORKER_SUDO_PASSWORD.
@@ -155,7 +159,13 @@ def add(  # noqa: PLR0913
     if replaced is not None and (len(addresses) > 1 or not replaced):
         raise UsageError("--replace takes the name of one node, and one new host")
     pools = parse_pools(pools)
-    client = _connect_to_replace(ctx) if replaced else connect_to_cluster(ctx)
+    client: EngineClient | None
+    if replaced:
+        client, was_manager = _connect_to_replace(ctx, replaced, may_offer=not yes and can_ask())
+        if was_manager and managers is None:
+            managers = 1
+    else:
+        client = connect_to_cluster(ctx)
     if client is None:
         confirm_other_cluster(ctx, next(iter(addresses)), yes=yes)
     if client and encrypt is not None and encrypt != is_encrypted(client.cluster()):
@@ -178,12 +188,18 @@ def add(  # noqa: PLR0913
             addition = Addition(fleet, brought, replacement.request, _warn, replacement.make_way)
         else:
             addition = Addition(fleet, brought, request, _warn)
+
+        def tend_proxy(grown: EngineClient) -> str:
+            if addition.has_made_pair:
+                return start_second_replica(grown, timeout_s)
+            return second_replica_advice(grown)
+
         summary = addition.run(
             client,
             remember_manager,
             lambda question: confirm(question, yes=yes),
             lambda offer: may_offer and click.confirm(harmless(offer, err=True), err=True),
-            second_replica_advice,
+            tend_proxy,
         )
         say(f"\n{summary}")
         raise_failures(fleet, addition.hosts)
@@ -195,11 +211,19 @@ def add(  # noqa: PLR0913
     say(f"Next, for a new project: {program} deploy -c docker-compose.yml NAME")
 
 
-def _connect_to_replace(ctx: click.Context) -> EngineClient:
-    """Connect to a cluster that can decide, as only such a cluster can replace a node."""
+def _connect_to_replace(
+    ctx: click.Context, replaced: str, *, may_offer: bool
+) -> tuple[EngineClient, bool]:
+    """Connect to a cluster that can decide, as only such a cluster can replace a node.
+
+    Also returns whether the replaced node was a manager until a takeover that the user accepts.
+    """
     try:
         client = connect_to_cluster(ctx)
     except Unavailable as error:
+        if may_offer and TAKE_OVER_WITH.is_in(str(error)):
+            survivor = api_client(ctx)
+            return survivor, offer_takeover(survivor, replaced)
         error.add_note(
             "--replace needs a majority of the managers. If too many are gone for good, run"
             " 'sudo stack cluster init --force-new-cluster' on a surviving one, and then this"
@@ -208,7 +232,7 @@ def _connect_to_replace(ctx: click.Context) -> EngineClient:
         raise
     if client is None:
         raise UsageError("--replace needs a cluster: name a manager with 'stack cluster use'")
-    return client
+    return client, False
 
 
 def _warn(text: str) -> None:

@@ -17,6 +17,7 @@ from msgspec.structs import replace
 
 from stack.console.command_context import if_unsupported, print_warnings
 from stack.console.confirmation import can_ask, confirm
+from stack.console.node_options import DEFAULT_LISTEN_ADDR
 from stack.console.terminal import one_line, say
 from stack.engine.client import EngineClient
 from stack.engine.payloads import Json, Node, node_name
@@ -42,6 +43,30 @@ from stack.hosts.token_port import has_remote_tokens
 
 _WITHOUT_BACKUP: Final = ("lost", "blocked")
 """The outcomes of the managers' forecast for data that no restore brings back."""
+
+
+def offer_takeover(survivor: EngineClient, replaced: str) -> bool:
+    """Make a manager without a majority the only one, if the person at the terminal agrees.
+
+    Returns whether the node to replace was a manager, which its entry no longer says afterwards.
+
+    Raises:
+        StackError: the user declines, or the managers have a majority again.
+    """
+    info = survivor.info()
+    former_ids = {manager["NodeID"] for manager in info["Swarm"].get("RemoteManagers") or ()}
+    name = info.get("Name") or survivor.endpoint.url
+    question = (
+        f"The managers have no majority, so {replaced} cannot be replaced yet.\n"
+        f"{name} can go on as the only manager, with the state it has. First switch the missing"
+        " managers off at your provider:\nif they are only cut off, services will run twice.\n"
+        f"Let {name} take over?"
+    )
+    confirm(question, yes=False)
+    survivor.init_cluster({"ListenAddr": DEFAULT_LISTEN_ADDR, "ForceNewCluster": True})
+    say(one_line(f"{name} is the only manager now."))
+    node, _ = replacement.find_replaced(survivor, replaced)
+    return node is not None and node["ID"] in former_ids
 
 
 class Replacement:

@@ -3,11 +3,16 @@
 This module matches text of the Docker Engine.
 """
 
+from typing import Final
+
 import click
 
 from stack.console.command_context import print_warnings
 from stack.console.option_groups import choice_option, option_group, text_option
 from stack.engine.payloads import Json
+
+DEFAULT_LISTEN_ADDR: Final = "0.0.0.0:2377"
+"""With this address, a manager that continues alone keeps the one that it has."""
 
 node_options = option_group(
     "node",
@@ -25,7 +30,7 @@ node_options = option_group(
     click.option(
         "--listen-addr",
         "ListenAddr",
-        default="0.0.0.0:2377",
+        default=DEFAULT_LISTEN_ADDR,
         show_default=True,
         metavar="ADDRESS[:PORT]",
         help="Address on which this node listens for other nodes.",

@@ -110,6 +110,9 @@ NO_DOWNGRADE: Final = Phrase("cannot be downgraded below", ())
 MANAGER_EXPIRED: Final = Phrase("a manager's certificate has expired", ())
 """In the answer of the port for remote tokens, when that is why there is no leader."""
 
+TAKE_OVER_WITH: Final = Phrase("take over with", ())
+"""In the error about a missing leader, when the answering manager reaches no majority."""
+
 PACKAGE_STAYS: Final = "The package itself stays"
 PURGE_DELETES: Final = "--purge deletes it"
 PUSHED: Final = ": pushed, "

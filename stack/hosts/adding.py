@@ -11,6 +11,7 @@ pending managers lists the hosts that have yet to join as managers, for a later 
 
 import contextlib
 import ipaddress
+from collections import Counter
 from collections.abc import Callable, Iterable, Mapping, Sequence
 from typing import Final, NamedTuple
 
@@ -21,9 +22,9 @@ from stack.engine_api.phrases import CANNOT_ENCRYPT
 from stack.engine_api.well_known import ENCRYPT_LABEL
 from stack.errors import StackError
 from stack.hosts.address_pools import check_same_pools
-from stack.hosts.destination import SSH_LABEL, Destination, address_of
+from stack.hosts.destination import SSH_LABEL, Destination, address_of, remembered_destination
 from stack.hosts.fleet import Fleet
-from stack.hosts.growth import offer, plan_growth
+from stack.hosts.growth import Growth, offer, pair_offer, plan_growth, plan_pair
 from stack.hosts.host import Host, HostError
 from stack.hosts.nodes import (
     change_pending_managers,
@@ -35,6 +36,8 @@ from stack.hosts.nodes import (
 from stack.hosts.package import Packages
 from stack.hosts.ports import CONTROL, VOLUMES, Peer, PortCheck, Ports
 from stack.hosts.steps import apt_step, checked_address, membership, node_of, open_token_port, step
+
+_IMAGES: Final = "/stackyard/images"
 
 _SHOWN_WARNINGS: Final = 10
 """How many warnings of ``stackd install`` are shown; a host must not flood the terminal."""
@@ -71,6 +74,7 @@ class Addition:
         self._warn = warn
         self.hosts: list[Host] = []
         self.node_ids: dict[Host, str] = {}  # of the named hosts that are ready
+        self.has_made_pair = False  # whether the user has accepted a second manager
         self._managers: Sequence[Destination] = ()  # the named hosts that get this role
         self._peers: dict[Host, Peer] = {}
         self._other_nodes: list[Peer] = []  # nodes that are ready, and were not named
@@ -108,6 +112,9 @@ class Addition:
                 client = closing.enter_context(self._client_of(first))
                 on_founded(first.destination)
             self._inspect_hosts(client, memberships)
+            if warning := self._shared_names_warning():
+                self._warn(warning)
+                confirm("Go on with these names?")
             try:
                 self._copy_package_and_test_ports(is_founding=client is None)
                 self._fleet.each(self._newcomers(), self._install)
@@ -189,6 +196,25 @@ class Addition:
                 del self._peers[host]
             else:
                 owners[address] = host.name
+
+    def _shared_names_warning(self) -> str:
+        """Return which newcomers have the host name of another node, "" if none has."""
+        newcomers = self._newcomers()
+        names = self._fleet.each(newcomers, lambda host: host.run("uname -n").strip())
+        members = [*self._other_nodes, *self._peers.values()]
+        taken = {peer.name for peer in members if peer.node_id}
+        counts = Counter(names.values())
+        shared = [
+            f"{host.name} is called {name}"
+            for host, name in names.items()
+            if name in taken or counts[name] > 1
+        ]
+        if not shared:
+            return ""
+        return (
+            f"nodes would share a host name, so commands would need their IDs: {', '.join(shared)};"
+            " give each host its own name first, with 'hostnamectl set-hostname NAME' there"
+        )
 
     def _connect_others(self, destinations: Mapping[str, Destination]) -> None:
         """Log in to the nodes that were not named, to open their firewalls and test their ports."""
@@ -341,7 +367,7 @@ class Addition:
         host.say(f"ready: {role} {node_name(node)} at {self._peers[host].address}")
 
     def _grow(self, client: EngineClient, accepts: Callable[[str], bool]) -> None:
-        """Promote workers until there are three managers, if the user wants that.
+        """Promote workers until there are three managers, or two of two nodes, if the user wants.
 
         Raises:
             StackError: the request demands it, and it is not possible; or a promotion has failed.
@@ -350,15 +376,46 @@ class Addition:
         growth = plan_growth(nodes)
         if growth.obstacle and self._request.promote:
             raise StackError(f"the hosts were added, but no worker was promoted: {growth.obstacle}")
-        if not growth.workers:
+        if growth.workers and (self._request.promote or accepts(offer(growth, client.cluster()))):
+            self._promote(client, growth, nodes, accepts)
+        pair = plan_pair(nodes)
+        if pair.workers and accepts(pair_offer(pair, client.cluster())):
+            self.has_made_pair = self._promote(client, pair, nodes, accepts)
+            if self.has_made_pair:
+                self._wait_for_images(client, pair.workers[0])
+
+    def _wait_for_images(self, client: EngineClient, manager: Node) -> None:
+        """Wait until a new manager has the pushed images, without which it cannot take over."""
+        login = remembered_destination(manager)
+        if login is None:  # `_promote` has warned of that
             return
-        if not (self._request.promote or accepts(offer(growth, client.cluster()))):
-            return
+        name = node_name(manager)
+
+        def has_all() -> bool:
+            images = client.request("GET", _IMAGES, {"all": 1})
+            paths = (f"{_IMAGES}/blobs/{image['Digest']}" for image in images)
+            return all(there.request("GET", path, {"whole": 1})["Complete"] for path in paths)
+
+        late = StackError(
+            f"{name} is a manager, but still lacks pushed images: see 'journalctl -u stackd' there,"
+            " and run 'stack proxy up' for a second replica of the reverse proxy"
+        )
+        with EngineClient(login.endpoint) as there:
+            Poller().wait_until(has_all, lambda: late, self._request.timeout_s)
+
+    def _promote(
+        self,
+        client: EngineClient,
+        growth: Growth,
+        nodes: Sequence[Node],
+        accepts: Callable[[str], bool],
+    ) -> bool:
+        """Make workers managers; return False if the user declines their sudo rule."""
         hosts = self._log_in_to(client, growth.workers, nodes)
         if warning := _sudo_rule_warning(hosts.values()):
             self._warn(warning)
             if not (self._request.promote or accepts("Add that rule?")):
-                return
+                return False
         for node in growth.workers:
             name = node_name(node)
             host = hosts.get(node["ID"])
@@ -375,6 +432,7 @@ class Addition:
                     f"no login to {node_name(node)}, so commands may not reach this manager:"
                     " 'stack node add USER@HOST' records a login"
                 )
+        return True
 
     def _log_in_to(
         self, client: EngineClient, workers: Sequence[Node], nodes: Sequence[Node]

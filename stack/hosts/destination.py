@@ -5,9 +5,10 @@ from typing import Final, NamedTuple, Self
 
 from stack.engine.endpoint import Endpoint
 from stack.engine.payloads import Node
+from stack.engine_api.well_known import LOGIN_LABEL
 from stack.errors import UsageError
 
-SSH_LABEL: Final = "com.stackyard.ssh"
+SSH_LABEL: Final = LOGIN_LABEL
 """On a node: its destination, as ``stack node add`` was given it."""
 
 _MAX_PORT: Final = 65535

@@ -1,9 +1,11 @@
-"""Decides which workers ``stack node add`` offers as managers once a cluster has three nodes.
+"""Decides which workers ``stack node add`` offers as managers when a cluster grows.
 
-The offer is for all missing managers or for none, because two managers are worse than one.
+From three nodes on, the offer is for all missing managers or for none. A cluster of two nodes gets
+another offer, the *pair*: two managers survive no loss by themselves, but each has what it needs to
+take over.
 """
 
-from collections.abc import Sequence
+from collections.abc import Iterator, Sequence
 from typing import Final, NamedTuple
 
 from stack.engine.payloads import Json, Node, node_name
@@ -13,9 +15,12 @@ from stack.hosts.upgrade_order import is_older, member_of
 SAFE_MANAGERS: Final = 3
 """The fewest managers that keep a majority when one of them is lost."""
 
+PAIR: Final = 2
+"""The number of nodes, and then of managers, in a cluster that is offered a second manager."""
+
 
 class Growth(NamedTuple):
-    """The workers that would make the managers three, or else what stands in the way.
+    """The workers that would make the managers enough, or else what stands in the way.
 
     Both are empty if the cluster has too few nodes for that, or enough managers.
     """
@@ -30,10 +35,47 @@ class Growth(NamedTuple):
 
 
 def plan_growth(nodes: Sequence[Node]) -> Growth:
+    """Choose the workers that make the managers three."""
+    return _plan(nodes, SAFE_MANAGERS)
+
+
+def plan_pair(nodes: Sequence[Node]) -> Growth:
+    """Choose the worker of a cluster that has two nodes."""
+    return _plan(nodes, PAIR) if len(nodes) == PAIR else Growth()
+
+
+def offer(growth: Growth, cluster: Json) -> str:
+    """Return the question whether to have three managers, after what speaks for and against it."""
+    gain = "With three managers, the cluster survives the loss of any one host."
+    return "\n".join([gain, *_duties(cluster), f"Promote {growth.names}?"])
+
+
+def pair_offer(growth: Growth, cluster: Json) -> str:
+    """Return the question whether to have two managers, after what speaks for and against it."""
+    lines = (
+        "Only the first server has the cluster's state, with its secrets, images and domains.",
+        "With two managers and a reverse proxy on each, either can take over by two commands.",
+        "The price: while either server is down, nothing is deployed or replaced until it is back",
+        "or you take over. Nothing takes over by itself, not even with failover_after.",
+        "A small third manager is the better choice, as the cluster then goes on by itself:",
+        "    stack node add --promote --availability drain USER@HOST",
+        *_duties(cluster),
+        f"Promote {growth.names}?",
+    )
+    return "\n".join(lines)
+
+
+def _duties(cluster: Json) -> Iterator[str]:
+    yield "Managers hold all secrets and pushed images, and root on one is root on every node."
+    if (cluster["Spec"].get("EncryptionConfig") or {}).get("AutoLockManagers"):
+        yield "Autolock is on: each manager needs 'stack cluster unlock' after a restart."
+
+
+def _plan(nodes: Sequence[Node], wanted: int) -> Growth:
     """Choose the workers to promote: first those with a recorded login, then by name."""
     managers = [node for node in nodes if node["Spec"].get("Role") == "manager"]
-    missing = SAFE_MANAGERS - len(managers)
-    if missing <= 0 or len(nodes) < SAFE_MANAGERS:
+    missing = wanted - len(managers)
+    if missing <= 0 or len(nodes) < wanted:
         return Growth()
     workers = sorted((node for node in nodes if node not in managers), key=_preference)
     obstacles = {node["ID"]: _obstacle(node, managers) for node in workers}
@@ -41,17 +83,6 @@ def plan_growth(nodes: Sequence[Node]) -> Growth:
     if len(able) < missing:
         return Growth(obstacle=next(filter(None, obstacles.values())))
     return Growth(workers=able[:missing])
-
-
-def offer(growth: Growth, cluster: Json) -> str:
-    """Return the question whether to promote, after what speaks for and against it."""
-    lines = [
-        "With three managers, the cluster survives the loss of any one host.",
-        "Managers hold all secrets and pushed images, and root on one is root on every node.",
-    ]
-    if (cluster["Spec"].get("EncryptionConfig") or {}).get("AutoLockManagers"):
-        lines.append("Autolock is on: each manager needs 'stack cluster unlock' after a restart.")
-    return "\n".join([*lines, f"Promote {growth.names}?"])
 
 
 def _preference(node: Node) -> tuple[bool, str]:

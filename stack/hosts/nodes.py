@@ -12,7 +12,7 @@ from stack.engine_api.well_known import ENCRYPT_LABEL
 from stack.engine_api.wording import counted
 from stack.errors import OutOfSequence, StackError
 from stack.hosts.destination import Destination
-from stack.hosts.growth import SAFE_MANAGERS, plan_growth
+from stack.hosts.growth import PAIR, SAFE_MANAGERS, plan_growth
 
 _CONFLICT_TIMEOUT_S: Final = 60
 """How long an update is repeated while others keep changing the same object."""
@@ -121,6 +121,10 @@ def describe(cluster: Json, nodes: Sequence[Node], named: Destination) -> str:
     else:
         remedy = _way_to_three_managers(nodes, named)
         outlook = f"It does not survive the loss of a manager; that needs three managers.\n{remedy}"
+        if len(managers) == PAIR:
+            outlook += (
+                "\nUntil then, either manager can take over: commands say how once one is down."
+            )
     return (
         f"The cluster has {counted(len(nodes), 'node')}, with {counted(len(managers), 'manager')}."
         f" Its networks are {'encrypted' if is_encrypted(cluster) else 'not encrypted by default'}."

@@ -30,7 +30,7 @@ def find_replaced(client: EngineClient, name: str) -> tuple[Node | None, Success
 
     That run comes first, as the successor may have the same name.
     """
-    nodes = _settled_nodes(client)
+    nodes = settled_nodes(client)
     for stored in unfinished_successions(client.cluster()):
         if name == stored.name or stored.node_id.startswith(name):
             return next((one for one in nodes if one["ID"] == stored.node_id), None), stored
@@ -111,7 +111,7 @@ def forget(client: EngineClient, succession: Succession) -> None:
     _store(client, succession.node_id, None)
 
 
-def _settled_nodes(client: EngineClient) -> list[Node]:
+def settled_nodes(client: EngineClient) -> list[Node]:
     """Return the nodes once the leader knows which are up; it may have just been elected."""
 
     def unknown() -> list[str]:

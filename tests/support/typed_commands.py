@@ -86,6 +86,7 @@ NOT_TYPED: Final = {
         ),
         "tests/e2e/managers/test_team.py does; it logs in with --plain-file",
     ),
+    "stack -H ssh://root@ADDRESS cluster init --force-new-cluster": "tests/e2e/hosts/test_two_servers.py does",
     "stack node add --replace h2 root@h4": "tests/e2e/hosts/test_node_replace.py does",
     **dict.fromkeys(
         ("stack node reboot --all --update", "stack node reboot --all --update --dry-run"),

@@ -168,12 +168,14 @@ class RequestHandler:
         served_there = await engine.newest_version()
         offered = offered_version(served_there)
         request = ApiRequest(http, common_version(served_there))
+        is_administrator = False
         try:
             if request.path == SESSION and http.method != "GET" and not is_remote:
                 response = await self._change_session(request)
             else:
                 # First: an unauthenticated client gets a 401, whatever else is wrong.
                 caller = await self._caller_of(request, is_remote=is_remote)
+                is_administrator = caller.credential is None
                 if caller.person is not None and is_dashboard_file(http.rel_url.raw_path):
                     return self._dashboard.answer(http)  # for `stack dashboard` on the token port
                 request.headers = await _common_headers(engine, str(offered))
@@ -185,6 +187,8 @@ class RequestHandler:
                 response = web.Response(status=HTTPStatus.BAD_REQUEST, text=f"{error}\n")
             else:
                 response = error_response(error)
+        except NotLeader as error:
+            response = error_response(_with_way_out(error) if is_administrator else error)
         except ClusterError as error:
             response = error_response(error)
         except web.HTTPException as error:
@@ -426,6 +430,11 @@ class RequestHandler:
             except NotLeader:
                 continue  # the leader changes: nothing was done
         raise NotLeader("the cluster's leadership is changing: try again")
+
+
+def _with_way_out(error: NotLeader) -> NotLeader:
+    """Return the error with the steps by which this manager would take over, if there are any."""
+    return NotLeader(f"{error} {error.way_out}") if error.way_out else error
 
 
 def _without_names(error: NotLeader) -> NotLeader:

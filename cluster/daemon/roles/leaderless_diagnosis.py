@@ -13,6 +13,7 @@ from cluster.api.local_node import STILL_MANAGED
 from cluster.daemon.membership.state_dir import Membership
 from cluster.dispatcher.host_check import connection_error
 from cluster.errors import ClusterError, FailedPrecondition, NotLeader, Unavailable
+from cluster.locality.takeover import takeover_steps
 from cluster.model.certificate_expiry import RENEW, RENEW_OR_SET_CLOCK, recorded_expiry
 from cluster.model.diagnosis import Finding
 from cluster.model.ids import NodeId
@@ -68,6 +69,9 @@ async def diagnose_managers(
         "start the missing managers; only if they are lost for good: "
         "'stack cluster init --force-new-cluster' on one that is left"
     )
+    if own is not None:
+        lost = [managers[raft_id] for raft_id, error in errors.items() if error]
+        remedy = f"start the missing managers. {takeover_steps(store.view(), own, lost)}"
     if expired:
         remedy = f"switch the managers on, and {RENEW}"
     if count >= needed:

@@ -51,6 +51,7 @@ from cluster.dispatcher.node_paths import NodePaths
 from cluster.dispatcher.volume_reports import ReportedVolumes
 from cluster.errors import FailedPrecondition, NotLeader, PermissionDenied, Unavailable
 from cluster.features.interface import ManagerContext
+from cluster.locality.takeover import takeover_steps
 from cluster.model.certificate_expiry import RENEW, expiry_error, own_expiry, recorded_expiry
 from cluster.model.cluster import Cluster
 from cluster.model.diagnosis import Finding
@@ -307,9 +308,15 @@ class ManagerRole:
                 f"The last known certificate of {', '.join(expired)} has expired: switch the"
                 f" managers on, and {RENEW}. {NO_LEADER}"
             )
-        return NotLeader(
+        error = NotLeader(
             NO_LEADER + (NOT_REACHED.format(managers=", ".join(names)) if names else "")
         )
+        state = self.store.view()
+        own = state.node(self.clock.own.node_id)
+        voters = self.raft.conf.voters
+        if own is not None and missing and len({*voters} - unreachable) < majority(len(voters)):
+            error.way_out = takeover_steps(state, own, list(missing.values()))
+        return error
 
     async def ensure_current(self) -> None:
         """Return once this manager's state holds everything acknowledged before the call.

@@ -246,14 +246,7 @@ def restoring_service(state: ClusterState, name: str) -> str:
 
 def is_current(backup: VolumeBackup, home: VolumeHome | None) -> bool:
     """Whether a volume's present data descends from a backup, so a newer one may replace it."""
-    if home is None or not backup.generation:
-        return False
-    if backup.generation == home.generation:
-        return True
-    origin = home.origin  # the backup from which the present data was restored
-    if origin is None:
-        return False
-    return backup.generation == origin.generation and backup.taken_at <= origin.taken_at
+    return home is not None and home.descends_from(backup)
 
 
 def current_backups(state: ClusterState, name: str) -> list[VolumeBackup]:

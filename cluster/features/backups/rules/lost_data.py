@@ -29,6 +29,7 @@ from cluster.locality.homes import homes_of
 from cluster.locality.paths import is_on_network
 from cluster.locality.renewal import is_renewable
 from cluster.locality.storage import Storage, elsewhere_in, mounted_by
+from cluster.locality.takeover import takeover_command
 from cluster.model.node import Node
 from cluster.model.task_state import TaskState
 from cluster.model.units import Timestamp
@@ -65,7 +66,7 @@ def fates(
         if name in in_dumps or elsewhere_in(before).has(volume):
             continue
         if not is_renewable(before, name):
-            yield _fate_of(trial, volume, failovers, now)
+            yield _with_needed_leader(trial, _fate_of(trial, volume, failovers, now))
         elif name not in anonymous:
             text = "It has only files of the project, so another node can make it anew."
             yield Fate(volume, "made anew", text)
@@ -166,6 +167,24 @@ def _fate_of(
         text = "Its backups are turned off. Its replica can start empty, and copy from the others."
         return Fate(volume, "lost", text, f"stack volume use {quote(name)} NODE")
     return Fate(volume, "lost", "It has no backup.")
+
+
+def _with_needed_leader(trial: Trial, fate: Fate) -> Fate:
+    """Say what has to come before a fate's command, or instead, if no leader would carry it out."""
+    if trial.managers.have_majority or not fate.command:
+        return fate
+    if trial.managers.left:
+        survivor = min(trial.managers.left, key=lambda node: node.shown_name)
+        first = f"First let {survivor.shown_name} take over with {takeover_command(survivor)}."
+        return fate._replace(text=f"{fate.text} {first}")
+    setting = offsite_of(trial.state)
+    if setting is None or setting.is_paused:
+        way_out = "make a new cluster of the other nodes"
+        if fate.outcome == "restore by hand":
+            way_out += ", restore the volume there, and only then deploy"
+        return fate._replace(text=f"{fate.text} No manager is left: {way_out}.", command="")
+    text = f"{fate.text} No manager is left: first restore the cluster on a new host."
+    return fate._replace(text=text, command="stack backup cluster restore --from DESTINATION")
 
 
 def _restore_of(

@@ -37,6 +37,7 @@ from cluster.features.doctor.findings.subnets import subnet_findings
 from cluster.features.doctor.findings.tokens import token_findings
 from cluster.features.doctor.findings.unsteady import bad_path_findings, silence_findings
 from cluster.locality.restored import way_to_reports
+from cluster.locality.takeover import login_of
 from cluster.model.address_family import family_of
 from cluster.model.certificate_expiry import RENEW
 from cluster.model.diagnosis import (
@@ -188,6 +189,7 @@ def findings(
     found += _versions(state)
     found += _crashing_engines(state)
     found += _few_managers(state)
+    found += _backups_without_state(state)
     found += service_findings(state, now)
     found += front_findings(state)
     found += database_findings(state)
@@ -339,12 +341,16 @@ def _absence(
     """
     yield from _certificate(node, state, now)
     message = node.status.message or node_status.DOWN_MESSAGE
-    namesakes = (n for n in state.nodes.each("name", node.hostname) if n.hostname == node.hostname)
+    named = (
+        one for one in state.nodes.each("name", node.hostname) if one.hostname == node.hostname
+    )
+    namesakes = [one for one in named if one.status.state == "ready"]
+    old_entry = f"if this host has joined again, remove the old entry: stack node rm {node.id}"
     host = ""
     if node.status.state != "down":
         remedy = "wait a few seconds"
-    elif any(other.status.state == "ready" for other in namesakes):
-        remedy = f"if this host has joined again, remove the old entry: stack node rm {node.id}"
+    elif any(other.address == node.address for other in namesakes):
+        remedy = old_entry
     elif node.status.has_outage:
         remedy = (
             "start the Docker Engine there; 'journalctl -u docker' says why it stopped; if it runs,"
@@ -369,6 +375,9 @@ def _absence(
             remedy += f", with the data of its volumes: {removal}"
         else:
             remedy += f": stack node add --replace {name} USER@HOST; without a new host: {removal}"
+    if namesakes and node.status.state == "down" and remedy != old_entry:
+        # Some providers give all servers one name, so the namesake may be another host.
+        remedy += f"; {old_entry}"
     text = f"is {node.status.state}: {message}{host}"
     if node.manager_status is not None:
         managers = state.nodes.find("manager", "")
@@ -405,6 +414,34 @@ def _few_managers(state: ClusterState) -> Iterator[Finding]:
     else:
         remedy = "bring back or replace the nodes that are down, then run the doctor again"
     yield finding("warning", "quorum", None, text, remedy)
+
+
+def _backups_without_state(state: ClusterState) -> Iterator[Finding]:
+    """Note that the worker of two nodes keeps backups which no manager would be left to restore.
+
+    Larger clusters get the warning of `_few_managers`.
+    """
+    members = [node for node in state.nodes if not node.status.has_left]
+    managers = [node for node in members if node.spec.role == "manager"]
+    keepers = [node for node in members if node.spec.role != "manager" and node.backups]
+    offsite = state.cluster.offsite if state.cluster is not None else None
+    is_saved = offsite is not None and not offsite.is_paused
+    if len(members) >= _SAFE_MANAGERS or not managers or not keepers or is_saved:
+        return
+    [manager] = managers
+    [keeper] = keepers
+    text = (
+        f"the backups on {keeper.shown_name} would outlive the cluster's state: only"
+        f" {manager.shown_name} has the services, secrets and pushed images"
+    )
+    promotion = f"stack node promote {_typed_name(keeper, state)}"
+    if login := login_of(keeper):
+        promotion = f"stack node add --managers 1 {quote(login)}"
+    remedy = (
+        "add a small third manager, or off-site backups; or, so that either node can take over but"
+        f" neither decides alone: {promotion}"
+    )
+    yield finding("note", "quorum", None, text, remedy)
 
 
 def _versions(state: ClusterState) -> Iterator[Finding]:

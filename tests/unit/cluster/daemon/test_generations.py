@@ -262,6 +262,36 @@ async def test_managers_that_went_on_stay_until_a_person_deposes_them(tmp_path: 
         await second.is_superseded.wait()
 
 
+async def test_the_other_of_two_managers_steps_down_despite_an_entry_that_only_it_has(
+    tmp_path: Path,
+) -> None:
+    membership, credentials, state = new_cluster(free_port())
+    assert state.cluster is not None
+    async with asyncio.timeout(60), asyncio.TaskGroup() as group, AsyncExitStack() as stack:
+        first = Host(tmp_path / "first", membership, credentials, state)
+        await first.start(group)
+        await first.manager.store.wait_leader()
+        second = await joined(tmp_path / "second", membership, state.cluster.manager_token)
+        await second.start(group)
+        for host in (first, second):
+            stack.push_async_callback(host.end)
+        await until(lambda: len(first.manager.raft.conf.voters) == 2)
+        await second.manager.ensure_current()
+        assert not first.manager.no_leader().way_out
+        await second.end()
+        with pytest.raises(Unavailable):
+            await first.write("unconfirmed")
+        await until(lambda: "--force-new-cluster" in first.manager.no_leader().way_out)
+        await first.end()
+
+        second.continue_alone()
+        await second.start(group)
+        await first.start(group)
+        await until(lambda: first.is_superseded.is_set() or second.manager.rivals.note)
+        assert not second.manager.rivals.note
+        assert not second.holds("unconfirmed")
+
+
 async def test_a_split_locks_out_only_nodes_of_the_other_side(tmp_path: Path) -> None:
     async with three_managers(tmp_path) as (hosts, group):
         away, follower, alone = hosts

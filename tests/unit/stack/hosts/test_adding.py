@@ -13,6 +13,7 @@ from stack.hosts import adding
 from stack.hosts.destination import SSH_LABEL, Destination
 from stack.hosts.fleet import Fleet
 from stack.hosts.host import Finished, Host
+from stack.hosts.ports import Peer
 
 
 def test_the_rule_for_sudo_is_named_and_can_be_declined_before_any_step(
@@ -61,3 +62,36 @@ def test_workers_get_the_password_of_managers_only_if_they_have_none_of_their_ow
             adding.Addition(fleet, None, request, print).run(None, print, print)
         fleet.connect(fleet.locate(client, nodes).values())
     assert got == {"h1": "secret", "h2": "secret", "h3": sent, "h4": "secret", "h5": sent}
+
+
+@pytest.mark.parametrize(
+    ("names", "of_node", "shared"),
+    [
+        (("localhost", "localhost"), "first", "h1 is called localhost, h2 is called localhost;"),
+        (("localhost", "own"), "localhost", "IDs: h1 is called localhost;"),
+        (("one", "two"), "localhost", ""),
+    ],
+)
+def test_hosts_with_the_name_of_another_node_are_named_before_they_are_changed(
+    monkeypatch: pytest.MonkeyPatch, names: tuple[str, str], of_node: str, shared: str
+) -> None:
+    def inspect(addition: adding.Addition, *_: object) -> None:
+        addition._other_nodes = [Peer(of_node, "192.0.2.9", is_manager=True, node_id="n")]
+        addition._peers = {host: Peer(host.name, "", is_manager=False) for host in addition.hosts}
+
+    def change(*_: object, **__: object) -> None:
+        raise StackError("the first change")
+
+    called = dict(zip(("h1", "h2"), names, strict=True))
+    monkeypatch.setattr(Host, "connect", lambda _: None)
+    monkeypatch.setattr(Host, "needs_password", lambda _: False)
+    monkeypatch.setattr(Host, "run", lambda host, _: f"{called[host.name]}\n")
+    monkeypatch.setattr(adding, "membership", lambda _: {})
+    monkeypatch.setattr(adding.Addition, "_inspect_hosts", inspect)
+    monkeypatch.setattr(adding.Addition, "_copy_package_and_test_ports", change)
+    request = adding.Request({Destination(one): "" for one in called}, None, False, 0)
+    said: list[str] = []
+    with open_fleet() as fleet, pytest.raises(StackError, match="the first change"):
+        adding.Addition(fleet, None, request, said.append).run(None, print, said.append)
+    assert said[1:] == (["Go on with these names?"] if shared else [])
+    assert shared in "".join(said)

@@ -5,7 +5,7 @@ from typing import Any
 import pytest
 
 from stack.hosts.destination import SSH_LABEL
-from stack.hosts.growth import Growth, offer, plan_growth
+from stack.hosts.growth import Growth, offer, pair_offer, plan_growth, plan_pair
 
 
 def node(
@@ -70,3 +70,27 @@ def test_the_offer_names_autolock_if_it_is_on(is_locking: bool) -> None:
     question = offer(plan_growth([FIRST, node("b"), node("c")]), cluster)
     assert question.endswith("Promote b and c?")
     assert ("stack cluster unlock" in question) == is_locking
+
+
+@pytest.mark.parametrize(
+    ("nodes", "names"),
+    [
+        ([FIRST, node("b")], "b"),
+        ([FIRST], ""),
+        ([FIRST, node("b", "manager")], ""),
+        ([FIRST, node("b", state="down")], ""),
+        ([FIRST, node("b", version="0.4.0")], ""),
+        ([FIRST, node("b"), node("c", state="down")], ""),
+    ],
+)
+def test_a_pair_is_offered_only_to_a_manager_and_an_able_worker(
+    nodes: list[Any], names: str
+) -> None:
+    assert plan_pair(nodes).names == names
+
+
+def test_the_offer_of_a_pair_names_its_price_and_the_better_choice() -> None:
+    question = pair_offer(plan_pair([FIRST, node("b")]), {"Spec": {}})
+    for words in ("nothing is deployed or replaced", "failover_after", "third manager", "secrets"):
+        assert words in question
+    assert question.endswith("Promote b?")

@@ -16,7 +16,7 @@ from cluster.model.node import IssuedCertificate, ManagerStatus, Node
 from cluster.model.units import Timestamp
 from cluster.rpc.error_status import NotConnected
 from tests.support.manual_clock import START
-from tools.support.builders import make_node
+from tools.support.builders import make_node, make_state
 
 
 class Channel:
@@ -54,9 +54,11 @@ async def diagnosed(up: set[int], voters: tuple[int, ...] = (1, 2, 3)) -> list[t
         return Channel(addr, addrs)
 
     driver = SimpleNamespace(raft_id=1, conf=SimpleNamespace(voters=voters))
-    store: Any = SimpleNamespace(view=lambda: SimpleNamespace(nodes=nodes), driver=driver)
+    store: Any = SimpleNamespace(view=lambda: make_state(*nodes), driver=driver)
     findings = await diagnose_managers(store, connect, START)
     assert {(one.severity, one.check) for one in findings} == {("error", "managers")}
+    has_steps = "let h1 take over with `sudo stack cluster init" in findings[-1].remedy
+    assert has_steps == (not up)
     return [(one.node, one.text) for one in findings]
 
 
@@ -82,7 +84,7 @@ async def test_an_expired_manager_is_named_and_no_new_cluster_is_offered() -> No
     ended = (IssuedCertificate(digest="", not_after=Timestamp(START - 1)),)
     with socket.create_server(("127.0.0.1", 0)) as listening:
         expired = replace(manager(2, listening.getsockname()[1]), certificates=ended)
-        state = SimpleNamespace(nodes=[manager(1, closed_port()), expired])
+        state = make_state(manager(1, closed_port()), expired)
         driver = SimpleNamespace(raft_id=1, conf=SimpleNamespace(voters=(1, 2)))
         store: Any = SimpleNamespace(view=lambda: state, driver=driver)
         other, own = await diagnose_managers(store, connect, START)

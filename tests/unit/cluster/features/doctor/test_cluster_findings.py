@@ -14,7 +14,10 @@ from cluster.model.diagnosis import NodeDiagnosis, PeerReach
 from cluster.model.ids import NodeId
 from cluster.model.manager_lag import ManagerLag
 from cluster.model.node import EngineDescription, IssuedCertificate, ManagerStatus, Node
+from cluster.model.offsite import Destination, Offsite
 from cluster.model.units import SECOND_NS, Timestamp
+from cluster.model.volume import VolumeBackup
+from stack.engine_api.well_known import LOGIN_LABEL
 from tests.support.growth import lines_of
 from tests.unit.cluster.features.doctor.node_responses import NOW, A, B, node, response
 from tools.support.builders import make_network, make_node, make_state
@@ -148,6 +151,13 @@ def test_removing_the_old_entry_of_a_host_is_suggested() -> None:
     down = replace(A, status=replace(A.status, state="down", message="heartbeat failure"))
     again = replace(node("a2", 1), description=A.description)
     assert "remove the old entry: stack node rm a" in finding_for_absent(down, again).remedy
+
+
+def test_a_host_that_is_off_is_not_taken_for_its_namesake_at_another_address() -> None:
+    down = replace(A, status=replace(A.status, state="down"))
+    remedy = finding_for_absent(down, replace(B, description=A.description)).remedy
+    assert remedy.startswith("start the host or repair its network")
+    assert remedy.endswith("if this host has joined again, remove the old entry: stack node rm a")
 
 
 def test_a_lost_node_is_called_by_its_host_name_unless_another_has_it() -> None:
@@ -286,6 +296,24 @@ def test_three_nodes_should_have_three_managers(roles: str, promoted: list[str])
     )
     remedies = [one.remedy for one in findings(make_state(*nodes), None, NOW)]
     assert remedies == [f"stack node promote {names}" for names in promoted]
+
+
+def test_backups_that_would_outlive_the_state_get_a_note() -> None:
+    def notes(second: Node, offsite: Offsite | None = None) -> list[tuple[str, str]]:
+        cluster = replace(cluster_object(), offsite=offsite)
+        state = make_state(cluster, make_node("h1", role="manager"), second)
+        problems = (one for one in findings(state, None, NOW) if one.check == "quorum")
+        return [(one.severity, one.remedy.rpartition(": ")[2]) for one in problems]
+
+    keeper = replace(make_node("h2"), backups=(VolumeBackup(volume="data", id="1"),))
+    added = replace(keeper, spec=replace(keeper.spec, labels={LOGIN_LABEL: "root@h2"}))
+    offsite = Offsite(destination=Destination(url="s3:bucket"), key="key", line=NOW, keep={})
+    assert notes(keeper) == [("note", "stack node promote h2")]
+    assert notes(added) == [("note", "stack node add --managers 1 root@h2")]
+    assert notes(keeper, replace(offsite, is_paused=True))
+    assert not notes(keeper, offsite)
+    assert not notes(make_node("h2"))
+    assert not notes(replace(keeper, spec=replace(keeper.spec, role="manager")))
 
 
 def test_the_doctor_does_not_advise_promoting_a_node_that_is_down() -> None:
