@@ -104,9 +104,13 @@ def stays_with_stack(state: ClusterState, name: str) -> bool:
     if not stack:
         return False
     node_id = cluster.volume_homes[name].node_id
-    storages = storage_map(state)
-    needs = (storages.needs_of(service) for service in state.services.find("stack", stack))
-    return any(_is_left_by_drain(state, one, node_id) for one in frozenset[Storage]().union(*needs))
+    return any(has_data_on(state, one, node_id) for one in state.services.find("stack", stack))
+
+
+def has_data_on(state: ClusterState, service: Service, node_id: NodeId) -> bool:
+    """Whether a service needs a path or a named volume that a drain leaves on a node."""
+    needs = storage_map(state).needs_of(service)
+    return any(_is_left_by_drain(state, storage, node_id) for storage in needs)
 
 
 def policies_for(state: ClusterState, name: str) -> Iterator[BackupPolicy]:
@@ -182,7 +186,6 @@ def runs_left_with(state: ClusterState, names: Sequence[str]) -> Iterator[Task]:
 
 
 def _is_left_by_drain(state: ClusterState, storage: Storage, node_id: NodeId) -> bool:
-    """Whether a node has the data of a path or a named volume, which no other node could make."""
     assert state.cluster is not None
     if storage.kind == "path":
         return any(home.node_id == node_id for home in homes_of_path(state, storage))

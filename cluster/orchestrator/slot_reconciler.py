@@ -36,7 +36,7 @@ from cluster.model.service import Service
 from cluster.model.task import Task, TaskStatus
 from cluster.model.task_state import TaskState
 from cluster.model.units import SECOND_NS, Timestamp, after
-from cluster.orchestrator import drain_order, restart_policy
+from cluster.orchestrator import drain_order, restart_policy, waiting_parts
 from cluster.orchestrator.outdated_tasks import OutdatedCheck
 from cluster.orchestrator.pre_start import is_first_task, steps_of_next_task
 from cluster.orchestrator.slots import Slot, SlotKey
@@ -128,7 +128,11 @@ class SlotReconciler:
             if not (keeps_old and current.status.state is TaskState.RUNNING):
                 self._hand_over(slot, current)
         elif may_create and not self.needs_update(slot):
-            self._replace_latest(slot)
+            latest = slot.latest
+            if latest and waiting_parts.waits_for_reboot(self.state, self.service, latest):
+                self._stop_with_site(slot)
+            else:
+                self._replace_latest(slot)
 
     def replace_outdated(self, slot: Slot) -> None:
         """Create the replacement of an outdated task that runs."""
@@ -244,6 +248,13 @@ class SlotReconciler:
         for task in list(filter(self._is_outdated_running, slot.active))[1:]:
             slot.set_desired(task, TaskState.SHUTDOWN, self.now)
 
+    def _stop_with_site(self, slot: Slot) -> None:
+        """Stop a part of a site in its turn, and create no replacement yet."""
+        self.wake_times.append(after(self.now, waiting_parts.RECHECK_NS))
+        for task in slot.active:
+            if self._have_dependents_left(task, _AT_ONCE):
+                slot.set_desired(task, TaskState.SHUTDOWN, self.now)
+
     def _replace_latest(self, slot: Slot) -> None:
         """Create the current task of a slot that has none."""
         latest = slot.stored[-1] if slot.stored else None
@@ -351,7 +362,7 @@ class SlotReconciler:
         if finds_no_node and self.is_on_drained_node(old):
             # all tasks that storage keeps on the node stop, whatever their order
             must_stop = not is_start_first or bool(self._places.needs_of(old))
-            return must_stop and self._have_dependents_left(old, replacement)
+            return must_stop and self._have_dependents_left(old, replacement.meta.created_at)
         if is_start_first:
             is_no_better = replacement.status.awaits_ports and bool(old.status.closed_ports)
             return is_no_better and self.is_on_drained_node(old)
@@ -359,9 +370,9 @@ class SlotReconciler:
             return True  # scaled to one meanwhile; the node lets the replacement wait for this stop
         return state >= TaskState.READY and replacement.start_after <= self.now
 
-    def _have_dependents_left(self, old: Task, replacement: Task) -> bool:
+    def _have_dependents_left(self, old: Task, began_at: Timestamp) -> bool:
         """Whether a drained node no longer needs a task; if not, the limit joins `wake_times`."""
-        deadline = drain_order.needed_until(self.state, old, replacement.meta.created_at)
+        deadline = drain_order.needed_until(self.state, old, began_at)
         if deadline > self.now:
             self.wake_times.append(deadline)
         return deadline <= self.now

@@ -1,6 +1,6 @@
 """Finds the data that keeps services on nodes, for a drain and for a reboot."""
 
-from collections.abc import Iterable
+from collections.abc import Collection, Iterable
 from typing import NamedTuple
 
 from stack.engine.client import EngineClient
@@ -9,10 +9,14 @@ from stack.errors import NotFound
 
 
 class NodeData(NamedTuple):
-    """The volumes and the mounted paths in which services keep data, as the API lists them."""
+    """The volumes and the mounted paths in which services keep data, as the API lists them.
+
+    The services in `waiting_parts`, of all nodes, stay with their site's data during a reboot.
+    """
 
     volumes: list[Json]
     paths: list[Json]
+    waiting_parts: Collection[str] = ()
 
 
 def data_on(client: EngineClient, nodes: Iterable[Node]) -> NodeData:
@@ -27,4 +31,4 @@ def data_on(client: EngineClient, nodes: Iterable[Node]) -> NodeData:
         return [one for one in listed.get(kind, ()) if one["NodeID"] in ids and one["Services"]]
 
     volumes = [volume for volume in in_use("Volumes") if volume["Use"] == "data"]
-    return NodeData(volumes=volumes, paths=in_use("Paths"))
+    return NodeData(volumes, in_use("Paths"), listed.get("WaitingParts", ()))

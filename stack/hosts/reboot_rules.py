@@ -56,6 +56,7 @@ def left_stopped(now: Snapshot, at_first: Mapping[str, int]) -> list[str]:
 def still_moving(now: Snapshot, node_id: str) -> list[str]:
     """Return the services whose tasks have yet to end on a drained node, and need not stay."""
     staying = {one["ID"] for one in now.services if "Global" in one["Spec"]["Mode"]}
+    staying |= {one["ID"] for one in now.services if _name(one) in now.data.waiting_parts}
     names = {one["ID"]: _name(one) for one in now.services}
     unplaced = _unplaced_slots(now)
     moving = set()
@@ -183,6 +184,9 @@ def _effect_on(now: Snapshot, service: Service, node: Node, moving: Sequence[str
         return f"{loss}, as its data is there: {', '.join(staying)}"
     if own:
         return f"is interrupted while its data moves: {', '.join(own)}"
+    is_data_staying = any(one["Name"] not in moving for one in data)
+    if _name(service) in now.data.waiting_parts and is_data_staying:
+        return f"{loss}, as the data of its site is there"
     places = _other_places(now, service, node["ID"])
     if not places:
         return f"{loss}, as no other node can take over"

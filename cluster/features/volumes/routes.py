@@ -50,6 +50,7 @@ from cluster.model.stack import stack_of
 from cluster.model.token import DeployToken
 from cluster.model.units import Timestamp
 from cluster.model.volume import SaveOptions, VolumeJob
+from cluster.orchestrator.waiting_parts import parts_that_would_wait
 from cluster.runtime.computation import compute
 from cluster.store.audit_log import record_volume
 from cluster.store.state import ClusterState
@@ -459,6 +460,9 @@ def _answer(
     answer["ArchiveFormat"] = _archive_format(state)
     if paths := list(paths_json(state)):
         answer["Paths"] = paths
+    waiting = parts_that_would_wait(state) if is_own is None else ()  # tokens reboot no nodes
+    if names := sorted(service.spec.name for service in waiting):
+        answer["WaitingParts"] = names
     for listing in listings:
         answer |= listing(state, now, is_own)
     return answer | {"Unreported": sorted(n.shown_name for n in state.nodes if n.volumes is None)}

@@ -75,7 +75,7 @@ class TestThreeManagers:
         steps = ("installing", "draining", "refusing", "stopping", "backing up the last", "reboot")
         places = [said.index(f"h2  {step}") for step in steps]
         assert places == sorted(places)
-        assert "warning" not in said
+        assert "lack the last writes" not in said
         assert site.node_specs() == specs
         assert nodes_with(site, "shop_data") == ["h2"]
 

@@ -214,3 +214,14 @@ def test_the_backup_after_the_stop_leaves_out_services_with_a_dump() -> None:
     add_data(now, "uploads", "web")
     listed = [{"Name": name} for name in ("data", "log", "uploads", "elsewhere")]
     assert rules.stopped_volumes(now, "h1", listed) == [{"Name": "uploads"}]
+
+
+def test_a_part_of_a_site_is_down_with_its_data_unless_that_moves() -> None:
+    now = cluster()
+    now = now._replace(data=now.data._replace(waiting_parts=["web"]))
+    add_service(now, "web", "h1")
+    add_data(now, "data", "db")
+    assert said(now) == "web is down until h1 is back, as the data of its site is there"
+    assert "may be interrupted" in said(now, moves_all=True)
+    assert rules.still_moving(now, "h1") == []
+    assert rules.still_leaving(now, "h1") == ["web"]
