@@ -2,7 +2,7 @@
 
 A site with PostgreSQL goes through each event under Compose and on three nodes. The cluster may
 fail no more requests and lose no write, and its reports must be true. The events that strike a
-whole server come last, one at a time. Needs root.
+whole server follow, one at a time, and patching comes last. Needs root.
 """
 
 import argparse
@@ -15,7 +15,8 @@ from tools.lab.ending import until_signal
 from tools.lab.evidence import save_evidence
 from tools.lab.host import ROOT
 from tools.lab.lab import Lab
-from tools.visitors import table
+from tools.visitors import patching, table
+from tools.visitors.booting_servers import booted
 from tools.visitors.comparison import Case, compare
 from tools.visitors.events import EVENTS, name_of
 from tools.visitors.project import FORMS
@@ -25,9 +26,10 @@ from tools.visitors.servers import COMPOSE_HOST, Servers, serving, start_hosts
 
 JOBS = 6
 """So many cases at a time leave two cores mostly idle."""
+_BOOTING_ENGINE = "20.10"
 _EVENTS = {name_of(event): event for event in EVENTS}
 _SERVER_EVENTS = {event.name: event for event in SERVER_EVENTS}
-_NAMES = (*_EVENTS, *_SERVER_EVENTS)
+_NAMES = (*_EVENTS, *_SERVER_EVENTS, patching.NAME)
 
 
 def soak(cases: Sequence[Case], servers: Servers, jobs: int) -> list[str]:
@@ -60,6 +62,22 @@ def soak_servers(cases: Sequence[ServerCase], servers: Servers) -> list[str]:
     return violations
 
 
+def soak_patching(forms: Sequence[str], options: argparse.Namespace, directory: Path) -> list[str]:
+    """Print the table of the patching, and return the rules that it has broken."""
+    directory.mkdir()
+    with Lab("patching", subnet="10.110.0.0/24") as lab:
+        lab.down()  # what a run that was killed has left
+        lab.checkout = options.checkout.resolve()
+        engine = (options.engine or _BOOTING_ENGINE).partition(",")[0]
+        with booted(lab, directory, engine) as servers:
+            outcome = patching.patch(servers, forms)
+    print(table.PATCHING_HEAD)
+    for form, records in outcome.records.items():
+        print(table.patching_lines(patching.NAME, form, *records))
+    print()
+    return [f"{patching.NAME}: {text}" for text in patching.violations(outcome)]
+
+
 def main() -> int:
     """Run the soak test in a lab of its own."""
     options = _options()
@@ -78,18 +96,21 @@ def main() -> int:
     results.mkdir(parents=True, exist_ok=True)
     directory = Path(tempfile.mkdtemp(prefix="visitors-", dir=results))
     print(f"The projects, requests, reports and logs are kept in {directory}\n", flush=True)
-    with Lab("visitors", subnet="10.110.0.0/24", engine=options.engine) as lab:
-        lab.down()  # what a run that was killed has left
-        lab.checkout = options.checkout.resolve()
-        try:
-            start_hosts(lab)
-            with serving(lab, COMPOSE_HOST, directory) as servers:
-                if cases:
-                    violations += soak(cases, servers, options.jobs)
-                if server_cases:
-                    violations += soak_servers(server_cases, servers)
-        finally:
-            save_evidence(lab, directory)
+    if cases or server_cases:
+        with Lab("visitors", subnet="10.110.0.0/24", engine=options.engine) as lab:
+            lab.down()  # what a run that was killed has left
+            lab.checkout = options.checkout.resolve()
+            try:
+                start_hosts(lab)
+                with serving(lab, COMPOSE_HOST, directory) as servers:
+                    if cases:
+                        violations += soak(cases, servers, options.jobs)
+                    if server_cases:
+                        violations += soak_servers(server_cases, servers)
+            finally:
+                save_evidence(lab, directory)
+    if patching.NAME in names:
+        violations += soak_patching(forms, options, directory / patching.NAME)
     for violation in violations:
         print(f"FAILED: {violation}")
     if violations:
@@ -101,6 +122,7 @@ def main() -> int:
 def _options() -> argparse.Namespace:
     listed = "".join(f"\n  {name:<26}{event.__doc__}" for name, event in _EVENTS.items())
     listed += "".join(f"\n  {event.name:<26}{event.summary}" for event in SERVER_EVENTS)
+    listed += f"\n  {patching.NAME:<26}{patching.SUMMARY}"
     parser = argparse.ArgumentParser(
         "scripts/soak visitors",
         description=__doc__,

@@ -13,7 +13,7 @@ from pathlib import Path
 from tools.lab.cluster import wait_for
 from tools.lab.host import LabError
 from tools.visitors.records import Reading
-from tools.visitors.servers import Servers, output_of, stack
+from tools.visitors.servers import Servers, output_of
 
 _WEBHOOK_PORT = "8000"
 _ABOUT_THE_PAST = re.compile(r"service \S+: a task has failed (\d+ times|soon after its update)")
@@ -32,7 +32,7 @@ class Reports:
     @contextmanager
     def receiving_alerts(self) -> Iterator[None]:
         """Give the cluster a webhook for as long as the context lasts."""
-        lab = self._servers.lab
+        stack = self._servers.stack
         client = self._servers.client
         program = str(Path(__file__).with_name("webhook.py"))
         command = client.argv(sys.executable, "-P", program, client.address, _WEBHOOK_PORT)
@@ -40,11 +40,11 @@ class Reports:
         with self._alerts.open("a") as log, subprocess.Popen(command, stdout=log) as webhook:
             try:
                 wait_for("the webhook", lambda: client.run("ss", "-Hltn").stdout)
-                output_of(stack(lab, "alert", "add", url))
+                output_of(stack("alert", "add", url))
                 yield
             finally:
                 webhook.terminate()
-                stack(lab, "alert", "rm", *stack(lab, "alert", "ls", "-q").stdout.split())
+                stack("alert", "rm", *stack("alert", "ls", "-q").stdout.split())
 
     def read(self, source: str, name: str) -> Reading:
         """Return what one of `rules.SOURCES` says about a stack now."""
@@ -65,7 +65,7 @@ class Reports:
         return [problem for message in messages for problem in json.loads(message)["firing"]]
 
     def _status(self, name: str) -> tuple[str, ...]:
-        done = stack(self._servers.lab, "status", "--json", name)
+        done = self._servers.stack("status", "--json", name)
         if done.returncode:
             return (done.stderr.strip(),)
         return tuple(
@@ -79,7 +79,7 @@ class Reports:
         with self._doctor_lock:
             if self._diagnosis.began_s < asked_s:
                 began_s = time.monotonic()
-                done = stack(self._servers.lab, "cluster", "doctor", "--json")
+                done = self._servers.stack("cluster", "doctor", "--json")
                 if not done.stdout:
                     raise LabError(f"the doctor gave no findings: {done.stderr}")
                 findings = json.loads(done.stdout)

@@ -5,7 +5,7 @@ had been sent, and not yet answered, when the event struck a container with a si
 """
 
 from collections.abc import Iterator, Sequence
-from itertools import groupby
+from itertools import groupby, pairwise
 
 from tools.visitors.project import IMPORTED_ORDERS
 from tools.visitors.records import Deployment, Reading, Record, Request, Span
@@ -13,6 +13,8 @@ from tools.visitors.records import Deployment, Reading, Record, Request, Span
 SOURCES = ("status", "doctor", "alerts")
 TIE_REQUESTS = 2
 """Equal outages differ by a request at either end, as the two visitors are not in step."""
+HANG_S = 5
+"""A site that takes longer to answer counts as down in `down_s`, as the proxy holds requests."""
 ALERT_DELAY_S = 140
 """As the manual says: a problem lasts a minute and may wait another, each seen within 10 s."""
 
@@ -87,6 +89,16 @@ def outages(requests: Sequence[Request]) -> Iterator[Span]:
         if has_failed:
             times = [request.sent_s for request in group]
             yield Span(times[0], times[-1])
+
+
+def down_s(record: Record) -> float:
+    """Return for how long the site was down or hung in all; a request counts until the next one."""
+    telling = [request for request in public_requests(record) if request.needs_database]
+    return sum(
+        later.sent_s - request.sent_s
+        for request, later in pairwise(telling)
+        if request.error or request.ended_s - request.sent_s > HANG_S
+    )
 
 
 def due_readings(record: Record, source: str) -> list[Reading]:

@@ -39,6 +39,21 @@ class Servers:
     directory: Path
     certificate: Path
 
+    def stack(self, *arguments: str, host: int = MANAGER, directory: Path = ROOT) -> Done:
+        """Run the client against a host's stackd."""
+        return stack(self.lab, *arguments, host=host, directory=directory)
+
+    def compose(self, *arguments: str, directory: Path) -> Done:
+        """Run Docker Compose against the engine of its server."""
+        program = str(tool("compose") / "cli-plugins/docker-compose")
+        host = self.compose_host
+        engine = f"DOCKER_HOST=unix://{self.lab.host(host).engine_socket}"
+        return _in_shell(self.lab, host, directory, "env", engine, program, *arguments)
+
+    def start_proxy(self) -> None:
+        options = ("--image", IMAGE, *NO_REGISTRY, "--ca", "local")
+        output_of(self.stack("proxy", "up", *options, "--certificate", str(self.certificate)))
+
 
 def start_hosts(lab: Lab) -> None:
     """Start three managers with encryption, as `stack node add` makes them, and Compose's server."""
@@ -57,28 +72,26 @@ def start_hosts(lab: Lab) -> None:
 def serving(lab: Lab, compose_host: int, directory: Path) -> Iterator[Servers]:
     """Start the reverse proxy of a running cluster, and plug the client in."""
     import_caddy(lab)
+    with ClientHost(lab).plugged_in() as client:
+        servers = Servers(lab, compose_host, client, directory, make_certificate(directory))
+        servers.start_proxy()
+        yield servers
+
+
+def make_certificate(directory: Path) -> Path:
+    """Write a certificate for all domains in `ZONE`, with its key."""
     made = run(
         "openssl", "req", "-x509", "-newkey", "ec", "-pkeyopt", "ec_paramgen_curve:P-256", "-nodes",
         "-days", "90", "-subj", "/CN=site", "-addext", f"subjectAltName=DNS:*.{ZONE}", "-keyout", "-",
     )  # fmt: skip
     certificate = directory / "site.pem"
     certificate.write_text(made.stdout)
-    options = ("--image", IMAGE, *NO_REGISTRY, "--ca", "local", "--certificate", str(certificate))
-    output_of(stack(lab, "proxy", "up", *options))
-    with ClientHost(lab).plugged_in() as client:
-        yield Servers(lab, compose_host, client, directory, certificate)
+    return certificate
 
 
 def stack(lab: Lab, *arguments: str, host: int = MANAGER, directory: Path = ROOT) -> Done:
     """Run the client of the same checkout as the lab's daemons."""
     return _in_shell(lab, host, directory, str(lab.checkout / ".venv/bin/stack"), *arguments)
-
-
-def compose(lab: Lab, *arguments: str, host: int, directory: Path) -> Done:
-    """Run Docker Compose against a host's engine."""
-    program = str(tool("compose") / "cli-plugins/docker-compose")
-    engine = f"DOCKER_HOST=unix://{lab.host(host).engine_socket}"
-    return _in_shell(lab, host, directory, "env", engine, program, *arguments)
 
 
 def output_of(done: Done) -> str:

@@ -9,7 +9,7 @@ from urllib.parse import quote
 from tools.lab.cluster import HOSTS, MANAGER, Container
 from tools.lab.programs import tool
 from tools.visitors.project import WEB_PORT
-from tools.visitors.servers import NO_REGISTRY, ZONE, Done, Servers, compose, output_of, stack
+from tools.visitors.servers import NO_REGISTRY, ZONE, Done, Servers, output_of
 from tools.workloads.proxy_lab import IMAGE
 
 HTTPS_PORT = 443
@@ -109,7 +109,7 @@ class ComposeSide(Side):
         output_of(self.command("restart", "web"))
 
     def _run(self, *arguments: str) -> Done:
-        return compose(self.servers.lab, *arguments, host=self.hosts[0], directory=self.directory)
+        return self.servers.compose(*arguments, directory=self.directory)
 
     def _labels(self, service: str) -> list[str]:
         return [f"com.docker.compose.project={self.name}", f"com.docker.compose.service={service}"]
@@ -143,7 +143,7 @@ class ClusterSide(Side):
         output_of(self.command("volume", "move", f"{self.name}_uploads", f"h{target}"))
 
     def _run(self, *arguments: str) -> Done:
-        return stack(self.servers.lab, *arguments, host=self.command_host, directory=self.directory)
+        return self.servers.stack(*arguments, host=self.command_host, directory=self.directory)
 
     def _labels(self, service: str) -> list[str]:
         return [f"com.docker.swarm.service.name={self.name}_{service}"]

@@ -26,6 +26,12 @@ CAUSE: whether all reports that had to name it did so
 LOCK: from the power cut until another replica got the lock"""
 
 
+_PATCHING_LINE = "{:<16} {:<6} {:<8} {:>11} {:>13} {:>12} {:>6}"
+PATCHING_HEAD = _PATCHING_LINE.format(
+    "EVENT", "FORM", "SIDE", "FAILED", "LONGEST WAIT", "LOST WRITES", "DOWN"
+)
+
+
 def lines(event: str, form: str, compose: Record, cluster: Record) -> str:
     """Return the line of Compose, and that of the cluster."""
     truths = [_truth(cluster, source) for source in rules.SOURCES]
@@ -52,6 +58,14 @@ def server_lines(
         lock,
     )
     return f"{first.rstrip()}\n{second.rstrip()}"
+
+
+def patching_lines(event: str, form: str, compose: Record, cluster: Record) -> str:
+    """Return the two lines of a site whose servers have rebooted."""
+    theirs = (*_server_figures(compose), f"{rules.down_s(compose):.0f} s")
+    ours = (*_server_figures(cluster), f"{rules.down_s(cluster):.0f} s")
+    first = _PATCHING_LINE.format(event, form, "Compose", *theirs)
+    return f"{first}\n{_PATCHING_LINE.format('', '', 'cluster', *ours)}"
 
 
 def _server_figures(record: Record) -> list[str]:

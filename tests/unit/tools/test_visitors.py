@@ -5,7 +5,7 @@ from collections.abc import Collection
 
 import pytest
 
-from tools.visitors import rules, server_rules, table
+from tools.visitors import patching, rules, server_rules, table
 from tools.visitors.project import IMPORTED_ORDERS
 from tools.visitors.records import Deployment, FaultRecord, Finding, Reading, Record, Request, Span
 from tools.visitors.reports import open_alerts, problems_of
@@ -218,3 +218,26 @@ def test_the_balancer_changes_after_two_checks_in_a_row_and_uses_all_if_all_fail
     assert after("a", False) == ["b"]
     assert after("b", False, False) == ["a", "b"]
     assert after("a", True, True) == ["a"]
+
+
+def test_patching_may_cost_ten_seconds_more_in_all_outages_and_no_alert() -> None:
+    def down_in(*spans: range) -> Record:
+        failed = {second for span in spans for second in span}
+        requests = [
+            Request(second, "read", second, second, error="status 500" if second in failed else "")
+            for second in range(100)
+        ]
+        return Record(requests=requests, orders=list(IMPORTED_ORDERS))
+
+    def broken(cluster: Record, *alerts: str) -> list[str]:
+        outcome = patching.Outcome({"plain": (down_in(range(20)), cluster)}, list(alerts))
+        return list(patching.violations(outcome))
+
+    assert broken(down_in(range(15), range(50, 65))) == []
+    assert broken(down_in(range(15), range(50, 66))) == [
+        "plain: the site was down for 31 s, and 20 s under Compose"
+    ]
+    held = down_in(range(30))
+    held.requests[50] = Request(50, "read", 50, 60)
+    assert len(broken(held)) == 1
+    assert broken(down_in(), "node h2 is down") == ["an alert was sent: node h2 is down"]
