@@ -47,6 +47,7 @@ from cluster.features.backups.leader import recovery, runs
 from cluster.features.backups.leader.control import BackupControl
 from cluster.features.backups.leader.preview_data import PreviewData
 from cluster.features.backups.restore_steps import FETCH_FEATURE, RESTING_FEATURE
+from cluster.features.backups.routes.node_loss import MeasuredUse
 from cluster.features.backups.rules.groups import with_backups
 from cluster.features.previews import leader as preview_leader
 from cluster.features.run.leader import RunLeases
@@ -63,6 +64,7 @@ from cluster.model.task_state import TaskState
 from cluster.model.units import Timestamp
 from cluster.model.volume_exchange import EXCHANGES
 from cluster.rpc.messages import SessionRequest, TaskStatusUpdate
+from cluster.runtime.extension_point import ExtensionPoint
 from cluster.runtime.log import LEVELS, log
 from cluster.store.formats import FORMAT_FEATURES
 from cluster.store.state import ClusterState
@@ -389,6 +391,7 @@ class Leader:
         leases = RunLeases(store, clock)
         self.parts = {VolumeControl: volumes, BackupControl: backups, RunLeases: leases}
         self.parts[PreviewData] = PreviewData(store, volumes, backups.restores)
+        self.parts[MeasuredUse] = MeasuredUse(ExtensionPoint(dict))
         manager: Any = SimpleNamespace(store=store, clock=clock, requests=requests)
         manager.part = lambda kind: self.parts.get(kind, _NoImagesOrLogs())
         remover = preview_leader.PreviewRemover(manager)
