@@ -40,8 +40,9 @@ def plan_growth(nodes: Sequence[Node]) -> Growth:
 
 
 def plan_pair(nodes: Sequence[Node]) -> Growth:
-    """Choose the worker of a cluster that has two nodes."""
-    return _plan(nodes, PAIR) if len(nodes) == PAIR else Growth()
+    """Choose the worker of a cluster that has two nodes, if each can run the other's tasks."""
+    are_active = all(node["Spec"].get("Availability", "active") == "active" for node in nodes)
+    return _plan(nodes, PAIR) if len(nodes) == PAIR and are_active else Growth()
 
 
 def offer(growth: Growth, cluster: Json) -> str:

@@ -77,6 +77,7 @@ def test_the_offer_names_autolock_if_it_is_on(is_locking: bool) -> None:
     [
         ([FIRST, node("b")], "b"),
         ([FIRST], ""),
+        ([FIRST, {**node("b"), "Spec": {"Role": "worker", "Availability": "pause"}}], ""),
         ([FIRST, node("b", "manager")], ""),
         ([FIRST, node("b", state="down")], ""),
         ([FIRST, node("b", version="0.4.0")], ""),
