@@ -121,7 +121,7 @@ def test_a_new_cluster_restores_the_backups_that_a_worker_has_kept(shop: Shop) -
     shop.hosts.run("h2", f"stack cluster init --encrypt --advertise-addr {address}")
     shop.stack("cluster", "use", "root@h2")
     assert "shop_data" in shop.stack("backup", "ls")
-    shop.stack("backup", "restore", "shop_data")
+    shop.stack("backup", "restore", "shop_data", "--from-node", "h2")
     shop.deploy_from_project("h2", {"backups": 1})
     shop.wait_for_page("h2")
     assert shop.rows("h2") == backed_up
@@ -131,7 +131,7 @@ def test_a_single_server_comes_back_on_a_new_one_from_its_off_site_backup(
     shop: Shop, archive: Path
 ) -> None:
     shop.open_on_first_host({"offsite": True})
-    shop.hosts.run("h1", f"mkdir {SHARE}; {PASSPHRASE} stack backup offsite set {SHARE}/shop")
+    shop.hosts.run("h1", f"mkdir {SHARE}; {PASSPHRASE} stack backup offsite set {SHARE}")
     backed_up = shop.add_rows("h1")
     shop.stack("backup", "offsite", "run")
     shop.add_rows("h1")
@@ -139,11 +139,12 @@ def test_a_single_server_comes_back_on_a_new_one_from_its_off_site_backup(
     shop.hosts.lab.poweroff("h1")
 
     began_at_s = time.monotonic()
+    shop.hosts.install("h2", "restic")
     shutil.copy(archive, shop.hosts.path_in("h2", "/root/stackyard.tar.gz"))
     shop.hosts.run(
         "h2", "tar -xf /root/stackyard.tar.gz -C /opt; /opt/stackyard-*/bin/stackd install"
     )
-    options = f"--from {SHARE}/shop --all-lost --advertise-addr {shop.hosts.lab.host('h2').address}"
+    options = f"--from {SHARE} --all-lost --advertise-addr {shop.hosts.lab.host('h2').address}"
     print(shop.hosts.run("h2", f"{PASSPHRASE} stack backup cluster restore {options}"))
     shop.wait_for_page("h2")
     assert shop.rows("h2") == backed_up
