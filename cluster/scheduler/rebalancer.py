@@ -32,7 +32,7 @@ SPREAD = "spread"
 
 
 class Rebalancer:
-    """Moves running tasks on request, one at a time; one key."""
+    """Moves running tasks on request, one task or site at a time; one key."""
 
     name = "rebalancer"
     writes = frozenset({"Cluster.rebalancing", "Task.is_moving"})
