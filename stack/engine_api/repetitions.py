@@ -1,11 +1,11 @@
-"""Joins the problems that have one cause, for the doctor's table and the text of an alert.
+"""Joins the problems that have one cause, for the doctor's table, the dashboard and alerts.
 
 Programs still get each problem by itself.
 """
 
 import re
-from collections.abc import Iterable, Sequence
-from typing import Final, NamedTuple
+from collections.abc import Iterable, Mapping, Sequence
+from typing import Any, Final, NamedTuple
 
 from stack.engine_api.wording import name_some
 
@@ -25,6 +25,19 @@ class Statement(NamedTuple):
     text: str
     remedy: str = ""
     takes_nodes: bool = False
+
+
+def joined_findings(findings: Iterable[Mapping[str, Any]]) -> list[dict[str, str]]:
+    """Return the doctor's findings, as the API lists them, in rows that say each cause once."""
+    statements = []
+    for one in findings:
+        kind = (one["Severity"], one["Check"])
+        takes_nodes = one["Check"] == "reboot" and one["Remedy"].endswith(f" {one['Node']}")
+        statements.append(Statement(kind, one["Node"], one["Text"], one["Remedy"], takes_nodes))
+    return [
+        {"Severity": severity, "Check": check, "Node": node, "Text": text, "Remedy": remedy}
+        for (severity, check), node, text, remedy, _ in said_once(statements)
+    ]
 
 
 def said_once(statements: Iterable[Statement]) -> list[Statement]:

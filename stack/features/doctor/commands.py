@@ -1,7 +1,7 @@
 """``stack cluster doctor``: has all nodes diagnose problems, and prints their findings."""
 
 import contextlib
-from collections.abc import Iterator, Sequence
+from collections.abc import Iterator
 from urllib.parse import quote
 
 import click
@@ -12,8 +12,8 @@ from stack.console.output.rows import table_columns
 from stack.console.output.tables import Listing, list_options
 from stack.console.terminal import say
 from stack.engine.client import EngineClient
-from stack.engine.payloads import Json, node_name
-from stack.engine_api.repetitions import Statement, said_once
+from stack.engine.payloads import node_name
+from stack.engine_api.repetitions import joined_findings
 from stack.engine_api.well_known import (
     DEFAULT_ENCRYPTION_PORT,
     ENCRYPT_LABEL,
@@ -52,7 +52,7 @@ def doctor(client: EngineClient, *, strict: bool, if_lost: str, listing: Listing
     is_for_people = listing.form == "table" and not listing.quiet
     problems = [one for one in found if one["Severity"] != "note"]
     if is_for_people and found:
-        listing.show(_joined(found), _COLUMNS, "Node", sentences=2)
+        listing.show(joined_findings(found), _COLUMNS, "Node", sentences=2)
     elif not is_for_people:
         listing.show(problems if listing.quiet else found, _COLUMNS, "Node", sentences=2)
     affects_visitors = any(one.get("AffectsVisitors") for one in found)
@@ -66,19 +66,6 @@ def doctor(client: EngineClient, *, strict: bool, if_lost: str, listing: Listing
     failures = problems if strict else [one for one in problems if one["Severity"] == "error"]
     if failures:
         raise StackError(f"{counted(len(failures), 'problem' if strict else 'error')} found")
-
-
-def _joined(found: Sequence[Json]) -> list[Json]:
-    """Return rows for people, in which each cause comes once."""
-    statements = []
-    for one in found:
-        kind = (one["Severity"], one["Check"])
-        takes_nodes = one["Check"] == "reboot" and one["Remedy"].endswith(f" {one['Node']}")
-        statements.append(Statement(kind, one["Node"], one["Text"], one["Remedy"], takes_nodes))
-    return [
-        {"Severity": severity, "Check": check, "Node": node, "Text": text, "Remedy": remedy}
-        for (severity, check), node, text, remedy, _ in said_once(statements)
-    ]
 
 
 def _show_loss(client: EngineClient, node: str, listing: Listing, *, is_strict: bool) -> None:

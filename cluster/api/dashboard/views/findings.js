@@ -27,7 +27,7 @@ async function diagnose() {
   if (lastDiagnosis.get().isRunning) return;
   lastDiagnosis.set({ ...lastDiagnosis.get(), isRunning: true });
   try {
-    const findings = await send("POST", "/stackyard/diagnosis");
+    const findings = await send("POST", "/stackyard/diagnosis", undefined, { joined: 1 });
     lastDiagnosis.set({ findings, at: serverTime(), isRunning: false });
   } catch (error) {
     lastDiagnosis.set({ ...lastDiagnosis.get(), isRunning: false });
@@ -51,7 +51,7 @@ export function Findings({ findings, at, good }) {
   return html`<${Card} title="Findings" aside=${aside}>
     <ul class="findings rows">
       ${sorted.map(
-        (one) => html`<li key=${`${one.Check} ${one.NodeID} ${one.Text}`}>
+        (one) => html`<li key=${`${one.Check} ${one.Node} ${one.Text}`}>
           <p><${StateDot} state=${one.Severity} /> <b>${one.Node || "Cluster"}</b> <span class="muted">${one.Check}</span></p>
           <p>${one.Text}</p>
           ${one.Remedy && html`<p class="muted">${one.Remedy}</p>`}

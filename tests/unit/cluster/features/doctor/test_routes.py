@@ -1,11 +1,23 @@
-"""The counters of a network from all its nodes, in the API's form."""
+"""The doctor's findings and the counters of a network, in the API's form."""
 
 from __future__ import annotations
 
+from cluster.model.diagnosis import Finding
 from tests.compat.memory_node import MANAGER_ID, WORKER_ID, MemoryNode
 from tests.unit.cluster.api.api_client import Client
 
 NOTHING = {"SentBytes": 0, "SentPackets": 0, "ReceivedBytes": 0, "ReceivedPackets": 0}
+
+
+async def test_findings_with_one_cause_are_joined_only_on_request(manager, local_node) -> None:
+    async def diagnose(on_leader):
+        return [Finding("note", "engine", name, name, "is old", "upgrade") for name in ("h1", "h2")]
+
+    local_node.diagnose = diagnose
+    _, found = await manager("POST", "/stackyard/diagnosis")
+    assert [one["NodeID"] for one in found] == ["h1", "h2"]
+    _, joined = await manager("POST", "/stackyard/diagnosis?joined=1")
+    assert [(one["Node"], one["Text"]) for one in joined] == [("h1, h2", "is old")]
 
 
 async def test_counters_are_listed_by_node_and_missing_nodes_are_named(manager: Client) -> None:
