@@ -6,7 +6,7 @@ the reason. For a while it then gets a short timeout, so that it does not delay 
 """
 
 import asyncio
-from collections.abc import Mapping, Sequence, Set
+from collections.abc import Iterable, Mapping, Sequence, Set
 from math import ceil
 from typing import Final
 
@@ -63,10 +63,11 @@ class UsageQueries:
         self._collected_s = -SHARED_S  # monotonic
 
     async def usage(self) -> Reports:
-        """Return the samples of all nodes, at most a second old."""
-        nodes = sorted(self._store.view().nodes, key=lambda node: (node.hostname, node.id))
+        """Return the samples of all nodes, at most a second old, by the nodes' present states."""
         async with self._running:
-            if self._clock.monotonic_s() - self._collected_s >= SHARED_S:
+            nodes = sorted(self._store.view().nodes, key=lambda node: (node.hostname, node.id))
+            is_recent = self._clock.monotonic_s() - self._collected_s < SHARED_S
+            if not is_recent or _states(nodes) != _states(node for node, _ in self._newest):
                 order = UsageOrder(id=self._new_id())
                 self._newest = await self._run({node.id: order for node in nodes}, nodes)
                 self._collected_s = self._clock.monotonic_s()
@@ -144,6 +145,10 @@ def times_of(now_s: float, since_s: float, points: int) -> UsageTimes:
     end = ceil(recorded_until / step) * step
     count = min(points, (end - begin) // step)
     return UsageTimes(start=end - count * step, step_s=step, count=count)
+
+
+def _states(nodes: Iterable[Node]) -> dict[NodeId, str]:
+    return {node.id: node.status.state for node in nodes}
 
 
 def _absence(node: Node) -> str:

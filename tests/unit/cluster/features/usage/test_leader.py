@@ -137,6 +137,20 @@ async def test_viewers_share_a_sample_for_a_second(store, dispatcher) -> None:
     assert peer.messages == 3, "the end of a query is no news to a node"
 
 
+@leading(node("w1"))
+async def test_a_node_that_went_down_during_a_shared_query_is_called_down(store, dispatcher):
+    peer = Measured(dispatcher, "w1", None)
+    async with asyncio.TaskGroup() as group:
+        life = group.create_task(peer.run())
+        await asyncio.sleep(0.1)
+        group.create_task(usage_of(store, dispatcher).usage())
+        await asyncio.sleep(1)
+        life.cancel()
+        await peer.goodbye(is_leaving=True)
+        [(_, report)] = await usage_of(store, dispatcher).usage()
+    assert report.error == "it is down"
+
+
 @leading(*(node(f"w{i}") for i in (1, 2, 3)))
 async def test_the_history_of_a_service_is_the_sum_over_nodes(store, dispatcher) -> None:
     peers = [
