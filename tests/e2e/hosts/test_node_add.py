@@ -396,11 +396,15 @@ def test_without_the_first_host_the_laptop_deploys_and_one_alert_is_sent_and_res
 ) -> None:
     hosts, log = site.hosts, site.hosts.home / "alerts"
 
+    def is_standing(line: str) -> bool:
+        """The hosts see the disk of this machine, and the shop's published port passes ufw."""
+        return "is filling up" in line or "although ufw closes it" in line
+
     def alerts() -> list[dict[str, list[str]]]:
         received = [json.loads(line) for line in log.read_text().split("\n")[:-1]]
         for one in received:
-            for kind in ("firing", "resolved"):  # the hosts see the disk of this machine
-                one[kind] = [line for line in one[kind] if "is filling up" not in line]
+            for kind in ("firing", "resolved"):
+                one[kind] = [line for line in one[kind] if not is_standing(line)]
         return [one for one in received if one["firing"] or one["resolved"]]
 
     receiving = hosts.argv_on_laptop(sys.executable, "-c", RECEIVER)

@@ -86,7 +86,8 @@ class Doctor:
 
         Each call examines the state. The nodes are asked only now and then, and what they have
         reported last is included until the next time. That comes early if a node was away at the
-        last query and is back, as its problems would otherwise seem to have ended.
+        last query and is back, as its problems would otherwise seem to have ended. Such a node
+        is soon asked again, because a host that has just booted does not show all of them yet.
         """
         of_nodes: dict[str, Finding] = {}  # by subject, what only the last query of nodes found
         ask_at_s = self._clock.monotonic_s()
@@ -96,7 +97,8 @@ class Doctor:
             nonlocal of_nodes, ask_at_s, away
             nodes = self._store.view().nodes
             away_now = {node.id for node in nodes if node.status.state != "ready"}
-            is_due = self._clock.monotonic_s() >= ask_at_s or not away <= away_now
+            has_returned = not away <= away_now
+            is_due = self._clock.monotonic_s() >= ask_at_s or has_returned
             asked = await self._ask_nodes() if is_due else ()
             in_state = {problem.subject: problem for problem in await self._findings(None, {})}
             if is_due:
@@ -104,7 +106,7 @@ class Doctor:
                     problem.subject: problem for problem in asked if problem.subject not in in_state
                 }
                 has_changed = latest.keys() != of_nodes.keys()
-                pause_s = CONFIRM_AFTER_S if has_changed else ASK_EVERY_S
+                pause_s = CONFIRM_AFTER_S if has_changed or has_returned else ASK_EVERY_S
                 of_nodes = latest
                 away = away_now
                 ask_at_s = self._clock.monotonic_s() + pause_s

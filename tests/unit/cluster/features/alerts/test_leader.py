@@ -93,6 +93,18 @@ async def test_what_only_nodes_see_is_reported_once_they_have_confirmed_it(world
 
 
 @in_virtual_time
+async def test_a_node_that_has_just_returned_is_asked_once_more(world):
+    async with world.term():
+        world.store.put(make_node("h1", state="down"))
+        await asyncio.sleep(120)
+        world.store.put(make_node("h1"))
+        await asyncio.sleep(20)
+        world.firewall = ("strict",)  # its first report came too early after the boot to have this
+        firing, _ = (await world.within(180))[-1]
+        assert len(firing) == 2
+
+
+@in_virtual_time
 async def test_a_failed_message_is_repeated_and_other_receivers_hear_of_the_failure(world):
     down, broken = ["[h1] is down"], ["receiver chat cannot be reached"]
     world.change(receivers={"chat": CHAT, "other": AlertReceiver(url="other")})
