@@ -327,7 +327,9 @@ class DataPlane:
         """Apply the view's changed networks, its ingress and its guards; remove other networks."""
         joined = self._state.joined_by_network()
         ingress = view.ingress
-        linked = link_plan.plan_translations(self._state.endpoints.values()) if ingress else {}
+        endpoints = self._state.endpoints
+        holders = link_plan.ingress_holders(endpoints, ingress.network.id) if ingress else {}
+        linked = link_plan.plan_translations(holders.values())
         for network in view.networks:
             end = ends[is_encrypted(network.vni)]
             translations = linked.get(network.id, [])
@@ -337,7 +339,8 @@ class DataPlane:
             self._attempt(network.id, partial(self._apply_network, network, local, end))
         if ingress is not None:
             end = ends[is_encrypted(ingress.network.vni)]
-            local = plan_containers(ingress.network, joined.get(ingress.network.id, {}))
+            inside = {key: one for key, one in holders.items() if not one.ingress_address}
+            local = plan_containers(ingress.network, inside)
             local |= link_plan.routes_to_routers(linked)
             self._attempt(
                 ingress.network.id, partial(self._apply_ingress, ingress, local, view, end)

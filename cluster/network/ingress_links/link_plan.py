@@ -41,15 +41,28 @@ def translations_of(endpoint: EngineEndpoint) -> Iterator[Translation]:
         yield Translation(endpoint.address6.partition("/")[0], endpoint.ingress_address6)
 
 
-def plan_translations(endpoints: Iterable[EngineEndpoint]) -> dict[str, list[Translation]]:
-    """Return the translations of each network that needs a link.
+def ingress_holders(
+    endpoints: Mapping[str, EngineEndpoint], ingress_id: str
+) -> dict[str, EngineEndpoint]:
+    """Return the joined endpoints to which the addresses of the ingress network lead, by ID.
 
-    The endpoints are in the order of their creation. An older one with the same ingress address is
-    left from a container that the engine has lost.
+    A container has such an address either on an interface or by a translation. The endpoints are in
+    the order of their creation. An older one with the same address, of either kind, is left from a
+    container that the engine has lost; the routes of both would replace each other in turn.
     """
-    newest = {endpoint.ingress_address: endpoint for endpoint in endpoints if endpoint.is_joined}
+    newest = {}
+    for endpoint_id, endpoint in endpoints.items():
+        is_inside = endpoint.network_id == ingress_id
+        address = endpoint.address if is_inside else endpoint.ingress_address
+        if address and endpoint.is_joined:
+            newest[address] = endpoint_id
+    return {endpoint_id: endpoints[endpoint_id] for endpoint_id in newest.values()}
+
+
+def plan_translations(holders: Iterable[EngineEndpoint]) -> dict[str, list[Translation]]:
+    """Return the translations of each network that needs a link, for the `ingress_holders`."""
     planned: dict[str, list[Translation]] = {}
-    for endpoint in newest.values():
+    for endpoint in holders:
         for translation in translations_of(endpoint):
             planned.setdefault(endpoint.network_id, []).append(translation)
     return planned

@@ -88,3 +88,23 @@ def test_the_link_follows_an_ingress_network_that_is_created_again(tmp_path):
         assert "default dev out0" in shell(f"{ROUTER} ip route")
 
     in_own_world(tmp_path, act)
+
+
+@pytest.mark.parametrize("is_newer_linked", [False, True])
+def test_an_ingress_address_stays_with_the_newer_of_two_containers(tmp_path, is_newer_linked):
+    """The older one is left from before a power cut, until the engine's listing has removed it."""
+    direct = replace(PLACE, network_id="ingress0", address=LINKED.ingress_address, prefix=16)
+    endpoints = [(ENDPOINT, LINKED), ("0123456789abcdef", direct)]
+    device = "infront000" if is_newer_linked else "v0123456789ab"
+
+    def act(network):
+        network.set_view(VIEW)
+        network.adopt(StoredState())
+        for endpoint_id, endpoint in reversed(endpoints) if is_newer_linked else endpoints:
+            network.add_endpoint(endpoint_id, endpoint)
+            network.join(endpoint_id, f"sandbox of {endpoint_id}")
+        for _ in range(3):
+            assert f"10.255.0.9 dev {device}" in kernel()
+            assert network.plane.verify(thoroughly=True) == {}
+
+    in_own_world(tmp_path, act)
