@@ -38,6 +38,7 @@ _FSCONFIG: Final = 431
 _FSMOUNT: Final = 432
 _FSCONFIG_CMD_CREATE: Final = 6
 
+_MLOCK_ONFAULT: Final = 1
 _CLOEXEC: Final = 1  # the same for fsopen, fsmount and memfd_create
 _AT_FDCWD: Final = -100
 _RENAME_EXCHANGE: Final = 2
@@ -166,6 +167,12 @@ def malloc_trim() -> None:
     """Return the free memory in glibc's heap to the system; with another C library, do nothing."""
     if hasattr(_library, "malloc_trim"):
         _library.malloc_trim(0)
+
+
+def lock_on_fault(address: int, length: int) -> None:
+    """Keep the pages of a range in memory once they are used; an old C library does nothing."""
+    if hasattr(_library, "mlock2"):
+        _checked(_library.mlock2(ctypes.c_void_p(address), ctypes.c_size_t(length), _MLOCK_ONFAULT))
 
 
 def _text(value: Path | str | None) -> bytes | None:

@@ -14,6 +14,7 @@ from cluster.daemon.interpreter.watchdog import start_watchdog
 from cluster.runtime.log import configure_logging
 from cluster.runtime.task_group import TaskGroup
 from cluster.system import libc, systemd
+from cluster.system.locked_code import lock_own_code
 
 _USUAL_FULL_EVERY: Final = 10  # collections of the middle generation; Python's own default
 _RARE_FULL_EVERY: Final = 100
@@ -48,6 +49,7 @@ def prepare_process(log_level: str) -> None:
 async def run_process(run: Callable[[asyncio.Event], Awaitable[None]], trim_s: float) -> None:
     """Run a daemon whose modules are loaded; `run` gets the event that tells it to stop."""
     gc.freeze()  # or each full collection would visit all modules
+    lock_own_code()
     start_watchdog()
     async with TaskGroup() as group:
         trimming = group.create_task(_return_free_memory(trim_s))
@@ -69,9 +71,10 @@ async def _return_free_memory(interval_s: float) -> None:
     """Periodically return free memory inside the heap to the system, until cancelled.
 
     The C library does that only at the heap's end, so a process would stay as large as it ever was.
-    Each pass also calls `pace_collections`.
+    Each pass also calls `pace_collections`, and locks the libraries that were loaded meanwhile.
     """
     while True:
         await asyncio.sleep(interval_s)
         libc.malloc_trim()
         pace_collections()
+        lock_own_code()

@@ -6,9 +6,12 @@ The node sets two values in the kernel, because the proxy's service can have nei
   kernel gives up before it kills a process. The proxy would then wait for its disk at each request.
 - A negative OOM score has other processes killed first. With that score in its service, the proxy
   would not start on an engine without CAP_SYS_RESOURCE, as inside LXC.
+
+Some kernels take code in spite of ``memory.min``, so the node also locks Caddy's program in memory.
 """
 
 import asyncio
+import mmap
 from collections.abc import Iterable
 from contextlib import suppress
 from pathlib import Path
@@ -21,6 +24,7 @@ from cluster.model.stack import stack_of
 from cluster.model.task import Task
 from cluster.model.units import MIB_BYTES
 from cluster.system.control_groups import group_directories, group_mounts
+from cluster.system.locked_code import lock_program
 from stack.engine_api.proxy import SERVICE, STACK
 
 PROTECTED_BYTES: Final = 96 * MIB_BYTES
@@ -36,17 +40,37 @@ _PERIOD_S: Final = 10.0
 
 async def keep_protected(node: NodeContext) -> NoReturn:
     """Protect the node's replicas of the proxy until cancelled."""
+    locked: list[mmap.mmap] = []
     while True:
         await asyncio.sleep(_PERIOD_S)
         replicas = replicas_among(node.agent.tasks.values())
-        for container in list(node.executor.running(replicas)):
-            await asyncio.to_thread(protect, container)
+        containers = list(node.executor.running(replicas))
+        if containers or locked:
+            locked = await asyncio.to_thread(protect_all, containers, locked)
 
 
 def replicas_among(tasks: Iterable[Task]) -> list[TaskId]:
     """Return the tasks of the proxy; no deploy token can make a service of its stack."""
     named = (task for task in tasks if task.service_name == SERVICE)
     return [task.id for task in named if stack_of(task.service_labels) == STACK]
+
+
+def protect_all(
+    containers: Iterable[RunningContainer], locked: Iterable[mmap.mmap]
+) -> list[mmap.mmap]:
+    """Protect containers, and return the locks of their programs, which replace the earlier ones.
+
+    A lock is renewed each time, because a container may have started with a script.
+    """
+    renewed = []
+    for container in containers:
+        protect(container)
+        lock = lock_program(container.pid, PROTECTED_BYTES)
+        if lock is not None:
+            renewed.append(lock)
+    for lock in locked:
+        lock.close()
+    return renewed
 
 
 def protect(container: RunningContainer) -> None:

@@ -1,5 +1,6 @@
 """Which processes get the proxy's protection; `scripts/soak server` shows its effect."""
 
+import subprocess
 from contextlib import closing
 from pathlib import Path
 
@@ -63,3 +64,13 @@ def test_a_service_of_another_stack_gets_no_protection_by_its_name():
         task("web", "web", STACK),
     ]
     assert memory.replicas_among(tasks) == ["proxy"]
+
+
+def test_the_lock_of_a_program_ends_with_its_container():
+    with subprocess.Popen(["cat"], stdin=subprocess.PIPE) as process:
+        containers = [RunningContainer("task", CONTAINER, process.pid)]
+        [first] = memory.protect_all(containers, [])
+        [second] = memory.protect_all(containers, [first])
+        assert (first.closed, second.closed) == (True, False)
+    assert memory.protect_all([], [second]) == []
+    assert second.closed
