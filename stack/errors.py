@@ -24,7 +24,7 @@ from __future__ import annotations
 from typing import TYPE_CHECKING
 
 if TYPE_CHECKING:
-    from stack.deploy.progress import FailedTask
+    from stack.deploy.waiting.progress import FailedTask
 
 
 class StackError(Exception):

@@ -8,7 +8,7 @@ from collections.abc import Mapping
 from cluster.errors import OutOfSequence
 from cluster.model.ids import TaskId
 from cluster.model.spec_struct import ObjectStruct
-from cluster.model.task import Task
+from cluster.model.tasks.task import Task
 from cluster.rpc.messages import AssignmentsMessage
 
 

@@ -10,7 +10,7 @@ from typing import Protocol
 
 from cluster.agent.session_times import SessionTimes
 from cluster.errors import ClusterError, Unavailable, Unimplemented
-from cluster.model.node import NodeDescription
+from cluster.model.nodes.node import NodeDescription
 from cluster.rpc import methods
 from cluster.rpc.channel import NodeChannel
 from cluster.rpc.messages import OutageRequest

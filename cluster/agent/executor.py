@@ -8,11 +8,11 @@ agent retries `Unavailable` after a pause (the engine is restarting or busy); an
 from collections.abc import AsyncGenerator, Callable
 from typing import Protocol
 
-from cluster.model.hooks import HookResult
 from cluster.model.ids import TaskId
-from cluster.model.logs import LogLine, LogOptions
-from cluster.model.observed_container import ObservedContainer, PortState
-from cluster.model.task import Checks, Task, UnsafeDatabase
+from cluster.model.messages.logs import LogLine, LogOptions
+from cluster.model.tasks.hooks import HookResult
+from cluster.model.tasks.observed_container import ObservedContainer, PortState
+from cluster.model.tasks.task import Checks, Task, UnsafeDatabase
 from stack.engine_api.extensions import Hook
 
 

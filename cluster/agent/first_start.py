@@ -10,9 +10,9 @@ This module matches text of shells and of the programs that health checks run.
 import re
 from typing import Final
 
-from cluster.model.observed_container import ObservedContainer
-from cluster.model.task import Task, TaskStatus
-from cluster.model.task_state import TaskState
+from cluster.model.tasks.observed_container import ObservedContainer
+from cluster.model.tasks.task import Task, TaskStatus
+from cluster.model.tasks.task_state import TaskState
 from cluster.model.units import SECOND_NS, Timestamp
 from stack.engine_api.broken_checks import is_broken_check
 from stack.engine_api.extensions import routes_of

@@ -17,7 +17,7 @@ import msgspec
 from cluster.ca.file_key import FileKey
 from cluster.errors import FatalStorageError
 from cluster.model.spec_struct import ObjectStruct
-from cluster.model.task import Task
+from cluster.model.tasks.task import Task
 from cluster.rpc.messages import ManagerAddress, TaskStatusUpdate
 from cluster.runtime.log import log
 from cluster.system.durable_files import replace_file

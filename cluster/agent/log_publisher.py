@@ -7,8 +7,8 @@ from dataclasses import dataclass, field
 
 from cluster.errors import ClusterError
 from cluster.model.ids import TaskId
-from cluster.model.logs import LogLine, LogOptions
-from cluster.model.task import Task
+from cluster.model.messages.logs import LogLine, LogOptions
+from cluster.model.tasks.task import Task
 from cluster.rpc import methods
 from cluster.rpc.channel import NodeChannel
 from cluster.rpc.messages import LogOrder, PublishLogsRequest

@@ -14,8 +14,8 @@ from typing import Final
 
 from cluster.engine.exchange import Answer
 from cluster.errors import ClusterError, Unavailable
-from cluster.model.container_request import ContainerRequest
-from cluster.model.node_step import NodeStep, decode_step
+from cluster.model.messages.container_request import ContainerRequest
+from cluster.model.messages.node_step import NodeStep, decode_step
 from cluster.rpc import methods
 from cluster.rpc.bounded_stream import BoundedStream
 from cluster.rpc.channel import DuplexCall, NodeChannel

@@ -12,12 +12,12 @@ from collections.abc import Awaitable, Callable, Mapping
 
 from cluster.engine.network_process import NetworkProcessClient, NetworkProcessFailure
 from cluster.errors import ClusterError, FailedPrecondition, Unavailable
-from cluster.model.hooks import extensions_of
 from cluster.model.ids import NetworkId, TaskId
-from cluster.model.network_view import INGRESS_LINKS, NetworkView, NodeView
-from cluster.model.network_view_change import ViewChange, merge, only_adds_backends
-from cluster.model.port_guard import ContainerGuards
-from cluster.model.task import Task
+from cluster.model.networks.network_view import INGRESS_LINKS, NetworkView, NodeView
+from cluster.model.networks.network_view_change import ViewChange, merge, only_adds_backends
+from cluster.model.networks.port_guard import ContainerGuards
+from cluster.model.tasks.hooks import extensions_of
+from cluster.model.tasks.task import Task
 from cluster.rpc.messages import AssignmentsMessage
 from cluster.runtime.log import log
 from cluster.runtime.task_group import TaskGroup, wait_at_most

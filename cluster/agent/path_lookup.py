@@ -9,7 +9,7 @@ from contextlib import suppress
 from pathlib import Path
 from typing import Final
 
-from cluster.model.node_paths import PathsOrder, PathsReport, PathState
+from cluster.model.messages.node_paths import PathsOrder, PathsReport, PathState
 from cluster.runtime.task_group import wait_at_most
 from stack.engine_api.path_identity import path_identity
 

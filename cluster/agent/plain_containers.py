@@ -20,9 +20,9 @@ from cluster.agent.node_networks import NodeNetworks
 from cluster.agent.session import Session
 from cluster.engine.engine import Engine
 from cluster.errors import ClusterError, FailedPrecondition, NotFound
-from cluster.model.attachment import PlainAttachment, PlainEndpoint
 from cluster.model.ids import NetworkId, TaskId
-from cluster.model.network_view import (
+from cluster.model.networks.attachment import PlainAttachment, PlainEndpoint
+from cluster.model.networks.network_view import (
     ADDRESS6_OPTION,
     ADDRESS_OPTION,
     ATTACHMENT_OPTION,

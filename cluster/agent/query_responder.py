@@ -9,11 +9,11 @@ from typing import Any, Final, TypeVar
 
 from cluster.agent.session import Session
 from cluster.errors import ClusterError
-from cluster.model.diagnosis import DiagnosisOrder
-from cluster.model.network_counters import CountersOrder
-from cluster.model.node_images import ImagesOrder
-from cluster.model.node_paths import PathsOrder
-from cluster.model.usage import UsageOrder
+from cluster.model.messages.diagnosis import DiagnosisOrder
+from cluster.model.messages.network_counters import CountersOrder
+from cluster.model.messages.node_images import ImagesOrder
+from cluster.model.messages.node_paths import PathsOrder
+from cluster.model.messages.usage import UsageOrder
 from cluster.rpc.messages import DiagnosisRequest, Empty, ReportRequest, SessionMessage
 from cluster.rpc.methods import Method
 from cluster.runtime.log import log

@@ -6,8 +6,8 @@ from typing import Final, NoReturn
 from cluster.agent.session import Session
 from cluster.engine.network_process import NetworkProcessClient
 from cluster.errors import ClusterError
-from cluster.model.node import Node
-from cluster.model.reach import Reach
+from cluster.model.networks.reach import Reach
+from cluster.model.nodes.node import Node
 from cluster.rpc import methods
 from cluster.runtime.log import log
 

@@ -11,8 +11,8 @@ import math
 from collections.abc import Awaitable, Callable
 
 from cluster.model.ids import TaskId
-from cluster.model.task import TaskStatus
-from cluster.model.task_state import TaskState
+from cluster.model.tasks.task import TaskStatus
+from cluster.model.tasks.task_state import TaskState
 from cluster.rpc.messages import TaskStatusUpdate
 
 BATCH = 500  # statuses per request

@@ -21,8 +21,8 @@ from cluster.agent.session_times import USUAL_TIMES, SessionTimes
 from cluster.agent.session_traffic import SessionEnded, SessionTraffic
 from cluster.agent.worker import Worker
 from cluster.errors import ClusterError, NotLeader, Removed, Unavailable, Unimplemented
-from cluster.model.generation import generation_of
-from cluster.model.node import NodeDescription
+from cluster.model.nodes.generation import generation_of
+from cluster.model.nodes.node import NodeDescription
 from cluster.model.units import SECOND_NS
 from cluster.rpc import methods
 from cluster.rpc.channel import NodeChannel

@@ -7,8 +7,8 @@ it.
 
 from cluster.errors import NotFound, Unavailable
 from cluster.model.ids import ConfigId, SecretId, ServiceId
-from cluster.model.registry_login import RegistryAuth
-from cluster.model.secrets_configs import Config, ConfigSpec, Secret, SecretSpec
+from cluster.model.images.registry_login import RegistryAuth
+from cluster.model.services.secrets_configs import Config, ConfigSpec, Secret, SecretSpec
 from cluster.model.units import Timestamp
 from cluster.rpc.messages import AssignmentsMessage
 

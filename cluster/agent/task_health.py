@@ -15,9 +15,9 @@ from typing import Final
 from msgspec.structs import replace
 
 from cluster.agent.first_start import FIRST_LOOK_S, starting_s, with_advice
-from cluster.model.observed_container import ObservedContainer, PortState
-from cluster.model.task import FailedCheck, Task, TaskStatus
-from cluster.model.task_state import TaskState
+from cluster.model.tasks.observed_container import ObservedContainer, PortState
+from cluster.model.tasks.task import FailedCheck, Task, TaskStatus
+from cluster.model.tasks.task_state import TaskState
 from cluster.model.units import Timestamp
 from stack.engine_api.docker_phrases import UNHEALTHY
 from stack.engine_api.phrases import NOT_HEALTHY_YET, PORT_CLOSED

@@ -11,14 +11,14 @@ from collections.abc import Awaitable, Callable
 from cluster.agent.executor import TaskController
 from cluster.errors import ClusterError, Unavailable
 from cluster.locality.policies import policies_of
-from cluster.model.hooks import (
+from cluster.model.tasks.hooks import (
     PRE_STOP_TIMEOUT_NS,
     HookResult,
     extensions_of,
     hook_name,
     step_name,
 )
-from cluster.model.task import Task
+from cluster.model.tasks.task import Task
 from cluster.model.units import SECOND_NS
 from cluster.runtime.log import log
 from stack.engine_api.phrases import EXITED_WITH, STEP_IS_RUNNING

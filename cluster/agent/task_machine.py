@@ -25,8 +25,8 @@ import itertools
 from collections.abc import Mapping, Sequence
 from typing import Final, NamedTuple
 
-from cluster.model.observed_container import ObservedContainer
-from cluster.model.task_state import TaskState
+from cluster.model.tasks.observed_container import ObservedContainer
+from cluster.model.tasks.task_state import TaskState
 from stack.engine_api.docker_phrases import NON_ZERO_EXIT, UNHEALTHY
 
 

@@ -34,9 +34,9 @@ from cluster.agent.task_machine import (
 )
 from cluster.errors import ClusterError, Unavailable
 from cluster.model.ids import TaskId
-from cluster.model.observed_container import PortState, completion_message
-from cluster.model.task import ContainerStatus, FailedCheck, Task, TaskStatus
-from cluster.model.task_state import TaskState
+from cluster.model.tasks.observed_container import PortState, completion_message
+from cluster.model.tasks.task import ContainerStatus, FailedCheck, Task, TaskStatus
+from cluster.model.tasks.task_state import TaskState
 from cluster.model.units import SECOND_NS, Timestamp
 from cluster.runtime.clock import Clock
 from cluster.runtime.log import log

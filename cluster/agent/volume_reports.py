@@ -19,10 +19,10 @@ from msgspec.structs import replace
 from cluster.agent.legacy_volume_orders import refuse_orders
 from cluster.agent.session import Session
 from cluster.errors import ClusterError, Unavailable, Unimplemented
-from cluster.model.task import Task
-from cluster.model.volume import NodeVolume, VolumeBackup
-from cluster.model.volume_exchange import KEPT_UNTIL_LABEL, TOGETHER_LABEL
-from cluster.model.volume_recovery import ASIDE_LABEL
+from cluster.model.tasks.task import Task
+from cluster.model.volumes.volume import NodeVolume, VolumeBackup
+from cluster.model.volumes.volume_exchange import KEPT_UNTIL_LABEL, TOGETHER_LABEL
+from cluster.model.volumes.volume_recovery import ASIDE_LABEL
 from cluster.rpc import methods
 from cluster.rpc.messages import VolumesReport
 from cluster.rpc.methods import MAX_DESCRIPTION_BYTES

@@ -42,9 +42,9 @@ from cluster.locality.former_writers import common_storage
 from cluster.locality.runs import contested
 from cluster.locality.storage import Storage
 from cluster.model.ids import TaskId
-from cluster.model.logs import LogLine, LogOptions
-from cluster.model.task import Task, TaskStatus
-from cluster.model.task_state import TaskState
+from cluster.model.messages.logs import LogLine, LogOptions
+from cluster.model.tasks.task import Task, TaskStatus
+from cluster.model.tasks.task_state import TaskState
 from cluster.rpc.messages import AssignmentsMessage, ManagerAddress, TaskStatusUpdate
 from cluster.runtime.clock import Clock
 from cluster.runtime.log import log

@@ -16,9 +16,9 @@ from typing import Final
 from cluster.allocator.ipv6_addresses import blocked_ipv4, claim, users_of
 from cluster.allocator.service_networks import fixed_addresses
 from cluster.errors import FailedPrecondition, InvalidArgument
-from cluster.model.endpoint import address_key
 from cluster.model.ids import NetworkId
-from cluster.model.network import Network
+from cluster.model.networks.network import Network
+from cluster.model.services.endpoint import address_key
 from cluster.store.state import ClusterState
 
 MAX_TRIES: Final = 1 << 20

@@ -30,16 +30,16 @@ from cluster.allocator.service_networks import (
 )
 from cluster.allocator.subnets import allocated
 from cluster.errors import ClusterError, FailedPrecondition
-from cluster.model.attachment import Attachment
-from cluster.model.endpoint import NetworkAttachment, VirtualIp, address_key
 from cluster.model.ids import NetworkId, NewId, ServiceId
-from cluster.model.ipv6 import ipv6_subnet, named_by
-from cluster.model.network import Network
-from cluster.model.node import Node
-from cluster.model.service import Service
+from cluster.model.networks.attachment import Attachment
+from cluster.model.networks.ipv6 import ipv6_subnet, named_by
+from cluster.model.networks.network import Network
+from cluster.model.nodes.node import Node
+from cluster.model.services.endpoint import NetworkAttachment, VirtualIp, address_key
+from cluster.model.services.service import Service
 from cluster.model.stack import StackRevision
-from cluster.model.task import Task
-from cluster.model.task_state import TaskState, Writer, may_move
+from cluster.model.tasks.task import Task
+from cluster.model.tasks.task_state import TaskState, Writer, may_move
 from cluster.model.units import Timestamp
 from cluster.rules.services import fixed_address_problem
 from cluster.store.change import NOTHING, Change, ChangePlan, Deleted

@@ -1,8 +1,8 @@
 """Prevents conflicts between the IPv6 addresses that users choose and those that are computed.
 
-Only IPv4 addresses are allocated, and IPv6 addresses are computed from them (`cluster.model.ipv6`).
-`address_allocator` skips each IPv4 address that would lead to a chosen IPv6 address, and a chosen
-address must not be in use.
+Only IPv4 addresses are allocated, and IPv6 addresses are computed from them
+(`cluster.model.networks.ipv6`). `address_allocator` skips each IPv4 address that would lead to a
+chosen IPv6 address, and a chosen address must not be in use.
 """
 
 import ipaddress
@@ -10,8 +10,15 @@ from collections.abc import Iterator
 
 from cluster.allocator.service_networks import fixed_addresses
 from cluster.errors import FailedPrecondition, InvalidArgument
-from cluster.model.ipv6 import NAMED, Ipv6Subnet, canonical, ipv6_config, ipv6_subnet, named_by
-from cluster.model.network import Network
+from cluster.model.networks.ipv6 import (
+    NAMED,
+    Ipv6Subnet,
+    canonical,
+    ipv6_config,
+    ipv6_subnet,
+    named_by,
+)
+from cluster.model.networks.network import Network
 from cluster.store.state import ClusterState
 
 

@@ -23,12 +23,12 @@ from cluster.allocator.address_allocator import AddressAllocator
 from cluster.allocator.service_networks import fixed_addresses, has_vip, named_networks
 from cluster.locality.silent_tasks import serves_beside_successor
 from cluster.locality.task_places import TaskPlaces
-from cluster.model.endpoint import LASTING_ADDRESSES, LastingAddress
 from cluster.model.ids import NodeId, ServiceId
-from cluster.model.network import Network
-from cluster.model.service import Service
-from cluster.model.task import Task
-from cluster.model.task_state import TaskState
+from cluster.model.networks.network import Network
+from cluster.model.services.endpoint import LASTING_ADDRESSES, LastingAddress
+from cluster.model.services.service import Service
+from cluster.model.tasks.task import Task
+from cluster.model.tasks.task_state import TaskState
 from cluster.model.units import Timestamp
 from cluster.store.deployed_services import is_deployed_by_stack
 from cluster.store.state import ClusterState

@@ -13,9 +13,9 @@ from msgspec.structs import replace
 from cluster.allocator.proxy_ports import ports_left_to_sites, ports_to_take_back
 from cluster.allocator.service_networks import has_ingress_ports, ingress_network
 from cluster.errors import FailedPrecondition, InvalidArgument
-from cluster.model.endpoint import PortConfig
 from cluster.model.ids import ServiceId
-from cluster.model.service import Service, ServiceSpec
+from cluster.model.services.endpoint import PortConfig
+from cluster.model.services.service import Service, ServiceSpec
 from cluster.model.stack import stack_of
 from cluster.store.encryption import tunnel_ports
 from cluster.store.proxy import is_proxy

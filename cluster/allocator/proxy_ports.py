@@ -9,7 +9,7 @@ endpoint lacks.
 from collections.abc import Iterable
 from typing import Final
 
-from cluster.model.service import Service, ServiceSpec
+from cluster.model.services.service import Service, ServiceSpec
 from cluster.store.formats import format_of
 from cluster.store.proxy import claimed_routes, owner_of, proxy_service
 from cluster.store.state import ClusterState, awaited_ports, port_key

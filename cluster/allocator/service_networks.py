@@ -3,11 +3,11 @@
 from collections.abc import Iterator, Mapping
 
 from cluster.errors import NotFound
-from cluster.model.endpoint import EndpointSpec
 from cluster.model.ids import NetworkId
-from cluster.model.ipv6 import has_ipv6
-from cluster.model.network import Network
-from cluster.model.service import Service, ServiceSpec, TaskSpec
+from cluster.model.networks.ipv6 import has_ipv6
+from cluster.model.networks.network import Network
+from cluster.model.services.endpoint import EndpointSpec
+from cluster.model.services.service import Service, ServiceSpec, TaskSpec
 from cluster.model.stack import stack_of
 from cluster.rules.services import fixed_address_problem
 from cluster.store.previews import is_preview

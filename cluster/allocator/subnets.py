@@ -16,10 +16,10 @@ from msgspec.structs import replace
 
 from cluster.errors import FailedPrecondition, InvalidArgument
 from cluster.model.cluster import DEFAULT_ADDRESS_POOL, DEFAULT_SUBNET_SIZE
-from cluster.model.encryption import ENCRYPTED_VNI, encrypts_all, vxlan_id
-from cluster.model.ipv6 import VNIS, ipv6_config, ipv6_subnet
-from cluster.model.network import ENCRYPTION_OPTION, IpamConfig, Network, NetworkAllocation
-from cluster.model.network_view import DEFAULT_DATA_PORT
+from cluster.model.networks.encryption import ENCRYPTED_VNI, encrypts_all, vxlan_id
+from cluster.model.networks.ipv6 import VNIS, ipv6_config, ipv6_subnet
+from cluster.model.networks.network import ENCRYPTION_OPTION, IpamConfig, Network, NetworkAllocation
+from cluster.model.networks.network_view import DEFAULT_DATA_PORT
 from cluster.model.spec_struct import ObjectStruct
 from cluster.rules.networks import MAX_PREFIX_LENGTH
 from cluster.store.state import ClusterState

@@ -45,7 +45,7 @@ from cluster.errors import ClusterError, NotManager, Unavailable
 from cluster.model.audit import AuditedChange, Author
 from cluster.model.ids import NewId, TokenId
 from cluster.model.spec_struct import Labels
-from cluster.model.volume import VolumeJob
+from cluster.model.volumes.volume import VolumeJob
 from cluster.rpc.write_limit import WriteLimit
 from cluster.runtime.clock import Clock
 from cluster.runtime.log import log

@@ -38,8 +38,8 @@ from cluster.api.versions import NEWEST_OF_ALL_RELEASES
 from cluster.ca.identity import NodeIdentity
 from cluster.engine.api_version import split_path
 from cluster.errors import ClusterError, FailedPrecondition, NotFound, NotLeader, Unavailable
-from cluster.model.node import Node
-from cluster.model.volume import FEATURE as VOLUMES
+from cluster.model.nodes.node import Node
+from cluster.model.volumes.volume import FEATURE as VOLUMES
 from cluster.rpc import methods
 from cluster.rpc.messages import ForwardPart, ForwardRequest
 from cluster.rpc.server import RpcServer

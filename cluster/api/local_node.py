@@ -23,25 +23,25 @@ from typing import TYPE_CHECKING, Any, Literal, NamedTuple, Protocol, TypeVar
 
 from cluster.errors import NotLeader, NotManager, Unavailable
 from cluster.metrics.page import MetricsPage
-from cluster.model.attachment import PlainAttachment
 from cluster.model.audit import CLUSTER_ITSELF, AuditedChange, Author
-from cluster.model.certificate_expiry import expiry_error
 from cluster.model.cluster import ClusterSpec
-from cluster.model.container_request import ContainerRequest
-from cluster.model.diagnosis import Finding
 from cluster.model.ids import NodeId, TaskId
-from cluster.model.logs import LogLine, LogOptions, LogSelection
-from cluster.model.manager_lag import ManagerLag
-from cluster.model.network_view import NodeView
-from cluster.model.node import Availability, Node
-from cluster.model.node_paths import PathsOrder, PathsReport
-from cluster.model.offsite import Destination
-from cluster.model.pushed_image import PushedImage
-from cluster.model.service import Service
+from cluster.model.images.pushed_image import PushedImage
+from cluster.model.messages.container_request import ContainerRequest
+from cluster.model.messages.diagnosis import Finding
+from cluster.model.messages.logs import LogLine, LogOptions, LogSelection
+from cluster.model.messages.node_paths import PathsOrder, PathsReport
+from cluster.model.networks.attachment import PlainAttachment
+from cluster.model.networks.network_view import NodeView
+from cluster.model.nodes.certificate_expiry import expiry_error
+from cluster.model.nodes.manager_lag import ManagerLag
+from cluster.model.nodes.node import Availability, Node
+from cluster.model.services.service import Service
 from cluster.model.spec_struct import ObjectStruct
-from cluster.model.task import Task
+from cluster.model.tasks.task import Task
 from cluster.model.token import DeployToken
 from cluster.model.units import Timestamp
+from cluster.model.volumes.offsite import Destination
 from cluster.rpc.messages import ForwardPart, ForwardRequest, ManagerAddress
 from cluster.store.state import Admission, ClusterState
 from cluster.store.transaction import ClusterStore

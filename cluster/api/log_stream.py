@@ -18,9 +18,9 @@ from cluster.api.request import ApiRequest
 from cluster.api.tokens.token_memory import OF_ONE_LOG
 from cluster.engine.api_version import ApiVersion
 from cluster.errors import InvalidArgument, PermissionDenied
-from cluster.model.logs import ALL_LINES, LogLine, LogOptions, LogSelection
-from cluster.model.service import TaskSpec
-from cluster.model.task import Task
+from cluster.model.messages.logs import ALL_LINES, LogLine, LogOptions, LogSelection
+from cluster.model.services.service import TaskSpec
+from cluster.model.tasks.task import Task
 from cluster.model.units import Timestamp
 from stack.engine_api.log_frames import encode_frame
 from stack.engine_api.well_known import NODE_ID_LABEL, SERVICE_ID_LABEL, TASK_ID_LABEL

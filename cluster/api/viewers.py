@@ -10,7 +10,7 @@ from collections.abc import Mapping
 from typing import Final, NamedTuple
 
 from cluster.model.ids import ServiceId
-from cluster.model.task import Task
+from cluster.model.tasks.task import Task
 from cluster.store.state import ClusterState
 
 _TAG_BYTES: Final = 8  # random, so that a tag from before a restart matches nothing

@@ -1,7 +1,7 @@
 """Lists the cluster's networks that a worker is in, for API requests that reach the worker.
 
 Workers hold no state of the cluster, so the networks come from the view that managers send them
-(`cluster.model.network_view`).
+(`cluster.model.networks.network_view`).
 """
 
 from collections.abc import Iterable, Mapping
@@ -9,8 +9,8 @@ from typing import Any
 
 from cluster.api.convert.networks import DEFAULT_DRIVER
 from cluster.model.meta import Meta
-from cluster.model.network import Ipam, IpamConfig, Network, NetworkAllocation, NetworkSpec
-from cluster.model.network_view import DRIVER_NAME, NETWORK_OPTION, NetworkView, NodeView
+from cluster.model.networks.network import Ipam, IpamConfig, Network, NetworkAllocation, NetworkSpec
+from cluster.model.networks.network_view import DRIVER_NAME, NETWORK_OPTION, NetworkView, NodeView
 
 
 def networks_of_worker(view: NodeView | None) -> tuple[Network, ...]:

@@ -21,7 +21,7 @@ from cluster.ca.identity import ROLE_NAMES
 from cluster.errors import FailedPrecondition, InvalidArgument
 from cluster.model.cluster import RootCa
 from cluster.model.ids import ClusterId, NodeId
-from cluster.model.node import Role
+from cluster.model.nodes.node import Role
 from cluster.model.units import SECOND_NS, DurationNs, Timestamp
 
 _MIN_KEY_BITS: Final = 256  # no key may be weaker than those that the cluster makes itself

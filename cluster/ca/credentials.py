@@ -14,7 +14,7 @@ from cryptography.hazmat.primitives.serialization import Encoding, PrivateFormat
 from cluster.ca.chain import certificates_in, is_signed_by, issuer_info, leads_to
 from cluster.ca.identity import NodeIdentity, identity_of
 from cluster.model.ids import NodeId
-from cluster.model.node import TlsInfo
+from cluster.model.nodes.node import TlsInfo
 from cluster.model.spec_struct import ObjectStruct
 
 

@@ -8,7 +8,7 @@ from cryptography.x509.oid import NameOID
 
 from cluster.errors import Unauthenticated
 from cluster.model.ids import ClusterId, NodeId
-from cluster.model.node import Role
+from cluster.model.nodes.node import Role
 from cluster.model.spec_struct import ObjectStruct
 from cluster.model.units import SECOND_NS, Timestamp
 

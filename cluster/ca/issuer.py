@@ -16,12 +16,12 @@ from cluster.ca.join_token import role_for
 from cluster.ca.revocation import not_a_member, with_certificate
 from cluster.ca.root_rotation import chain_of
 from cluster.errors import FailedPrecondition, InvalidArgument, Unavailable
-from cluster.model.address_family import ONE_FAMILY, family_of
 from cluster.model.audit import Author
 from cluster.model.cluster import Cluster
 from cluster.model.ids import NewId, NodeId
 from cluster.model.meta import Meta
-from cluster.model.node import Availability, ManagerStatus, Node, NodeSpec, NodeStatus
+from cluster.model.networks.address_family import ONE_FAMILY, family_of
+from cluster.model.nodes.node import Availability, ManagerStatus, Node, NodeSpec, NodeStatus
 from cluster.model.units import Timestamp
 from cluster.runtime.clock import Clock
 from cluster.store.audit_log import record, record_old_certificate

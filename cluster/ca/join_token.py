@@ -13,7 +13,7 @@ from typing import Final
 from cluster.ca.chain import digest_of
 from cluster.errors import InvalidArgument
 from cluster.model.ids import id_from_int
-from cluster.model.node import Role
+from cluster.model.nodes.node import Role
 from cluster.model.spec_struct import ObjectStruct
 
 _SECRET_BYTES: Final = 16  # random ones, as in the tokens of Docker Swarm

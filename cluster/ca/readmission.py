@@ -20,9 +20,9 @@ from cluster.ca.issuer import certify
 from cluster.ca.revocation import check_not_revoked, not_a_manager, not_a_member
 from cluster.errors import FailedPrecondition, InvalidArgument, PermissionDenied, Unauthenticated
 from cluster.model.cluster import Cluster
-from cluster.model.cron import time_text
 from cluster.model.ids import NodeId
-from cluster.model.node import Node
+from cluster.model.nodes.node import Node
+from cluster.model.services.cron import time_text
 from cluster.model.spec_struct import SpecStruct
 from cluster.model.units import SECOND_NS, Timestamp
 from cluster.store.state import ClusterState

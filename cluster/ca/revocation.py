@@ -17,7 +17,7 @@ from cluster.ca.identity import NodeIdentity
 from cluster.errors import PermissionDenied, Removed, Superseded, Unauthenticated
 from cluster.model.cluster import Cluster, RemovedNode
 from cluster.model.ids import NodeId
-from cluster.model.node import IssuedCertificate, Node
+from cluster.model.nodes.node import IssuedCertificate, Node
 from cluster.model.units import SECOND_NS, Timestamp
 from cluster.store.state import ClusterState
 

@@ -4,8 +4,8 @@ from typing import Final
 
 from cluster.ca.identity import expiry_of
 from cluster.model.cluster import Cluster
-from cluster.model.cron import time_text
-from cluster.model.diagnosis import Finding, finding
+from cluster.model.messages.diagnosis import Finding, finding
+from cluster.model.services.cron import time_text
 from cluster.model.units import SECOND_NS, Timestamp
 
 _NOTICE_NS: Final = 90 * 24 * 3600 * SECOND_NS

@@ -25,7 +25,7 @@ from cluster.ca.credentials import NodeCredentials
 from cluster.ca.join_token import join_token_of
 from cluster.model.cluster import Cluster, RetiredRoot, RootCa, RootRotation
 from cluster.model.ids import NewId
-from cluster.model.node import Node
+from cluster.model.nodes.node import Node
 from cluster.model.units import Timestamp
 from cluster.store.change import Change, ChangePlan
 from cluster.store.state import ClusterState

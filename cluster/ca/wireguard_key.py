@@ -2,7 +2,7 @@
 
 from cryptography.hazmat.primitives.asymmetric.x25519 import X25519PrivateKey
 
-from cluster.model.encryption import NodeKey, key_text
+from cluster.model.networks.encryption import NodeKey, key_text
 
 
 def new_node_key(node_id: str) -> NodeKey:

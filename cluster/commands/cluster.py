@@ -6,8 +6,8 @@ import msgspec
 
 from cluster.errors import InvalidArgument, Unavailable
 from cluster.model.cluster import MIN_HEARTBEAT_PERIOD_NS, Cluster, ClusterSpec
-from cluster.model.encryption import encryption_port, encrypts_all
-from cluster.model.network_view import DEFAULT_DATA_PORT
+from cluster.model.networks.encryption import encryption_port, encrypts_all
+from cluster.model.networks.network_view import DEFAULT_DATA_PORT
 from cluster.model.units import SECOND_NS
 from cluster.store.encryption import refuse_published_port
 from cluster.store.state import ClusterState

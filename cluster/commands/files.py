@@ -11,9 +11,9 @@ from typing import Any, Final, Literal, NamedTuple
 
 from msgspec.structs import replace
 
-from cluster.model.container import ContainerSpec, FileTarget
-from cluster.model.secrets_configs import Config, ConfigSpec, Secret, SecretSpec
-from cluster.model.service import ServiceSpec
+from cluster.model.services.container import ContainerSpec, FileTarget
+from cluster.model.services.secrets_configs import Config, ConfigSpec, Secret, SecretSpec
+from cluster.model.services.service import ServiceSpec
 from cluster.model.stack import stack_of
 from cluster.store.state import ClusterState
 from cluster.store.table import Table

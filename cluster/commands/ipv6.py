@@ -6,9 +6,9 @@ from msgspec.structs import replace
 
 from cluster.errors import FailedPrecondition
 from cluster.model.ids import NetworkId
-from cluster.model.ipv6 import FEATURE, NAMED, canonical, has_ipv6
-from cluster.model.network import Network, NetworkSpec
-from cluster.model.service import ServiceSpec, TaskExtensions
+from cluster.model.networks.ipv6 import FEATURE, NAMED, canonical, has_ipv6
+from cluster.model.networks.network import Network, NetworkSpec
+from cluster.model.services.service import ServiceSpec, TaskExtensions
 from cluster.rules.extensions import decode_extensions
 from cluster.rules.services import fixed_address_problem
 from cluster.store.state import ClusterState

@@ -8,11 +8,11 @@ from typing import TypeVar
 
 from cluster.commands.files import File, FileKind, files_of_kind
 from cluster.errors import InvalidArgument, NotFound
-from cluster.model.attachment import Attachment
-from cluster.model.network import Network
-from cluster.model.node import Node
-from cluster.model.service import Service
-from cluster.model.task import Task
+from cluster.model.networks.attachment import Attachment
+from cluster.model.networks.network import Network
+from cluster.model.nodes.node import Node
+from cluster.model.services.service import Service
+from cluster.model.tasks.task import Task
 from cluster.store.state import ClusterState
 from cluster.store.table import Table
 from stack.engine_api.docker_phrases import AMBIGUOUS

@@ -13,10 +13,10 @@ from cluster.allocator.subnets import allocated
 from cluster.commands.ipv6 import check_managers
 from cluster.commands.lookup import find_network
 from cluster.errors import AlreadyExists, FailedPrecondition
-from cluster.model.attachment import Attachment
 from cluster.model.ids import NetworkId
 from cluster.model.meta import Meta
-from cluster.model.network import (
+from cluster.model.networks.attachment import Attachment
+from cluster.model.networks.network import (
     Network,
     NetworkSpec,
 )

@@ -14,19 +14,19 @@ from msgspec.structs import replace
 
 from cluster.locality.places import VolumePlaces
 from cluster.locality.task_places import TaskPlaces
-from cluster.model.constraint import node_fits
-from cluster.model.generic_resources import GenericPool, amounts_of
-from cluster.model.hooks import extensions_of, runs_of
 from cluster.model.ids import NodeId
-from cluster.model.node import Node
-from cluster.model.node_paths import MOST_CHARACTERS, MOST_PATHS, PathsReport
+from cluster.model.messages.node_paths import MOST_CHARACTERS, MOST_PATHS, PathsReport
+from cluster.model.nodes.constraint import node_fits
+from cluster.model.nodes.node import Node
 from cluster.model.placement import Placement
-from cluster.model.service import Service, ServiceSpec
+from cluster.model.services.generic_resources import GenericPool, amounts_of
+from cluster.model.services.service import Service, ServiceSpec
+from cluster.model.services.timetable import schedule_of
 from cluster.model.stack import stack_of
-from cluster.model.task import Task
-from cluster.model.timetable import schedule_of
+from cluster.model.tasks.hooks import extensions_of, runs_of
+from cluster.model.tasks.task import Task
+from cluster.model.tasks.volume_mounts import all_mounts, is_single, mounts_of
 from cluster.model.units import Timestamp
-from cluster.model.volume_mounts import all_mounts, is_single, mounts_of
 from cluster.orchestrator.slot_reconciler import new_task
 from cluster.rules.containers import CONTAINER
 from cluster.rules.extensions import PLACE

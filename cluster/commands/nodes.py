@@ -8,8 +8,8 @@ import msgspec
 from cluster.commands.lookup import find_node
 from cluster.errors import FailedPrecondition
 from cluster.locality.restored import check_no_choice
-from cluster.model.encryption import FEATURE
-from cluster.model.node import NodeSpec
+from cluster.model.networks.encryption import FEATURE
+from cluster.model.nodes.node import NodeSpec
 from cluster.orchestrator.node_removal import drop_node
 from cluster.store.encryption import refuse_old_manager
 from cluster.store.formats import newest_format_of, refuse_older_reader

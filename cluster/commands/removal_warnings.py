@@ -8,7 +8,7 @@ from collections.abc import Collection, Iterable, Sequence
 from typing import NamedTuple
 
 from cluster.commands.storage.ended_backups import Declined, EndedBackups, ended_backups
-from cluster.model.service import Service
+from cluster.model.services.service import Service
 from cluster.store.state import ClusterState
 from stack.engine_api.extensions import routes_of
 

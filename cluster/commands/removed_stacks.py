@@ -31,9 +31,9 @@ from cluster.commands.files import (
     with_references,
 )
 from cluster.model.ids import NewId, StackId, id_from_int
+from cluster.model.images.registry_login import RegistryAuth
 from cluster.model.meta import Meta
-from cluster.model.registry_login import RegistryAuth
-from cluster.model.secrets_configs import Config, Secret
+from cluster.model.services.secrets_configs import Config, Secret
 from cluster.model.stack import (
     ARCHIVE_RETENTION_NS,
     ServiceLogin,

@@ -31,8 +31,8 @@ from cluster.commands.services import with_next_spec
 from cluster.errors import InvalidArgument, OutOfSequence
 from cluster.model.ids import ConfigId, NewId, SecretId
 from cluster.model.meta import Meta
-from cluster.model.secrets_configs import Config, Secret, SecretSpec
-from cluster.model.service import ServiceSpec
+from cluster.model.services.secrets_configs import Config, Secret, SecretSpec
+from cluster.model.services.service import ServiceSpec
 from cluster.model.stack import stack_of
 from cluster.rules.problem import refuse
 from cluster.rules.secrets_configs import secret_or_config_problems

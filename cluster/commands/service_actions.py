@@ -9,7 +9,7 @@ from msgspec.structs import replace
 from cluster.commands.lookup import find_task
 from cluster.errors import FailedPrecondition
 from cluster.model.placement import Platform
-from cluster.model.service import ReplicatedMode, ServiceMode, ServiceSpec
+from cluster.model.services.service import ReplicatedMode, ServiceMode, ServiceSpec
 from cluster.orchestrator.outdated_tasks import OutdatedCheck
 from cluster.orchestrator.restart_policy import policy_of
 from cluster.store.transaction import Transaction

@@ -15,13 +15,12 @@ from cluster.commands.files import FILE_KINDS, files_of_kind, is_name_of, refere
 from cluster.commands.ipv6 import with_named_addresses
 from cluster.commands.lookup import find_network
 from cluster.errors import FailedPrecondition, InvalidArgument, NotFound
-from cluster.model.container import ContainerSpec
-from cluster.model.endpoint import EndpointSpec
-from cluster.model.hooks import FEATURE, extensions_of, has_hooks
 from cluster.model.ids import NetworkId
-from cluster.model.ipv6 import ipv6_subnet
-from cluster.model.port_guard import FEATURE as PORTS
-from cluster.model.service import (
+from cluster.model.networks.ipv6 import ipv6_subnet
+from cluster.model.networks.port_guard import FEATURE as PORTS
+from cluster.model.services.container import ContainerSpec
+from cluster.model.services.endpoint import EndpointSpec
+from cluster.model.services.service import (
     NetworkAttachmentConfig,
     ReplicatedJobMode,
     ReplicatedMode,
@@ -32,6 +31,7 @@ from cluster.model.service import (
     numbers_of,
     task_extensions,
 )
+from cluster.model.tasks.hooks import FEATURE, extensions_of, has_hooks
 from cluster.rules.containers import CONTAINER
 from cluster.rules.extensions import PLACE, decode_extensions
 from cluster.rules.problem import refuse

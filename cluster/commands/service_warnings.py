@@ -13,12 +13,12 @@ from cluster.commands.ipv6 import unused_addresses
 from cluster.commands.storage.storage_warnings import spec_warnings
 from cluster.locality.fronts.warnings import placement_warnings
 from cluster.locality.mount_conflicts import other_writers
-from cluster.model.constraint import node_fits
-from cluster.model.container import Mount
-from cluster.model.engine_version import HAS_START_INTERVAL, release
 from cluster.model.ids import NetworkId
-from cluster.model.port_guard import FEATURE as PORTS
-from cluster.model.service import ServiceSpec, numbers_of
+from cluster.model.networks.port_guard import FEATURE as PORTS
+from cluster.model.nodes.constraint import node_fits
+from cluster.model.nodes.engine_version import HAS_START_INTERVAL, release
+from cluster.model.services.container import Mount
+from cluster.model.services.service import ServiceSpec, numbers_of
 from cluster.model.stack import stack_of
 from cluster.rules.extensions import decode_extensions
 from cluster.rules.services import fixed_address_problem, service_problems

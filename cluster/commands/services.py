@@ -31,14 +31,14 @@ from cluster.locality.anonymous import forget_lost_replicas
 from cluster.locality.claims import remember_paths
 from cluster.locality.mount_conflicts import asked_by, other_options
 from cluster.model.ids import NewId, ServiceId
+from cluster.model.images.registry_login import RegistryAuth
 from cluster.model.meta import Meta
-from cluster.model.mount_policy import policy_of
-from cluster.model.registry_login import RegistryAuth
-from cluster.model.service import Service, ServiceSpec, UpdateStatus
+from cluster.model.services.service import Service, ServiceSpec, UpdateStatus
 from cluster.model.stack import stack_of
-from cluster.model.task import Stay
-from cluster.model.task_state import TaskState
-from cluster.model.volume_mounts import mounts_of
+from cluster.model.tasks.task import Stay
+from cluster.model.tasks.task_state import TaskState
+from cluster.model.tasks.volume_mounts import mounts_of
+from cluster.model.volumes.mount_policy import policy_of
 from cluster.orchestrator import update_failures
 from cluster.orchestrator.dependencies import dependents_among
 from cluster.store.state import ClusterState

@@ -20,7 +20,7 @@ from cluster.commands.removed_stacks import (
 from cluster.errors import InvalidArgument
 from cluster.model.ids import ConfigId, NewId, RevisionId, SecretId, StackId
 from cluster.model.meta import Meta
-from cluster.model.service import Service
+from cluster.model.services.service import Service
 from cluster.model.stack import (
     KEPT_REVISIONS,
     ServiceLogin,

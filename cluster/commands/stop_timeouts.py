@@ -11,7 +11,7 @@ from msgspec.structs import replace
 
 from cluster.errors import FailedPrecondition
 from cluster.model.ids import ServiceId
-from cluster.model.task import STOP_TIMEOUTS, StopTimeout, Task
+from cluster.model.tasks.task import STOP_TIMEOUTS, StopTimeout, Task
 from cluster.model.units import SECOND_NS, after
 from cluster.store.state import ClusterState
 from cluster.store.transaction import Transaction

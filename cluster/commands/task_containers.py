@@ -4,8 +4,8 @@ import re
 from typing import Final, NamedTuple
 
 from cluster.errors import InvalidArgument, NotFound
-from cluster.model.task import Task
-from cluster.model.task_state import TaskState
+from cluster.model.tasks.task import Task
+from cluster.model.tasks.task_state import TaskState
 from cluster.store.state import ClusterState
 from stack.engine_api.docker_phrases import NO_SUCH_CONTAINER
 

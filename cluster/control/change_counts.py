@@ -10,10 +10,10 @@ from typing import Any, Final
 
 from cluster.metrics.histogram import MINUTES, Histogram
 from cluster.model.ids import ServiceId
-from cluster.model.service import Service, UpdateState, UpdateStatus
+from cluster.model.services.service import Service, UpdateState, UpdateStatus
 from cluster.model.stack import Rollout, Stack, StackRevision
-from cluster.model.task import Task
-from cluster.model.task_state import TaskState
+from cluster.model.tasks.task import Task
+from cluster.model.tasks.task_state import TaskState
 from cluster.model.units import SECOND_NS
 from cluster.store.change import Deleted, StoredObject
 from cluster.store.state import ClusterState

@@ -44,8 +44,8 @@ from cluster.control.work_queue import WorkQueue
 from cluster.errors import ClusterError, NotLeader, Unavailable
 from cluster.model.ids import NewId
 from cluster.model.stack import stack_of
-from cluster.model.task import Task
-from cluster.model.task_state import TaskState
+from cluster.model.tasks.task import Task
+from cluster.model.tasks.task_state import TaskState
 from cluster.model.token import DeployToken
 from cluster.model.units import SECOND_NS, Timestamp, after
 from cluster.orchestrator.restart_policy import ended_by_itself

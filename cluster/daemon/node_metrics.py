@@ -21,8 +21,8 @@ from cluster.engine.network_process import NetworkProcessClient
 from cluster.errors import ClusterError
 from cluster.metrics import of_leader, of_managers, of_nodes
 from cluster.metrics.page import MetricsPage
-from cluster.model.loop_times import LoopTimes
-from cluster.model.network_counters import NodeCounters
+from cluster.model.messages.loop_times import LoopTimes
+from cluster.model.messages.network_counters import NodeCounters
 from cluster.model.units import SECOND_NS
 from cluster.runtime.clock import Clock
 from cluster.runtime.loop_watch import LoopWatch

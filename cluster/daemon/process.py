@@ -59,11 +59,11 @@ from cluster.executor.executor import remove_cluster
 from cluster.executor.mounts.task_files import TaskFiles
 from cluster.features.interface import Feature, LoadFeatures, NodeSetup
 from cluster.metrics.page import MetricsPage
-from cluster.model.certificate_expiry import own_expiry
-from cluster.model.diagnosis import Finding
-from cluster.model.encryption import encrypts_all
 from cluster.model.ids import ID_LENGTH, NodeId, id_from_int
-from cluster.model.network_view import NodeView
+from cluster.model.messages.diagnosis import Finding
+from cluster.model.networks.encryption import encrypts_all
+from cluster.model.networks.network_view import NodeView
+from cluster.model.nodes.certificate_expiry import own_expiry
 from cluster.model.units import SECOND_NS, Timestamp
 from cluster.network.host_routes import read_host_routes
 from cluster.runtime.clock import SystemClock, pause_ns

@@ -9,11 +9,11 @@ from enum import IntEnum, auto
 from operator import attrgetter
 from typing import Literal
 
-from cluster.model.endpoint import NetworkAttachment
 from cluster.model.ids import TaskId
-from cluster.model.network_view import TaskEndpoint
-from cluster.model.task import Task
-from cluster.model.task_state import TaskState
+from cluster.model.networks.network_view import TaskEndpoint
+from cluster.model.services.endpoint import NetworkAttachment
+from cluster.model.tasks.task import Task
+from cluster.model.tasks.task_state import TaskState
 from cluster.store.state import ClusterState
 
 

@@ -17,14 +17,14 @@ from msgspec.structs import replace
 from cluster.dispatcher.task_checks import checks_of
 from cluster.locality.host_names import naming_of
 from cluster.model.ids import ConfigId, NodeId, SecretId, ServiceId, TaskId
+from cluster.model.images.registry_login import RegistryLogin
 from cluster.model.meta import Meta
-from cluster.model.network_view import NodeView
-from cluster.model.network_view_change import ViewChange, difference
-from cluster.model.registry_login import RegistryLogin
-from cluster.model.secrets_configs import Secret
+from cluster.model.networks.network_view import NodeView
+from cluster.model.networks.network_view_change import ViewChange, difference
+from cluster.model.services.secrets_configs import Secret
 from cluster.model.stack import stack_of
-from cluster.model.task import OneOff, Task, TaskStatus
-from cluster.model.task_state import TaskState
+from cluster.model.tasks.task import OneOff, Task, TaskStatus
+from cluster.model.tasks.task_state import TaskState
 from cluster.model.units import Timestamp
 from cluster.rpc.messages import AssignmentsMessage
 from cluster.store.deployed_services import is_deployed_by_stack

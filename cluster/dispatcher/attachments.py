@@ -16,11 +16,11 @@ from cluster.allocator.ipv6_addresses import claim, users_of
 from cluster.ca.identity import NodeIdentity
 from cluster.dispatcher.size_limits import truncated_endpoint
 from cluster.errors import FailedPrecondition, InvalidArgument, NotFound, PermissionDenied
-from cluster.model.attachment import Attachment, PlainEndpoint
 from cluster.model.ids import NetworkId, NewId, NodeId, TaskId
-from cluster.model.ipv6 import FEATURE, ipv6_subnet
 from cluster.model.meta import Meta
-from cluster.model.network import Network
+from cluster.model.networks.attachment import Attachment, PlainEndpoint
+from cluster.model.networks.ipv6 import FEATURE, ipv6_subnet
+from cluster.model.networks.network import Network
 from cluster.model.units import SECOND_NS
 from cluster.rpc import methods
 from cluster.rpc.messages import (

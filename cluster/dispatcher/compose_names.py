@@ -7,13 +7,13 @@ published ports and domains wait for health. `cluster.network.names.dns_records`
 from msgspec.structs import replace
 
 from cluster.locality.policies import policies_of
-from cluster.model.host_names import compose_name
 from cluster.model.ids import NetworkId
-from cluster.model.named_hosts import hosts_in_check, names_of
-from cluster.model.network_view import SelfLookup, TaskEndpoint
-from cluster.model.service import ServiceSpec
+from cluster.model.networks.network_view import SelfLookup, TaskEndpoint
+from cluster.model.services.named_hosts import hosts_in_check, names_of
+from cluster.model.services.service import ServiceSpec
 from cluster.model.stack import stack_of
-from cluster.model.task import Task
+from cluster.model.tasks.host_names import compose_name
+from cluster.model.tasks.task import Task
 
 
 def as_under_compose(endpoint: TaskEndpoint, task: Task) -> TaskEndpoint:

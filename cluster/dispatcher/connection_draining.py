@@ -10,8 +10,8 @@ from collections.abc import Callable, Iterable, Iterator
 
 from cluster.model.ids import NetworkId, NodeId, TaskId
 from cluster.model.spec_struct import ObjectStruct
-from cluster.model.task import Task
-from cluster.model.task_state import TaskState
+from cluster.model.tasks.task import Task
+from cluster.model.tasks.task_state import TaskState
 from cluster.store.change import Change, Deleted
 from cluster.store.state import ClusterState
 

@@ -55,9 +55,9 @@ from cluster.dispatcher.session import has_changed, session_message
 from cluster.dispatcher.status_writer import in_leaders_time
 from cluster.errors import NotFound, NotLeader, PermissionDenied, Unavailable
 from cluster.model.ids import NewId, NodeId
-from cluster.model.manager_lag import ManagerLag
-from cluster.model.node import GOODBYE_MESSAGE
-from cluster.model.reach import MAX_BAD_PATHS, Reach
+from cluster.model.networks.reach import MAX_BAD_PATHS, Reach
+from cluster.model.nodes.manager_lag import ManagerLag
+from cluster.model.nodes.node import GOODBYE_MESSAGE
 from cluster.rpc import methods
 from cluster.rpc.messages import (
     AcknowledgeViewRequest,

@@ -10,7 +10,7 @@ from collections.abc import Iterable
 from typing import Final
 
 from cluster.model.ids import NodeId
-from cluster.model.node import Node
+from cluster.model.nodes.node import Node
 from cluster.rpc.join_client import split_addr
 from cluster.runtime.task_group import TaskGroup, run_beside
 

@@ -38,9 +38,9 @@ from cluster.dispatcher.status_writer import StatusWriter
 from cluster.errors import ClusterError, NotFound, NotLeader
 from cluster.model.cluster import DEFAULT_HEARTBEAT_PERIOD_NS, Cluster
 from cluster.model.ids import NetworkId, NewId, NodeId
-from cluster.model.node import ANNOUNCES_RESTART, Node
-from cluster.model.service import Service
-from cluster.model.task import Task
+from cluster.model.nodes.node import ANNOUNCES_RESTART, Node
+from cluster.model.services.service import Service
+from cluster.model.tasks.task import Task
 from cluster.model.units import SECOND_NS
 from cluster.orchestrator.node_removal import drop_former_nodes
 from cluster.orchestrator.node_return import keep_tasks

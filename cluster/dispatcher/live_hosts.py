@@ -11,7 +11,7 @@ from typing import Final, NoReturn
 from cluster.dispatcher.heartbeats import MANY_AT_ONCE
 from cluster.dispatcher.restarts import HostResponds
 from cluster.model.ids import NodeId
-from cluster.model.node import Node
+from cluster.model.nodes.node import Node
 from cluster.runtime.clock import Clock
 from cluster.runtime.task_group import TaskGroup
 

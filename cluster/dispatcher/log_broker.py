@@ -18,11 +18,11 @@ import msgspec
 from cluster.ca.identity import NodeIdentity
 from cluster.commands.stack_revisions import has_services, services_of_stack
 from cluster.model.ids import NewId, NodeId, TaskId
-from cluster.model.logs import ALL_LINES, LogLine, LogOptions, LogSelection
-from cluster.model.node import Node
-from cluster.model.service import Service
-from cluster.model.task import Task
-from cluster.model.task_state import TaskState
+from cluster.model.messages.logs import ALL_LINES, LogLine, LogOptions, LogSelection
+from cluster.model.nodes.node import Node
+from cluster.model.services.service import Service
+from cluster.model.tasks.task import Task
+from cluster.model.tasks.task_state import TaskState
 from cluster.model.units import Timestamp
 from cluster.rpc import methods
 from cluster.rpc.messages import Empty, LogOrder, PublishLogsRequest, PublishLogsResponse

@@ -14,17 +14,22 @@ from cluster.allocator.service_networks import is_in_ipv6_network
 from cluster.dispatcher.address_holders import is_superseded
 from cluster.dispatcher.compose_names import as_under_compose, names_of_only_replica
 from cluster.locality.silent_tasks import is_last_resort, is_silent, is_untried, would_lose_writes
-from cluster.model.endpoint import NetworkAttachment
 from cluster.model.ids import NetworkId, NodeId, ServiceId, TaskId
-from cluster.model.ipv6 import Ipv6Subnet, ipv6_subnet, named_by, unique_local
-from cluster.model.network import MIN_IPV6_MTU, MTU_OPTION, Network
-from cluster.model.network_view import SHORT_ID, EndpointState, ServiceEndpoint, TaskEndpoint
-from cluster.model.node import Node
-from cluster.model.port_guard import FEATURE as PORTS
-from cluster.model.service import Service, ServiceSpec
+from cluster.model.networks.ipv6 import Ipv6Subnet, ipv6_subnet, named_by, unique_local
+from cluster.model.networks.network import MIN_IPV6_MTU, MTU_OPTION, Network
+from cluster.model.networks.network_view import (
+    SHORT_ID,
+    EndpointState,
+    ServiceEndpoint,
+    TaskEndpoint,
+)
+from cluster.model.networks.port_guard import FEATURE as PORTS
+from cluster.model.nodes.node import Node
+from cluster.model.services.endpoint import NetworkAttachment
+from cluster.model.services.service import Service, ServiceSpec
 from cluster.model.stack import stack_of
-from cluster.model.task import Stay, Task
-from cluster.model.task_state import TaskState
+from cluster.model.tasks.task import Stay, Task
+from cluster.model.tasks.task_state import TaskState
 from cluster.store.deployed_services import is_deployed_by_stack
 from cluster.store.previews import is_preview
 from cluster.store.state import ClusterState

@@ -38,13 +38,12 @@ from cluster.dispatcher.network_endpoints import (
 )
 from cluster.dispatcher.published_ports import guarded_ports_of, published_ports
 from cluster.locality.silent_tasks import knows_silent_tasks
-from cluster.model.attachment import Attachment
-from cluster.model.encryption import encryption_port
-from cluster.model.hooks import extensions_of
 from cluster.model.ids import NetworkId, NodeId, ServiceId, TaskId
-from cluster.model.ipv6 import ipv6_subnet
-from cluster.model.network import Network
-from cluster.model.network_view import (
+from cluster.model.networks.attachment import Attachment
+from cluster.model.networks.encryption import encryption_port
+from cluster.model.networks.ipv6 import ipv6_subnet
+from cluster.model.networks.network import Network
+from cluster.model.networks.network_view import (
     DEFAULT_DATA_PORT,
     IngressView,
     NetworkView,
@@ -56,11 +55,12 @@ from cluster.model.network_view import (
     TaskEndpoint,
     neighbours,
 )
-from cluster.model.node import Node
-from cluster.model.reach import WATCHES_PATHS
-from cluster.model.service import Service
+from cluster.model.networks.reach import WATCHES_PATHS
+from cluster.model.nodes.node import Node
+from cluster.model.services.service import Service
 from cluster.model.spec_struct import ObjectStruct
-from cluster.model.task import Task
+from cluster.model.tasks.hooks import extensions_of
+from cluster.model.tasks.task import Task
 from cluster.store.change import Change
 from cluster.store.deployed_services import changed_owners
 from cluster.store.proxy import proxy_service

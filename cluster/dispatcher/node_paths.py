@@ -11,8 +11,8 @@ from msgspec.structs import replace
 from cluster.commands.access.harmless_settings import is_public_path
 from cluster.dispatcher.dispatcher import Dispatcher
 from cluster.model.ids import NewId, NodeId
-from cluster.model.node import Node
-from cluster.model.node_paths import FEATURE, PathsOrder, PathsReport
+from cluster.model.messages.node_paths import FEATURE, PathsOrder, PathsReport
+from cluster.model.nodes.node import Node
 from cluster.model.token import WORKERS_ONLY, DeployToken
 
 TIMEOUT_S: Final = 3.0

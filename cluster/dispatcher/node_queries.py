@@ -13,7 +13,7 @@ import msgspec
 
 from cluster.dispatcher.session import Order, Session
 from cluster.model.ids import NodeId
-from cluster.model.node import Node
+from cluster.model.nodes.node import Node
 from cluster.model.units import Timestamp
 from cluster.runtime.clock import Clock
 from cluster.runtime.task_group import wait_at_most

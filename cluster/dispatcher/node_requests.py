@@ -20,11 +20,11 @@ import msgspec
 
 from cluster.ca.identity import NodeIdentity
 from cluster.errors import ClusterError, FailedPrecondition, NotFound, Unavailable
-from cluster.model.container_request import FEATURE as CONTAINERS
-from cluster.model.container_request import ContainerRequest
 from cluster.model.ids import NewId, NodeId
-from cluster.model.node import Node
-from cluster.model.node_step import NodeStep, check_release
+from cluster.model.messages.container_request import FEATURE as CONTAINERS
+from cluster.model.messages.container_request import ContainerRequest
+from cluster.model.messages.node_step import NodeStep, check_release
+from cluster.model.nodes.node import Node
 from cluster.rpc import methods
 from cluster.rpc.messages import Empty, RequestOrder, RequestPart, ResponsePart
 from cluster.rpc.running_request import RunningRequest

@@ -9,8 +9,8 @@ import msgspec
 
 from cluster.errors import InvalidArgument, NotLeader, Unavailable
 from cluster.model.ids import NodeId
-from cluster.model.node import Node, NodeState, NodeStatus
-from cluster.model.reach import Silence
+from cluster.model.networks.reach import Silence
+from cluster.model.nodes.node import Node, NodeState, NodeStatus
 from cluster.model.units import SECOND_NS, Timestamp
 from cluster.rpc.messages import SessionRequest
 from cluster.runtime.log import log

@@ -5,9 +5,9 @@ from typing import Final
 
 from msgspec.structs import replace
 
-from cluster.model.hooks import extensions_of
-from cluster.model.network_view import PublishedPort
-from cluster.model.service import Service, numbers_of
+from cluster.model.networks.network_view import PublishedPort
+from cluster.model.services.service import Service, numbers_of
+from cluster.model.tasks.hooks import extensions_of
 from cluster.store.state import ClusterState
 from stack.engine_api.extensions import EVERY_ADDRESS, PortExtensions, port_settings_of
 

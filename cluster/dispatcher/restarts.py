@@ -12,7 +12,7 @@ from collections.abc import Awaitable, Callable
 from typing import Final, NoReturn
 
 from cluster.model.ids import NodeId
-from cluster.model.node import Node
+from cluster.model.nodes.node import Node
 from cluster.runtime.task_group import TaskGroup
 
 GRACE_S: Final = 30.0

@@ -13,14 +13,14 @@ import msgspec
 from cluster.dispatcher.assignments import Assignments
 from cluster.dispatcher.heartbeats import beat_period_s
 from cluster.errors import ClusterError, NotFound
-from cluster.model.diagnosis import DiagnosisOrder
 from cluster.model.ids import NetworkId, NodeId, TaskId
-from cluster.model.network_counters import CountersOrder
-from cluster.model.node import Node
-from cluster.model.node_images import ImagesOrder
-from cluster.model.node_paths import PathsOrder
+from cluster.model.messages.diagnosis import DiagnosisOrder
+from cluster.model.messages.network_counters import CountersOrder
+from cluster.model.messages.node_images import ImagesOrder
+from cluster.model.messages.node_paths import PathsOrder
+from cluster.model.messages.usage import UsageOrder
+from cluster.model.nodes.node import Node
 from cluster.model.units import SECOND_NS
-from cluster.model.usage import UsageOrder
 from cluster.rpc.messages import LineOrder, ManagerAddress, SessionMessage
 from cluster.store.formats import newest_format_of
 from cluster.store.state import ClusterState

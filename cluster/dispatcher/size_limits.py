@@ -10,8 +10,8 @@ import msgspec
 from msgspec.structs import replace
 
 from cluster.errors import InvalidArgument
-from cluster.model.attachment import PlainEndpoint
-from cluster.model.task import Task, TaskStatus, UnsafeDatabase
+from cluster.model.networks.attachment import PlainEndpoint
+from cluster.model.tasks.task import Task, TaskStatus, UnsafeDatabase
 from cluster.rpc.messages import SessionRequest
 
 LARGEST_DESCRIPTION_BYTES: Final = 256 * 1024

@@ -10,8 +10,8 @@ from msgspec.structs import replace
 from cluster.dispatcher.size_limits import truncated_status
 from cluster.errors import ClusterError, NotLeader, Unavailable
 from cluster.locality.claims import observe
-from cluster.model.task import Task, TaskStatus
-from cluster.model.task_state import Writer, may_move
+from cluster.model.tasks.task import Task, TaskStatus
+from cluster.model.tasks.task_state import Writer, may_move
 from cluster.model.units import SECOND_NS, Timestamp
 from cluster.rpc.messages import TaskStatusUpdate
 from cluster.store.transaction import ClusterStore, Transaction

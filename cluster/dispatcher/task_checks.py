@@ -6,7 +6,7 @@ service that is otherwise of use.
 """
 
 from cluster.model.stack import stack_of
-from cluster.model.task import Checks, Task
+from cluster.model.tasks.task import Checks, Task
 from cluster.store.deployed_services import is_deployed_by_stack
 from cluster.store.state import ClusterState
 from stack.engine_api.extensions import routes_of

@@ -5,7 +5,7 @@ from collections.abc import Callable
 from cluster.ca.identity import NodeIdentity
 from cluster.ca.revocation import not_a_member
 from cluster.locality.homes import report_volumes
-from cluster.model.node import Node
+from cluster.model.nodes.node import Node
 from cluster.rpc.messages import Empty, VolumesReport
 from cluster.store.state import ClusterState
 from cluster.store.transaction import ClusterStore, Transaction

@@ -16,8 +16,8 @@ from cluster.engine.directory_trees import can_rename, exchange, remove_tree, wr
 from cluster.engine.engine import Engine
 from cluster.engine.volume_directory import KEPT_PREFIX, data_directory, data_of_aside
 from cluster.errors import FailedPrecondition
-from cluster.model.volume import PENDING_DUMP
-from cluster.model.volume_recovery import ASIDE_LABEL
+from cluster.model.volumes.volume import PENDING_DUMP
+from cluster.model.volumes.volume_recovery import ASIDE_LABEL
 from stack.engine_api.well_known import NAMESPACE_LABEL
 
 _COPIED_DUMP: Final = ".stackyard-copied-dump"

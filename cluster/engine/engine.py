@@ -35,9 +35,9 @@ from cluster.engine.log_reader import LogReader
 from cluster.engine.sdk_calls import CALL_TIMEOUT_S, SdkCalls
 from cluster.errors import ClusterError, FailedPrecondition, InvalidArgument, NotFound, Unavailable
 from cluster.model.ids import TaskId
-from cluster.model.image_origin import ImageOrigin, OriginSource, image_origin, origin_source
-from cluster.model.logs import ALL_LINES, LogLine, LogOptions
-from cluster.model.registry_login import decode_registry_auth
+from cluster.model.images.image_origin import ImageOrigin, OriginSource, image_origin, origin_source
+from cluster.model.images.registry_login import decode_registry_auth
+from cluster.model.messages.logs import ALL_LINES, LogLine, LogOptions
 from cluster.model.spec_struct import Json
 from cluster.model.units import SECOND_NS
 from cluster.runtime.log import log

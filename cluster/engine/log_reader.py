@@ -12,7 +12,7 @@ from functools import lru_cache
 from typing import Final
 
 from cluster.model.ids import TaskId
-from cluster.model.logs import LogLine
+from cluster.model.messages.logs import LogLine
 from cluster.model.units import SECOND_NS, Timestamp
 from stack.engine_api.log_frames import STDERR, STDOUT, split_frames
 

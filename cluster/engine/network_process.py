@@ -18,12 +18,12 @@ import msgspec
 from cluster.engine.errors import response_message
 from cluster.engine.single_request import single_request
 from cluster.errors import ClusterError, Unavailable
-from cluster.model.diagnosis import DiagnosisOrder, NetworkDiagnosis
-from cluster.model.encryption import KeyStatus, NodeKey
-from cluster.model.network_counters import NodeCounters
-from cluster.model.network_view import NodeView
-from cluster.model.port_guard import ContainerGuards
-from cluster.model.reach import Reach
+from cluster.model.messages.diagnosis import DiagnosisOrder, NetworkDiagnosis
+from cluster.model.messages.network_counters import NodeCounters
+from cluster.model.networks.encryption import KeyStatus, NodeKey
+from cluster.model.networks.network_view import NodeView
+from cluster.model.networks.port_guard import ContainerGuards
+from cluster.model.networks.reach import Reach
 
 T = TypeVar("T")
 

@@ -73,14 +73,14 @@ from cluster.executor.ports.domain_ports import DomainPorts
 from cluster.executor.task_networks import TaskNetworks
 from cluster.executor.volumes.former_writers import check_former_writers
 from cluster.executor.volumes.node_volumes import check_volumes
-from cluster.model.hooks import HookResult, step_task
 from cluster.model.ids import SecretId
-from cluster.model.network_view import SHORT_ID
-from cluster.model.node import NodeDescription
-from cluster.model.observed_container import ObservedContainer, PortState
-from cluster.model.port_guard import ContainerGuards
+from cluster.model.networks.network_view import SHORT_ID
+from cluster.model.networks.port_guard import ContainerGuards
+from cluster.model.nodes.node import NodeDescription
 from cluster.model.stack import stack_of
-from cluster.model.task import Checks, Task, UnsafeDatabase
+from cluster.model.tasks.hooks import HookResult, step_task
+from cluster.model.tasks.observed_container import ObservedContainer, PortState
+from cluster.model.tasks.task import Checks, Task, UnsafeDatabase
 from cluster.model.units import SECOND_NS
 from cluster.runtime.log import log
 from cluster.runtime.task_group import unavailable_after, wait_at_most

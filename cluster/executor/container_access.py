@@ -22,9 +22,14 @@ from cluster.engine.freezes import freezes
 from cluster.errors import InvalidArgument, NotFound, PermissionDenied
 from cluster.executor.forwarded_ports import EnterNetwork, connect_inside
 from cluster.executor.payloads.create_payload import CLUSTER_LABEL
-from cluster.model.container_request import ACTIONS, EXEC_ACTIONS, ContainerRequest, is_privileged
 from cluster.model.ids import ClusterId
-from cluster.model.network_view import SHORT_ID
+from cluster.model.messages.container_request import (
+    ACTIONS,
+    EXEC_ACTIONS,
+    ContainerRequest,
+    is_privileged,
+)
+from cluster.model.networks.network_view import SHORT_ID
 from stack.engine_api.docker_phrases import NO_SUCH_CONTAINER
 from stack.engine_api.well_known import TASK_ID_LABEL
 

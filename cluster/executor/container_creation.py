@@ -17,10 +17,10 @@ from cluster.executor.node_parts import NodeParts
 from cluster.executor.payloads.create_payload import CLUSTER_LABEL
 from cluster.executor.payloads.front_payload import needs_ports, with_ports
 from cluster.executor.payloads.host_address import with_host_address
-from cluster.model.hooks import extensions_of
-from cluster.model.network_view import SHORT_ID
-from cluster.model.registry_login import RegistryAuth
-from cluster.model.task import Task
+from cluster.model.images.registry_login import RegistryAuth
+from cluster.model.networks.network_view import SHORT_ID
+from cluster.model.tasks.hooks import extensions_of
+from cluster.model.tasks.task import Task
 from cluster.runtime.log import log
 from stack.engine_api.docker_phrases import NO_BIND_SOURCE, NO_SUCH_IMAGE
 from stack.engine_api.phrases import NEVER_PULLED

@@ -30,8 +30,8 @@ from cluster.executor.observed_container import (
 )
 from cluster.executor.payloads.create_payload import CLUSTER_LABEL
 from cluster.model.ids import ClusterId, TaskId
-from cluster.model.observed_container import ObservedContainer
 from cluster.model.spec_struct import Json
+from cluster.model.tasks.observed_container import ObservedContainer
 from cluster.runtime.log import log
 from cluster.runtime.task_group import TaskGroup
 from stack.engine_api.well_known import TASK_ID_LABEL

@@ -1,7 +1,8 @@
 """Measures the free space on this node's disks, and lists its mounts of network file systems.
 
-The reserve is the bytes and inodes that must stay free (`cluster.model.room`). A node reports a
-disk with less of either as nearly full, and `task_images` pulls only while the reserve is left.
+The reserve is the bytes and inodes that must stay free (`cluster.model.volumes.room`). A node
+reports a disk with less of either as nearly full, and `task_images` pulls only while the reserve is
+left.
 """
 
 import asyncio
@@ -11,8 +12,8 @@ from collections.abc import Collection, Iterable, Mapping, Sequence
 from pathlib import Path
 from typing import Any, Final, NamedTuple
 
-from cluster.model.image_origin import CONTAINERD_STORE
-from cluster.model.room import reserve_bytes, reserve_inodes
+from cluster.model.images.image_origin import CONTAINERD_STORE
+from cluster.model.volumes.room import reserve_bytes, reserve_inodes
 
 RELIEF: Final = 1.25
 """A disk that was nearly full stays so until this many reserves are free."""

@@ -24,15 +24,15 @@ from cluster.executor.payloads.create_payload import CLUSTER_LABEL
 from cluster.executor.payloads.network_payload import network_request
 from cluster.executor.shared_calls import SharedCalls
 from cluster.model.ids import ClusterId, NetworkId, TaskId
-from cluster.model.network_view import (
+from cluster.model.networks.network_view import (
     ADDRESS_OPTION,
     DRIVER_NAME,
     NETWORK_OPTION,
     SHORT_ID,
     NetworkView,
 )
-from cluster.model.port_guard import ContainerGuards
-from cluster.model.task import Task
+from cluster.model.networks.port_guard import ContainerGuards
+from cluster.model.tasks.task import Task
 from cluster.runtime.log import log
 from stack.engine_api.phrases import NETWORK_NAME_TAKEN
 from stack.engine_api.well_known import TASK_ID_LABEL

@@ -38,21 +38,21 @@ from cluster.executor.slots.slot_volumes import SlotVolumes
 from cluster.executor.sqlite.mounted_databases import MountedDatabases
 from cluster.executor.volumes.node_volumes import compared_since_s
 from cluster.executor.volumes.volume_hooks import VolumeHooks
-from cluster.model.container_request import FEATURE as CONTAINERS
-from cluster.model.encryption import FEATURE as ENCRYPTION
-from cluster.model.endpoint import LASTING_ADDRESSES
-from cluster.model.hooks import FEATURE as HOOKS
-from cluster.model.hooks import owner_of, step_task
 from cluster.model.ids import ClusterId, TaskId
-from cluster.model.ipv6 import FEATURE as IPV6
-from cluster.model.logs import LogLine, LogOptions
-from cluster.model.network_view import NodeView
-from cluster.model.node import ANNOUNCES_RESTART, NodeDescription
-from cluster.model.node_images import ImagesOrder, ImagesReport
-from cluster.model.observed_container import RunningContainer
-from cluster.model.port_guard import FEATURE as PORTS
-from cluster.model.reach import WATCHES_PATHS
-from cluster.model.task import STOP_TIMEOUTS, Task
+from cluster.model.messages.container_request import FEATURE as CONTAINERS
+from cluster.model.messages.logs import LogLine, LogOptions
+from cluster.model.messages.node_images import ImagesOrder, ImagesReport
+from cluster.model.networks.encryption import FEATURE as ENCRYPTION
+from cluster.model.networks.ipv6 import FEATURE as IPV6
+from cluster.model.networks.network_view import NodeView
+from cluster.model.networks.port_guard import FEATURE as PORTS
+from cluster.model.networks.reach import WATCHES_PATHS
+from cluster.model.nodes.node import ANNOUNCES_RESTART, NodeDescription
+from cluster.model.services.endpoint import LASTING_ADDRESSES
+from cluster.model.tasks.hooks import FEATURE as HOOKS
+from cluster.model.tasks.hooks import owner_of, step_task
+from cluster.model.tasks.observed_container import RunningContainer
+from cluster.model.tasks.task import STOP_TIMEOUTS, Task
 from cluster.runtime.extension_point import ExtensionPoint
 from cluster.runtime.log import log
 from cluster.runtime.task_group import run_beside

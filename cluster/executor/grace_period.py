@@ -6,7 +6,7 @@ from collections.abc import Awaitable, Callable
 
 from cluster.engine.freezes import engine_time_s, freezes
 from cluster.executor.payloads.create_payload import stop_grace_s
-from cluster.model.task import StopTimeout, Task
+from cluster.model.tasks.task import StopTimeout, Task
 from cluster.model.units import SECOND_NS
 from cluster.runtime.task_group import wait_at_most
 

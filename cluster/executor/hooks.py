@@ -11,9 +11,9 @@ from typing import Any, Final
 
 from cluster.engine.engine import Engine
 from cluster.errors import ClusterError, PermissionDenied
-from cluster.model.hooks import extensions_of, owner_of
-from cluster.model.logs import LogLine, LogOptions
-from cluster.model.task import Task
+from cluster.model.messages.logs import LogLine, LogOptions
+from cluster.model.tasks.hooks import extensions_of, owner_of
+from cluster.model.tasks.task import Task
 from stack.engine_api.extensions import Hook
 
 _SHOWN_LINES: Final = 5

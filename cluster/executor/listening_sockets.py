@@ -8,7 +8,7 @@ import struct
 from pathlib import Path
 from typing import Final, NamedTuple
 
-from cluster.model.task import Task
+from cluster.model.tasks.task import Task
 from stack.engine_api.extensions import routes_of
 
 _LISTENING: Final = "0A"  # the state of a socket in /proc/net/tcp

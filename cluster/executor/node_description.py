@@ -6,9 +6,14 @@ from typing import Any
 import msgspec
 
 from cluster.errors import InvalidArgument
-from cluster.model.node import EngineDescription, EnginePlugin, NodeDescription
+from cluster.model.nodes.node import EngineDescription, EnginePlugin, NodeDescription
 from cluster.model.placement import Platform
-from cluster.model.resources import DiscreteResource, GenericResource, NamedResource, Resources
+from cluster.model.services.resources import (
+    DiscreteResource,
+    GenericResource,
+    NamedResource,
+    Resources,
+)
 
 NANOS_PER_CPU = 1_000_000_000
 

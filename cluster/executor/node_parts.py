@@ -17,7 +17,7 @@ from cluster.executor.sqlite.mounted_databases import MountedDatabases
 from cluster.executor.task_computations import TaskComputations
 from cluster.executor.volumes.volume_hooks import VolumeHooks
 from cluster.model.ids import ClusterId
-from cluster.model.node import NodeDescription
+from cluster.model.nodes.node import NodeDescription
 from cluster.runtime.extension_point import ExtensionPoint
 
 

@@ -9,9 +9,9 @@ from itertools import takewhile
 from typing import Any, get_args
 
 from cluster.engine.freezes import freezes
-from cluster.model.endpoint import PortConfig, Protocol
-from cluster.model.network_view import ADDRESS_OPTION, GATEWAY_OPTION
-from cluster.model.observed_container import Health, ObservedContainer, Phase
+from cluster.model.networks.network_view import ADDRESS_OPTION, GATEWAY_OPTION
+from cluster.model.services.endpoint import PortConfig, Protocol
+from cluster.model.tasks.observed_container import Health, ObservedContainer, Phase
 from stack.engine_api import phrases
 from stack.engine_api.phrases import EXITED_WITH
 from stack.engine_api.redaction import HIDDEN, redacted, redacted_option

@@ -10,7 +10,7 @@ from typing import Final, TypeVar
 from weakref import WeakValueDictionary
 
 from cluster.model.stack import stack_of
-from cluster.model.task import Task
+from cluster.model.tasks.task import Task
 from cluster.runtime.computation import compute
 
 T = TypeVar("T")

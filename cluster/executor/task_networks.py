@@ -12,11 +12,11 @@ from cluster.executor.observed_container import gateway_options
 from cluster.executor.payloads.create_payload import driver_options
 from cluster.executor.payloads.network_payload import JoinedNetwork, with_dead_end, without_ingress
 from cluster.executor.payloads.reserved_names import with_reserved_names
-from cluster.model.endpoint import NetworkAttachment
-from cluster.model.ipv6 import named_by
-from cluster.model.network_view import INGRESS_OPTION
+from cluster.model.networks.ipv6 import named_by
+from cluster.model.networks.network_view import INGRESS_OPTION
+from cluster.model.services.endpoint import NetworkAttachment
 from cluster.model.stack import stack_of
-from cluster.model.task import Task
+from cluster.model.tasks.task import Task
 
 
 class TaskNetworks:

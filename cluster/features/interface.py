@@ -35,13 +35,13 @@ if TYPE_CHECKING:  # workers do not load the parts of managers
     from cluster.engine.network_process import NetworkProcessClient
     from cluster.executor.executor import DockerExecutor
     from cluster.metrics.page import MetricsPage
-    from cluster.model.diagnosis import Finding
     from cluster.model.ids import NewId, NodeId
-    from cluster.model.node_step import NodeStep
-    from cluster.model.offsite import Destination
-    from cluster.model.pushed_image import PushedImage
+    from cluster.model.images.pushed_image import PushedImage
+    from cluster.model.messages.diagnosis import Finding
+    from cluster.model.messages.node_step import NodeStep
+    from cluster.model.messages.usage import UsageSample
     from cluster.model.units import Timestamp
-    from cluster.model.usage import UsageSample
+    from cluster.model.volumes.offsite import Destination
     from cluster.rpc.channel import NodeChannel
     from cluster.rpc.messages import SessionMessage
     from cluster.rpc.server import RpcServer

@@ -2,7 +2,7 @@
 
 When a node reports such a volume, it gets a home (the node with its data) and an entry in
 `Cluster.anonymous_volumes`, which lasts as long as the home. Services and tasks get their part of
-that table, from which `cluster.model.anonymous_volumes` makes mounts.
+that table, from which `cluster.model.tasks.anonymous_volumes` makes mounts.
 
 A node that was down may report a volume after the slot has moved to another node. That volume is an
 old copy, and is set aside: kept under another name (`left_volumes`).
@@ -17,14 +17,20 @@ from cluster.locality.left_volumes import LEFT_FORMAT, is_left_on, with_left
 from cluster.locality.paths import has_run
 from cluster.locality.restored import doubt_about, unreported_nodes
 from cluster.locality.storage import mounted_by, storage_map
-from cluster.model.anonymous_volumes import as_anonymous, with_anonymous
 from cluster.model.cluster import Cluster
 from cluster.model.ids import NodeId
-from cluster.model.node import Node
-from cluster.model.service import Service
-from cluster.model.task import Task
-from cluster.model.task_state import TaskState
-from cluster.model.volume import UNWRITTEN, AnonymousVolume, HomeDoubt, NodeVolume, VolumeHome
+from cluster.model.nodes.node import Node
+from cluster.model.services.service import Service
+from cluster.model.tasks.anonymous_volumes import as_anonymous, with_anonymous
+from cluster.model.tasks.task import Task
+from cluster.model.tasks.task_state import TaskState
+from cluster.model.volumes.volume import (
+    UNWRITTEN,
+    AnonymousVolume,
+    HomeDoubt,
+    NodeVolume,
+    VolumeHome,
+)
 from cluster.store.formats import can_use_format
 from cluster.store.state import ClusterState
 from cluster.store.table import Table

@@ -29,12 +29,12 @@ from cluster.locality.restored import doubt_about
 from cluster.locality.storage import Storage, mounted_by
 from cluster.locality.task_places import TaskPlaces
 from cluster.model.cluster import Cluster
-from cluster.model.node import Node
-from cluster.model.service import Service, ServiceSpec
-from cluster.model.task import Task, TaskStatus
-from cluster.model.task_state import TaskState
+from cluster.model.nodes.node import Node
+from cluster.model.services.service import Service, ServiceSpec
+from cluster.model.tasks.task import Task, TaskStatus
+from cluster.model.tasks.task_state import TaskState
 from cluster.model.units import Timestamp
-from cluster.model.volume import PathHome, VolumeHome
+from cluster.model.volumes.volume import PathHome, VolumeHome
 from cluster.store.formats import can_use_format
 from cluster.store.state import ClusterState
 from cluster.store.transaction import Transaction

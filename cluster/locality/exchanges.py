@@ -6,8 +6,8 @@ While its node is down, the volume counts as lost like any other, so that it can
 
 from typing import Final
 
-from cluster.model.node import Node
-from cluster.model.volume_exchange import VolumeExchange
+from cluster.model.nodes.node import Node
+from cluster.model.volumes.volume_exchange import VolumeExchange
 from cluster.store.state import ClusterState
 
 BEING_RESTORED: Final = "is being restored"

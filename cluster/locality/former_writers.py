@@ -12,11 +12,11 @@ from msgspec.structs import replace
 
 from cluster.locality.runs import tasks_at_work, written_alone
 from cluster.locality.storage import PathIndex, Storage, mounted_by, storage_map, uses_of
-from cluster.model.service import Service
+from cluster.model.services.service import Service
 from cluster.model.stack import stack_of
-from cluster.model.task import Task
-from cluster.model.task_state import TaskState
-from cluster.model.volume_mounts import is_shared, is_single
+from cluster.model.tasks.task import Task
+from cluster.model.tasks.task_state import TaskState
+from cluster.model.tasks.volume_mounts import is_shared, is_single
 from cluster.runtime.lazy_property import lazy_property
 from cluster.store.state import ClusterState, place_key
 

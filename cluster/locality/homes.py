@@ -22,10 +22,10 @@ from cluster.locality.exchanges import BEING_RESTORED, unfinished_volumes
 from cluster.locality.places import VolumePlaces
 from cluster.locality.restored import settle_homes
 from cluster.model.ids import NodeId
-from cluster.model.node import Node
+from cluster.model.nodes.node import Node
 from cluster.model.units import Timestamp
-from cluster.model.volume import FEATURE, NodeVolume, VolumeHold, VolumeHome
-from cluster.model.volume_recovery import LeftVolume
+from cluster.model.volumes.volume import FEATURE, NodeVolume, VolumeHold, VolumeHome
+from cluster.model.volumes.volume_recovery import LeftVolume
 from cluster.store.state import ClusterState, wanted_key
 from cluster.store.transaction import Transaction
 

@@ -10,10 +10,10 @@ from collections import Counter
 
 from msgspec.structs import replace
 
-from cluster.model.host_names import data_mounts, first_host_name, may_keep_host_name
-from cluster.model.service import Service
-from cluster.model.task import Naming, Task
-from cluster.model.volume_mounts import is_single
+from cluster.model.services.service import Service
+from cluster.model.tasks.host_names import data_mounts, first_host_name, may_keep_host_name
+from cluster.model.tasks.task import Naming, Task
+from cluster.model.tasks.volume_mounts import is_single
 from cluster.store.deployed_services import is_deployed_by_stack
 from cluster.store.state import ClusterState
 from cluster.store.table import Table

@@ -6,8 +6,8 @@ mount, which would then run on that old data.
 """
 
 from cluster.model.stack import stack_of
-from cluster.model.task import Task
-from cluster.model.volume_mounts import all_mounts
+from cluster.model.tasks.task import Task
+from cluster.model.tasks.volume_mounts import all_mounts
 from cluster.store.state import ClusterState
 from stack.engine_api.host_paths import is_within, normal_path
 from stack.engine_api.path_records import PathRecord

@@ -9,12 +9,12 @@ from typing import Final
 from msgspec.structs import replace
 
 from cluster.model.cluster import Cluster
-from cluster.model.cron import name_stamp, time_of_stamp
 from cluster.model.ids import NodeId
-from cluster.model.node import Node
+from cluster.model.nodes.node import Node
+from cluster.model.services.cron import name_stamp, time_of_stamp
 from cluster.model.units import Timestamp
-from cluster.model.volume import NodeVolume
-from cluster.model.volume_recovery import LeftVolume
+from cluster.model.volumes.volume import NodeVolume
+from cluster.model.volumes.volume_recovery import LeftVolume
 
 LEFT_FORMAT: Final = 2
 KEPT_LEFT: Final = 1000

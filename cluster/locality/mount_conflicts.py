@@ -8,13 +8,13 @@ node compares once more (`cluster.executor.volumes.node_volumes`).
 from collections.abc import Iterator
 from typing import NamedTuple
 
-from cluster.model.constraint import node_fits
-from cluster.model.container import Driver, Mount, VolumeOptions
-from cluster.model.node import Node
-from cluster.model.service import ServiceSpec
+from cluster.model.nodes.constraint import node_fits
+from cluster.model.nodes.node import Node
+from cluster.model.services.container import Driver, Mount, VolumeOptions
+from cluster.model.services.service import ServiceSpec
 from cluster.model.stack import stack_of
-from cluster.model.volume import NodeVolume
-from cluster.model.volume_mounts import mounts_of
+from cluster.model.tasks.volume_mounts import mounts_of
+from cluster.model.volumes.volume import NodeVolume
 from cluster.store.state import ClusterState
 from stack.engine_api.phrases import STOP_WRITERS
 from stack.engine_api.volume_options import VolumeSettings, difference, is_other_data

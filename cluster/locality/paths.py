@@ -25,12 +25,12 @@ from cluster.locality.places import suits
 from cluster.locality.storage import PathIndex, Storage, StorageMap, mounted_by, storage_map
 from cluster.model.cluster import Cluster
 from cluster.model.ids import NodeId
-from cluster.model.service import Service
-from cluster.model.task import Task
-from cluster.model.task_state import TaskState
-from cluster.model.task_work import has_worked
+from cluster.model.services.service import Service
+from cluster.model.tasks.task import Task
+from cluster.model.tasks.task_state import TaskState
+from cluster.model.tasks.task_work import has_worked
 from cluster.model.units import Timestamp
-from cluster.model.volume import PathHome
+from cluster.model.volumes.volume import PathHome
 from cluster.store.state import ClusterState
 from cluster.store.table import Table
 from stack.engine_api.host_paths import held_paths_in, is_within, overlap

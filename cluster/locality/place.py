@@ -4,7 +4,7 @@ from collections.abc import Iterable
 from typing import Final
 
 from cluster.model.ids import NodeId
-from cluster.model.node import Node
+from cluster.model.nodes.node import Node
 from cluster.model.spec_struct import ObjectStruct
 from cluster.model.units import SECOND_NS, Timestamp
 

@@ -23,18 +23,18 @@ from cluster.locality.exchanges import BEING_RESTORED, unfinished_volumes
 from cluster.locality.place import AllowedNodes, common_place, condition_of
 from cluster.locality.restored import doubt_about
 from cluster.locality.storage import Use, elsewhere_in, uses_of
-from cluster.model.constraint import node_fits
-from cluster.model.hooks import extensions_of, step_task
 from cluster.model.ids import NodeId, ServiceId
-from cluster.model.node import Node
+from cluster.model.nodes.constraint import node_fits
+from cluster.model.nodes.node import Node
 from cluster.model.placement import Placement
-from cluster.model.service import Service, TaskSpec
-from cluster.model.task import Task
-from cluster.model.task_state import TaskState
-from cluster.model.task_work import has_worked
+from cluster.model.services.service import Service, TaskSpec
+from cluster.model.tasks.hooks import extensions_of, step_task
+from cluster.model.tasks.task import Task
+from cluster.model.tasks.task_state import TaskState
+from cluster.model.tasks.task_work import has_worked
+from cluster.model.tasks.volume_mounts import mounts_of, volumes_of
 from cluster.model.units import Timestamp
-from cluster.model.volume import FEATURE, VolumeHold, VolumeHome
-from cluster.model.volume_mounts import mounts_of, volumes_of
+from cluster.model.volumes.volume import FEATURE, VolumeHold, VolumeHome
 from cluster.runtime.lazy_property import lazy_property
 from cluster.store.state import ClusterState, carried_key
 from cluster.store.table import Table

@@ -2,11 +2,11 @@
 
 from collections.abc import Iterator
 
-from cluster.model.anonymous_volumes import anonymous_mounts_of
-from cluster.model.container import Mount
-from cluster.model.mount_policy import policy_of
-from cluster.model.task import Task
-from cluster.model.volume_mounts import mounts_of, volumes_of
+from cluster.model.services.container import Mount
+from cluster.model.tasks.anonymous_volumes import anonymous_mounts_of
+from cluster.model.tasks.task import Task
+from cluster.model.tasks.volume_mounts import mounts_of, volumes_of
+from cluster.model.volumes.mount_policy import policy_of
 from stack.engine_api.backup_policy import BackupPolicy
 
 

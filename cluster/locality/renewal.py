@@ -29,15 +29,15 @@ from cluster.locality.places import suits
 from cluster.locality.restored import doubt_about
 from cluster.locality.storage import Storage, StorageGroup, mounted_by, storage_map, uses_of
 from cluster.model.cluster import Cluster
-from cluster.model.hooks import extensions_of, runs_of
 from cluster.model.ids import NodeId
-from cluster.model.mount_policy import policy_of
-from cluster.model.node import Node
-from cluster.model.service import Service
-from cluster.model.task import Task
-from cluster.model.task_state import TaskState
+from cluster.model.nodes.node import Node
+from cluster.model.services.service import Service
+from cluster.model.tasks.hooks import extensions_of, runs_of
+from cluster.model.tasks.task import Task
+from cluster.model.tasks.task_state import TaskState
 from cluster.model.units import SECOND_NS, Timestamp, after
-from cluster.model.volume import UNWRITTEN, VolumeHome
+from cluster.model.volumes.mount_policy import policy_of
+from cluster.model.volumes.volume import UNWRITTEN, VolumeHome
 from cluster.store.formats import can_use_format
 from cluster.store.state import ClusterState
 from stack.engine_api.backup_policy import BackupPolicy

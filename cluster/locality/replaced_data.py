@@ -12,7 +12,7 @@ from msgspec.structs import replace
 
 from cluster.locality.homes import homes_of, set_home
 from cluster.model.units import Timestamp
-from cluster.model.volume import ReplacedData, VolumeBackup, VolumeHome
+from cluster.model.volumes.volume import ReplacedData, VolumeBackup, VolumeHome
 from cluster.store.transaction import Transaction
 
 MAX_RECORDS: Final = 20

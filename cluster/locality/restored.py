@@ -27,12 +27,12 @@ from msgspec.structs import replace
 from cluster.errors import FailedPrecondition
 from cluster.locality.place import AllowedNodes, refused
 from cluster.locality.storage import Storage, storage_map
-from cluster.model.node import Node
-from cluster.model.task import Task
-from cluster.model.task_state import TaskState
-from cluster.model.task_work import has_worked
-from cluster.model.volume import HomeDoubt, VolumeHome
-from cluster.model.volume_mounts import volumes_of
+from cluster.model.nodes.node import Node
+from cluster.model.tasks.task import Task
+from cluster.model.tasks.task_state import TaskState
+from cluster.model.tasks.task_work import has_worked
+from cluster.model.tasks.volume_mounts import volumes_of
+from cluster.model.volumes.volume import HomeDoubt, VolumeHome
 from cluster.store.state import ClusterState
 from cluster.store.transaction import Transaction
 from stack.engine_api.wording import name_some

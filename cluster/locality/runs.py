@@ -14,8 +14,8 @@ from collections.abc import Iterable, Iterator
 from msgspec.structs import replace
 
 from cluster.locality.storage import Storage, mounted_by
-from cluster.model.task import Task
-from cluster.model.volume_mounts import is_shared
+from cluster.model.tasks.task import Task
+from cluster.model.tasks.volume_mounts import is_shared
 from cluster.store.state import ClusterState, carried_key
 
 

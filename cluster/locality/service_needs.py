@@ -11,7 +11,7 @@ from typing import Final
 
 from cluster.model.abort_flag import abort_if_asked
 from cluster.model.ids import ServiceId
-from cluster.model.service import Service, ServiceSpec
+from cluster.model.services.service import Service, ServiceSpec
 from cluster.model.stack import stack_of
 from cluster.store.state import ClusterState
 from stack.engine_api.extensions import dependencies_of

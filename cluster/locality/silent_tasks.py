@@ -8,11 +8,11 @@ resort (`cluster.dispatcher.network_endpoints`), and may stay when the node is b
 
 from cluster.locality.policies import policies_of
 from cluster.locality.storage import mounted_by
-from cluster.model.node import Node
-from cluster.model.reach import WATCHES_PATHS
-from cluster.model.task import Task
-from cluster.model.task_state import TaskState
-from cluster.model.volume_recovery import UNFENCED
+from cluster.model.networks.reach import WATCHES_PATHS
+from cluster.model.nodes.node import Node
+from cluster.model.tasks.task import Task
+from cluster.model.tasks.task_state import TaskState
+from cluster.model.volumes.volume_recovery import UNFENCED
 from cluster.store.state import ClusterState, carried_key, place_key
 
 

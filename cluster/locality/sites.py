@@ -17,8 +17,8 @@ from cluster.locality.service_needs import needs_within
 from cluster.locality.storage import Storage, uses_of
 from cluster.locality.twins import groups_of_twins
 from cluster.model.ids import ServiceId
-from cluster.model.mount_policy import policy_of
-from cluster.model.service import Service
+from cluster.model.services.service import Service
+from cluster.model.volumes.mount_policy import policy_of
 from cluster.runtime.lazy_property import lazy_property
 from cluster.store.state import ClusterState
 from stack.engine_api.extensions import dependencies_of, routes_of

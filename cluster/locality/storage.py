@@ -28,15 +28,15 @@ from typing import Generic, Literal, NamedTuple, TypeVar
 
 import msgspec
 
-from cluster.model.anonymous_volumes import anonymous_mounts, anonymous_mounts_of
-from cluster.model.container import Mount
 from cluster.model.ids import ServiceId
-from cluster.model.node import Node
-from cluster.model.service import Service, TaskSpec
+from cluster.model.nodes.node import Node
+from cluster.model.services.container import Mount
+from cluster.model.services.service import Service, TaskSpec
 from cluster.model.stack import stack_of
-from cluster.model.task import Task
-from cluster.model.task_state import TaskState
-from cluster.model.volume_mounts import (
+from cluster.model.tasks.anonymous_volumes import anonymous_mounts, anonymous_mounts_of
+from cluster.model.tasks.task import Task
+from cluster.model.tasks.task_state import TaskState
+from cluster.model.tasks.volume_mounts import (
     all_mounts,
     has_own_data,
     is_of_path,

@@ -11,7 +11,7 @@ from typing import Final
 
 from cluster.locality.homes import homes_of
 from cluster.locality.renewal import is_renewable
-from cluster.model.node import Node
+from cluster.model.nodes.node import Node
 from cluster.store.state import ClusterState
 from stack.engine_api.phrases import TAKE_OVER_WITH
 from stack.engine_api.well_known import LOGIN_LABEL

@@ -28,12 +28,12 @@ from cluster.locality.places import VolumePlaces, suits
 from cluster.locality.renewal import Renewal, renewal_of
 from cluster.locality.restored import has_begun_in_doubt
 from cluster.locality.storage import Storage, StorageGroup, StorageMap, storage_map
-from cluster.model.anonymous_volumes import anonymous_mounts_of
 from cluster.model.ids import NodeId, ServiceId
-from cluster.model.node import Node
-from cluster.model.task import Task
+from cluster.model.nodes.node import Node
+from cluster.model.tasks.anonymous_volumes import anonymous_mounts_of
+from cluster.model.tasks.task import Task
+from cluster.model.tasks.volume_mounts import all_mounts
 from cluster.model.units import Timestamp
-from cluster.model.volume_mounts import all_mounts
 from cluster.runtime.lazy_property import lazy_property
 from cluster.store.state import ClusterState
 from stack.engine_api.host_paths import held_paths_in, overlap

@@ -15,10 +15,10 @@ from collections import Counter, defaultdict
 from collections.abc import Hashable, Iterable, Iterator, Sequence
 from typing import Final
 
-from cluster.model.container import Mount
-from cluster.model.image_origin import repository
-from cluster.model.service import Service, ServiceSpec
-from cluster.model.volume_mounts import mounts_of
+from cluster.model.images.image_origin import repository
+from cluster.model.services.container import Mount
+from cluster.model.services.service import Service, ServiceSpec
+from cluster.model.tasks.volume_mounts import mounts_of
 from stack.engine_api.extensions import routes_of
 
 _REPLICATION: Final = re.compile(

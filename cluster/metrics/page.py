@@ -7,7 +7,7 @@ import functools
 from typing import Final, Literal, NamedTuple
 
 from cluster.metrics.histogram import Histogram
-from cluster.model.loop_times import Durations
+from cluster.model.messages.loop_times import Durations
 
 _CACHED_LABEL_SETS: Final = 64  # a container has the same labels in twenty metrics
 

@@ -7,20 +7,20 @@ from typing import Literal
 
 import msgspec
 
-from cluster.model.backup_pin import BackupPin
-from cluster.model.container import Driver
-from cluster.model.data_image import DataImage
-from cluster.model.generation import first_id, generation_of
 from cluster.model.ids import ClusterId, NodeId, TokenId
+from cluster.model.images.data_image import DataImage
 from cluster.model.log_retention import LogRetention
 from cluster.model.meta import Meta
-from cluster.model.network_view import DEFAULT_DATA_PORT
-from cluster.model.offsite import Offsite
+from cluster.model.networks.network_view import DEFAULT_DATA_PORT
+from cluster.model.nodes.generation import first_id, generation_of
+from cluster.model.services.container import Driver
 from cluster.model.spec_struct import Labels, ObjectStruct, SpecStruct, always
 from cluster.model.units import SECOND_NS, DurationNs, Timestamp, Uint64
-from cluster.model.volume import AnonymousVolume, PathHome, VolumeHome
-from cluster.model.volume_exchange import VolumeExchange
-from cluster.model.volume_recovery import LeftVolume
+from cluster.model.volumes.backup_pin import BackupPin
+from cluster.model.volumes.offsite import Offsite
+from cluster.model.volumes.volume import AnonymousVolume, PathHome, VolumeHome
+from cluster.model.volumes.volume_exchange import VolumeExchange
+from cluster.model.volumes.volume_recovery import LeftVolume
 from stack.engine_api.path_records import PathRecord
 
 DEFAULT_HEARTBEAT_PERIOD_NS = 1 * SECOND_NS

@@ -10,7 +10,6 @@ from __future__ import annotations
 from collections.abc import Mapping
 from typing import Final
 
-from cluster.model.backup_pin import DataRollback
 from cluster.model.ids import (
     ConfigId,
     NetworkId,
@@ -21,12 +20,13 @@ from cluster.model.ids import (
     StackId,
     TaskId,
 )
+from cluster.model.images.registry_login import RegistryAuth
 from cluster.model.meta import Meta
-from cluster.model.network import Network
-from cluster.model.registry_login import RegistryAuth
-from cluster.model.service import ServiceSpec
+from cluster.model.networks.network import Network
+from cluster.model.services.service import ServiceSpec
 from cluster.model.spec_struct import ObjectStruct
 from cluster.model.units import SECOND_NS, DurationNs, Timestamp
+from cluster.model.volumes.backup_pin import DataRollback
 from stack.engine_api.rollout_rules import UNDECIDED, RolloutFailure, RolloutState
 from stack.engine_api.well_known import NAMESPACE_LABEL
 

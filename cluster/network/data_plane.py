@@ -28,10 +28,15 @@ import msgspec
 from msgspec.structs import replace
 
 from cluster.errors import NotFound, Unavailable
-from cluster.model.diagnosis import DiagnosisOrder
-from cluster.model.encryption import ENCRYPTION_OVERHEAD_BYTES, NodeKey, is_encrypted, vxlan_id
-from cluster.model.network_counters import NodeCounters
-from cluster.model.network_view import IngressView, NetworkView, NodeView, by_family
+from cluster.model.messages.diagnosis import DiagnosisOrder
+from cluster.model.messages.network_counters import NodeCounters
+from cluster.model.networks.encryption import (
+    ENCRYPTION_OVERHEAD_BYTES,
+    NodeKey,
+    is_encrypted,
+    vxlan_id,
+)
+from cluster.model.networks.network_view import IngressView, NetworkView, NodeView, by_family
 from cluster.network import held_tasks
 from cluster.network.balancing.balancer import Balancer
 from cluster.network.balancing.balancer_rules import without_table

@@ -25,7 +25,7 @@ import msgspec
 from cluster.engine.errors import response_message, unreachable
 from cluster.engine.single_request import single_request
 from cluster.errors import NotFound, Unavailable
-from cluster.model.network_view import (
+from cluster.model.networks.network_view import (
     ADDRESS6_OPTION,
     ADDRESS_OPTION,
     DEAD_END_OPTION,

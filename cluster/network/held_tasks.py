@@ -12,7 +12,7 @@ from collections.abc import Set
 from contextlib import closing
 from typing import Final
 
-from cluster.model.network_view import NetworkView, by_family
+from cluster.model.networks.network_view import NetworkView, by_family
 from cluster.network.balancing.balancer_rules import new_table
 from cluster.network.device_names import TABLE, TUNNEL
 from cluster.network.kernel.namespaces import inside

@@ -7,7 +7,7 @@ from contextlib import closing
 from ipaddress import IPv4Network
 from typing import Final
 
-from cluster.model.node import MOST_ROUTES
+from cluster.model.nodes.node import MOST_ROUTES
 from cluster.network.device_names import ENGINE_BRIDGE
 from cluster.network.kernel.netlink import Netlink
 from cluster.runtime.log import log

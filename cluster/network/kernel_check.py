@@ -9,7 +9,7 @@ from contextlib import closing
 from typing import Final
 
 from cluster.errors import FailedPrecondition
-from cluster.model.network_view import DEFAULT_DATA_PORT
+from cluster.model.networks.network_view import DEFAULT_DATA_PORT
 from cluster.network.balancing.balancer_rules import Balancing, Chain, render_table
 from cluster.network.device_names import ROUTER_MAC, tunnel_mac
 from cluster.network.kernel import namespaces

@@ -14,8 +14,13 @@ from collections.abc import Iterable
 from pathlib import Path
 from typing import Final
 
-from cluster.model.network_counters import NetworkCounters, Traffic, device_traffic, total_traffic
-from cluster.model.network_view import NetworkView
+from cluster.model.messages.network_counters import (
+    NetworkCounters,
+    Traffic,
+    device_traffic,
+    total_traffic,
+)
+from cluster.model.networks.network_view import NetworkView
 from cluster.network import source_guard
 from cluster.network.balancing.balancer import Balancer
 from cluster.network.device_names import TO_ROUTER_PREFIX, TUNNEL, is_router_link

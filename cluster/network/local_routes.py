@@ -7,7 +7,7 @@ route, and the reverse path filter drops what it sends.
 
 from collections.abc import Mapping
 
-from cluster.model.network_view import NetworkView, by_family, named_addresses_in
+from cluster.model.networks.network_view import NetworkView, by_family, named_addresses_in
 from cluster.network.device_names import router_link, task_mac
 from cluster.network.engine_endpoint import EngineEndpoint
 from cluster.network.overlay_plan import (

@@ -27,12 +27,12 @@ from msgspec.structs import replace
 
 from cluster.engine.errors import EngineUnreachable
 from cluster.errors import ClusterError, FatalStorageError, InvalidArgument, Unavailable
-from cluster.model.diagnosis import PROBE_S, DiagnosisOrder, NetworkDiagnosis, ProbeDelays
-from cluster.model.encryption import NodeKey
-from cluster.model.network_counters import NameCounts
-from cluster.model.network_view import INGRESS_LINKS, SHORT_ID, NodeView
-from cluster.model.port_guard import ContainerGuards
-from cluster.model.reach import Reach
+from cluster.model.messages.diagnosis import PROBE_S, DiagnosisOrder, NetworkDiagnosis, ProbeDelays
+from cluster.model.messages.network_counters import NameCounts
+from cluster.model.networks.encryption import NodeKey
+from cluster.model.networks.network_view import INGRESS_LINKS, SHORT_ID, NodeView
+from cluster.model.networks.port_guard import ContainerGuards
+from cluster.model.networks.reach import Reach
 from cluster.network.balancing.half_open_connections import POLL_INTERVAL_S
 from cluster.network.encryption.wireguard import CONTROL_SOCKET
 from cluster.network.engine_listing import (

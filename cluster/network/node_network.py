@@ -25,8 +25,8 @@ from typing import Any
 from msgspec.structs import replace
 
 from cluster.errors import InvalidArgument, NotFound
-from cluster.model.ipv6 import Ipv6Subnet
-from cluster.model.network_view import SHORT_ID, NodeView
+from cluster.model.networks.ipv6 import Ipv6Subnet
+from cluster.model.networks.network_view import SHORT_ID, NodeView
 from cluster.network import stored_state
 from cluster.network.data_plane import DataPlane
 from cluster.network.encryption import underlay_plan

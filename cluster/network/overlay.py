@@ -11,9 +11,9 @@ from typing import Final
 from msgspec.structs import replace
 
 from cluster.errors import FailedPrecondition, Unavailable
-from cluster.model.encryption import USER_SPACE
-from cluster.model.ipv6 import Ipv6Subnet
-from cluster.model.network import MIN_IPV6_MTU
+from cluster.model.networks.encryption import USER_SPACE
+from cluster.model.networks.ipv6 import Ipv6Subnet
+from cluster.model.networks.network import MIN_IPV6_MTU
 from cluster.network import device_names, held_tasks, source_guard
 from cluster.network.encryption import wireguard
 from cluster.network.kernel import namespaces

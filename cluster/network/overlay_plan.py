@@ -8,9 +8,9 @@ from collections.abc import Mapping
 
 import msgspec
 
-from cluster.model.encryption import is_encrypted, vxlan_id
-from cluster.model.network import MIN_IPV6_MTU
-from cluster.model.network_view import IngressView, NetworkView, NodeView, by_family
+from cluster.model.networks.encryption import is_encrypted, vxlan_id
+from cluster.model.networks.network import MIN_IPV6_MTU
+from cluster.model.networks.network_view import IngressView, NetworkView, NodeView, by_family
 from cluster.network.device_names import (
     TUNNEL,
     UPLINK_HOST_ADDRESS,

@@ -15,8 +15,8 @@ from typing import Any, Final
 import msgspec
 
 from cluster.errors import InvalidArgument
-from cluster.model.ipv6 import Ipv6Subnet
-from cluster.model.network_view import (
+from cluster.model.networks.ipv6 import Ipv6Subnet
+from cluster.model.networks.network_view import (
     ADDRESS6_OPTION,
     ADDRESS_OPTION,
     DEAD_END_OPTION,

@@ -12,7 +12,7 @@ import random
 import socket
 from typing import Final, NamedTuple, cast
 
-from cluster.model.diagnosis import PROBE_S, DiagnosisOrder, PeerReach
+from cluster.model.messages.diagnosis import PROBE_S, DiagnosisOrder, PeerReach
 from cluster.network.device_names import TUNNEL, tunnel_address, tunnel_mac
 from cluster.network.kernel import namespaces
 from cluster.network.kernel.netlink import Netlink

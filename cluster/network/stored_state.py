@@ -12,7 +12,7 @@ from typing import Final
 import msgspec
 
 from cluster.errors import FatalStorageError, NotFound
-from cluster.model.network_view import NetworkView, NodeView
+from cluster.model.networks.network_view import NetworkView, NodeView
 from cluster.network.engine_endpoint import EngineEndpoint
 from cluster.runtime.log import log
 from cluster.system.durable_files import make_directory, write_atomically

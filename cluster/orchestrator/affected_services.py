@@ -10,12 +10,12 @@ from collections.abc import Iterable
 
 from msgspec.structs import replace
 
-from cluster.model.hooks import extensions_of
 from cluster.model.ids import NewId, ServiceId
-from cluster.model.node import Node
-from cluster.model.service import ModeName, Service
-from cluster.model.task import Task
-from cluster.model.task_state import TaskState
+from cluster.model.nodes.node import Node
+from cluster.model.services.service import ModeName, Service
+from cluster.model.tasks.hooks import extensions_of
+from cluster.model.tasks.task import Task
+from cluster.model.tasks.task_state import TaskState
 from cluster.model.units import Timestamp
 from cluster.orchestrator.dependencies import settling_until, unmet_dependencies
 from cluster.orchestrator.drain_order import waiting_for

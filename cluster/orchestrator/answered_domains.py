@@ -10,9 +10,9 @@ from collections.abc import Iterable
 from msgspec.structs import replace
 
 from cluster.model.ids import NewId
-from cluster.model.service import Service
+from cluster.model.services.service import Service
 from cluster.model.stack import stack_of
-from cluster.model.task import Task
+from cluster.model.tasks.task import Task
 from cluster.model.units import Timestamp
 from cluster.store.change import NOTHING, Change, ChangePlan
 from cluster.store.state import ClusterState

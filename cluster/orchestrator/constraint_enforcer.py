@@ -19,15 +19,15 @@ from msgspec.structs import replace
 
 from cluster.locality.storage import storage_map, uses_of
 from cluster.locality.task_places import TaskPlaces
-from cluster.model.constraint import node_fits
-from cluster.model.generic_resources import GenericPool, amounts_of
 from cluster.model.ids import NewId, NodeId, ServiceId
-from cluster.model.node import Node
+from cluster.model.nodes.constraint import node_fits
+from cluster.model.nodes.node import Node
 from cluster.model.placement import Placement
-from cluster.model.resources import ResourceRequirements, Resources
-from cluster.model.service import Service
-from cluster.model.task import Task
-from cluster.model.task_state import TaskState, Writer, may_move
+from cluster.model.services.generic_resources import GenericPool, amounts_of
+from cluster.model.services.resources import ResourceRequirements, Resources
+from cluster.model.services.service import Service
+from cluster.model.tasks.task import Task
+from cluster.model.tasks.task_state import TaskState, Writer, may_move
 from cluster.model.units import Timestamp
 from cluster.store.change import NOTHING, Change, ChangePlan, Deleted
 from cluster.store.state import ClusterState, wanted_key

@@ -27,10 +27,10 @@ from typing import Final
 from msgspec.structs import replace
 
 from cluster.model.ids import NewId, ServiceId, TaskId
-from cluster.model.named_hosts import hosts_with_ports, names_of
-from cluster.model.service import ReplicatedMode, Service, ServiceMode
-from cluster.model.task import Task
-from cluster.model.task_state import TaskState
+from cluster.model.services.named_hosts import hosts_with_ports, names_of
+from cluster.model.services.service import ReplicatedMode, Service, ServiceMode
+from cluster.model.tasks.task import Task
+from cluster.model.tasks.task_state import TaskState
 from cluster.model.units import SECOND_NS, Timestamp
 from cluster.orchestrator.outdated_tasks import present_tasks
 from cluster.orchestrator.pre_start import has_surely_begun, is_first_task

@@ -9,10 +9,10 @@ A reboot also postpones these stops with a label of the node, until all else is 
 
 from typing import Final
 
-from cluster.model.node import Node
-from cluster.model.service import Service
-from cluster.model.task import Task
-from cluster.model.task_state import TaskState
+from cluster.model.nodes.node import Node
+from cluster.model.services.service import Service
+from cluster.model.tasks.task import Task
+from cluster.model.tasks.task_state import TaskState
 from cluster.model.units import SECOND_NS, Timestamp, after
 from cluster.store.state import ClusterState
 from stack.engine_api.extensions import dependencies_of

@@ -12,9 +12,9 @@ from collections.abc import Sequence
 from msgspec.structs import replace
 
 from cluster.model.ids import NewId
-from cluster.model.service import Service
-from cluster.model.task import Task
-from cluster.model.task_state import TaskState
+from cluster.model.services.service import Service
+from cluster.model.tasks.task import Task
+from cluster.model.tasks.task_state import TaskState
 from cluster.model.units import Timestamp
 from cluster.orchestrator.dependencies import PlanService, plan_running_spec
 from cluster.orchestrator.pre_start import is_first_task, tasks_of_present_version

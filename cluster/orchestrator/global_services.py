@@ -7,12 +7,12 @@ drained or no longer meets the constraints the task is shut down.
 
 from collections.abc import Collection
 
-from cluster.model.constraint import node_fits
 from cluster.model.ids import NewId, NodeId, TaskId
-from cluster.model.node import Node
+from cluster.model.nodes.constraint import node_fits
+from cluster.model.nodes.node import Node
 from cluster.model.placement import Placement
-from cluster.model.service import Service
-from cluster.model.task_state import TaskState
+from cluster.model.services.service import Service
+from cluster.model.tasks.task_state import TaskState
 from cluster.model.units import Timestamp
 from cluster.orchestrator.affected_services import SlotKeys
 from cluster.orchestrator.dependencies import plan_running_spec, settling_until, unmet_dependencies

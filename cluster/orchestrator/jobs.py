@@ -15,9 +15,9 @@ from itertools import islice
 from msgspec.structs import replace
 
 from cluster.model.ids import NewId, NodeId
-from cluster.model.node import Node
-from cluster.model.service import Service
-from cluster.model.task_state import TaskState
+from cluster.model.nodes.node import Node
+from cluster.model.services.service import Service
+from cluster.model.tasks.task_state import TaskState
 from cluster.model.units import Timestamp
 from cluster.orchestrator.affected_services import SlotKeys
 from cluster.orchestrator.dependencies import settling_until, unmet_dependencies

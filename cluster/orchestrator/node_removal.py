@@ -10,9 +10,9 @@ from msgspec.structs import replace
 from cluster.locality.homes import inherit_homes
 from cluster.model.audit import Author
 from cluster.model.cluster import RemovedNode
-from cluster.model.node import Node
-from cluster.model.task import TaskStatus
-from cluster.model.task_state import TaskState, Writer, may_move
+from cluster.model.nodes.node import Node
+from cluster.model.tasks.task import TaskStatus
+from cluster.model.tasks.task_state import TaskState, Writer, may_move
 from cluster.model.units import SECOND_NS, Timestamp
 from cluster.store.audit_log import record
 from cluster.store.transaction import Transaction

@@ -12,13 +12,13 @@ from msgspec.structs import replace
 
 from cluster.locality.silent_tasks import has_data, is_checked
 from cluster.locality.task_places import TaskPlaces
-from cluster.model.constraint import node_fits
 from cluster.model.ids import NodeId, TaskId
+from cluster.model.networks.reach import SHORT_SILENCE_S
+from cluster.model.nodes.constraint import node_fits
 from cluster.model.placement import Placement
-from cluster.model.reach import SHORT_SILENCE_S
-from cluster.model.service import Service
-from cluster.model.task import Task
-from cluster.model.task_state import TaskState
+from cluster.model.services.service import Service
+from cluster.model.tasks.task import Task
+from cluster.model.tasks.task_state import TaskState
 from cluster.model.units import SECOND_NS, Timestamp
 from cluster.orchestrator.outdated_tasks import OutdatedCheck
 from cluster.orchestrator.slots import with_desired_state

@@ -13,11 +13,11 @@ from typing import Any, Literal
 import msgspec
 from msgspec.structs import replace
 
-from cluster.model.constraint import node_fits
-from cluster.model.endpoint import EndpointSpec, PortConfig
+from cluster.model.nodes.constraint import node_fits
 from cluster.model.placement import Placement
-from cluster.model.service import Service
-from cluster.model.task import Task
+from cluster.model.services.endpoint import EndpointSpec, PortConfig
+from cluster.model.services.service import Service
+from cluster.model.tasks.task import Task
 from cluster.model.units import Timestamp
 from cluster.store.state import ClusterState
 from stack.engine_api.backup_policy import BACKUPS_LABEL, POLICY_LABELS, defaults_in, policy_in

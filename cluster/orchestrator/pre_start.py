@@ -20,13 +20,13 @@ of that version count.
 from collections.abc import Collection
 from itertools import islice
 
-from cluster.model.hooks import extensions_of
 from cluster.model.ids import NodeId
-from cluster.model.node import Node
-from cluster.model.service import Service
+from cluster.model.nodes.node import Node
+from cluster.model.services.service import Service
 from cluster.model.stack import stack_of
-from cluster.model.task import Task
-from cluster.model.task_state import TaskState
+from cluster.model.tasks.hooks import extensions_of
+from cluster.model.tasks.task import Task
+from cluster.model.tasks.task_state import TaskState
 from cluster.orchestrator.outdated_tasks import OutdatedCheck, present_tasks
 from cluster.orchestrator.update_failures import is_rollback
 from cluster.store.state import ClusterState

@@ -14,13 +14,13 @@ from cluster.locality.claims import with_remaining
 from cluster.locality.fronts.places import FrontPlaces
 from cluster.locality.storage import has_storage_of_slots
 from cluster.locality.task_places import TaskPlaces
-from cluster.model.constraint import attribute
 from cluster.model.ids import NewId, TaskId
+from cluster.model.nodes.constraint import attribute
 from cluster.model.placement import Placement
-from cluster.model.service import Service
-from cluster.model.task_state import TaskState
+from cluster.model.services.service import Service
+from cluster.model.tasks.task_state import TaskState
+from cluster.model.tasks.volume_mounts import slot_order
 from cluster.model.units import Timestamp
-from cluster.model.volume_mounts import slot_order
 from cluster.orchestrator.affected_services import SlotKeys
 from cluster.orchestrator.dependencies import plan_running_spec, settling_until, unmet_dependencies
 from cluster.orchestrator.first_task import plan_first_task

@@ -20,10 +20,10 @@ times at which tasks ended are those of the nodes, whose clocks should agree wit
 from collections.abc import Iterable
 from typing import Final
 
-from cluster.model.service import DEFAULT_RESTART_DELAY_NS, RestartPolicy
+from cluster.model.services.service import DEFAULT_RESTART_DELAY_NS, RestartPolicy
 from cluster.model.spec_struct import ObjectStruct
-from cluster.model.task import Task
-from cluster.model.task_state import TaskState
+from cluster.model.tasks.task import Task
+from cluster.model.tasks.task_state import TaskState
 from cluster.model.units import SECOND_NS, DurationNs, Timestamp, after
 from stack.engine_api.rollout_rules import (
     COMPLETED_FOR_GOOD,

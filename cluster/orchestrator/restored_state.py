@@ -16,10 +16,10 @@ from cluster.locality.places import VolumePlaces
 from cluster.locality.renewal import policies_for
 from cluster.locality.storage import storage_map
 from cluster.model.ids import NodeId
-from cluster.model.node import Node, NodeStatus
-from cluster.model.task_state import TaskState
+from cluster.model.nodes.node import Node, NodeStatus
+from cluster.model.tasks.task_state import TaskState
 from cluster.model.units import Timestamp
-from cluster.model.volume import FEATURE, HomeDoubt, VolumeHome
+from cluster.model.volumes.volume import FEATURE, HomeDoubt, VolumeHome
 from cluster.orchestrator.node_removal import drop_node
 from cluster.store.state import ClusterState
 from cluster.store.transaction import Transaction

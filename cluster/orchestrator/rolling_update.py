@@ -24,9 +24,9 @@ from collections.abc import Sequence
 
 from msgspec.structs import replace
 
-from cluster.model.service import Service, UpdateStatus
-from cluster.model.task import Task
-from cluster.model.task_state import TaskState
+from cluster.model.services.service import Service, UpdateStatus
+from cluster.model.tasks.task import Task
+from cluster.model.tasks.task_state import TaskState
 from cluster.model.units import SECOND_NS, Timestamp, after
 from cluster.orchestrator import update_failures
 from cluster.orchestrator.slot_reconciler import SlotReconciler

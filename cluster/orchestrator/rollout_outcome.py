@@ -8,10 +8,10 @@ import math
 from collections.abc import Iterable
 
 from cluster.model.ids import TaskId
-from cluster.model.service import RestartPolicy, Service, UpdateStatus
+from cluster.model.services.service import RestartPolicy, Service, UpdateStatus
 from cluster.model.spec_struct import ObjectStruct
 from cluster.model.stack import Rollout, stack_of
-from cluster.model.task import Task
+from cluster.model.tasks.task import Task
 from cluster.model.units import SECOND_NS, Timestamp, after
 from cluster.orchestrator.dependencies import unmet_dependencies
 from cluster.orchestrator.outdated_tasks import present_tasks

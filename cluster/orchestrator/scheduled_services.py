@@ -7,15 +7,15 @@ from typing import Final
 
 from msgspec.structs import replace
 
-from cluster.model.service import (
+from cluster.model.services.service import (
     GlobalJobMode,
     ReplicatedJobMode,
     Service,
     ServiceMode,
     ServiceSpec,
 )
+from cluster.model.services.timetable import Run, Schedule, schedule_of
 from cluster.model.stack import stack_of
-from cluster.model.timetable import Run, Schedule, schedule_of
 from cluster.model.units import Timestamp
 from cluster.rules.schedules import label_problem
 from cluster.store.formats import format_of

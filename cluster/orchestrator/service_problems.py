@@ -13,11 +13,11 @@ from itertools import takewhile
 from operator import attrgetter
 from typing import Final, Literal, NamedTuple
 
-from cluster.model.diagnosis import Severity
 from cluster.model.ids import NodeId
-from cluster.model.service import Service
-from cluster.model.task import Task
-from cluster.model.task_state import TaskState
+from cluster.model.messages.diagnosis import Severity
+from cluster.model.services.service import Service
+from cluster.model.tasks.task import Task
+from cluster.model.tasks.task_state import TaskState
 from cluster.model.units import SECOND_NS, Timestamp
 from cluster.orchestrator.outdated_tasks import present_tasks
 from cluster.orchestrator.restart_policy import policy_of

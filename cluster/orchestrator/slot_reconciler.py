@@ -29,12 +29,12 @@ from msgspec.structs import replace
 
 from cluster.locality.anonymous import has_written
 from cluster.locality.task_places import TaskPlaces
-from cluster.model.hooks import PRE_STOP_TIMEOUT_NS, extensions_of
 from cluster.model.ids import NewId, NodeId, TaskId
 from cluster.model.meta import Meta
-from cluster.model.service import Service
-from cluster.model.task import Task, TaskStatus
-from cluster.model.task_state import TaskState
+from cluster.model.services.service import Service
+from cluster.model.tasks.hooks import PRE_STOP_TIMEOUT_NS, extensions_of
+from cluster.model.tasks.task import Task, TaskStatus
+from cluster.model.tasks.task_state import TaskState
 from cluster.model.units import SECOND_NS, Timestamp, after
 from cluster.orchestrator import drain_order, restart_policy, waiting_parts
 from cluster.orchestrator.outdated_tasks import OutdatedCheck

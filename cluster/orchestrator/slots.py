@@ -10,8 +10,8 @@ from collections.abc import Iterable
 from msgspec.structs import replace
 
 from cluster.model.ids import NodeId
-from cluster.model.task import Task
-from cluster.model.task_state import TaskState, Writer, may_move
+from cluster.model.tasks.task import Task
+from cluster.model.tasks.task_state import TaskState, Writer, may_move
 from cluster.model.units import Timestamp
 from cluster.store.change import ChangePlan, StoredObject
 

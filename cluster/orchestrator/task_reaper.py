@@ -23,10 +23,10 @@ from msgspec.structs import replace
 from cluster.locality.task_places import TaskPlaces
 from cluster.model.cluster import DEFAULT_TASK_HISTORY, Cluster
 from cluster.model.ids import NewId, NodeId, ServiceId
-from cluster.model.node import Node
-from cluster.model.service import Service
-from cluster.model.task import Task
-from cluster.model.task_state import TaskState, Writer, may_move
+from cluster.model.nodes.node import Node
+from cluster.model.services.service import Service
+from cluster.model.tasks.task import Task
+from cluster.model.tasks.task_state import TaskState, Writer, may_move
 from cluster.model.units import SECOND_NS, Timestamp, after
 from cluster.orchestrator.node_return import is_replaced
 from cluster.orchestrator.outdated_tasks import OutdatedCheck

@@ -19,9 +19,9 @@ from typing import Final
 from msgspec.structs import replace
 
 from cluster.model.ids import NewId, ServiceId
-from cluster.model.service import Service
-from cluster.model.task import Task
-from cluster.model.task_state import TaskState
+from cluster.model.services.service import Service
+from cluster.model.tasks.task import Task
+from cluster.model.tasks.task_state import TaskState
 from cluster.model.units import SECOND_NS, Timestamp, after
 from cluster.orchestrator.dependencies import unmet_dependencies
 from cluster.orchestrator.outdated_tasks import OutdatedCheck

@@ -28,7 +28,7 @@ from msgspec.structs import replace
 
 from cluster.errors import ClusterError
 from cluster.model.ids import ConfigId, NetworkId, SecretId
-from cluster.model.service import (
+from cluster.model.services.service import (
     DEFAULT_MONITOR_NS,
     ONE_AT_A_TIME,
     FailedSlot,
@@ -37,8 +37,8 @@ from cluster.model.service import (
     UpdateConfig,
     UpdateStatus,
 )
-from cluster.model.task import Task
-from cluster.model.task_state import TaskState
+from cluster.model.tasks.task import Task
+from cluster.model.tasks.task_state import TaskState
 from cluster.model.units import SECOND_NS, DurationNs, Timestamp, after
 from cluster.orchestrator.restart_policy import ended_by_itself, policy_of, restart_after_end
 from cluster.orchestrator.slots import Slot

@@ -12,9 +12,9 @@ from typing import Final
 from cluster.locality.renewal import has_data_on
 from cluster.locality.sites import StackRelations
 from cluster.model.ids import NodeId
-from cluster.model.service import Service
+from cluster.model.services.service import Service
 from cluster.model.stack import stack_of
-from cluster.model.task import Task
+from cluster.model.tasks.task import Task
 from cluster.model.units import SECOND_NS
 from cluster.orchestrator.drain_order import stops_begin_at
 from cluster.orchestrator.update_failures import policy_in_force

@@ -11,7 +11,7 @@ from typing import Final
 
 from cluster.ca.node_lock import NodeLock
 from cluster.errors import FatalStorageError
-from cluster.model.generation import FIRST_RAFT_ID
+from cluster.model.nodes.generation import FIRST_RAFT_ID
 from cluster.raft.core import RaftCore
 from cluster.raft.entry import ConfState, Entry, HardState, Snapshot
 from cluster.raft.membership import Membership, encode_conf

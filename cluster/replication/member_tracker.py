@@ -9,7 +9,7 @@ import asyncio
 from dataclasses import dataclass
 from typing import Final
 
-from cluster.model.manager_lag import ManagerLag
+from cluster.model.nodes.manager_lag import ManagerLag
 from cluster.raft.core import RaftCore
 from cluster.raft.ready import Role
 

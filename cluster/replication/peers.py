@@ -23,8 +23,8 @@ from cluster.errors import (
     PermissionDenied,
     Superseded,
 )
-from cluster.model.generation import generation_of
 from cluster.model.ids import NodeId
+from cluster.model.nodes.generation import generation_of
 from cluster.raft.messages import (
     AppendEntries,
     Heartbeat,

@@ -12,7 +12,7 @@ a new leader can continue the change.
 import msgspec
 
 from cluster.model.ids import NodeId
-from cluster.model.node import Node
+from cluster.model.nodes.node import Node
 from cluster.model.spec_struct import ObjectStruct
 from cluster.raft.entry import ConfState
 from cluster.raft.quorum import LOSS_OF_QUORUM, majority

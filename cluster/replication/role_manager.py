@@ -10,7 +10,7 @@ from cluster.ca.issuer import next_raft_id
 from cluster.ca.revocation import revoke_manager_certificates
 from cluster.errors import FailedPrecondition, NotLeader, Unavailable
 from cluster.model.ids import NodeId
-from cluster.model.node import ManagerStatus, Node
+from cluster.model.nodes.node import ManagerStatus, Node
 from cluster.replication import role_changes
 from cluster.replication.driver import Driver
 from cluster.runtime.log import log

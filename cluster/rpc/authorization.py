@@ -10,8 +10,8 @@ from cluster.ca.chain import digest_of
 from cluster.ca.identity import NodeIdentity
 from cluster.ca.revocation import check_listed, check_member, check_not_revoked, is_revoked
 from cluster.errors import NotLeader, PermissionDenied, Unauthenticated
-from cluster.model.certificate_expiry import RENEW
 from cluster.model.ids import ClusterId
+from cluster.model.nodes.certificate_expiry import RENEW
 from cluster.model.units import Timestamp
 from cluster.rpc.methods import Method
 from cluster.store.state import ClusterState

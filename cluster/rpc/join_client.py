@@ -12,7 +12,7 @@ from cluster.ca.credentials import Issued
 from cluster.ca.identity import identity_of
 from cluster.ca.join_token import is_root_of, parse_join_token
 from cluster.errors import InvalidArgument, PermissionDenied, Unauthenticated, Unavailable
-from cluster.model.node import Availability
+from cluster.model.nodes.node import Availability
 from cluster.model.units import MAX_PORT
 from cluster.rpc import join_messages
 from cluster.rpc.error_status import LeaderRedirect, error_of_kind

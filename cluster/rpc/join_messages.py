@@ -10,7 +10,7 @@ from typing import Final, Protocol, TypeVar
 import msgspec
 
 from cluster.ca.credentials import Issued
-from cluster.model.node import Availability
+from cluster.model.nodes.node import Availability
 from cluster.model.spec_struct import ObjectStruct
 
 Message = TypeVar("Message")

@@ -18,27 +18,27 @@ from typing import Generic, TypeVar
 
 import msgspec
 
-from cluster.model.attachment import PlainEndpoint
 from cluster.model.audit import AuditedChange, Author
-from cluster.model.container_request import ContainerRequest
-from cluster.model.diagnosis import DiagnosisOrder, NodeDiagnosis
 from cluster.model.ids import ConfigId, NetworkId, NodeId, SecretId, ServiceId, TaskId
+from cluster.model.images.pushed_image import PushedImage
+from cluster.model.images.registry_login import RegistryLogin
 from cluster.model.log_retention import LogRetention
-from cluster.model.logs import LogLine, LogOptions
-from cluster.model.manager_lag import ManagerLag
-from cluster.model.network_counters import CountersOrder
-from cluster.model.network_view_change import ViewChange
-from cluster.model.node import Node, NodeDescription
-from cluster.model.node_images import ImagesOrder
-from cluster.model.node_paths import PathsOrder
-from cluster.model.pushed_image import PushedImage
-from cluster.model.registry_login import RegistryLogin
-from cluster.model.secrets_configs import Config, Secret
+from cluster.model.messages.container_request import ContainerRequest
+from cluster.model.messages.diagnosis import DiagnosisOrder, NodeDiagnosis
+from cluster.model.messages.logs import LogLine, LogOptions
+from cluster.model.messages.network_counters import CountersOrder
+from cluster.model.messages.node_images import ImagesOrder
+from cluster.model.messages.node_paths import PathsOrder
+from cluster.model.messages.usage import UsageOrder
+from cluster.model.networks.attachment import PlainEndpoint
+from cluster.model.networks.network_view_change import ViewChange
+from cluster.model.nodes.manager_lag import ManagerLag
+from cluster.model.nodes.node import Node, NodeDescription
+from cluster.model.services.secrets_configs import Config, Secret
 from cluster.model.spec_struct import ObjectStruct
-from cluster.model.task import Task, TaskStatus
+from cluster.model.tasks.task import Task, TaskStatus
 from cluster.model.units import DurationNs, Timestamp
-from cluster.model.usage import UsageOrder
-from cluster.model.volume import NodeVolume, VolumeBackup
+from cluster.model.volumes.volume import NodeVolume, VolumeBackup
 from cluster.raft.messages import InstallSnapshot, Message
 
 Report = TypeVar("Report")

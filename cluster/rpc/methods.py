@@ -7,13 +7,13 @@ from dataclasses import KW_ONLY, dataclass
 from typing import Final, Generic, TypeVar
 
 from cluster.ca.credentials import Issued
-from cluster.model.network_counters import CountersReport
-from cluster.model.node import Role
-from cluster.model.node_images import CleanupAnswer, CleanupQuestion, ImagesReport
-from cluster.model.node_paths import PathsReport
-from cluster.model.reach import Reach
-from cluster.model.usage import UsageReport
-from cluster.model.volume_recovery import Lease
+from cluster.model.messages.network_counters import CountersReport
+from cluster.model.messages.node_images import CleanupAnswer, CleanupQuestion, ImagesReport
+from cluster.model.messages.node_paths import PathsReport
+from cluster.model.messages.usage import UsageReport
+from cluster.model.networks.reach import Reach
+from cluster.model.nodes.node import Role
+from cluster.model.volumes.volume_recovery import Lease
 from cluster.rpc import messages
 from cluster.rpc.settings import MAX_MESSAGE_BYTES
 

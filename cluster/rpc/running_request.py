@@ -9,10 +9,10 @@ from typing import Final
 import msgspec
 
 from cluster.errors import ClusterError, DiskFull, FailedPrecondition, PauseTimeout, Unavailable
-from cluster.model.container_request import ContainerRequest
 from cluster.model.ids import NodeId
-from cluster.model.node_step import NodeStep
-from cluster.model.volume import MAX_PAUSE_HINT
+from cluster.model.messages.container_request import ContainerRequest
+from cluster.model.messages.node_step import NodeStep
+from cluster.model.volumes.volume import MAX_PAUSE_HINT
 from cluster.rpc.bounded_stream import BoundedStream
 from cluster.rpc.error_status import error_of_kind
 from cluster.rpc.messages import RequestPart, ResponsePart

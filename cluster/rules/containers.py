@@ -11,7 +11,7 @@ from typing import Final
 import msgspec
 
 from cluster.errors import InvalidArgument
-from cluster.model.container import (
+from cluster.model.services.container import (
     ContainerSpec,
     FileTarget,
     HealthCheck,
@@ -19,7 +19,12 @@ from cluster.model.container import (
     SeccompOptions,
     owner_number,
 )
-from cluster.model.resources import GenericResource, Limits, ResourceRequirements, Resources
+from cluster.model.services.resources import (
+    GenericResource,
+    Limits,
+    ResourceRequirements,
+    Resources,
+)
 from cluster.model.units import MILLISECOND_NS
 from cluster.rules.images import image_problems
 from cluster.rules.problem import Problem, of_error, unplaced
@@ -87,7 +92,7 @@ def _of_mounts(mounts: tuple[Mount, ...]) -> Iterator[Problem]:
 
 def _of_template(place: str, text: str) -> Iterator[Problem]:
     if "{{" in text:
-        from cluster.model import task_templates  # `stack` starts faster without it
+        from cluster.model.tasks import task_templates  # `stack` starts faster without it
 
         try:
             task_templates.check(text, place)

@@ -8,9 +8,9 @@ have accepted these settings, so a service that has such a setting may keep it (
 from collections.abc import Iterator
 from typing import Final
 
-from cluster.model.container import ContainerSpec, Driver, Mount, Ulimit
-from cluster.model.resources import Limits
-from cluster.model.service import TaskSpec
+from cluster.model.services.container import ContainerSpec, Driver, Mount, Ulimit
+from cluster.model.services.resources import Limits
+from cluster.model.services.service import TaskSpec
 from cluster.rules.containers import CONTAINER, files_of
 from cluster.rules.extensions import PLACE
 from cluster.rules.problem import Problem, shown, suggestion

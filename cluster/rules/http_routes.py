@@ -7,7 +7,7 @@ import re
 from collections.abc import Iterator, Sequence
 from typing import Final
 
-from cluster.model.service import ServiceSpec
+from cluster.model.services.service import ServiceSpec
 from cluster.model.units import MAX_PORT
 from cluster.rules.extensions import PLACE
 from cluster.rules.problem import Problem, shown

@@ -11,7 +11,7 @@ def image_problems(place: str, image: str) -> Iterator[Problem]:
     """Yield the problem of a text that names no image."""
     if re.fullmatch(PLAIN_IMAGE, image):
         return
-    from cluster.model.image_origin import IMAGE
+    from cluster.model.images.image_origin import IMAGE
 
     if not image:
         yield Problem(place, "image reference must be provided")

@@ -8,7 +8,7 @@ from __future__ import annotations
 from collections.abc import Iterator, Sequence
 from typing import TYPE_CHECKING, Final
 
-from cluster.model.network import (
+from cluster.model.networks.network import (
     MAX_MTU,
     MIN_IPV6_MTU,
     MIN_MTU,

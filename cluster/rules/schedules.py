@@ -10,8 +10,8 @@ from typing import Final
 
 import msgspec
 
-from cluster.model.service import ServiceSpec
-from cluster.model.timetable import CRONJOB, schedule_of
+from cluster.model.services.service import ServiceSpec
+from cluster.model.services.timetable import CRONJOB, schedule_of
 from cluster.model.units import SECOND_NS
 from cluster.rules.extensions import PLACE
 from cluster.rules.problem import Problem
@@ -24,7 +24,7 @@ _LONGEST_RUN_NS: Final = 366 * 24 * 3600 * SECOND_NS
 def schedule_problems(schedule: str) -> Iterator[Problem]:
     """Yield what is wrong with the value of ``x-stack.schedule``."""
     if schedule:
-        from cluster.model.cron import schedule_problem  # `stack` starts faster without it
+        from cluster.model.services.cron import schedule_problem  # `stack` starts faster without it
 
         if problem := schedule_problem(schedule):
             yield Problem(f"{PLACE}.schedule", problem, "limit")
@@ -56,7 +56,7 @@ def label_problem(spec: ServiceSpec) -> str:
     schedule = schedule_of(spec.labels)
     if schedule is None or schedule.is_own:
         return ""
-    from cluster.model.cron import schedule_problem
+    from cluster.model.services.cron import schedule_problem
 
     if problem := schedule_problem(schedule.text):
         return f"{CRONJOB}schedule: {problem}"

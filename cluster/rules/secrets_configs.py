@@ -6,7 +6,7 @@ from typing import Final
 
 from cluster.errors import InvalidArgument
 from cluster.model.abort_flag import abort_if_asked
-from cluster.model.secrets_configs import ConfigSpec, SecretSpec
+from cluster.model.services.secrets_configs import ConfigSpec, SecretSpec
 from cluster.rules.problem import Problem, of_error, unplaced
 from stack.engine_api.project_files import ARCHIVE_LABEL, MOST_BYTES, unpack
 from stack.engine_api.text_files import SAVE_AS_UTF_8, is_wide
@@ -46,7 +46,9 @@ def secret_or_config_problems(spec: SecretSpec | ConfigSpec) -> Iterator[Problem
     if templating == _TEMPLATING and is_wide(spec.data) and _WIDE_ACTION in spec.data:
         yield Problem("Data", f"is a template in UTF-16, which is not filled in: {SAVE_AS_UTF_8}")
     elif templating == _TEMPLATING:
-        from cluster.model.task_templates import check_file  # `stack` starts faster without it
+        from cluster.model.tasks.task_templates import (
+            check_file,  # `stack` starts faster without it
+        )
 
         try:
             check_file(spec.data, "Data", is_secret=kind == "secret")

@@ -20,10 +20,10 @@ import msgspec
 from msgspec.structs import replace
 
 from cluster.errors import InvalidArgument
-from cluster.model.container import ContainerSpec
-from cluster.model.endpoint import EndpointSpec, PortConfig
 from cluster.model.placement import Placement
-from cluster.model.service import (
+from cluster.model.services.container import ContainerSpec
+from cluster.model.services.endpoint import EndpointSpec, PortConfig
+from cluster.model.services.service import (
     ServiceMode,
     ServiceSpec,
     TaskExtensions,
@@ -194,7 +194,7 @@ def _of_task_count(place: str, number: int | None) -> Iterator[Problem]:
 
 def _of_placement(placement: Placement) -> Iterator[Problem]:
     for number, text in enumerate(placement.constraints):
-        from cluster.model.constraint import parse  # `stack` starts faster without it
+        from cluster.model.nodes.constraint import parse  # `stack` starts faster without it
 
         try:
             parse(text)
@@ -454,7 +454,7 @@ def _of_hooks(extensions: Extensions, template: TaskSpec) -> Iterator[Problem]:
 
 def _of_step(place: str, step: PreStartStep, template: TaskSpec) -> Iterator[Problem]:
     """Check a step's own settings like a service's. The inherited ones are checked already."""
-    from cluster.model.hooks import step_spec  # `stack` starts faster without it
+    from cluster.model.tasks.hooks import step_spec  # `stack` starts faster without it
 
     for member, text in setting_problems(step.container):
         yield Problem(f"{place}.container.{member}", text, "limit")

@@ -12,8 +12,8 @@ from typing import Final, NamedTuple
 import msgspec
 from msgspec.structs import astuple
 
-from cluster.model.container import ConfigReference, ContainerSpec, Mount, SecretReference
-from cluster.model.service import NetworkAttachmentConfig
+from cluster.model.services.container import ConfigReference, ContainerSpec, Mount, SecretReference
+from cluster.model.services.service import NetworkAttachmentConfig
 from cluster.rules.problem import Problem, shown
 from stack.engine_api.extensions import Extensions
 

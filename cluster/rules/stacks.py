@@ -9,8 +9,8 @@ from typing import Any, Final, NamedTuple
 
 import msgspec
 
-from cluster.model.network import NetworkSpec
-from cluster.model.service import ServiceSpec
+from cluster.model.networks.network import NetworkSpec
+from cluster.model.services.service import ServiceSpec
 from cluster.rules.networks import network_problems
 from cluster.rules.problem import Problem
 from cluster.rules.services import service_problems, subnet_problems
@@ -66,7 +66,10 @@ def stack_problems(requests: Mapping[str, Iterable[Json]], present: Iterable[Jso
 def _spec_type(kind: str) -> Any:
     if kind in {"network", "service"}:
         return NetworkSpec if kind == "network" else ServiceSpec
-    from cluster.model.secrets_configs import ConfigSpec, SecretSpec  # many stacks have none
+    from cluster.model.services.secrets_configs import (  # many stacks have none
+        ConfigSpec,
+        SecretSpec,
+    )
 
     return SecretSpec if kind == "secret" else ConfigSpec
 

@@ -5,11 +5,11 @@ from typing import Final
 
 import msgspec
 
-from cluster.model.container import ContainerSpec, Mount
-from cluster.model.service import ServiceSpec
-from cluster.model.timetable import schedule_of
-from cluster.model.volume import is_own
-from cluster.model.volume_mounts import is_shared, mounts_of
+from cluster.model.services.container import ContainerSpec, Mount
+from cluster.model.services.service import ServiceSpec
+from cluster.model.services.timetable import schedule_of
+from cluster.model.tasks.volume_mounts import is_shared, mounts_of
+from cluster.model.volumes.volume import is_own
 from cluster.rules.containers import CONTAINER
 from cluster.rules.problem import Problem, shown
 from cluster.rules.schedules import schedule_problems

@@ -11,7 +11,7 @@ from collections import deque
 from typing import Final
 
 from cluster.metrics.histogram import Histogram
-from cluster.model.loop_times import Durations, LoopTimes
+from cluster.model.messages.loop_times import Durations, LoopTimes
 from cluster.runtime.log import log
 
 PERIOD_S: Final = 0.25

@@ -11,7 +11,7 @@ from typing import Final
 from cluster.locality.sites import RelationCache
 from cluster.locality.task_places import TaskPlaces
 from cluster.model.ids import NodeId, ServiceId
-from cluster.model.service import Service
+from cluster.model.services.service import Service
 from cluster.model.units import Timestamp
 from cluster.runtime.lazy_property import lazy_property
 from cluster.scheduler.failures import RecentFailures

@@ -12,9 +12,9 @@ from typing import Final, NamedTuple
 
 from cluster.locality.service_needs import needed_services
 from cluster.model.ids import NodeId, ServiceId
-from cluster.model.service import Service
-from cluster.model.task import Task
-from cluster.model.task_state import TaskState
+from cluster.model.services.service import Service
+from cluster.model.tasks.task import Task
+from cluster.model.tasks.task_state import TaskState
 from cluster.model.units import SECOND_NS, Timestamp, after
 from cluster.store.outages import up_since, working_tasks
 from cluster.store.state import ClusterState

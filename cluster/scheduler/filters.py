@@ -13,14 +13,14 @@ from typing import NamedTuple
 
 from msgspec.structs import replace
 
-from cluster.model.generic_resources import NO_GENERIC, GenericPool, amounts_of
-from cluster.model.hooks import FEATURE
 from cluster.model.ids import NodeId
-from cluster.model.ipv6 import FEATURE as IPV6
-from cluster.model.node import NETWORK_PLUGIN
+from cluster.model.networks.ipv6 import FEATURE as IPV6
+from cluster.model.nodes.node import NETWORK_PLUGIN
 from cluster.model.placement import Platform
-from cluster.model.resources import GenericResource
-from cluster.model.task import ONE_OFF, Task
+from cluster.model.services.generic_resources import NO_GENERIC, GenericPool, amounts_of
+from cluster.model.services.resources import GenericResource
+from cluster.model.tasks.hooks import FEATURE
+from cluster.model.tasks.task import ONE_OFF, Task
 from cluster.runtime.lazy_property import lazy_property
 from cluster.scheduler.node_load import NodeLoad
 from cluster.scheduler.requirements import Requirements, SlotId, reservations_of, slot_id_of

@@ -4,11 +4,11 @@ import copy
 from collections.abc import Iterable
 from typing import Final, Self
 
-from cluster.model.generic_resources import GenericPool
 from cluster.model.ids import ServiceId
-from cluster.model.node import Node
-from cluster.model.resources import GenericResource
-from cluster.model.task import Task
+from cluster.model.nodes.node import Node
+from cluster.model.services.generic_resources import GenericPool
+from cluster.model.services.resources import GenericResource
+from cluster.model.tasks.task import Task
 from cluster.scheduler.requirements import (
     NO_RESOURCES,
     Port,

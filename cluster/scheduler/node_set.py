@@ -9,12 +9,12 @@ from typing import Any
 
 from msgspec.structs import replace
 
-from cluster.model.generic_resources import GenericPool
 from cluster.model.ids import NodeId, ServiceId
-from cluster.model.node import Node
-from cluster.model.resources import GenericResource
-from cluster.model.task import Task
-from cluster.model.task_state import TaskState
+from cluster.model.nodes.node import Node
+from cluster.model.services.generic_resources import GenericPool
+from cluster.model.services.resources import GenericResource
+from cluster.model.tasks.task import Task
+from cluster.model.tasks.task_state import TaskState
 from cluster.scheduler.filters import Pipeline
 from cluster.scheduler.node_load import NodeLoad
 from cluster.scheduler.requirements import (

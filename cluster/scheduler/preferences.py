@@ -14,8 +14,8 @@ import heapq
 from collections import Counter, defaultdict
 from collections.abc import Iterable, Mapping, Sequence
 
-from cluster.model.constraint import attribute
 from cluster.model.ids import ServiceId
+from cluster.model.nodes.constraint import attribute
 from cluster.scheduler.node_load import NodeLoad
 from cluster.scheduler.ranking import Accepts, EmptiestFirst, NodePicker, RankingCriteria
 

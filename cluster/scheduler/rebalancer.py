@@ -16,10 +16,10 @@ from msgspec.structs import replace
 from cluster.locality.sites import RelationCache
 from cluster.model.cluster import Cluster, Rebalancing
 from cluster.model.ids import NewId
-from cluster.model.node import Node
-from cluster.model.service import Service
-from cluster.model.task import Task
-from cluster.model.task_state import TaskState
+from cluster.model.nodes.node import Node
+from cluster.model.services.service import Service
+from cluster.model.tasks.task import Task
+from cluster.model.tasks.task_state import TaskState
 from cluster.model.units import Timestamp
 from cluster.scheduler.node_set import LoadCache
 from cluster.scheduler.task_moves import Moves, is_settled, may_move

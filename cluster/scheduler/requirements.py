@@ -2,17 +2,17 @@
 
 from msgspec.structs import replace
 
-from cluster.model import generic_resources
-from cluster.model.constraint import Constraint, parse
-from cluster.model.hooks import has_hooks, has_project_files
 from cluster.model.ids import NetworkId, ServiceId
-from cluster.model.ipv6 import has_ipv6
+from cluster.model.networks.ipv6 import has_ipv6
+from cluster.model.nodes.constraint import Constraint, parse
 from cluster.model.placement import Placement, Platform
-from cluster.model.resources import Resources
-from cluster.model.service import TaskSpec
+from cluster.model.services import generic_resources
+from cluster.model.services.resources import Resources
+from cluster.model.services.service import TaskSpec
 from cluster.model.spec_struct import ObjectStruct
-from cluster.model.task import Task
-from cluster.model.volume_mounts import mounts_of
+from cluster.model.tasks.hooks import has_hooks, has_project_files
+from cluster.model.tasks.task import Task
+from cluster.model.tasks.volume_mounts import mounts_of
 from cluster.store.proxy import is_older, proxy_service
 from cluster.store.state import ClusterState
 from stack.engine_api.proxy import FEATURE, FILES_FEATURE

@@ -58,12 +58,12 @@ from cluster.locality.task_places import TaskPlaces
 from cluster.model.cluster import Cluster
 from cluster.model.ids import NewId, NodeId, ServiceId, TaskId
 from cluster.model.meta import Meta
-from cluster.model.node import Node
-from cluster.model.service import Service
-from cluster.model.task import Task, TaskStatus
-from cluster.model.task_state import TaskState, Writer, may_move
+from cluster.model.nodes.node import Node
+from cluster.model.services.service import Service
+from cluster.model.tasks.task import Task, TaskStatus
+from cluster.model.tasks.task_state import TaskState, Writer, may_move
+from cluster.model.tasks.volume_mounts import all_mounts, has_own_data, mounts_of
 from cluster.model.units import Timestamp
-from cluster.model.volume_mounts import all_mounts, has_own_data, mounts_of
 from cluster.runtime.lazy_property import lazy_property
 from cluster.scheduler.criteria import Criteria
 from cluster.scheduler.filters import (

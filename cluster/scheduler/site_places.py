@@ -14,10 +14,10 @@ from cluster.locality.places import suits
 from cluster.locality.sites import RelationCache, StackRelations, failing_over_of
 from cluster.locality.task_places import TaskPlaces
 from cluster.model.ids import NodeId, ServiceId
-from cluster.model.service import Service
+from cluster.model.services.service import Service
 from cluster.model.stack import stack_of
-from cluster.model.task import Task
-from cluster.model.task_state import TaskState
+from cluster.model.tasks.task import Task
+from cluster.model.tasks.task_state import TaskState
 from cluster.runtime.lazy_property import lazy_property
 from cluster.scheduler.node_set import NodeSet
 from cluster.scheduler.ranking import Closeness

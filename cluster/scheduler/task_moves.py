@@ -19,13 +19,13 @@ from cluster.locality.fronts.members import fronts_in
 from cluster.locality.sites import RelationCache
 from cluster.locality.storage import storage_map
 from cluster.locality.task_places import TaskPlaces
-from cluster.model.anonymous_volumes import anonymous_mounts_of
-from cluster.model.constraint import attribute
-from cluster.model.service import Service
-from cluster.model.task import Task
-from cluster.model.task_state import TaskState
+from cluster.model.nodes.constraint import attribute
+from cluster.model.services.service import Service
+from cluster.model.tasks.anonymous_volumes import anonymous_mounts_of
+from cluster.model.tasks.task import Task
+from cluster.model.tasks.task_state import TaskState
+from cluster.model.tasks.volume_mounts import has_own_data, mounts_of
 from cluster.model.units import Timestamp
-from cluster.model.volume_mounts import has_own_data, mounts_of
 from cluster.scheduler.criteria import Criteria
 from cluster.scheduler.filters import Pipeline
 from cluster.scheduler.node_load import NodeLoad

@@ -11,9 +11,9 @@ from typing import Any, Final, NamedTuple, get_args
 
 import msgspec
 
-from cluster.model.secrets_configs import Config, Secret
-from cluster.model.service import Service
-from cluster.model.volume_mounts import is_shared, mounts_of
+from cluster.model.services.secrets_configs import Config, Secret
+from cluster.model.services.service import Service
+from cluster.model.tasks.volume_mounts import is_shared, mounts_of
 from cluster.store.change import StoredObject
 from stack.engine_api.extensions import time_limit_ns_in
 

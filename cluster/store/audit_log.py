@@ -25,13 +25,13 @@ from cluster.model.cluster import Cluster
 from cluster.model.ids import AuditId, NodeId, TokenId, id_from_int
 from cluster.model.log_retention import LogRetention
 from cluster.model.meta import Meta
-from cluster.model.network import Network
-from cluster.model.node import Node
-from cluster.model.secrets_configs import Config, Secret
-from cluster.model.service import Service
+from cluster.model.networks.network import Network
+from cluster.model.nodes.node import Node
+from cluster.model.services.secrets_configs import Config, Secret
+from cluster.model.services.service import Service
+from cluster.model.services.timetable import Run, Timetable
 from cluster.model.stack import Stack, StackRevision, stack_of
-from cluster.model.task import Task
-from cluster.model.timetable import Run, Timetable
+from cluster.model.tasks.task import Task
 from cluster.model.token import DeployToken
 from cluster.model.units import SECOND_NS, DurationNs, Timestamp
 from cluster.store.change import Change, Created, Deleted, Updated

@@ -1,11 +1,11 @@
-"""Finds the pins of backups in the state (`cluster.model.backup_pin`), for revisions and stacks."""
+"""Finds the pins of backups in the state (`backup_pin`), for revisions and stacks."""
 
 from collections.abc import Sequence
 
-from cluster.model.backup_pin import BackupPin, DataRollback
-from cluster.model.node import Node
+from cluster.model.nodes.node import Node
 from cluster.model.stack import StackRevision
-from cluster.model.volume import VolumeBackup
+from cluster.model.volumes.backup_pin import BackupPin, DataRollback
+from cluster.model.volumes.volume import VolumeBackup
 from cluster.store.state import ClusterState
 
 

@@ -4,16 +4,16 @@ A change has the whole object as the leader computed it, with versions and times
 it needs neither clock nor random numbers, and gives the same state on every manager.
 """
 
-from cluster.model.attachment import Attachment
 from cluster.model.audit import AuditEntry
 from cluster.model.cluster import Cluster
-from cluster.model.network import Network
-from cluster.model.node import Node
-from cluster.model.secrets_configs import Config, Secret
-from cluster.model.service import Service
+from cluster.model.networks.attachment import Attachment
+from cluster.model.networks.network import Network
+from cluster.model.nodes.node import Node
+from cluster.model.services.secrets_configs import Config, Secret
+from cluster.model.services.service import Service
 from cluster.model.spec_struct import ObjectStruct
 from cluster.model.stack import Stack, StackRevision
-from cluster.model.task import Task
+from cluster.model.tasks.task import Task
 from cluster.model.token import DeployToken
 from cluster.model.units import Timestamp
 

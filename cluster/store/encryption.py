@@ -8,12 +8,12 @@ from collections.abc import Container, Iterable, Iterator
 from msgspec.structs import replace
 
 from cluster.errors import FailedPrecondition
-from cluster.model import encryption
-from cluster.model.endpoint import PortConfig
-from cluster.model.ipv6 import has_ipv6
-from cluster.model.network import ENCRYPTION_OPTION, Network
-from cluster.model.network_view import DEFAULT_DATA_PORT
-from cluster.model.node import NETWORK_PLUGIN, Node, NodeDescription
+from cluster.model.networks import encryption
+from cluster.model.networks.ipv6 import has_ipv6
+from cluster.model.networks.network import ENCRYPTION_OPTION, Network
+from cluster.model.networks.network_view import DEFAULT_DATA_PORT
+from cluster.model.nodes.node import NETWORK_PLUGIN, Node, NodeDescription
+from cluster.model.services.endpoint import PortConfig
 from cluster.store.state import ClusterState, port_key
 from stack.engine_api.well_known import ENCRYPTION_PORT_LABEL
 

@@ -10,10 +10,10 @@ from typing import Final
 from msgspec.structs import replace
 
 from cluster.errors import FailedPrecondition, Unavailable
-from cluster.model.encryption import encrypts_all
-from cluster.model.hooks import extensions_of
-from cluster.model.ipv6 import has_ipv6
-from cluster.model.node import Node
+from cluster.model.networks.encryption import encrypts_all
+from cluster.model.networks.ipv6 import has_ipv6
+from cluster.model.nodes.node import Node
+from cluster.model.tasks.hooks import extensions_of
 from cluster.store.state import ClusterState, Writer
 
 NEWEST_FORMAT: Final = 4

@@ -6,9 +6,9 @@ does not replace its tasks, and reports name the database.
 
 from typing import NamedTuple
 
-from cluster.model.service import Service
-from cluster.model.task import Task
-from cluster.model.task_state import TaskState
+from cluster.model.services.service import Service
+from cluster.model.tasks.task import Task
+from cluster.model.tasks.task_state import TaskState
 from cluster.model.units import Timestamp
 from cluster.store.state import ClusterState
 from stack.engine_api.extensions import Dependency, dependencies_of

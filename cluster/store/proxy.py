@@ -5,10 +5,10 @@ from typing import Final
 
 import msgspec
 
-from cluster.model.secrets_configs import Secret
-from cluster.model.service import Service, ServiceSpec, TaskSpec
+from cluster.model.services.secrets_configs import Secret
+from cluster.model.services.service import Service, ServiceSpec, TaskSpec
 from cluster.model.stack import stack_of
-from cluster.model.task import Task
+from cluster.model.tasks.task import Task
 from cluster.store.previews import is_preview
 from cluster.store.state import ClusterState, awaited_ports, port_key
 from stack.engine_api.extensions import HttpRoute, routes_of

@@ -3,7 +3,7 @@
 Rolling updates and deployments insist only on a domain that has answered before.
 """
 
-from cluster.model.service import Service
+from cluster.model.services.service import Service
 from cluster.model.stack import stack_of
 from cluster.store.state import ClusterState
 from stack.engine_api.rollout_rules import DomainFacts, domain_facts

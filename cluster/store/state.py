@@ -13,21 +13,21 @@ from typing import Any, Final, NamedTuple, Protocol
 
 from msgspec.structs import replace
 
-from cluster.model.address_family import family_of
-from cluster.model.attachment import Attachment
 from cluster.model.audit import AuditEntry
 from cluster.model.cluster import Cluster
-from cluster.model.endpoint import LASTING_ADDRESSES, PortConfig, address_key
 from cluster.model.ids import ConfigId, NetworkId, NodeId, SecretId, ServiceId, TaskId
-from cluster.model.network import Network
-from cluster.model.node import Node
-from cluster.model.reach import WATCHES_PATHS
-from cluster.model.secrets_configs import Config, Secret
-from cluster.model.service import Service, ServiceSpec
+from cluster.model.networks.address_family import family_of
+from cluster.model.networks.attachment import Attachment
+from cluster.model.networks.network import Network
+from cluster.model.networks.reach import WATCHES_PATHS
+from cluster.model.nodes.node import Node
+from cluster.model.services.endpoint import LASTING_ADDRESSES, PortConfig, address_key
+from cluster.model.services.secrets_configs import Config, Secret
+from cluster.model.services.service import Service, ServiceSpec
 from cluster.model.spec_struct import ObjectStruct
 from cluster.model.stack import Stack, StackRevision, stack_of
-from cluster.model.task import Task
-from cluster.model.task_state import TaskState
+from cluster.model.tasks.task import Task
+from cluster.model.tasks.task_state import TaskState
 from cluster.model.token import DeployToken
 from cluster.model.units import Timestamp
 from cluster.store.change import Change, Deleted, StoredObject

@@ -38,21 +38,21 @@ from typing import Any, Final, Protocol, TypeVar
 from msgspec.structs import replace
 
 from cluster.errors import AlreadyExists, NotFound, OutOfSequence
-from cluster.model.anonymous_volumes import with_anonymous
-from cluster.model.attachment import Attachment
 from cluster.model.audit import AuditEntry
 from cluster.model.cluster import Cluster
-from cluster.model.host_names import with_migrated_names
 from cluster.model.meta import Meta
-from cluster.model.network import Network
-from cluster.model.secrets_configs import Config, Secret
-from cluster.model.service import Service, ServiceSpec
+from cluster.model.networks.attachment import Attachment
+from cluster.model.networks.network import Network
+from cluster.model.services.secrets_configs import Config, Secret
+from cluster.model.services.service import Service, ServiceSpec
 from cluster.model.spec_struct import ObjectStruct
 from cluster.model.stack import Stack, StackRevision
-from cluster.model.task import Task
+from cluster.model.tasks.anonymous_volumes import with_anonymous
+from cluster.model.tasks.host_names import with_migrated_names
+from cluster.model.tasks.task import Task
+from cluster.model.tasks.volume_mounts import all_mounts, may_share_paths
 from cluster.model.token import DeployToken
 from cluster.model.units import Timestamp
-from cluster.model.volume_mounts import all_mounts, may_share_paths
 from cluster.store.added_members import additions_in
 from cluster.store.change import Change, ChangePlan, Created, Deleted, StoredObject, Updated
 from cluster.store.formats import NEWEST_FORMAT, format_of, use_format

@@ -6,8 +6,8 @@ these words.
 
 from typing import Final, NamedTuple
 
-from cluster.model.node import Node
-from cluster.model.reach import Silence
+from cluster.model.networks.reach import Silence
+from cluster.model.nodes.node import Node
 from cluster.model.units import SECOND_NS, Timestamp
 from cluster.store.state import ClusterState
 

@@ -3,7 +3,7 @@
 from pathlib import Path
 from typing import Final
 
-from cluster.model.dns_search import EngineResolver, engine_resolver
+from cluster.model.networks.dns_search import EngineResolver, engine_resolver
 
 RESOLV_CONF: Final = Path("/etc/resolv.conf")
 DAEMON_JSON: Final = Path("/etc/docker/daemon.json")

@@ -16,12 +16,12 @@ from msgspec.structs import replace
 
 from cluster.errors import InvalidArgument
 from cluster.locality.storage import Storage, StorageGroup, StorageMap, Use, uses_of
-from cluster.model.constraint import node_fits, parse
-from cluster.model.hooks import extensions_of
 from cluster.model.ids import NodeId, ServiceId
 from cluster.model.meta import Meta
-from cluster.model.node import Node, NodeDescription, NodeSpec, NodeStatus
-from cluster.model.service import Service, ServiceSpec, task_extensions
+from cluster.model.nodes.constraint import node_fits, parse
+from cluster.model.nodes.node import Node, NodeDescription, NodeSpec, NodeStatus
+from cluster.model.services.service import Service, ServiceSpec, task_extensions
+from cluster.model.tasks.hooks import extensions_of
 from cluster.rules.extensions import decode_extensions
 from stack.check.health_rules import is_database
 from stack.check.project import Project, Section, ServicePart

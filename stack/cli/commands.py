@@ -36,71 +36,84 @@ class Entry(NamedTuple):
 
 SECTIONS = {
     "Commands": {
-        "deploy": Entry("cli.deploy:deploy", "Deploy or update a stack from a compose file."),
-        "diff": Entry("cli.diff:diff", "Show what a deployment would change."),
-        "status": Entry("cli.status:status", "Show the status of a stack's services."),
-        "ls": Entry("cli.ls:ls", "List stacks."),
-        "ps": Entry("cli.ls:ps", "List the tasks (containers) of a stack."),
-        "logs": Entry("cli.logs:stack_logs", "Show the logs of a stack, service or task."),
-        "exec": Entry("cli.exec:exec_", "Run a command in a running container, on any node."),
+        "deploy": Entry(
+            "cli.deployments.deploy:deploy", "Deploy or update a stack from a compose file."
+        ),
+        "diff": Entry("cli.deployments.diff:diff", "Show what a deployment would change."),
+        "status": Entry("cli.stacks.status:status", "Show the status of a stack's services."),
+        "ls": Entry("cli.stacks.ls:ls", "List stacks."),
+        "ps": Entry("cli.stacks.ls:ps", "List the tasks (containers) of a stack."),
+        "logs": Entry(
+            "cli.containers.logs:stack_logs", "Show the logs of a stack, service or task."
+        ),
+        "exec": Entry(
+            "cli.containers.exec:exec_", "Run a command in a running container, on any node."
+        ),
         "top": Entry("features.usage.commands:top", "Show CPU, memory and network usage."),
-        "rollback": Entry("cli.history:rollback", "Roll back a stack to an earlier revision."),
+        "rollback": Entry(
+            "cli.stacks.history:rollback", "Roll back a stack to an earlier revision."
+        ),
         "backup": Entry(
             "features.backups.commands:backup", "Back up and restore volumes and the cluster."
         ),
-        "node": Entry("cli.node:node", "Add, list, reboot and remove servers."),
-        "dashboard": Entry("cli.ui:ui", "Open the dashboard in a browser."),
+        "node": Entry("cli.nodes.node:node", "Add, list, reboot and remove servers."),
+        "dashboard": Entry("cli.access.ui:ui", "Open the dashboard in a browser."),
     },
     "More commands for stacks": {
         "migrate": Entry("cli.migrate:migrate", "Take over a project that Docker Compose runs."),
-        "build": Entry("cli.build:build", "Build the images of a compose project."),
-        "history": Entry("cli.history:history", "List the revisions of a stack."),
-        "services": Entry("cli.ls:services", "List the services of a stack."),
-        "wait": Entry("cli.history:wait", "Wait until all services of a stack are running."),
+        "build": Entry("cli.builds.build:build", "Build the images of a compose project."),
+        "history": Entry("cli.stacks.history:history", "List the revisions of a stack."),
+        "services": Entry("cli.stacks.ls:services", "List the services of a stack."),
+        "wait": Entry("cli.stacks.history:wait", "Wait until all services of a stack are running."),
         "run": Entry("features.run.commands:run", "Run a command in a new container of a service."),
-        "cp": Entry("cli.cp:cp", "Copy files from and to a container, on any node."),
-        "attach": Entry("cli.exec:attach", "Connect to the main process of a task."),
+        "cp": Entry("cli.containers.cp:cp", "Copy files from and to a container, on any node."),
+        "attach": Entry("cli.containers.exec:attach", "Connect to the main process of a task."),
         "port-forward": Entry(
-            "cli.port_forward:port_forward", "Forward a local port to a service."
+            "cli.containers.port_forward:port_forward", "Forward a local port to a service."
         ),
-        "rm": Entry("cli.remove:rm", "Remove stacks."),
-        "unlock": Entry("cli.status:unlock", "Release the deployment lock of a stack."),
+        "rm": Entry("cli.stacks.remove:rm", "Remove stacks."),
+        "unlock": Entry("cli.stacks.status:unlock", "Release the deployment lock of a stack."),
     },
     "As in Docker Compose": {
-        "up": Entry("cli.up:up", "Deploy the project in this directory, or some services."),
-        "down": Entry("cli.remove:down", "Remove the project's stack."),
-        "stop": Entry("cli.lifecycle:stop", "Stop services."),
-        "start": Entry("cli.lifecycle:start", "Start stopped services."),
-        "restart": Entry("cli.lifecycle:restart", "Restart services in a rolling update."),
-        "pull": Entry("cli.pull:pull", "Look up the project's newest images."),
+        "up": Entry(
+            "cli.deployments.up:up", "Deploy the project in this directory, or some services."
+        ),
+        "down": Entry("cli.stacks.remove:down", "Remove the project's stack."),
+        "stop": Entry("cli.stacks.lifecycle:stop", "Stop services."),
+        "start": Entry("cli.stacks.lifecycle:start", "Start stopped services."),
+        "restart": Entry("cli.stacks.lifecycle:restart", "Restart services in a rolling update."),
+        "pull": Entry("cli.deployments.pull:pull", "Look up the project's newest images."),
     },
     "Compose files": {
-        "config": Entry("cli.config:config", "Validate a compose project and print it."),
-        "check": Entry("cli.check:check", "Check a compose project for problems on several nodes."),
+        "config": Entry("cli.projects.config:config", "Validate a compose project and print it."),
+        "check": Entry(
+            "cli.projects.check:check", "Check a compose project for problems on several nodes."
+        ),
         "import": Entry(
-            "cli.import_stack:import_stack", "Write compose files for a running stack."
+            "cli.stacks.import_stack:import_stack", "Write compose files for a running stack."
         ),
     },
     "Cluster": {
-        "cluster": Entry("cli.cluster:cluster", "Check, upgrade and configure the cluster."),
+        "cluster": Entry("cli.nodes.cluster:cluster", "Check, upgrade and configure the cluster."),
         "proxy": Entry("features.proxy.commands:proxy", "Manage the built-in HTTPS reverse proxy."),
         "volume": Entry("features.volumes.commands:volume", "List, move, save and remove volumes."),
-        "secret": Entry("cli.secrets_and_configs:secret", "Manage secrets."),
+        "secret": Entry("cli.objects.secrets_and_configs:secret", "Manage secrets."),
         "configs": Entry(
-            "cli.secrets_and_configs:configs", "Manage configs, the files that services mount."
+            "cli.objects.secrets_and_configs:configs",
+            "Manage configs, the files that services mount.",
         ),
         "image": Entry(
             "features.registry.commands:image", "Manage images in the built-in registry."
         ),
         "service": Entry(
-            "cli.service:service", "Scale and change single services, and run cron jobs."
+            "cli.objects.service:service", "Scale and change single services, and run cron jobs."
         ),
-        "network": Entry("cli.network:network", "Manage networks."),
+        "network": Entry("cli.objects.network:network", "Manage networks."),
     },
     "Access and alerts": {
-        "team": Entry("cli.team:team", "Give colleagues access, and take it away."),
-        "token": Entry("cli.token:token", "Manage deploy tokens for pipelines."),
-        "audit": Entry("cli.audit:audit", "Show the audit log of the cluster."),
+        "team": Entry("cli.access.team:team", "Give colleagues access, and take it away."),
+        "token": Entry("cli.access.token:token", "Manage deploy tokens for pipelines."),
+        "audit": Entry("cli.access.audit:audit", "Show the audit log of the cluster."),
         "alert": Entry("features.alerts.commands:alert", "Get a message when something breaks."),
     },
     "Tools": {

@@ -51,7 +51,7 @@ def run(arguments: list[str]) -> int:
 
     from stack.cli.root_command import cli
     from stack.console.terminal import use_ansi
-    from stack.deploy.hidden_values import hide_values
+    from stack.deploy.secrets.hidden_values import hide_values
     from stack.errors import StackError
 
     hide_values(())  # until a project is loaded

@@ -12,8 +12,7 @@ from typing import Final
 
 import click
 
-from stack.cli.deployable import deployable
-from stack.cli.node_hosts import (
+from stack.cli.nodes.node_hosts import (
     connect_to_cluster,
     open_fleet,
     package_option,
@@ -21,7 +20,8 @@ from stack.cli.node_hosts import (
     remember_manager,
     with_address,
 )
-from stack.cli.saved_cluster import confirm_other_cluster, other_saved_cluster
+from stack.cli.nodes.saved_cluster import confirm_other_cluster, other_saved_cluster
+from stack.cli.projects.deployable import deployable
 from stack.compose.loader import Loaded
 from stack.console.command_context import api_client, print_warnings
 from stack.console.confirmation import confirm, yes_option

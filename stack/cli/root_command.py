@@ -118,7 +118,9 @@ def _complete_contexts(_ctx: object, _param: object, incomplete: str) -> list[Co
 
 
 def _request_from_files(client: EngineClient, service: ServiceOfFiles) -> Json:
-    from stack.cli.single_service import request_from_files  # takes as long as a short run
+    from stack.cli.deployments.single_service import (
+        request_from_files,  # takes as long as a short run
+    )
 
     return request_from_files(client, service)
 

@@ -30,8 +30,8 @@ class Build(msgspec.Struct, frozen=True, kw_only=True):
     variables of the project.
 
     `dependencies` are the built images of the services that ``depends_on`` leads to, and `parents`
-    those of them that the Dockerfile names; `stack.deploy.build_order` finds these. `builder`,
-    `memory` and `progress` come from the command line.
+    those of them that the Dockerfile names; `stack.deploy.building.build_order` finds these.
+    `builder`, `memory` and `progress` come from the command line.
     """
 
     service: str
@@ -80,7 +80,7 @@ def read_builds(
 ) -> tuple[Build, ...]:
     """Return the builds of a resolved project whose images have names, each image once.
 
-    They are in the order of the files; `stack.deploy.build_order` sorts them.
+    They are in the order of the files; `stack.deploy.building.build_order` sorts them.
 
     Raises:
         ComposeError: different builds have one name, builds need each other, or one needs a secret

@@ -252,7 +252,7 @@ def _content(reader: Reader, context: LoadContext) -> bytes | None:
         words = reader.words("x-command")
         if not words or has_operators(words):
             raise reader.fail("x-command", "needs a command, and has no shell: use [sh, -c, '…']")
-        return b"unknown"  # until `stack.deploy.secret_values` runs it
+        return b"unknown"  # until `stack.deploy.secrets.secret_values` runs it
     if reader.has("file"):
         path = reader.string("file")
         content = context.read_file(path)

@@ -1,6 +1,6 @@
 """The options --resolve-image and --with-registry-auth: pin images to digests, send logins.
 
-`stack.deploy.image_digests` does the work.
+`stack.deploy.images.image_digests` does the work.
 """
 
 import os
@@ -16,11 +16,11 @@ from stack.console.command_context import print_warnings
 from stack.console.option_groups import option_group
 from stack.console.project import report
 from stack.console.terminal import say
-from stack.deploy import image_digests, pulled_tags
-from stack.deploy.moved_tags import moved_tag_warning
-from stack.deploy.plan import ObservedStack
-from stack.deploy.pull_policy import SPARING, Pull, SparingLookup, data_lookup, policies_in
-from stack.deploy.step_images import observed_steps, step_specs, with_step_images
+from stack.deploy.images import image_digests, pulled_tags
+from stack.deploy.images.moved_tags import moved_tag_warning
+from stack.deploy.images.pull_policy import SPARING, Pull, SparingLookup, data_lookup, policies_in
+from stack.deploy.planning.plan import ObservedStack
+from stack.deploy.planning.step_images import observed_steps, step_specs, with_step_images
 from stack.engine.client import EngineClient
 from stack.engine.payloads import Json
 from stack.engine.registry_logins import RegistryLogins
@@ -135,7 +135,7 @@ class StackPinning:
         """
         choice = self._choice
         if self._supplied:
-            from stack.deploy.build import pin_images  # most deployments build nothing
+            from stack.deploy.building.build import pin_images  # most deployments build nothing
 
             wanted = pin_images(wanted, self._supplied)
         built = image_digests.buildable_images(wanted)
@@ -250,7 +250,7 @@ class StackPinning:
     def _announce(self, unbuilt: Mapping[str, image_digests.Unbuilt]) -> None:
         """Say which images a deployment would build, or why it could not."""
         for image, one in unbuilt.items():
-            from stack.deploy.build import why_not_built  # most projects lack no image
+            from stack.deploy.building.build import why_not_built  # most projects lack no image
 
             if one.kind == "local":
                 continue

@@ -18,7 +18,7 @@ from stack.compose.tree import Mapping
 from stack.console.preview_options import PreviewChoice
 from stack.console.preview_values import contradictions, value_files, value_origins
 from stack.console.terminal import one_line, say
-from stack.deploy.dockerfile import read_dockerfile
+from stack.deploy.building.dockerfile import read_dockerfile
 from stack.errors import ComposeError, UsageError
 from stack.translate.preview import Changes, separated
 from stack.translate.preview_domains import (

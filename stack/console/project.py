@@ -18,7 +18,7 @@ from stack.console.command_context import print_warnings
 from stack.console.option_groups import option_group, repeated_option, text_option
 from stack.console.preview_options import PreviewChoice
 from stack.console.project_choice import chosen_source
-from stack.deploy.hidden_values import hide_values
+from stack.deploy.secrets.hidden_values import hide_values
 from stack.errors import ComposeError
 
 if TYPE_CHECKING:  # imported when used: not every command with these options loads a project
@@ -99,7 +99,7 @@ def load_project(project: ProjectOptions, stack: str, *, builds: bool = False) -
     """
     from stack.compose.loader import load
     from stack.compose.resolve import Options, resolve
-    from stack.deploy.known_secrets import project_secrets, variable_secrets
+    from stack.deploy.secrets.known_secrets import project_secrets, variable_secrets
 
     source = project.source()
     hide_values(variable_secrets(source.environment))  # an error in the files may quote one

@@ -5,8 +5,8 @@ from typing import Final
 
 from stack.console.command_context import print_warnings
 from stack.console.terminal import show_progress
-from stack.deploy.converge import converge, list_ended
 from stack.deploy.options import WaitOptions
+from stack.deploy.waiting.converge import converge, list_ended
 from stack.engine.client import EngineClient
 from stack.engine.payloads import Service
 from stack.engine_api.extensions import routes_of

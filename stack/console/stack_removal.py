@@ -1,4 +1,4 @@
-"""Asks before it removes stacks, and prints the progress of `stack.deploy.removal`."""
+"""Asks before it removes stacks, and prints the progress of `stack.deploy.stopping.removal`."""
 
 from contextlib import suppress
 
@@ -8,7 +8,7 @@ from stack.console.terminal import say, show_progress
 from stack.deploy.lease import StackLease, author
 from stack.deploy.poller import Poller
 from stack.deploy.previews import find_preview
-from stack.deploy.removal import remove_stack
+from stack.deploy.stopping.removal import remove_stack
 from stack.engine.client import EngineClient
 from stack.engine_api.wording import counted
 from stack.errors import EngineError, StackError

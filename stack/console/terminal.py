@@ -1,6 +1,6 @@
 """Prints texts, and fits them to the terminal: its width, colours and no control characters.
 
-The secret values that `stack.deploy.hidden_values` knows are taken out here too.
+The secret values that `stack.deploy.secrets.hidden_values` knows are taken out here too.
 """
 
 import json
@@ -9,7 +9,7 @@ import sys
 from typing import Final, TextIO
 from unicodedata import combining, east_asian_width
 
-from stack.deploy.hidden_values import document_without_hidden, without_hidden
+from stack.deploy.secrets.hidden_values import document_without_hidden, without_hidden
 
 _DEFAULT_COLUMNS: Final = 80
 _DEFAULT_LINES: Final = 24

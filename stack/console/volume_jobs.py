@@ -4,7 +4,7 @@ from collections.abc import Callable
 from contextlib import AbstractContextManager
 
 from stack.console.terminal import say
-from stack.deploy.job_interrupts import Outcome, cancelled_by_interrupt
+from stack.deploy.data.job_interrupts import Outcome, cancelled_by_interrupt
 from stack.deploy.poller import INTERVAL_S, Poller
 from stack.engine.client import EngineClient
 from stack.engine_api.phrases import NO_DOWNGRADE

@@ -6,8 +6,8 @@ from types import MappingProxyType
 import msgspec
 
 from stack.deploy.events import ObjectEvent, ScaleEvent
-from stack.deploy.file_versions import rename_credential_spec
-from stack.deploy.plan import ObservedStack, Step, updated_spec
+from stack.deploy.planning.file_versions import rename_credential_spec
+from stack.deploy.planning.plan import ObservedStack, Step, updated_spec
 from stack.deploy.previews import preview_request
 from stack.engine.client import EngineClient
 from stack.engine.payloads import FileKind, Json

@@ -32,21 +32,18 @@ from typing import Protocol
 import msgspec
 
 from stack.deploy.apply import Applied, apply, apply_at_once, named_services
-from stack.deploy.converge import converge, list_ended
-from stack.deploy.deployment_status import pending_rollout
-from stack.deploy.domain_rollback import roll_back_silent_services
-from stack.deploy.events import AnyEvent, WarningEvent
-from stack.deploy.failure_details import failure_events
-from stack.deploy.image_pulls import pull_job_images, pull_new_images
-from stack.deploy.lease import StackLease, author
-from stack.deploy.options import StackOptions, WaitOptions
-from stack.deploy.path_table import (
+from stack.deploy.data.path_table import (
     check_take_overs,
     record_former_paths,
     record_paths,
     take_over,
 )
-from stack.deploy.plan import (
+from stack.deploy.data.volume_backups import back_up, noting_way_back_with_data, volumes_at_risk
+from stack.deploy.events import AnyEvent, WarningEvent
+from stack.deploy.images.image_pulls import pull_job_images, pull_new_images
+from stack.deploy.lease import StackLease, author
+from stack.deploy.options import StackOptions, WaitOptions
+from stack.deploy.planning.plan import (
     ObservedStack,
     Step,
     make_plan,
@@ -54,16 +51,19 @@ from stack.deploy.plan import (
     replaced_writers,
     services_to_remove_first,
 )
-from stack.deploy.plan_file import PlanFile, check_plan
+from stack.deploy.planning.plan_file import PlanFile, check_plan
+from stack.deploy.planning.stack_reader import adopt, read_stack, superseded_files
 from stack.deploy.poller import Poller
-from stack.deploy.progress import update_state
-from stack.deploy.proxy_delivery import specs_of, wait_for_routes
-from stack.deploy.removal import Removal
-from stack.deploy.rollout import follow_rollout
-from stack.deploy.stack_reader import adopt, read_stack, superseded_files
+from stack.deploy.stopping.removal import Removal
 from stack.deploy.trial import pruning_warnings, try_steps
-from stack.deploy.volume_backups import back_up, noting_way_back_with_data, volumes_at_risk
-from stack.deploy.way_back import add_way_back
+from stack.deploy.waiting.converge import converge, list_ended
+from stack.deploy.waiting.deployment_status import pending_rollout
+from stack.deploy.waiting.domain_rollback import roll_back_silent_services
+from stack.deploy.waiting.failure_details import failure_events
+from stack.deploy.waiting.progress import update_state
+from stack.deploy.waiting.proxy_delivery import specs_of, wait_for_routes
+from stack.deploy.waiting.rollout import follow_rollout
+from stack.deploy.waiting.way_back import add_way_back
 from stack.engine.client import EngineClient
 from stack.engine.payloads import Json
 from stack.engine_api.rollout_rules import AS_ROLLED_BACK, PRUNED
@@ -208,7 +208,7 @@ class Deployment:
 
     def _copy_data(self, lease: StackLease, found: Comparison) -> Comparison:
         """Fill a new preview's volumes, and compare again, as they need no first fill now."""
-        from stack.deploy.preview_data import copy_data  # few deployments need it
+        from stack.deploy.data.preview_data import copy_data  # few deployments need it
 
         if not found.observed.services:
             self._check_accepted(found)  # a deployment that is refused must not copy data
@@ -363,7 +363,7 @@ class Deployment:
 
         All checks come first, so that a deployment that is refused creates none.
         """
-        from stack.deploy.first_fills import check_fills, send_fill  # few deployments need it
+        from stack.deploy.data.first_fills import check_fills, send_fill  # few deployments need it
 
         client = self._client
         wanted = self._described

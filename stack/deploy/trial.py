@@ -10,10 +10,10 @@ import msgspec
 
 from stack.check.refusals import refusal_of
 from stack.deploy.apply import deployment_request, named_services
-from stack.deploy.file_versions import base_of
-from stack.deploy.plan import Step, make_plan, services_to_remove_first
-from stack.deploy.running_compose import RunningProject, running_projects, unexplained
-from stack.deploy.stack_reader import read_stack
+from stack.deploy.planning.file_versions import base_of
+from stack.deploy.planning.plan import Step, make_plan, services_to_remove_first
+from stack.deploy.planning.running_compose import RunningProject, running_projects, unexplained
+from stack.deploy.planning.stack_reader import read_stack
 from stack.engine.client import EngineClient
 from stack.engine_api.phrases import LOCAL_NETWORK
 from stack.engine_api.rollout_rules import RolloutFailure
@@ -53,7 +53,7 @@ def try_stack(
     """Have the managers try the deployment of a stack; return its steps and their verdict.
 
     With `beside_compose`, the verdict leaves out what a Compose project holds until the stack
-    replaces it (`stack.deploy.running_compose`).
+    replaces it (`stack.deploy.planning.running_compose`).
 
     Raises:
         StackError: they would refuse it or a first fill, or an external object is missing.
@@ -66,7 +66,7 @@ def try_stack(
     if verdict.refusals:
         raise StackError("\n".join(verdict.refusals))
     if observed.unfilled:
-        from stack.deploy.first_fills import check_fills  # few projects need it
+        from stack.deploy.data.first_fills import check_fills  # few projects need it
 
         check_fills(client, wanted, observed.unfilled, steps, prune=prune)
     return steps, verdict

@@ -1,7 +1,7 @@
 """Defines what clients and managers tell each other about the images that projects build.
 
 `cluster.commands.images.image_choice` chooses the image of a service, and
-`stack.deploy.image_remarks` tells the user about that choice.
+`stack.deploy.images.image_remarks` tells the user about that choice.
 """
 
 from typing import Final, Literal

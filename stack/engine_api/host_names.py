@@ -1,6 +1,6 @@
 """Defines what a migration and the cluster share about the host names of replicas.
 
-`cluster.model.host_names` says which replicas keep their host name.
+`cluster.model.tasks.host_names` says which replicas keep their host name.
 """
 
 import hashlib

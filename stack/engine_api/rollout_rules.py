@@ -1,8 +1,9 @@
 """Decides whether a service of a deployment is done, and defines the states of a deployment.
 
-Two programs apply these rules. `stack` judges what the API shows it (`stack.deploy.progress`).
-For ``stack deploy --atomic`` the leader judges stored objects, whatever becomes of the client
-(`cluster.orchestrator.rollout_outcome`). Both describe each service as `ServiceFacts`:
+Two programs apply these rules. `stack` judges what the API shows it
+(`stack.deploy.waiting.progress`). For ``stack deploy --atomic`` the leader judges stored objects,
+whatever becomes of the client (`cluster.orchestrator.rollout_outcome`). Both describe each service
+as `ServiceFacts`:
 
 - A service is done when each of its slots, or of its nodes, has a task that runs or has completed
   for good, and no update is under way. The tasks of a job must have completed, and so must those of

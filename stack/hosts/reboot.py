@@ -21,9 +21,9 @@ from typing import Final, NamedTuple, Protocol
 
 from msgspec.structs import replace
 
-from stack.deploy.front_warnings import front_warnings
-from stack.deploy.node_data import data_on
-from stack.deploy.rebalancing import request_rebalancing, wait_until_balanced
+from stack.deploy.draining.front_warnings import front_warnings
+from stack.deploy.draining.node_data import data_on
+from stack.deploy.draining.rebalancing import request_rebalancing, wait_until_balanced
 from stack.engine.client import EngineClient
 from stack.engine.payloads import Json, Node, node_name
 from stack.engine_api.well_known import DRAIN_MOVES_LABEL, DRAIN_STOPS_LABEL

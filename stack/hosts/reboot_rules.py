@@ -8,8 +8,8 @@ from collections.abc import Iterator, Mapping, Sequence, Set
 from typing import NamedTuple
 
 from stack.check.kept_storage import suits
-from stack.deploy.node_data import NodeData
-from stack.deploy.task_status import has_ended, state_of
+from stack.deploy.draining.node_data import NodeData
+from stack.deploy.waiting.task_status import has_ended, state_of
 from stack.engine.payloads import Json, Node, Service, Task, node_name
 from stack.engine_api.anonymous_volumes import is_anonymous
 from stack.engine_api.backup_policy import defaults_in, policy_in

@@ -9,8 +9,8 @@ import shlex
 from collections.abc import Callable, Sequence
 from typing import Final, Self
 
+from stack.deploy.draining.rebalancing import wait_until_empty
 from stack.deploy.poller import Poller
-from stack.deploy.rebalancing import wait_until_empty
 from stack.engine.client import EngineClient
 from stack.engine.payloads import Json, Node, node_name
 from stack.engine_api.phrases import KEPT_BEFORE_SHRINKING

@@ -1,7 +1,7 @@
 """Takes a dead node out of the cluster, and gives its role and labels to its successor.
 
-`stack.hosts.succession` decides what is inherited, and `stack.cli.node_replacement` has the order
-of the steps. Each step can be repeated.
+`stack.hosts.succession` decides what is inherited, and `stack.cli.nodes.node_replacement` has the
+order of the steps. Each step can be repeated.
 """
 
 import contextlib

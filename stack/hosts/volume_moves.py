@@ -7,7 +7,7 @@ import contextlib
 from collections.abc import Callable, Iterator
 from typing import Final
 
-from stack.deploy.node_data import data_on, unwritten_anonymous_on
+from stack.deploy.draining.node_data import data_on, unwritten_anonymous_on
 from stack.deploy.poller import Poller
 from stack.engine.client import EngineClient
 from stack.engine.payloads import Json

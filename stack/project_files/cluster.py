@@ -1,6 +1,6 @@
 """Defines what the decision about a project's paths asks the cluster while it is being made.
 
-`stack.cli.project_paths` asks the managers. Without a cluster, `NoCluster` answers.
+`stack.cli.projects.project_paths` asks the managers. Without a cluster, `NoCluster` answers.
 
 A delivery brings the project's files into the volume that holds a writable path.
 """

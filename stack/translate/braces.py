@@ -1,8 +1,8 @@
 """Keeps double braces as text in the values of a service that the cluster fills in as templates.
 
-Those values are the variables, the host name and the mounts; `cluster.model.task_templates` fills
-them in. A compose file means a template only if the value names a placeholder of Docker Swarm or
-calls a function. The braces of any other value are sent escaped, so that every server and every
+Those values are the variables, the host name and the mounts; `cluster.model.tasks.task_templates`
+fills them in. A compose file means a template only if the value names a placeholder of Docker Swarm
+or calls a function. The braces of any other value are sent escaped, so that every server and every
 node restores them. Decision 0059 has the reasons.
 """
 

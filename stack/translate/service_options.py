@@ -226,7 +226,8 @@ class Changes(msgspec.Struct, frozen=True):
 def changed_spec(spec: Json, changes: Changes) -> Json:
     """Return a service's spec with the changes made; the given one is left alone.
 
-    New secrets, configs and networks are given by name. `stack.cli.service_spec` resolves them.
+    New secrets, configs and networks are given by name. `stack.cli.objects.service_spec` resolves
+    them.
 
     Raises:
         UsageError: an invalid value, or something to remove that is not there.

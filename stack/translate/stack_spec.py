@@ -23,7 +23,7 @@ Declared = TypeVar("Declared", bound=DeclaredObject)
 
 
 class FirstFill(msgspec.Struct, frozen=True, kw_only=True):
-    """A path too large for an archive, which `stack.deploy.first_fills` sends to a volume once."""
+    """A path too large for an archive, which `first_fills` sends to a volume once."""
 
     volume: str
     path: str  # relative to the project's directory
@@ -34,7 +34,7 @@ class FirstFill(msgspec.Struct, frozen=True, kw_only=True):
 
 
 class TakeOver(msgspec.Struct, frozen=True, kw_only=True):
-    """A directory or file on a node that becomes a volume in place; see `stack.deploy.path_table`.
+    """A directory or file on a node that becomes a volume in place; see `path_table`.
 
     With `replaces`, the data that the volume has now is kept under another name.
     """

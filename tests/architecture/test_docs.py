@@ -23,14 +23,14 @@ from cluster.api.payloads.services import SINCE
 from cluster.daemon.feature_list import FEATURES
 from cluster.daemon.roles.leader_duties import all_reconcilers
 from cluster.metrics import of_containers, of_leader, of_managers, of_nodes
-from cluster.model.task_state import DESIRED_ORDER, TRANSITIONS, TaskState, Writer
+from cluster.model.tasks.task_state import DESIRED_ORDER, TRANSITIONS, TaskState, Writer
 from cluster.scheduler.filters import FILTERS
 from stack.check.rules import RULES
 from stack.cli.root_command import cli
 from stack.compose.keys import ROOT as COMPOSE_KEYS
 from stack.compose.keys import Key, Status
-from stack.deploy.deployment_status import DeploymentStatus
 from stack.deploy.events import AnyEvent
+from stack.deploy.waiting.deployment_status import DeploymentStatus
 from stack.engine_api import docker_phrases, phrases
 from stack.engine_api.extensions import Extensions
 from tests.compat.api_coverage import FIELDS

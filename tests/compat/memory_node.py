@@ -62,22 +62,26 @@ from cluster.features.usage.leader import Reports
 from cluster.features.volumes.leader.control import VolumeControl
 from cluster.metrics import of_nodes
 from cluster.metrics.page import MetricsPage
-from cluster.model.attachment import PlainAttachment
-from cluster.model.diagnosis import Finding
 from cluster.model.ids import NetworkId, NewId, NodeId, TaskId, id_from_int
-from cluster.model.logs import LogLine, LogOptions, LogSelection
-from cluster.model.manager_lag import ManagerLag
-from cluster.model.meta import Meta
-from cluster.model.network import INGRESS_NAME, NetworkSpec
-from cluster.model.network_counters import (
+from cluster.model.images.pushed_image import PushedImage
+from cluster.model.messages.diagnosis import Finding
+from cluster.model.messages.logs import LogLine, LogOptions, LogSelection
+from cluster.model.messages.network_counters import (
     CountersReport,
     NameCounts,
     NetworkCounters,
     NodeCounters,
     Traffic,
 )
-from cluster.model.network_view import NodeView
-from cluster.model.node import (
+from cluster.model.messages.node_images import ImagesOnNode, ImagesReport
+from cluster.model.messages.node_paths import PathsOrder, PathsReport
+from cluster.model.messages.usage import UsageSeries, UsageTimes
+from cluster.model.meta import Meta
+from cluster.model.networks.attachment import PlainAttachment
+from cluster.model.networks.network import INGRESS_NAME, NetworkSpec
+from cluster.model.networks.network_view import NodeView
+from cluster.model.nodes.manager_lag import ManagerLag
+from cluster.model.nodes.node import (
     EngineDescription,
     ManagerStatus,
     Node,
@@ -86,14 +90,10 @@ from cluster.model.node import (
     NodeStatus,
     TlsInfo,
 )
-from cluster.model.node_images import ImagesOnNode, ImagesReport
-from cluster.model.node_paths import PathsOrder, PathsReport
 from cluster.model.placement import Platform
-from cluster.model.pushed_image import PushedImage
-from cluster.model.resources import Resources
-from cluster.model.task import Task
+from cluster.model.services.resources import Resources
+from cluster.model.tasks.task import Task
 from cluster.model.units import SECOND_NS, Timestamp
-from cluster.model.usage import UsageSeries, UsageTimes
 from cluster.replication.backup_file import encrypt_backup
 from cluster.rpc.channel import NodeChannel
 from cluster.rpc.messages import AttachRequest, ForwardPart, ForwardRequest, ManagerAddress

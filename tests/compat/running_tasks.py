@@ -2,12 +2,12 @@
 
 from __future__ import annotations
 
-from cluster.model.endpoint import PortConfig
 from cluster.model.ids import TaskId
 from cluster.model.meta import Meta
-from cluster.model.service import Service
-from cluster.model.task import ContainerStatus, Task, TaskStatus
-from cluster.model.task_state import TaskState
+from cluster.model.services.endpoint import PortConfig
+from cluster.model.services.service import Service
+from cluster.model.tasks.task import ContainerStatus, Task, TaskStatus
+from cluster.model.tasks.task_state import TaskState
 from tests.compat.memory_node import MANAGER_ID
 from tests.support.memory_store import MemoryStore
 

@@ -210,7 +210,7 @@ FILES = {
     "templates in the language of Go": Row(
         "partly",
         "all but define, template, block, call and complex numbers",
-        "unit/cluster/model/test_task_templates.py::test_templates_give_the_same_result_as_gos",
+        "unit/cluster/model/tasks/test_task_templates.py::test_templates_give_the_same_result_as_gos",
     ),
     "secrets of plugins": Row(
         "no", "501", f"{_COMMANDS}/test_secrets_configs.py::test_secrets_of_plugins_are_rejected"
@@ -277,7 +277,7 @@ COMMAND_LINE = {
     "node rm": _yes("e2e/nodes/test_membership.py::test_a_ready_node_is_removed_only_with_force_and_then_refused"),
     "node rebalance": _yes(f"{_SERVICE_COMMANDS}::test_tasks_are_rebalanced"),
     "secret ls, create, inspect, rm": _yes(
-        f"{_CLI}/test_secrets_and_configs.py::test_secrets_and_configs_are_created_listed_and_removed"
+        f"{_CLI}/objects/test_secrets_and_configs.py::test_secrets_and_configs_are_created_listed_and_removed"
     ),
     "network ls, create, inspect, rm": _yes(f"{_SERVICE_COMMANDS}::test_networks_are_created_listed_and_removed"),
     "logs of a stack": _yes(f"{_SERVICE_COMMANDS}::test_logs_of_a_stack_are_those_of_its_services"),

@@ -23,10 +23,10 @@ from cluster.api.convert.services import service_json
 from cluster.api.convert.tasks import task_json
 from cluster.api.serving.server import ApiServer
 from cluster.api.versions import NEWEST
-from cluster.model.attachment import Attachment, PlainEndpoint
-from cluster.model.endpoint import NetworkAttachment, ServiceEndpoint, VirtualIp
 from cluster.model.ids import NodeId, TaskId
 from cluster.model.meta import Meta
+from cluster.model.networks.attachment import Attachment, PlainEndpoint
+from cluster.model.services.endpoint import NetworkAttachment, ServiceEndpoint, VirtualIp
 from tests.compat.conftest import DockerCli
 from tests.compat.memory_node import MemoryNode, counting_ids
 from tests.support.manual_clock import ManualClock

@@ -6,7 +6,7 @@ import json
 
 import pytest
 
-from cluster.model.service import TaskExtensions
+from cluster.model.services.service import TaskExtensions
 from stack.engine_api.extensions import ContainerExtensions
 from stack.engine_api.well_known import EXTENSION_LABEL
 from tests.compat.conftest import IMAGE, DockerCli

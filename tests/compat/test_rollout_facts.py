@@ -9,13 +9,13 @@ from msgspec.structs import replace
 
 from cluster.api.convert.services import service_json, service_status
 from cluster.api.convert.tasks import task_json
-from cluster.model.service import RestartPolicy, Service, UpdateStatus
+from cluster.model.services.service import RestartPolicy, Service, UpdateStatus
 from cluster.model.stack import Rollout
-from cluster.model.task import Task
-from cluster.model.task_state import TaskState
+from cluster.model.tasks.task import Task
+from cluster.model.tasks.task_state import TaskState
 from cluster.orchestrator.outdated_tasks import present_tasks
 from cluster.orchestrator.rollout_outcome import service_facts
-from stack.deploy.progress import progress_of, update_id
+from stack.deploy.waiting.progress import progress_of, update_id
 from stack.engine.payloads import Service as ShownService
 from stack.engine.payloads import Task as ShownTask
 from tools.support.builders import make_service, make_state, make_task, seconds

@@ -9,8 +9,8 @@ from typing import Any
 import msgspec
 import pytest
 
-from cluster.model.node import NodeStatus
-from cluster.model.task_state import TaskState
+from cluster.model.nodes.node import NodeStatus
+from cluster.model.tasks.task_state import TaskState
 from tests.compat.conftest import IMAGE, DockerCli
 from tests.compat.memory_node import MANAGER_ID, WORKER_ID, MemoryNode, node
 from tests.compat.running_tasks import run_tasks

@@ -15,10 +15,10 @@ from cluster.engine.api_version import ApiVersion
 from cluster.executor.payloads.create_payload import create_payload
 from cluster.model.ids import ClusterId, NetworkId, NodeId, ServiceId, TaskId
 from cluster.model.meta import Meta
-from cluster.model.network import Network as ClusterNetwork
-from cluster.model.network import NetworkSpec
-from cluster.model.node import NodeDescription
-from cluster.model.task import Task
+from cluster.model.networks.network import Network as ClusterNetwork
+from cluster.model.networks.network import NetworkSpec
+from cluster.model.nodes.node import NodeDescription
+from cluster.model.tasks.task import Task
 from stack.compose import types as compose
 from stack.engine_api.extensions import (
     BlockIo,

@@ -16,7 +16,7 @@ from cluster.engine.network_process import NetworkProcessClient
 from cluster.executor.engine_networks import EngineNetworks
 from cluster.executor.executor import DockerExecutor
 from cluster.model.ids import ClusterId
-from cluster.model.task import Task
+from cluster.model.tasks.task import Task
 from cluster.rpc.messages import AssignmentsMessage
 from cluster.runtime.clock import SystemClock
 from tools.support.local_states import local_state

@@ -14,16 +14,16 @@ from cluster.agent.worker import Worker
 from cluster.engine.engine import Engine
 from cluster.executor.engine_networks import EngineNetworks
 from cluster.executor.executor import DockerExecutor
-from cluster.model.container import (
-    ContainerSpec,
-)
-from cluster.model.endpoint import EndpointSpec, PortConfig
 from cluster.model.ids import ClusterId, NodeId, ServiceId, TaskId
 from cluster.model.meta import Meta
-from cluster.model.secrets_configs import Config, Secret
-from cluster.model.service import TaskSpec
-from cluster.model.task import Task, TaskStatus
-from cluster.model.task_state import TaskState
+from cluster.model.services.container import (
+    ContainerSpec,
+)
+from cluster.model.services.endpoint import EndpointSpec, PortConfig
+from cluster.model.services.secrets_configs import Config, Secret
+from cluster.model.services.service import TaskSpec
+from cluster.model.tasks.task import Task, TaskStatus
+from cluster.model.tasks.task_state import TaskState
 from cluster.rpc.messages import AssignmentsMessage
 from cluster.runtime.clock import SystemClock
 from tests.integration.conftest import RealEngine

@@ -11,8 +11,8 @@ from pathlib import Path
 import pytest
 
 from cluster.executor.fills.record_places import ATTRIBUTE
-from cluster.model.offsite import Destination, OffsiteSnapshot
 from cluster.model.units import SECOND_NS, Timestamp
+from cluster.model.volumes.offsite import Destination, OffsiteSnapshot
 from tests.support.restic_keys import create_repository
 from tools.lab.cluster import wait_for
 from tools.lab.programs import tool

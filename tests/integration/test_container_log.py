@@ -12,7 +12,7 @@ import pytest
 from cluster.engine.engine import Engine
 from cluster.errors import NotFound, Unimplemented
 from cluster.model.ids import TaskId
-from cluster.model.logs import LogLine, LogOptions
+from cluster.model.messages.logs import LogLine, LogOptions
 from cluster.model.units import Timestamp
 from tests.integration.conftest import RealEngine
 

@@ -15,9 +15,9 @@ from cluster.errors import ClusterError
 from cluster.executor.payloads.create_payload import create_payload
 from cluster.model.ids import ClusterId, NodeId, ServiceId, TaskId
 from cluster.model.meta import Meta
-from cluster.model.node import NodeDescription
-from cluster.model.service import ServiceSpec, task_extensions
-from cluster.model.task import Task
+from cluster.model.nodes.node import NodeDescription
+from cluster.model.services.service import ServiceSpec, task_extensions
+from cluster.model.tasks.task import Task
 from cluster.rules.extensions import decode_extensions
 from cluster.rules.services import service_problems
 from stack.compose.loader import load

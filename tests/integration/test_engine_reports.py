@@ -1,7 +1,7 @@
 """A real engine's reports on its disk and its registries have the forms that nodes read."""
 
 from cluster.engine.disk_usage import read_usage, usage_path
-from cluster.model.pull_registry import is_distrusted
+from cluster.model.images.pull_registry import is_distrusted
 from tests.integration.conftest import RealEngine
 
 

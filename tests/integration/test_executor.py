@@ -11,12 +11,12 @@ from pathlib import Path
 import msgspec
 import pytest
 
-from cluster.model.container import (
+from cluster.model.ids import TaskId
+from cluster.model.services.container import (
     HealthCheck,
 )
-from cluster.model.endpoint import PortConfig
-from cluster.model.ids import TaskId
-from cluster.model.task_state import TaskState
+from cluster.model.services.endpoint import PortConfig
+from cluster.model.tasks.task_state import TaskState
 from cluster.model.units import MILLISECOND_NS, SECOND_NS
 from tests.integration.conftest import RealEngine
 from tests.integration.nodes import (

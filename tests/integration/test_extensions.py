@@ -7,10 +7,10 @@ from typing import Any
 
 import msgspec
 
-from cluster.model.container import Driver, Mount, TmpfsOptions, VolumeOptions
-from cluster.model.endpoint import PortConfig
-from cluster.model.service import TaskExtensions
-from cluster.model.task import Task
+from cluster.model.services.container import Driver, Mount, TmpfsOptions, VolumeOptions
+from cluster.model.services.endpoint import PortConfig
+from cluster.model.services.service import TaskExtensions
+from cluster.model.tasks.task import Task
 from stack.engine_api.extensions import BlockIo, ContainerExtensions, Device, PortExtensions
 from tests.integration.conftest import RealEngine
 from tests.integration.nodes import MARKS, S, a_node, a_task

@@ -16,8 +16,8 @@ from cluster.features.backups.rules.offsite import (
     write_offsite,
 )
 from cluster.locality.homes import forget_home
-from cluster.model.offsite import FEATURE, RELAY_FEATURE, Destination, Offsite
-from cluster.model.volume_exchange import EXCHANGES
+from cluster.model.volumes.offsite import FEATURE, RELAY_FEATURE, Destination, Offsite
+from cluster.model.volumes.volume_exchange import EXCHANGES
 from cluster.store.formats import FORMAT_FEATURES
 from tests.integration.restic_places import PASSWORD, restic_on_path
 from tests.support.restic_keys import create_repository

@@ -19,7 +19,7 @@ from cluster.features.backups.node.restic import Restic
 from cluster.features.backups.rules.offsite import the_offsite, write_offsite
 from cluster.features.backups.rules.thinning import thin_out
 from cluster.features.volumes.leader.control import VolumeControl
-from cluster.model.offsite import Destination, Offsite, Saved
+from cluster.model.volumes.offsite import Destination, Offsite, Saved
 from cluster.runtime.clock import SystemClock
 from stack.cli.main import run
 from tests.compat.memory_node import MemoryNode, counting_ids

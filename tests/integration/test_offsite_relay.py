@@ -27,7 +27,7 @@ from cluster.features.volumes.node.files import digest
 from cluster.features.volumes.node.handlers import Received
 from cluster.features.volumes.node.programs import Send
 from cluster.model.ids import NodeId
-from cluster.model.offsite import Destination, OffsiteSnapshot
+from cluster.model.volumes.offsite import Destination, OffsiteSnapshot
 from cluster.rpc.bounded_stream import BoundedStream
 from cluster.rpc.messages import ResponsePart
 from cluster.rpc.running_request import RunningRequest

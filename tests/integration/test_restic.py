@@ -14,7 +14,7 @@ from msgspec.structs import replace
 from cluster.errors import FailedPrecondition, NotFound, Unauthenticated
 from cluster.features.backups.node.restic import Restic, check_restic
 from cluster.features.volumes.node.files import digest
-from cluster.model.offsite import Destination
+from cluster.model.volumes.offsite import Destination
 from cluster.runtime.task_group import TaskGroup
 from tests.integration.restic_places import (
     PASSWORD,

@@ -9,16 +9,16 @@ from typing import Literal
 import pytest
 from msgspec.structs import replace
 
-from cluster.model.container import (
+from cluster.model.ids import ConfigId, SecretId, TaskId
+from cluster.model.meta import Meta
+from cluster.model.services.container import (
     ConfigReference,
     FileTarget,
     SecretReference,
 )
-from cluster.model.ids import ConfigId, SecretId, TaskId
-from cluster.model.meta import Meta
-from cluster.model.secrets_configs import Config, ConfigSpec, Secret, SecretSpec
-from cluster.model.service import TaskExtensions
-from cluster.model.task import Task
+from cluster.model.services.secrets_configs import Config, ConfigSpec, Secret, SecretSpec
+from cluster.model.services.service import TaskExtensions
+from cluster.model.tasks.task import Task
 from stack.engine_api.extensions import ContainerExtensions
 from tests.integration.conftest import RealEngine
 from tests.integration.nodes import (

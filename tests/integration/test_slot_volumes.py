@@ -13,11 +13,11 @@ from msgspec.structs import replace
 
 from cluster.engine.engine import Engine
 from cluster.executor.volumes.node_volumes import NodeVolumes
-from cluster.model.container import Mount
 from cluster.model.ids import TaskId
-from cluster.model.service import TaskExtensions
-from cluster.model.task import OneOff, Task
-from cluster.model.volume import NodeVolume
+from cluster.model.services.container import Mount
+from cluster.model.services.service import TaskExtensions
+from cluster.model.tasks.task import OneOff, Task
+from cluster.model.volumes.volume import NodeVolume
 from stack.engine_api.anonymous_volumes import KEEPS_LABEL, UNADOPTED_LABEL, anonymous_name
 from stack.engine_api.extensions import PreStartStep
 from stack.engine_api.well_known import NAMESPACE_LABEL

@@ -18,11 +18,11 @@ from cluster.executor.mounts.mounted_files import MountedFile
 from cluster.executor.mounts.project_files import MountedTree
 from cluster.executor.mounts.read_only_paths import write_files
 from cluster.executor.mounts.task_files import FileRules, TaskFiles, file_rules
-from cluster.model.container import ContainerSpec, FileTarget, SecretReference
 from cluster.model.ids import TaskId
-from cluster.model.secrets_configs import SecretSpec
-from cluster.model.service import TaskExtensions
-from cluster.model.task import Task
+from cluster.model.services.container import ContainerSpec, FileTarget, SecretReference
+from cluster.model.services.secrets_configs import SecretSpec
+from cluster.model.services.service import TaskExtensions
+from cluster.model.tasks.task import Task
 from cluster.runtime.task_group import TaskGroup
 from stack.engine_api.extensions import ContainerExtensions, ProjectFile
 from stack.engine_api.project_files import TARGETS, Entry, pack

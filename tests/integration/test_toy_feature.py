@@ -19,8 +19,8 @@ from cluster.dispatcher.node_requests import NodeRequests
 from cluster.features.interface import Feature, NodeContext, NodeSetup
 from cluster.features.volumes.node.handlers import plain
 from cluster.features.volumes.node.steps import VolumeSteps
-from cluster.model.diagnosis import Finding
-from cluster.model.node_step import NodeStep
+from cluster.model.messages.diagnosis import Finding
+from cluster.model.messages.node_step import NodeStep
 from tests.integration.conftest import RealEngine
 from tests.unit.cluster.api.api_client import Client, client_of
 from tests.unit.cluster.daemon.first_manager import initialize, is_current

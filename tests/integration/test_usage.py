@@ -9,7 +9,7 @@ from typing import Any
 import msgspec
 import pytest
 
-from cluster.model.usage import UsageCounters
+from cluster.model.messages.usage import UsageCounters
 from tests.integration.conftest import RealEngine
 from tests.integration.nodes import MARKS
 from tools.lab.cluster import wait_for

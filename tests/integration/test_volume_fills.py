@@ -11,13 +11,13 @@ import pytest
 from msgspec.structs import replace
 
 from cluster.executor.fills.volume_files import content_of
-from cluster.model.container import FileTarget, Mount, SecretReference, VolumeOptions
 from cluster.model.ids import SecretId, TaskId
 from cluster.model.meta import Meta
-from cluster.model.secrets_configs import Secret, SecretSpec
-from cluster.model.service import TaskExtensions
-from cluster.model.task import OneOff, Task, TaskStatus
-from cluster.model.volume import DUMP_FILE, PENDING_DUMP
+from cluster.model.services.container import FileTarget, Mount, SecretReference, VolumeOptions
+from cluster.model.services.secrets_configs import Secret, SecretSpec
+from cluster.model.services.service import TaskExtensions
+from cluster.model.tasks.task import OneOff, Task, TaskStatus
+from cluster.model.volumes.volume import DUMP_FILE, PENDING_DUMP
 from stack.engine_api.extensions import ContainerExtensions, ProjectFile, VolumeFill
 from stack.engine_api.project_files import TARGETS, Entry, pack
 from tests.integration.conftest import RealEngine

@@ -56,24 +56,26 @@ from cluster.features.volumes.leader import transfers
 from cluster.features.volumes.leader.control import VolumeControl
 from cluster.features.volumes.node import directories
 from cluster.locality.renewal import STAYS_WITH_STACK
-from cluster.model import container_request, hooks, node_paths, offsite, volume, volume_recovery
 from cluster.model.ids import NodeId, TaskId
-from cluster.model.node import ANNOUNCES_RESTART, ManagerStatus, Node
-from cluster.model.task import ONE_OFF, Task
-from cluster.model.task_state import TaskState
+from cluster.model.messages import container_request, node_paths
+from cluster.model.nodes.node import ANNOUNCES_RESTART, ManagerStatus, Node
+from cluster.model.tasks import hooks
+from cluster.model.tasks.task import ONE_OFF, Task
+from cluster.model.tasks.task_state import TaskState
 from cluster.model.units import Timestamp
-from cluster.model.volume_exchange import EXCHANGES
+from cluster.model.volumes import offsite, volume, volume_recovery
+from cluster.model.volumes.volume_exchange import EXCHANGES
 from cluster.rpc.messages import SessionRequest, TaskStatusUpdate
 from cluster.runtime.extension_point import ExtensionPoint
 from cluster.runtime.log import LEVELS, log
 from cluster.store.formats import FORMAT_FEATURES
 from cluster.store.state import ClusterState
-from stack.cli import project_paths
 from stack.cli.main import run
+from stack.cli.projects import project_paths
 from stack.console import command_context
 from stack.console.output import deploy_output
-from stack.deploy.converge import converge
 from stack.deploy.poller import Poller
+from stack.deploy.waiting.converge import converge
 from stack.engine import own_node
 from stack.engine.client import EngineClient
 from stack.engine.endpoint import Endpoint

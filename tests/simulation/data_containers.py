@@ -7,11 +7,11 @@ import posixpath
 from dataclasses import dataclass, field
 from typing import NamedTuple
 
-from cluster.model.container import Mount
-from cluster.model.hooks import extensions_of
-from cluster.model.service import TaskSpec
-from cluster.model.task import Task
-from cluster.model.task_state import TaskState
+from cluster.model.services.container import Mount
+from cluster.model.services.service import TaskSpec
+from cluster.model.tasks.hooks import extensions_of
+from cluster.model.tasks.task import Task
+from cluster.model.tasks.task_state import TaskState
 from stack.engine_api.host_paths import is_within
 from stack.engine_api.project_files import Archive
 from tests.simulation.data_compose_file import PROJECT

@@ -10,9 +10,9 @@ from typing import TYPE_CHECKING
 from cluster.executor.fills import path_volume
 from cluster.executor.fills.fill_record import Stamp
 from cluster.executor.fills.fill_rules import Delivery
-from cluster.model.hooks import extensions_of
 from cluster.model.ids import SecretId
-from cluster.model.task import Task
+from cluster.model.tasks.hooks import extensions_of
+from cluster.model.tasks.task import Task
 from cluster.store.state import ClusterState
 from stack.engine_api.extensions import VolumeFill
 from stack.engine_api.host_paths import is_within

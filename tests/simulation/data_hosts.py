@@ -20,12 +20,12 @@ from cluster.errors import ClusterError
 from cluster.executor.slots.slot_mounts import slot_labels
 from cluster.features.backups.rules.lease_limits import limits_of
 from cluster.locality import former_writers, runs
-from cluster.model.container import Mount, VolumeOptions
 from cluster.model.ids import ClusterId, NodeId, TaskId
-from cluster.model.task import ContainerStatus, Task, TaskStatus
-from cluster.model.task_state import TaskState
+from cluster.model.services.container import Mount, VolumeOptions
+from cluster.model.tasks.task import ContainerStatus, Task, TaskStatus
+from cluster.model.tasks.task_state import TaskState
 from cluster.model.units import Timestamp
-from cluster.model.volume_recovery import Lease
+from cluster.model.volumes.volume_recovery import Lease
 from cluster.rpc.messages import TaskStatusUpdate
 from cluster.store.change import Change, Deleted
 from stack.engine_api.anonymous_volumes import anonymous_name, is_anonymous, keeps_anonymous

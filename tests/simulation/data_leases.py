@@ -16,9 +16,9 @@ from msgspec.structs import replace
 from cluster.errors import Unavailable
 from cluster.features.backups.node import fence_guard, fences
 from cluster.features.backups.node.fences import VolumeFences
-from cluster.model.node import ManagerStatus
-from cluster.model.observed_container import ObservedContainer
-from cluster.model.volume_recovery import Lease
+from cluster.model.nodes.node import ManagerStatus
+from cluster.model.tasks.observed_container import ObservedContainer
+from cluster.model.volumes.volume_recovery import Lease
 from tests.simulation.data_cluster import DataCluster
 from tests.simulation.data_containers import Container
 from tests.simulation.data_hosts import Host

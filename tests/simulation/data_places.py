@@ -9,7 +9,7 @@ from __future__ import annotations
 from collections.abc import Sequence
 from typing import NamedTuple
 
-from cluster.model.container import Mount
+from cluster.model.services.container import Mount
 from tests.simulation.data_cluster import DataCluster
 from tests.simulation.data_containers import Container
 from tests.simulation.data_ledger import HIDDEN_DATA

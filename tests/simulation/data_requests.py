@@ -13,9 +13,9 @@ from msgspec.structs import replace
 from cluster.dispatcher.node_requests import NodeRequests
 from cluster.errors import ClusterError, FailedPrecondition, Unavailable
 from cluster.features.volumes.steps import Compare, ReceiveArchive
-from cluster.model.node import Node
-from cluster.model.node_step import NodeStep
-from cluster.model.volume import LINKED
+from cluster.model.messages.node_step import NodeStep
+from cluster.model.nodes.node import Node
+from cluster.model.volumes.volume import LINKED
 from cluster.rpc.messages import ResponsePart
 
 if TYPE_CHECKING:

@@ -28,10 +28,10 @@ from cluster.features.previews.steps import FindRemains, Remains
 from cluster.features.volumes import steps
 from cluster.features.volumes.node import comparisons
 from cluster.features.volumes.node.directories import Directories
-from cluster.model.node_step import NodeStep
+from cluster.model.messages.node_step import NodeStep
 from cluster.model.stack import stack_of
-from cluster.model.volume import FrozenVolume, Measures, NodeVolume, VolumeBackup
-from cluster.model.volume_recovery import ASIDE_LABEL
+from cluster.model.volumes.volume import FrozenVolume, Measures, NodeVolume, VolumeBackup
+from cluster.model.volumes.volume_recovery import ASIDE_LABEL
 from cluster.rpc.messages import VolumesReport
 from stack.engine_api import path_records
 from stack.engine_api.anonymous_volumes import is_anonymous

@@ -5,8 +5,8 @@ from collections import Counter
 from msgspec.structs import replace
 
 from cluster.commands.deployments.stacks import Deployment, WantedService, deploy_stack
-from cluster.model.node import NETWORK_PLUGIN
-from cluster.model.resources import Limits, ResourceRequirements
+from cluster.model.nodes.node import NETWORK_PLUGIN
+from cluster.model.services.resources import Limits, ResourceRequirements
 from cluster.store.transaction import Transaction
 from stack.engine_api.extensions import Dependency, Extensions, label_text
 from stack.engine_api.well_known import EXTENSION_LABEL, NAMESPACE_LABEL

@@ -13,10 +13,10 @@ from typing import Any
 
 import pytest
 
-from cluster.model.hooks import extensions_of
 from cluster.model.ids import SecretId
-from cluster.model.task import Task
-from cluster.model.task_state import TaskState
+from cluster.model.tasks.hooks import extensions_of
+from cluster.model.tasks.task import Task
+from cluster.model.tasks.task_state import TaskState
 from stack.engine_api.host_paths import held_paths_labels
 from stack.engine_api.project_files import unpack
 from tests.simulation.data_cluster import DataCluster

@@ -14,10 +14,10 @@ from cluster.commands.deployments.stacks import (
     Watch,
     deploy_stack,
 )
-from cluster.model.endpoint import PortConfig
-from cluster.model.network import Network
-from cluster.model.node import NETWORK_PLUGIN, Node
-from cluster.model.service import RestartPolicy, ServiceSpec, UpdateConfig
+from cluster.model.networks.network import Network
+from cluster.model.nodes.node import NETWORK_PLUGIN, Node
+from cluster.model.services.endpoint import PortConfig
+from cluster.model.services.service import RestartPolicy, ServiceSpec, UpdateConfig
 from cluster.model.stack import Rollout
 from cluster.model.units import SECOND_NS
 from cluster.store.transaction import Transaction

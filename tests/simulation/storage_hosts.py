@@ -10,10 +10,10 @@ from msgspec.structs import replace
 
 from cluster.commands.services import drop_service, with_spec
 from cluster.locality.storage import mounted_by
-from cluster.model.node import Node
-from cluster.model.service import Service, UpdateConfig
-from cluster.model.task import Task
-from cluster.model.task_state import TaskState
+from cluster.model.nodes.node import Node
+from cluster.model.services.service import Service, UpdateConfig
+from cluster.model.tasks.task import Task
+from cluster.model.tasks.task_state import TaskState
 from cluster.store.transaction import Transaction
 from stack.engine_api.well_known import EXTENSION_LABEL
 from tests.support.cluster_model import Behaviour, ClusterModel

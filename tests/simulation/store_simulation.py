@@ -31,7 +31,7 @@ from cluster.errors import (
     Unavailable,
 )
 from cluster.model.meta import Meta
-from cluster.model.network import Network, NetworkSpec
+from cluster.model.networks.network import Network, NetworkSpec
 from cluster.model.units import Timestamp
 from cluster.raft.core import RaftCore
 from cluster.raft.entry import ConfState, Entry, HardState, Snapshot

@@ -8,10 +8,10 @@ from typing import Any
 
 import pytest
 
-from cluster.model.reach import SHORT_SILENCE_S
-from cluster.model.service import ReplicatedMode, RestartPolicy, ServiceMode, UpdateConfig
-from cluster.model.task import Task
-from cluster.model.task_state import TaskState
+from cluster.model.networks.reach import SHORT_SILENCE_S
+from cluster.model.services.service import ReplicatedMode, RestartPolicy, ServiceMode, UpdateConfig
+from cluster.model.tasks.task import Task
+from cluster.model.tasks.task_state import TaskState
 from cluster.model.units import SECOND_NS
 from tests.support.cluster_model import (
     Behaviour,

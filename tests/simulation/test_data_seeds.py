@@ -17,7 +17,7 @@ from cluster.features.backups.rules import failover, held_moments, lost_volumes
 from cluster.locality import anonymous, renewal, runs, storage
 from cluster.locality.storage import Storage
 from cluster.locality.task_places import TaskPlaces
-from cluster.model.task import Task
+from cluster.model.tasks.task import Task
 from cluster.orchestrator import restored_state
 from cluster.scheduler import schedule
 from cluster.store.change import Updated

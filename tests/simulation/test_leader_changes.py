@@ -8,14 +8,14 @@ from collections.abc import Callable
 
 import pytest
 
-from cluster.model.service import (
+from cluster.model.services.service import (
     GlobalJobMode,
     ReplicatedJobMode,
     RestartPolicy,
     Service,
     UpdateConfig,
 )
-from cluster.model.task import Task
+from cluster.model.tasks.task import Task
 from cluster.model.units import SECOND_NS
 from tests.support.cluster_model import Behaviour, ClusterModel, one_task_runs_per_slot
 from tools.support.builders import make_cluster, make_node, make_service

@@ -13,8 +13,8 @@ from typing import Any
 import pytest
 from msgspec.structs import replace
 
-from cluster.model.node import Node
-from stack.cli import node_hosts
+from cluster.model.nodes.node import Node
+from stack.cli.nodes import node_hosts
 from stack.console.command_context import api_client
 from stack.engine.client import EngineClient
 from stack.hosts.adding import Addition

@@ -12,12 +12,12 @@ from cluster.features.run.rules import LEASE_S, RunOptions, create_run, end_runs
 from cluster.features.volumes.rules import check_pause
 from cluster.locality.homes import homes_of
 from cluster.locality.storage import mounted_by
-from cluster.model.container import Mount
-from cluster.model.node import Node
-from cluster.model.registry_login import RegistryAuth
-from cluster.model.service import Service
-from cluster.model.task import ONE_OFF, Task
-from cluster.model.task_state import TaskState
+from cluster.model.images.registry_login import RegistryAuth
+from cluster.model.nodes.node import Node
+from cluster.model.services.container import Mount
+from cluster.model.services.service import Service
+from cluster.model.tasks.task import ONE_OFF, Task
+from cluster.model.tasks.task_state import TaskState
 from tests.simulation.storage_hosts import DATA, Hosts
 from tests.support.storage_cases import host, mounting, volume
 

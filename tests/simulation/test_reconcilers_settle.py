@@ -14,7 +14,7 @@ from msgspec.structs import replace
 
 from cluster.daemon.feature_list import FEATURES
 from cluster.daemon.roles.leader_duties import all_reconcilers
-from cluster.model.service import (
+from cluster.model.services.service import (
     FailedSlot,
     GlobalJobMode,
     ReplicatedJobMode,
@@ -27,8 +27,8 @@ from cluster.model.service import (
     UpdateState,
     UpdateStatus,
 )
-from cluster.model.task import Task
-from cluster.model.task_state import TaskState
+from cluster.model.tasks.task import Task
+from cluster.model.tasks.task_state import TaskState
 from cluster.store.change import StoredObject
 from cluster.store.state import ClusterState
 from cluster.store.transaction import Transaction

@@ -16,19 +16,19 @@ from cluster.api.convert.services import service_json
 from cluster.api.convert.tasks import task_json
 from cluster.commands.deployments.stacks import Deployment, WantedService, Watch, deploy_stack
 from cluster.locality.claims import observe
-from cluster.model.service import RestartPolicy, UpdateConfig
+from cluster.model.services.service import RestartPolicy, UpdateConfig
 from cluster.model.stack import Rollout
-from cluster.model.task import FailedCheck, Task
-from cluster.model.task_state import TaskState
+from cluster.model.tasks.task import FailedCheck, Task
+from cluster.model.tasks.task_state import TaskState
 from cluster.model.units import SECOND_NS, after
 from cluster.orchestrator.outdated_tasks import present_tasks
 from cluster.store.service_domains import domains_of
 from cluster.store.transaction import Transaction
-from stack.deploy.converge import converge, list_ended
 from stack.deploy.events import WarningEvent
 from stack.deploy.options import WaitOptions
 from stack.deploy.poller import Poller
-from stack.deploy.progress import may_resume
+from stack.deploy.waiting.converge import converge, list_ended
+from stack.deploy.waiting.progress import may_resume
 from stack.engine_api.extensions import Extensions, HttpRoute, label_text
 from stack.engine_api.well_known import EXTENSION_LABEL
 from stack.errors import NotConverged, RolledBack, TimedOut

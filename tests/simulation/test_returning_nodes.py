@@ -7,9 +7,9 @@ from collections.abc import Callable
 import pytest
 from msgspec.structs import replace
 
-from cluster.model.container import ContainerSpec, HealthCheck, Mount
 from cluster.model.ids import NodeId
-from cluster.model.service import (
+from cluster.model.services.container import ContainerSpec, HealthCheck, Mount
+from cluster.model.services.service import (
     GlobalJobMode,
     ReplicatedJobMode,
     ReplicatedMode,
@@ -17,8 +17,8 @@ from cluster.model.service import (
     Service,
     ServiceMode,
 )
-from cluster.model.task_state import TaskState
-from cluster.model.volume import VolumeHold, VolumeHome
+from cluster.model.tasks.task_state import TaskState
+from cluster.model.volumes.volume import VolumeHold, VolumeHome
 from tests.support.cluster_model import Behaviour, ClusterModel, one_task_runs_per_slot
 from tools.support.builders import make_cluster, make_node, make_service
 

@@ -9,9 +9,9 @@ import pytest
 from cluster.commands.deployments.rollbacks import find_revision
 from cluster.errors import InvalidArgument
 from cluster.model.ids import ServiceId
-from cluster.model.network import NetworkSpec
-from cluster.model.secrets_configs import SecretSpec
-from stack.deploy.way_back import _before_failures
+from cluster.model.networks.network import NetworkSpec
+from cluster.model.services.secrets_configs import SecretSpec
+from stack.deploy.waiting.way_back import _before_failures
 from tests.simulation.simulated_stack import LABELS, Stack
 from tools.support.builders import make_network, make_service
 from tools.support.random_cases import seeds, variants_after

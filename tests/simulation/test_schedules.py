@@ -15,9 +15,9 @@ from cluster.commands.services import with_spec
 from cluster.errors import FailedPrecondition
 from cluster.features.cron.admission import run_now, take_over_schedules, why_not_followed
 from cluster.features.cron.findings import schedule_findings
-from cluster.model.service import GlobalJobMode, ReplicatedJobMode, RestartPolicy, Service
-from cluster.model.task_state import TaskState
-from cluster.model.timetable import KEPT_RUNS, Run
+from cluster.model.services.service import GlobalJobMode, ReplicatedJobMode, RestartPolicy, Service
+from cluster.model.services.timetable import KEPT_RUNS, Run
+from cluster.model.tasks.task_state import TaskState
 from cluster.model.units import SECOND_NS, Timestamp
 from cluster.store.formats import format_of
 from cluster.store.transaction import Transaction

@@ -4,7 +4,7 @@ import pytest
 from msgspec.structs import replace
 
 from cluster.features.doctor.findings.placement import placement_findings
-from cluster.model.volume import NodeVolume
+from cluster.model.volumes.volume import NodeVolume
 from stack.engine_api.backup_policy import BACKUPS_LABEL
 from stack.engine_api.well_known import SCRATCH
 from tests.simulation.many_sites import Sites, part, server, with_cache, with_uploads

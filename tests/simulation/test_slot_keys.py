@@ -8,7 +8,7 @@ import random
 import pytest
 from msgspec.structs import replace
 
-from cluster.model.service import (
+from cluster.model.services.service import (
     GlobalJobMode,
     ReplicatedJobMode,
     ReplicatedMode,

@@ -13,11 +13,11 @@ from cluster.features.volumes.paths import use_path
 from cluster.locality.homes import homes_of, report_volumes, set_home, use_volume
 from cluster.locality.paths import path_homes
 from cluster.locality.storage import storage_map
-from cluster.model.container import Mount
 from cluster.model.ids import NodeId
-from cluster.model.node import ManagerStatus, Node
-from cluster.model.service import Service
-from cluster.model.volume import NodeVolume, VolumeHome
+from cluster.model.nodes.node import ManagerStatus, Node
+from cluster.model.services.container import Mount
+from cluster.model.services.service import Service
+from cluster.model.volumes.volume import NodeVolume, VolumeHome
 from cluster.store.formats import format_of
 from stack.engine_api.extensions import PreStartStep
 from stack.engine_api.host_paths import same_paths_labels

@@ -3,7 +3,7 @@
 import pytest
 
 from cluster.locality.homes import use_volume
-from cluster.model.service import UpdateConfig
+from cluster.model.services.service import UpdateConfig
 from cluster.model.units import SECOND_NS
 from cluster.orchestrator.waiting_parts import parts_that_would_wait
 from cluster.store.transaction import Transaction

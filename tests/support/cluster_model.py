@@ -23,10 +23,10 @@ from cluster.daemon.feature_list import FEATURES
 from cluster.daemon.roles.leader_duties import all_reconcilers
 from cluster.locality.claims import observe
 from cluster.model.ids import NodeId, ServiceId, TaskId
-from cluster.model.node import Node
-from cluster.model.service import Service
-from cluster.model.task import Task
-from cluster.model.task_state import TRANSITIONS, TaskState, Writer, may_move
+from cluster.model.nodes.node import Node
+from cluster.model.services.service import Service
+from cluster.model.tasks.task import Task
+from cluster.model.tasks.task_state import TRANSITIONS, TaskState, Writer, may_move
 from cluster.model.units import SECOND_NS, Timestamp, after
 from cluster.orchestrator.affected_services import SlotKeys
 from cluster.orchestrator.node_return import keep_tasks

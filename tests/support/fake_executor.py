@@ -8,12 +8,12 @@ from collections.abc import AsyncGenerator, Callable
 from typing import Literal
 
 from cluster.errors import ClusterError, NotFound, Unavailable
-from cluster.model.endpoint import PortConfig
 from cluster.model.ids import TaskId
-from cluster.model.logs import LogLine, LogOptions
-from cluster.model.node import NodeDescription
-from cluster.model.observed_container import PortState
-from cluster.model.task import Checks, Task
+from cluster.model.messages.logs import LogLine, LogOptions
+from cluster.model.nodes.node import NodeDescription
+from cluster.model.services.endpoint import PortConfig
+from cluster.model.tasks.observed_container import PortState
+from cluster.model.tasks.task import Checks, Task
 from stack.engine_api.extensions import Hook
 
 Phase = Literal["created", "running", "ended", "removed"]

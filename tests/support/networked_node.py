@@ -2,7 +2,7 @@
 
 from msgspec.structs import replace
 
-from cluster.model.node import NETWORK_PLUGIN, Node
+from cluster.model.nodes.node import NETWORK_PLUGIN, Node
 from tools.support.builders import make_node
 
 

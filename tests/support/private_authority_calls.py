@@ -14,7 +14,7 @@ from aiohttp.test_utils import RawTestServer
 from cluster.features.alerts.leader import send
 from cluster.features.backups.leader.s3 import Bucket
 from cluster.model.cluster import AlertReceiver
-from cluster.model.offsite import Destination
+from cluster.model.volumes.offsite import Destination
 from stack.features.registry.download import Repository
 
 

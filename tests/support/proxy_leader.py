@@ -12,8 +12,8 @@ from msgspec.structs import replace
 from cluster.features.proxy.feature import PROXY
 from cluster.features.proxy.leader import ProxyKeeper
 from cluster.features.proxy.node import WriteFiles, write_files
-from cluster.model.endpoint import ServiceEndpoint, VirtualIp
-from cluster.model.task import ContainerStatus
+from cluster.model.services.endpoint import ServiceEndpoint, VirtualIp
+from cluster.model.tasks.task import ContainerStatus
 from cluster.store.transaction import Transaction
 from stack.engine_api.proxy import SERVICE
 from tests.compat.memory_node import MemoryNode

@@ -41,13 +41,14 @@ from cluster.commands.services import create_service, update_service
 from cluster.engine.api_version import parse_version, split_path
 from cluster.errors import ClusterError
 from cluster.features.registry.manifest import read_manifest, read_platform
-from cluster.model import constraint, task_templates
 from cluster.model.cluster import ClusterSpec
 from cluster.model.ids import ConfigId, NetworkId, SecretId
-from cluster.model.network import NetworkSpec
-from cluster.model.registry_login import decode_registry_auth
-from cluster.model.secrets_configs import ConfigSpec, SecretSpec
-from cluster.model.service import ServiceSpec
+from cluster.model.images.registry_login import decode_registry_auth
+from cluster.model.networks.network import NetworkSpec
+from cluster.model.nodes import constraint
+from cluster.model.services.secrets_configs import ConfigSpec, SecretSpec
+from cluster.model.services.service import ServiceSpec
+from cluster.model.tasks import task_templates
 from cluster.network.names.dns_message import parse_query
 from cluster.rpc.client_hello import NotTls, record_bytes, server_name
 from cluster.rpc.join_messages import REQUESTS, RESPONSES, InvalidFrame, read_frame

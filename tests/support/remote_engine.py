@@ -26,12 +26,12 @@ from cluster.executor.container_access import ContainerAccess
 from cluster.executor.payloads.create_payload import CLUSTER_LABEL
 from cluster.features.volumes.node.steps import VolumeSteps
 from cluster.model.audit import AuditedChange, Author
-from cluster.model.container import SecretReference
-from cluster.model.container_request import FEATURE
 from cluster.model.ids import NodeId, SecretId, TaskId
-from cluster.model.node import NodeStatus
-from cluster.model.task import ContainerStatus, TaskStatus
-from cluster.model.task_state import TaskState
+from cluster.model.messages.container_request import FEATURE
+from cluster.model.nodes.node import NodeStatus
+from cluster.model.services.container import SecretReference
+from cluster.model.tasks.task import ContainerStatus, TaskStatus
+from cluster.model.tasks.task_state import TaskState
 from cluster.network.kernel.namespaces import inside
 from cluster.rpc.channel import NodeChannel
 from cluster.rpc.messages import LineOrder

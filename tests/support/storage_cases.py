@@ -6,10 +6,10 @@ from typing import Any
 
 from msgspec.structs import replace
 
-from cluster.model.container import Driver, Mount, VolumeOptions
-from cluster.model.node import Node
-from cluster.model.service import Service
-from cluster.model.volume import FEATURE, NodeVolume
+from cluster.model.nodes.node import Node
+from cluster.model.services.container import Driver, Mount, VolumeOptions
+from cluster.model.services.service import Service
+from cluster.model.volumes.volume import FEATURE, NodeVolume
 from stack.engine_api.well_known import SHARED, VOLUME_LABEL
 from tools.support.builders import make_node, make_service
 

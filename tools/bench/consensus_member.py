@@ -20,7 +20,7 @@ from cluster.ca.credentials import NodeCredentials
 from cluster.errors import ClusterError
 from cluster.model.ids import NodeId
 from cluster.model.meta import Meta
-from cluster.model.secrets_configs import Config, ConfigSpec
+from cluster.model.services.secrets_configs import Config, ConfigSpec
 from cluster.replication.bootstrap import open_store
 from cluster.replication.peers import RaftPeers
 from cluster.rpc.channel import NodeChannel

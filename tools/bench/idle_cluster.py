@@ -52,16 +52,16 @@ from cluster.daemon.settings.config import DaemonConfig
 from cluster.daemon.stackd_command import SWITCH_INTERVAL_S
 from cluster.errors import FailedPrecondition, NotFound, Unavailable
 from cluster.model.cluster import ClusterSpec
-from cluster.model.diagnosis import (
+from cluster.model.ids import NodeId
+from cluster.model.messages.diagnosis import (
     DiagnosisOrder,
     Finding,
     NetworkDiagnosis,
     NodeDiagnosis,
     PeerReach,
 )
-from cluster.model.ids import NodeId
-from cluster.model.network_view import NodeView
-from cluster.model.usage import UsageOrder, UsageReport
+from cluster.model.messages.usage import UsageOrder, UsageReport
+from cluster.model.networks.network_view import NodeView
 from cluster.replication.bootstrap import create_cluster
 from cluster.rpc import methods
 from cluster.rpc.bounded_stream import BoundedStream

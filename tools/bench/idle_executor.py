@@ -11,19 +11,19 @@ from collections.abc import AsyncGenerator, Callable
 from msgspec.structs import replace
 
 from cluster.model.ids import TaskId
-from cluster.model.logs import LogLine, LogOptions
-from cluster.model.node import (
+from cluster.model.messages.logs import LogLine, LogOptions
+from cluster.model.messages.usage import FEATURE
+from cluster.model.nodes.node import (
     ANNOUNCES_RESTART,
     NETWORK_PLUGIN,
     EngineDescription,
     EnginePlugin,
     NodeDescription,
 )
-from cluster.model.observed_container import ObservedContainer, PortState
 from cluster.model.placement import Platform
-from cluster.model.resources import Resources
-from cluster.model.task import Checks, Task
-from cluster.model.usage import FEATURE
+from cluster.model.services.resources import Resources
+from cluster.model.tasks.observed_container import ObservedContainer, PortState
+from cluster.model.tasks.task import Checks, Task
 from stack.engine_api.extensions import Hook
 from stack.version import VERSION
 

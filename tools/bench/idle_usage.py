@@ -8,8 +8,7 @@ import zlib
 from collections.abc import Iterable, Sequence
 
 from cluster.model.ids import NodeId, TaskId
-from cluster.model.task import Task
-from cluster.model.usage import (
+from cluster.model.messages.usage import (
     NodeUsage,
     TaskUsage,
     UsageOrder,
@@ -18,6 +17,7 @@ from cluster.model.usage import (
     UsageSeries,
     UsageTimes,
 )
+from cluster.model.tasks.task import Task
 
 CORES = 8
 MEMORY_BYTES = 32 << 30

@@ -16,7 +16,7 @@ from typing import Any
 import msgspec
 
 from cluster.features.backups.node.stored_backup import StoredBackup
-from cluster.model.volume import VolumeBackup
+from cluster.model.volumes.volume import VolumeBackup
 from tools.lab.cluster import MANAGER, WORKERS, Cluster, lean, wait_for
 
 VOLUMES = ("kept_first", "kept_second")

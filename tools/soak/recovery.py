@@ -20,7 +20,7 @@ from pathlib import Path
 
 import msgspec
 
-from cluster.model.volume import VolumeBackup
+from cluster.model.volumes.volume import VolumeBackup
 from cluster.runtime.clock import SystemClock
 from tools.lab.client_host import ClientHost
 from tools.lab.cluster import HOSTS, MANAGER, WORKERS, Cluster, wait_for

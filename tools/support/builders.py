@@ -7,17 +7,16 @@ from collections.abc import Mapping, Sequence
 from typing import Any
 
 from cluster.model.cluster import Cluster, ClusterSpec, OrchestrationConfig, RootCa
-from cluster.model.container import ContainerSpec
-from cluster.model.endpoint import LASTING_ADDRESSES, EndpointSpec, PortConfig
-from cluster.model.hooks import FEATURE
 from cluster.model.ids import ClusterId, NetworkId, NewId, NodeId, ServiceId, TaskId
 from cluster.model.meta import Meta
-from cluster.model.network import Network, NetworkAllocation, NetworkSpec
-from cluster.model.node import EngineDescription, Node, NodeDescription, NodeSpec, NodeStatus
+from cluster.model.networks.network import Network, NetworkAllocation, NetworkSpec
+from cluster.model.networks.reach import WATCHES_PATHS
+from cluster.model.nodes.node import EngineDescription, Node, NodeDescription, NodeSpec, NodeStatus
 from cluster.model.placement import Placement, PlacementPreference, Platform, SpreadOver
-from cluster.model.reach import WATCHES_PATHS
-from cluster.model.resources import ResourceRequirements, Resources
-from cluster.model.service import (
+from cluster.model.services.container import ContainerSpec
+from cluster.model.services.endpoint import LASTING_ADDRESSES, EndpointSpec, PortConfig
+from cluster.model.services.resources import ResourceRequirements, Resources
+from cluster.model.services.service import (
     GlobalJobMode,
     GlobalMode,
     NetworkAttachmentConfig,
@@ -31,8 +30,9 @@ from cluster.model.service import (
     TaskSpec,
     UpdateConfig,
 )
-from cluster.model.task import Task, TaskStatus
-from cluster.model.task_state import TaskState
+from cluster.model.tasks.hooks import FEATURE
+from cluster.model.tasks.task import Task, TaskStatus
+from cluster.model.tasks.task_state import TaskState
 from cluster.model.units import SECOND_NS, Timestamp
 from cluster.store.change import Created, StoredObject
 from cluster.store.formats import FORMAT_FEATURES

@@ -7,7 +7,7 @@ from collections.abc import Mapping
 
 from cluster.agent.node_networks import IsWanted, NodeNetworks
 from cluster.errors import Unavailable
-from cluster.model.network_view import NodeView
+from cluster.model.networks.network_view import NodeView
 
 
 class FakeNetworkProcess:

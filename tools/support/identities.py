@@ -10,7 +10,7 @@ from cluster.ca.join_token import new_join_token
 from cluster.model.cluster import Cluster, ClusterSpec, RootCa
 from cluster.model.ids import ClusterId, NodeId
 from cluster.model.meta import Meta
-from cluster.model.node import Role
+from cluster.model.nodes.node import Role
 from cluster.model.units import SECOND_NS, Timestamp
 from cluster.runtime.clock import SystemClock
 

@@ -17,11 +17,11 @@ from typing import Any
 import msgspec
 
 from cluster.ca.wireguard_key import new_node_key
-from cluster.model.encryption import NodeKey, is_encrypted
 from cluster.model.ids import NetworkId, NodeId, ServiceId, TaskId
-from cluster.model.ipv6 import Ipv6Subnet
-from cluster.model.ipv6_endpoint import ipv6_options
-from cluster.model.network_view import (
+from cluster.model.networks.encryption import NodeKey, is_encrypted
+from cluster.model.networks.ipv6 import Ipv6Subnet
+from cluster.model.networks.ipv6_endpoint import ipv6_options
+from cluster.model.networks.network_view import (
     ADDRESS_OPTION,
     DRIVER_NAME,
     GATEWAY_OPTION,

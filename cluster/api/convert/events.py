@@ -8,8 +8,8 @@ import msgspec
 from cluster.api.convert.nodes import reachability
 from cluster.api.filters import Filters
 from cluster.model.ids import NodeId
-from cluster.model.node import Node
-from cluster.model.service import Service
+from cluster.model.nodes.node import Node
+from cluster.model.services.service import Service
 from cluster.model.spec_struct import ObjectStruct
 from cluster.model.units import SECOND_NS, Timestamp
 from cluster.store.change import Change, Created, Deleted, StoredObject, Updated

@@ -8,10 +8,10 @@ from cluster.api.convert.services import down_nodes, is_one_shot, service_status
 from cluster.locality.homes import homes_of
 from cluster.metrics import of_managers, of_nodes
 from cluster.metrics.page import MetricsPage
-from cluster.model.node import NodeState
-from cluster.model.service import Service
+from cluster.model.nodes.node import NodeState
+from cluster.model.services.service import Service
 from cluster.model.stack import is_archived, stack_of
-from cluster.model.task_state import TaskState
+from cluster.model.tasks.task_state import TaskState
 from cluster.model.units import SECOND_NS
 from cluster.store.outages import live_tasks, root_outages
 from cluster.store.state import ClusterState

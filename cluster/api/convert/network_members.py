@@ -4,16 +4,16 @@ from collections.abc import Iterator
 from typing import Any
 
 from cluster.api.convert.networks import shown_addresses
-from cluster.model.attachment import Attachment
-from cluster.model.endpoint import NetworkAttachment
 from cluster.model.ids import NodeId
-from cluster.model.ipv6 import named_by
-from cluster.model.network import Network
-from cluster.model.network_view import INGRESS6_OPTION, INGRESS_OPTION
-from cluster.model.node import Node
-from cluster.model.service import Service
-from cluster.model.task import Task
-from cluster.model.task_state import TaskState
+from cluster.model.networks.attachment import Attachment
+from cluster.model.networks.ipv6 import named_by
+from cluster.model.networks.network import Network
+from cluster.model.networks.network_view import INGRESS6_OPTION, INGRESS_OPTION
+from cluster.model.nodes.node import Node
+from cluster.model.services.endpoint import NetworkAttachment
+from cluster.model.services.service import Service
+from cluster.model.tasks.task import Task
+from cluster.model.tasks.task_state import TaskState
 from cluster.store.state import ClusterState
 
 

@@ -7,12 +7,12 @@ import msgspec
 from cluster.allocator.address_allocator import AddressAllocator, with_prefix_length
 from cluster.api.convert.objects import common_members, rfc3339
 from cluster.engine.api_version import ApiVersion
-from cluster.model.encryption import vxlan_id
-from cluster.model.endpoint import NetworkAttachment
 from cluster.model.ids import NetworkId
-from cluster.model.ipv6 import ipv6_subnet
 from cluster.model.meta import Meta
-from cluster.model.network import Ipam, Network, NetworkSpec
+from cluster.model.networks.encryption import vxlan_id
+from cluster.model.networks.ipv6 import ipv6_subnet
+from cluster.model.networks.network import Ipam, Network, NetworkSpec
+from cluster.model.services.endpoint import NetworkAttachment
 from cluster.model.spec_struct import kept
 from cluster.store.state import ClusterState
 

@@ -5,8 +5,8 @@ from typing import Any
 import msgspec
 
 from cluster.api.convert.objects import common_members
-from cluster.model.manager_lag import ManagerLag
-from cluster.model.node import Node
+from cluster.model.nodes.manager_lag import ManagerLag
+from cluster.model.nodes.node import Node
 from cluster.model.spec_struct import kept
 from stack.engine_api.log_search import FEATURE as KEPT_LOGS
 

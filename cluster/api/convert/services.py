@@ -8,7 +8,7 @@ import msgspec
 from cluster.api.convert.networks import virtual_ip_json
 from cluster.api.convert.objects import common_members, rfc3339
 from cluster.model.ids import NodeId
-from cluster.model.service import (
+from cluster.model.services.service import (
     DEFAULT_MONITOR_NS,
     DEFAULT_RESTART_DELAY_NS,
     DEFAULT_STOP_GRACE_PERIOD_NS,
@@ -19,8 +19,8 @@ from cluster.model.service import (
     TaskSpec,
 )
 from cluster.model.spec_struct import kept
-from cluster.model.task import Task
-from cluster.model.task_state import TaskState
+from cluster.model.tasks.task import Task
+from cluster.model.tasks.task_state import TaskState
 from cluster.model.units import Timestamp
 from cluster.orchestrator.restart_policy import policy_of
 from cluster.orchestrator.service_problems import service_problem

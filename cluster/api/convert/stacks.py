@@ -10,7 +10,7 @@ from cluster.commands.deployments.previews import nodes_to_clean
 from cluster.commands.deployments.unreported_rollbacks import has_unreported_rollback
 from cluster.commands.images.data_images import data_images
 from cluster.commands.stack_revisions import has_drifted, services_of_stack
-from cluster.model.service import ServiceSpec
+from cluster.model.services.service import ServiceSpec
 from cluster.model.stack import Rollout, StackRevision
 from cluster.model.units import Timestamp, after
 from cluster.store.backup_pins import pins_of_revision

@@ -11,13 +11,13 @@ import msgspec
 from cluster.api.convert.nodes import node_json
 from cluster.api.convert.objects import rfc3339
 from cluster.api.convert.services import service_json
-from cluster.model.endpoint import EndpointSpec
-from cluster.model.manager_lag import ManagerLag
-from cluster.model.node import Node
-from cluster.model.service import Service, numbers_of
+from cluster.model.nodes.manager_lag import ManagerLag
+from cluster.model.nodes.node import Node
+from cluster.model.services.endpoint import EndpointSpec
+from cluster.model.services.service import Service, numbers_of
 from cluster.model.spec_struct import kept
 from cluster.model.stack import stack_of
-from cluster.model.task import Task
+from cluster.model.tasks.task import Task
 from cluster.store.state import ClusterState
 from stack.engine_api.extensions import port_settings_of
 from stack.engine_api.redaction import redacted

@@ -8,13 +8,13 @@ from msgspec.structs import replace
 from cluster.api.convert.networks import attachment_json
 from cluster.api.convert.objects import common_members, rfc3339
 from cluster.api.convert.services import show_swap, task_spec_json
-from cluster.model.attachment import Attachment
-from cluster.model.endpoint import NetworkAttachment
-from cluster.model.ipv6 import named_by
-from cluster.model.service import NetworkAttachmentConfig, TaskSpec
+from cluster.model.networks.attachment import Attachment
+from cluster.model.networks.ipv6 import named_by
+from cluster.model.services.endpoint import NetworkAttachment
+from cluster.model.services.service import NetworkAttachmentConfig, TaskSpec
 from cluster.model.spec_struct import kept
-from cluster.model.task import ContainerStatus, Task, TaskStatus
-from cluster.model.task_state import TaskState
+from cluster.model.tasks.task import ContainerStatus, Task, TaskStatus
+from cluster.model.tasks.task_state import TaskState
 from cluster.store.state import ClusterState
 from stack.engine_api.extensions import Extensions, label_text, port_settings_of
 from stack.engine_api.well_known import EXTENSION_LABEL

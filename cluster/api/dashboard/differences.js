@@ -54,7 +54,7 @@ export function revisionChanges(before, after, networks) {
 }
 
 // The newest revision that is not known to fail, when the update of a service has failed; or 0. It is
-// the one that `stack.deploy.way_back` names. `history` has the newest first, and `newest` is compared
+// the one that `stack.deploy.waiting.way_back` names. `history` has the newest first, and `newest` is compared
 // with the present.
 export function revisionToReturnTo(name, history, newest) {
   const templateIn = (specs) => JSON.stringify(specs.find((spec) => spec.Name === name)?.TaskTemplate);

@@ -6,7 +6,7 @@ import msgspec
 
 from cluster.api.payloads.decoding import convert_tree
 from cluster.errors import InvalidArgument
-from cluster.model.network import NetworkSpec
+from cluster.model.networks.network import NetworkSpec
 from cluster.model.spec_struct import SpecStruct
 
 

@@ -8,8 +8,8 @@ from cluster.api.payloads.decoding import convert_tree, parse_body
 from cluster.api.payloads.swap import SWAP_SINCE, with_swap_in_label
 from cluster.engine.api_version import ApiVersion
 from cluster.errors import InvalidArgument, Unimplemented
-from cluster.model.registry_login import RegistryAuth, decode_registry_auth
-from cluster.model.service import ServiceMode, ServiceSpec
+from cluster.model.images.registry_login import RegistryAuth, decode_registry_auth
+from cluster.model.services.service import ServiceMode, ServiceSpec
 from cluster.model.spec_struct import SpecStruct
 
 _NETWORKS_MOVED = ApiVersion(1, 44)

@@ -12,7 +12,7 @@ from cluster.commands.deployments.previews import WantedPreview
 from cluster.commands.deployments.stacks import Deployment, WantedService, Watch
 from cluster.engine.api_version import ApiVersion
 from cluster.errors import InvalidArgument
-from cluster.model.secrets_configs import ConfigSpec, SecretSpec
+from cluster.model.services.secrets_configs import ConfigSpec, SecretSpec
 from cluster.model.spec_struct import SpecStruct
 from cluster.model.units import SECOND_NS
 from stack.engine_api.built_images import MAX_IMAGE_LENGTH, MAX_PROFILE_IMAGES

@@ -12,7 +12,7 @@ from msgspec.structs import replace
 from cluster.api.payloads.decoding import convert_tree
 from cluster.engine.api_version import ApiVersion
 from cluster.errors import InvalidArgument
-from cluster.model.resources import Limits
+from cluster.model.services.resources import Limits
 from cluster.model.spec_struct import Labels, SpecStruct
 from cluster.rules.extensions import decode_extensions
 from stack.engine_api.extensions import label_text

@@ -18,10 +18,10 @@ from cluster.model.cluster import (
     ClusterSpec,
     RaftConfig,
 )
-from cluster.model.node import Availability, NodeSpec, Role
-from cluster.model.offsite import Destination
+from cluster.model.nodes.node import Availability, NodeSpec, Role
 from cluster.model.spec_struct import Labels, SpecStruct
 from cluster.model.units import Uint32
+from cluster.model.volumes.offsite import Destination
 from stack.engine_api.well_known import RESTORE_HEADER
 
 _DEFAULT_RAFT = RaftConfig(

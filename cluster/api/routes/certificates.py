@@ -17,7 +17,7 @@ from cluster.api.request import ApiRequest
 from cluster.api.routing import NOT_AUDITED, Routes
 from cluster.ca.credentials import Issued
 from cluster.ca.readmission import Application, provisional, readmit
-from cluster.model.certificate_expiry import recorded_expiry
+from cluster.model.nodes.certificate_expiry import recorded_expiry
 from cluster.model.spec_struct import SpecStruct
 from cluster.model.units import SECOND_NS, Timestamp
 from cluster.runtime.clock import SystemClock

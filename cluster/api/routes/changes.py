@@ -27,7 +27,7 @@ from cluster.api.request import ApiRequest
 from cluster.api.routes.nodes import encoded_node
 from cluster.api.routing import Routes
 from cluster.api.viewers import NOTHING_SEEN, Seen, TaskChanges, task_changes
-from cluster.model.service import Service
+from cluster.model.services.service import Service
 from cluster.runtime.computation import compute
 from cluster.store.state import ClusterState
 from stack.engine_api.extensions import dependencies_of

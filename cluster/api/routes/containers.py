@@ -25,10 +25,10 @@ from cluster.commands.lookup import find_network
 from cluster.engine.api_version import ApiVersion
 from cluster.engine.client import EngineResponse
 from cluster.errors import ClusterError, FailedPrecondition, InvalidArgument, NotFound
-from cluster.model.attachment import PlainAttachment
-from cluster.model.dns_search import with_search_domain
-from cluster.model.ipv6_endpoint import ipv6_options, resolver_address
-from cluster.model.network_view import ADDRESS_OPTION, ATTACHMENT_OPTION, OWN_OPTIONS
+from cluster.model.networks.attachment import PlainAttachment
+from cluster.model.networks.dns_search import with_search_domain
+from cluster.model.networks.ipv6_endpoint import ipv6_options, resolver_address
+from cluster.model.networks.network_view import ADDRESS_OPTION, ATTACHMENT_OPTION, OWN_OPTIONS
 from cluster.model.spec_struct import Json
 from cluster.system.engine_files import read_engine_resolver
 from stack.engine_api.well_known import PREDEFINED_NETWORKS

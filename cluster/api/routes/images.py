@@ -24,15 +24,15 @@ from cluster.commands.images.image_choice import ImageChoice, Purpose
 from cluster.commands.images.image_scope import check_lookup, choice_for, is_open_to
 from cluster.commands.images.private_images import KnownImages, is_image_id
 from cluster.errors import NotFound, NotManager
-from cluster.model.image_origin import (
+from cluster.model.images.image_origin import (
     image_origin,
     origin_source,
     registry_host,
     repository,
     tagged_name,
 )
+from cluster.model.images.pushed_image import PushedImage
 from cluster.model.placement import Platform
-from cluster.model.pushed_image import PushedImage
 from cluster.model.spec_struct import Json, kept
 from cluster.model.token import DeployToken
 from cluster.runtime.computation import compute

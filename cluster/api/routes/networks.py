@@ -34,8 +34,8 @@ from cluster.commands.lookup import find_network
 from cluster.commands.networks import create_network, remove_network
 from cluster.errors import AlreadyExists, InvalidArgument, NotFound, PermissionDenied
 from cluster.model.ids import NetworkId
-from cluster.model.network import Network
-from cluster.model.network_view import NETWORK_OPTION
+from cluster.model.networks.network import Network
+from cluster.model.networks.network_view import NETWORK_OPTION
 from cluster.runtime.computation import compute
 from cluster.store.encryption import encryption_warnings
 from cluster.store.state import ClusterState

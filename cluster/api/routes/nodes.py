@@ -22,9 +22,9 @@ from cluster.api.routing import NOT_AUDITED, Routes
 from cluster.commands.lookup import find_node
 from cluster.commands.nodes import remove_node, update_node
 from cluster.errors import InvalidArgument, NotFound
-from cluster.model.certificate_expiry import RENEW, recorded_expiry
-from cluster.model.node import Node
-from cluster.model.node_paths import MOST_CHARACTERS, MOST_PATHS, PathsOrder, PathsReport
+from cluster.model.messages.node_paths import MOST_CHARACTERS, MOST_PATHS, PathsOrder, PathsReport
+from cluster.model.nodes.certificate_expiry import RENEW, recorded_expiry
+from cluster.model.nodes.node import Node
 from cluster.model.spec_struct import SpecStruct
 from cluster.model.units import QUOTED_CHARACTERS
 

@@ -27,7 +27,7 @@ from cluster.api.worker_networks import represents_cluster_network
 from cluster.engine.api_version import ApiVersion
 from cluster.engine.client import EngineClient
 from cluster.errors import InvalidArgument, Unavailable
-from cluster.model.network import Network
+from cluster.model.networks.network import Network
 from cluster.model.units import SECOND_NS, Timestamp
 from cluster.store.state import ClusterState
 from cluster.store.transaction import Transaction

@@ -23,7 +23,7 @@ from cluster.commands.files import File, FileKind, FileSpec, files_of_kind, with
 from cluster.commands.lookup import find_file
 from cluster.commands.secrets_configs import create_file, remove_file, update_file
 from cluster.errors import NotFound
-from cluster.model.secrets_configs import ConfigSpec, Secret, SecretSpec
+from cluster.model.services.secrets_configs import ConfigSpec, Secret, SecretSpec
 from cluster.model.stack import stack_of
 from cluster.model.token import DeployToken
 from cluster.store.state import ClusterState

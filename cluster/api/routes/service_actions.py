@@ -18,7 +18,7 @@ from cluster.commands.lookup import find_service
 from cluster.commands.service_actions import restarted, scaled, tag_of, with_image
 from cluster.commands.services import Accepted, update_service
 from cluster.errors import FailedPrecondition, InvalidArgument
-from cluster.model.service import ServiceSpec
+from cluster.model.services.service import ServiceSpec
 from cluster.model.spec_struct import SpecStruct
 from cluster.model.stack import stack_of
 from cluster.store.transaction import Transaction

@@ -25,8 +25,8 @@ from cluster.commands.lookup import find_service
 from cluster.commands.service_validation import validate_service_spec
 from cluster.engine.api_version import ApiVersion
 from cluster.errors import InvalidArgument
-from cluster.model.logs import LogSelection
-from cluster.model.service import Service, ServiceSpec
+from cluster.model.messages.logs import LogSelection
+from cluster.model.services.service import Service, ServiceSpec
 from cluster.model.spec_struct import kept
 from cluster.store.service_domains import domains_of
 from cluster.store.transaction import Transaction

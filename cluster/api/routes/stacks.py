@@ -39,10 +39,10 @@ from cluster.commands.node_needs import Lack, NodeNeeds, paths_to_find, record_p
 from cluster.commands.stack_revisions import has_services, services_of_stack
 from cluster.errors import AlreadyExists, NotFound, PermissionDenied
 from cluster.model.ids import ServiceId
-from cluster.model.logs import LogSelection
-from cluster.model.network import NetworkSpec
-from cluster.model.node_paths import PathsOrder
-from cluster.model.service import TaskSpec
+from cluster.model.messages.logs import LogSelection
+from cluster.model.messages.node_paths import PathsOrder
+from cluster.model.networks.network import NetworkSpec
+from cluster.model.services.service import TaskSpec
 from cluster.model.stack import StackRevision, stack_of
 from cluster.store.previews import previews_in
 from cluster.store.state import ClusterState

@@ -32,13 +32,13 @@ from cluster.commands.access.token_scope import check_service, denied
 from cluster.commands.task_containers import FoundContainer, find_by_id, find_container
 from cluster.engine.freezes import freezes
 from cluster.errors import ClusterError, InvalidArgument, NotFound, PermissionDenied, Unavailable
-from cluster.model import container_request
 from cluster.model.audit import AuditedChange
 from cluster.model.ids import NodeId
-from cluster.model.node import Node
+from cluster.model.messages import container_request
+from cluster.model.nodes.node import Node
 from cluster.model.spec_struct import Json
 from cluster.model.stack import stack_of
-from cluster.model.task import Task
+from cluster.model.tasks.task import Task
 from cluster.model.units import QUOTED_CHARACTERS
 from cluster.rpc.running_request import RunningRequest
 from cluster.runtime.log import log

@@ -25,13 +25,13 @@ from cluster.commands.lookup import find_node, find_service, find_task_or_attach
 from cluster.commands.service_actions import restart_task
 from cluster.commands.stop_timeouts import clear_stop_timeout, set_stop_timeout
 from cluster.errors import InvalidArgument
-from cluster.model.attachment import Attachment
 from cluster.model.ids import ServiceId
-from cluster.model.logs import LogSelection
-from cluster.model.service import Service
+from cluster.model.messages.logs import LogSelection
+from cluster.model.networks.attachment import Attachment
+from cluster.model.services.service import Service
 from cluster.model.spec_struct import SpecStruct
-from cluster.model.task import Task
-from cluster.model.task_state import TaskState
+from cluster.model.tasks.task import Task
+from cluster.model.tasks.task_state import TaskState
 from cluster.orchestrator.outdated_tasks import OutdatedCheck
 from cluster.store.state import ClusterState
 from stack.engine_api.stop_timeouts import LONGEST_S

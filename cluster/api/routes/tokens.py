@@ -28,7 +28,7 @@ from cluster.commands.access.tokens import (
     rotate_token,
 )
 from cluster.errors import InvalidArgument, PermissionDenied
-from cluster.model.service import ServiceSpec
+from cluster.model.services.service import ServiceSpec
 from cluster.model.spec_struct import SpecStruct
 from cluster.model.token import DeployToken, PreviewLimits, RemoteKey
 from cluster.model.units import MIB_BYTES, SECOND_NS, DurationNs, Timestamp

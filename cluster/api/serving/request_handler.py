@@ -103,7 +103,7 @@ from cluster.errors import (
     PermissionDenied,
     Unauthenticated,
 )
-from cluster.model.certificate_expiry import RENEW
+from cluster.model.nodes.certificate_expiry import RENEW
 from cluster.model.token import DeployToken
 from cluster.model.units import QUOTED_CHARACTERS
 from cluster.runtime.computation import compute

@@ -13,8 +13,8 @@ from typing import Final
 from cluster.commands.images.private_images import Doubt, Pull, check_images
 from cluster.engine.client import EngineClient
 from cluster.errors import ClusterError
-from cluster.model.image_origin import IMAGE
-from cluster.model.pushed_image import PushedImage
+from cluster.model.images.image_origin import IMAGE
+from cluster.model.images.pushed_image import PushedImage
 from cluster.model.token import DeployToken
 from cluster.runtime.task_group import TaskGroup
 from cluster.store.state import ClusterState

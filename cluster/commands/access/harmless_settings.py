@@ -7,7 +7,7 @@ other form of the same setting still needs its permission.
 import re
 from typing import Final
 
-from cluster.model.container import BindOptions, Driver, Mount
+from cluster.model.services.container import BindOptions, Driver, Mount
 
 USUAL_CAPABILITIES: Final = frozenset({
     "AUDIT_WRITE", "CHOWN", "DAC_OVERRIDE", "FOWNER", "FSETID", "KILL", "MKNOD", "NET_BIND_SERVICE",

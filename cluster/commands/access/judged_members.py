@@ -10,7 +10,7 @@ from typing import Final
 
 import msgspec
 
-from cluster.model.service import ServiceSpec, TaskSpec
+from cluster.model.services.service import ServiceSpec, TaskSpec
 from cluster.rules.extensions import decode_extensions, member_problems
 from cluster.rules.value_checks import members_of
 from stack.engine_api.extensions import PreStartStep

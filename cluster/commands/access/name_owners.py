@@ -15,11 +15,11 @@ from typing import Final
 from msgspec.structs import replace
 
 from cluster.commands.access.preview_tokens import narrowed
-from cluster.model.hooks import runs_of
-from cluster.model.service import Service
+from cluster.model.services.service import Service
 from cluster.model.stack import plain_name, stack_of
+from cluster.model.tasks.hooks import runs_of
+from cluster.model.tasks.volume_mounts import volumes_of_service
 from cluster.model.token import DeployToken
-from cluster.model.volume_mounts import volumes_of_service
 from cluster.runtime.lazy_property import lazy_property
 from cluster.store.previews import preview_owning
 from cluster.store.state import ClusterState

@@ -12,9 +12,9 @@ from functools import lru_cache
 from msgspec.structs import asdict, replace
 
 from cluster.errors import PermissionDenied
-from cluster.model.hooks import Run, runs_of
-from cluster.model.service import ServiceSpec
+from cluster.model.services.service import ServiceSpec
 from cluster.model.stack import Stack, plain_name, stack_of
+from cluster.model.tasks.hooks import Run, runs_of
 from cluster.model.token import DeployToken
 from cluster.model.units import SECOND_NS
 from cluster.store.previews import preview_of, previews_in

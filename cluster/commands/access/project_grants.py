@@ -8,7 +8,7 @@ from typing import NamedTuple
 
 from cluster.commands.access.token_policy import Need, needs_of
 from cluster.commands.access.token_scope import WEB_PORTS
-from cluster.model.service import ServiceSpec
+from cluster.model.services.service import ServiceSpec
 from cluster.model.stack import stack_of
 from cluster.model.token import HTTP, PORT, VOLUME
 from stack.engine_api.extensions import routes_of

@@ -20,11 +20,11 @@ from cluster.commands.access.harmless_settings import (
 )
 from cluster.commands.access.judged_members import unjudged_members
 from cluster.errors import PermissionDenied
-from cluster.model.constraint import parse
-from cluster.model.container import ContainerSpec, Mount
-from cluster.model.hooks import Run, runs_of
-from cluster.model.service import EXTENSIONS_MEMBER, ServiceSpec, task_extensions
+from cluster.model.nodes.constraint import parse
+from cluster.model.services.container import ContainerSpec, Mount
+from cluster.model.services.service import EXTENSIONS_MEMBER, ServiceSpec, task_extensions
 from cluster.model.stack import stack_of
+from cluster.model.tasks.hooks import Run, runs_of
 from cluster.model.token import (
     CAPABILITY,
     CLUSTER_PORTS,

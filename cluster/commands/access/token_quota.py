@@ -21,16 +21,16 @@ from cluster.commands.access.name_owners import OtherStacks
 from cluster.commands.access.preview_tokens import check_lifetimes, memory_of_task, preview_count
 from cluster.errors import InvalidArgument, PermissionDenied
 from cluster.model.cluster import DEFAULT_TASK_HISTORY
-from cluster.model.container import Mount
-from cluster.model.cron import runs_a_minute
-from cluster.model.hooks import extensions_of, runs_of
 from cluster.model.meta import Meta
-from cluster.model.service import Service
+from cluster.model.services.container import Mount
+from cluster.model.services.cron import runs_a_minute
+from cluster.model.services.service import Service
+from cluster.model.services.timetable import schedule_of
 from cluster.model.stack import stack_of
-from cluster.model.timetable import schedule_of
+from cluster.model.tasks.hooks import extensions_of, runs_of
+from cluster.model.tasks.volume_mounts import all_mounts, mounts_of, slots_of
 from cluster.model.token import DeployToken
 from cluster.model.units import KIB_BYTES, MIB_BYTES
-from cluster.model.volume_mounts import all_mounts, mounts_of, slots_of
 from cluster.orchestrator.scheduled_services import tasks_of_run
 from cluster.store.change import Change, Deleted, StoredObject
 from cluster.store.state import ClusterState

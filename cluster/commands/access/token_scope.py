@@ -19,16 +19,16 @@ from cluster.commands.files import FILE_KINDS, files_of_kind, references_to
 from cluster.errors import ClusterError, Obstacle, PermissionDenied
 from cluster.model.audit import AuditEntry
 from cluster.model.cluster import Cluster
-from cluster.model.hooks import Run, runs_of
 from cluster.model.ids import NetworkId
-from cluster.model.image_origin import registry_host
-from cluster.model.network import Network
-from cluster.model.node import Node
-from cluster.model.secrets_configs import Config, Secret
-from cluster.model.service import Service, ServiceSpec
+from cluster.model.images.image_origin import registry_host
+from cluster.model.networks.network import Network
+from cluster.model.nodes.node import Node
+from cluster.model.services.secrets_configs import Config, Secret
+from cluster.model.services.service import Service, ServiceSpec
 from cluster.model.spec_struct import Labels
 from cluster.model.stack import Stack, StackRevision, plain_name, stack_of
-from cluster.model.task import Task
+from cluster.model.tasks.hooks import Run, runs_of
+from cluster.model.tasks.task import Task
 from cluster.model.token import PORT, VOLUME, DeployToken, is_narrow
 from cluster.orchestrator.update_failures import is_paused
 from cluster.rules.containers import CONTAINER

@@ -12,9 +12,9 @@ from msgspec.structs import replace
 from cluster.commands.stack_revisions import has_services, stack_object
 from cluster.errors import AlreadyExists, InvalidArgument
 from cluster.model.ids import NewId
-from cluster.model.network import Network
-from cluster.model.secrets_configs import Config, Secret
-from cluster.model.service import Service
+from cluster.model.networks.network import Network
+from cluster.model.services.secrets_configs import Config, Secret
+from cluster.model.services.service import Service
 from cluster.model.stack import Lease, Stack, stack_of
 from cluster.model.units import SECOND_NS, Timestamp, after
 from cluster.store.previews import being_removed

@@ -12,12 +12,12 @@ from cluster.commands.deployments.leases import check_lease
 from cluster.commands.stack_revisions import has_services, stack_object
 from cluster.errors import FailedPrecondition, InvalidArgument
 from cluster.model.ids import NewId
-from cluster.model.node import Node
-from cluster.model.service import ServiceSpec
+from cluster.model.nodes.node import Node
+from cluster.model.services.service import ServiceSpec
 from cluster.model.spec_struct import SpecStruct
 from cluster.model.stack import Preview, Stack, archived_name, plain_name, stack_of
+from cluster.model.tasks.volume_mounts import all_mounts
 from cluster.model.units import SECOND_NS, DurationNs, after
-from cluster.model.volume_mounts import all_mounts
 from cluster.store.previews import being_removed, preview_of, preview_owning
 from cluster.store.state import ClusterState
 from cluster.store.transaction import Transaction

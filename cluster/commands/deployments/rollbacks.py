@@ -30,10 +30,10 @@ from cluster.commands.storage.second_writers import half_renamed, unnamed_servic
 from cluster.commands.storage.storage_warnings import change_warnings
 from cluster.errors import FailedPrecondition, NotFound
 from cluster.model.ids import NetworkId, NewId, ServiceId
+from cluster.model.images.registry_login import RegistryAuth
 from cluster.model.meta import Meta
-from cluster.model.network import Network
-from cluster.model.registry_login import RegistryAuth
-from cluster.model.service import Service, ServiceSpec
+from cluster.model.networks.network import Network
+from cluster.model.services.service import Service, ServiceSpec
 from cluster.model.stack import KEPT_REVISIONS, StackRevision, archived_name, stack_of
 from cluster.model.units import Timestamp
 from cluster.store.backup_pins import data_rollback_of

@@ -35,9 +35,9 @@ from cluster.commands.stack_revisions import archive_if_empty, record_revision, 
 from cluster.errors import ClusterError
 from cluster.model.audit import CLUSTER_ITSELF
 from cluster.model.ids import NetworkId, NewId, TaskId
-from cluster.model.service import Service
+from cluster.model.services.service import Service
 from cluster.model.stack import Rollout, Stack, stack_of
-from cluster.model.task import Task
+from cluster.model.tasks.task import Task
 from cluster.model.units import SECOND_NS, Timestamp, after
 from cluster.orchestrator import rollout_outcome
 from cluster.store.audit_log import record

@@ -11,9 +11,9 @@ from cluster.commands.secrets_configs import remove_file
 from cluster.commands.services import drop_services, hand_over_ports
 from cluster.commands.stack_revisions import archive_if_empty
 from cluster.errors import NotFound
-from cluster.model.network import Network
-from cluster.model.secrets_configs import Config, Secret
-from cluster.model.service import Service
+from cluster.model.networks.network import Network
+from cluster.model.services.secrets_configs import Config, Secret
+from cluster.model.services.service import Service
 from cluster.model.spec_struct import SpecStruct
 from cluster.model.stack import stack_of
 from cluster.rules.problem import shown

@@ -18,9 +18,9 @@ from cluster.commands.deployments.stacks import Deployed, Deployment, deploy_sta
 from cluster.commands.storage.storage_warnings import unshared_volumes
 from cluster.errors import ClusterError, NotFound, OutOfSequence, PermissionDenied
 from cluster.model.ids import NewId
-from cluster.model.network import Network
-from cluster.model.secrets_configs import Config, Secret
-from cluster.model.service import Service
+from cluster.model.networks.network import Network
+from cluster.model.services.secrets_configs import Config, Secret
+from cluster.model.services.service import Service
 from cluster.model.token import DeployToken
 from cluster.model.units import Timestamp
 from cluster.store.state import ClusterState

@@ -47,10 +47,10 @@ from cluster.commands.storage.second_writers import (
 from cluster.commands.storage.storage_warnings import change_warnings
 from cluster.errors import ClusterError, FailedPrecondition, InvalidArgument, NotFound
 from cluster.model.ids import ConfigId, NetworkId, NewId, SecretId, ServiceId
-from cluster.model.network import NetworkSpec
-from cluster.model.registry_login import RegistryAuth
-from cluster.model.secrets_configs import ConfigSpec, SecretSpec
-from cluster.model.service import Service, ServiceSpec
+from cluster.model.images.registry_login import RegistryAuth
+from cluster.model.networks.network import NetworkSpec
+from cluster.model.services.secrets_configs import ConfigSpec, SecretSpec
+from cluster.model.services.service import Service, ServiceSpec
 from cluster.model.spec_struct import ObjectStruct, SpecStruct
 from cluster.model.stack import Rollout, stack_of
 from cluster.model.units import DurationNs

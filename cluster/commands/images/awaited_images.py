@@ -9,8 +9,8 @@ from cluster.commands.images.data_images import data_images
 from cluster.commands.images.image_choice import Purpose, awaited_builds
 from cluster.commands.images.image_scope import choice_for
 from cluster.commands.stack_revisions import has_services
-from cluster.model.image_origin import repository
-from cluster.model.pushed_image import Named, PushedImage
+from cluster.model.images.image_origin import repository
+from cluster.model.images.pushed_image import Named, PushedImage
 from cluster.model.stack import is_archived, plain_name
 from cluster.store.state import ClusterState
 

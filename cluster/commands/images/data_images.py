@@ -9,12 +9,12 @@ from typing import Final
 
 from msgspec.structs import replace
 
-from cluster.model.data_image import DataImage
-from cluster.model.hooks import images_of
-from cluster.model.image_origin import tagged_name
-from cluster.model.service import Service
+from cluster.model.images.data_image import DataImage
+from cluster.model.images.image_origin import tagged_name
+from cluster.model.services.service import Service
 from cluster.model.stack import stack_of
-from cluster.model.volume_mounts import is_temporary, mounts_of, volumes_of_service
+from cluster.model.tasks.hooks import images_of
+from cluster.model.tasks.volume_mounts import is_temporary, mounts_of, volumes_of_service
 from cluster.store.previews import is_preview
 from cluster.store.state import ClusterState
 from cluster.store.transaction import Transaction

@@ -17,11 +17,11 @@ from typing import NamedTuple
 
 from msgspec.structs import replace
 
-from cluster.model.hooks import images_of
-from cluster.model.image_origin import tagged_name
-from cluster.model.pushed_image import ImageDeployment, Named, PushedImage, latest_stamps
-from cluster.model.service import Service
+from cluster.model.images.image_origin import tagged_name
+from cluster.model.images.pushed_image import ImageDeployment, Named, PushedImage, latest_stamps
+from cluster.model.services.service import Service
 from cluster.model.stack import stack_of
+from cluster.model.tasks.hooks import images_of
 from cluster.model.units import Timestamp
 from stack.engine_api.built_images import Remark
 

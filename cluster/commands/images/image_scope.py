@@ -16,12 +16,12 @@ from cluster.commands.access.token_scope import denied
 from cluster.commands.images.image_choice import ImageChoice, Purpose, choose_image
 from cluster.commands.service_actions import with_image
 from cluster.errors import PermissionDenied
-from cluster.model.hooks import images_of
-from cluster.model.image_origin import repository
+from cluster.model.images.image_origin import repository
+from cluster.model.images.pushed_image import Named, PushedImage
 from cluster.model.placement import Placement
-from cluster.model.pushed_image import Named, PushedImage
-from cluster.model.service import ServiceSpec
+from cluster.model.services.service import ServiceSpec
 from cluster.model.stack import plain_name, stack_of
+from cluster.model.tasks.hooks import images_of
 from cluster.model.token import DeployToken
 from cluster.store.previews import is_preview, previews_in
 from cluster.store.state import ClusterState

@@ -17,13 +17,13 @@ from typing import Final, NamedTuple
 from cluster.commands.access.token_scope import denied
 from cluster.commands.images.image_scope import is_open_to
 from cluster.errors import InvalidArgument, PermissionDenied
-from cluster.model.hooks import images_of
-from cluster.model.image_origin import registry_host, repository, tagged_name
-from cluster.model.pushed_image import PushedImage
-from cluster.model.registry_login import RegistryAuth, decode_registry_auth
-from cluster.model.service import Service, ServiceSpec
+from cluster.model.images.image_origin import registry_host, repository, tagged_name
+from cluster.model.images.pushed_image import PushedImage
+from cluster.model.images.registry_login import RegistryAuth, decode_registry_auth
+from cluster.model.services.service import Service, ServiceSpec
 from cluster.model.stack import stack_of
-from cluster.model.task import Task
+from cluster.model.tasks.hooks import images_of
+from cluster.model.tasks.task import Task
 from cluster.model.token import DeployToken
 from cluster.runtime.lazy_property import lazy_property
 from cluster.store.change import Created, Deleted

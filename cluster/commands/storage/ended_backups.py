@@ -8,10 +8,10 @@ from collections.abc import Collection, Iterable, Iterator, Sequence
 from typing import NamedTuple
 
 from cluster.locality.storage import Use, uses_of
-from cluster.model.mount_policy import policy_of
-from cluster.model.service import Service
+from cluster.model.services.service import Service
 from cluster.model.stack import stack_of
-from cluster.model.volume_mounts import mounts_of, slots_of
+from cluster.model.tasks.volume_mounts import mounts_of, slots_of
+from cluster.model.volumes.mount_policy import policy_of
 from stack.engine_api.backup_policy import ALL_VOLUMES, DEFAULTS_LABEL, BackupPolicy
 
 Declined = Collection[str] | None

@@ -11,9 +11,9 @@ from typing import Final
 from cluster.locality.homes import homes_of
 from cluster.locality.left_volumes import is_left_on
 from cluster.locality.storage import uses_of
-from cluster.model.node import Node
-from cluster.model.service import Service
-from cluster.model.volume_mounts import is_of_path
+from cluster.model.nodes.node import Node
+from cluster.model.services.service import Service
+from cluster.model.tasks.volume_mounts import is_of_path
 from cluster.store.state import ClusterState
 from stack.engine_api.wording import name_some
 

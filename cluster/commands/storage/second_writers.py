@@ -16,10 +16,10 @@ from cluster.errors import FailedPrecondition
 from cluster.locality.storage import PathIndex, Storage, uses_of
 from cluster.model.ids import ServiceId
 from cluster.model.meta import Meta
-from cluster.model.service import Service, ServiceSpec
+from cluster.model.services.service import Service, ServiceSpec
 from cluster.model.stack import StackRevision, stack_of
-from cluster.model.task_state import TaskState
-from cluster.model.volume_mounts import has_own_data, is_temporary, mounts_of, slots_of
+from cluster.model.tasks.task_state import TaskState
+from cluster.model.tasks.volume_mounts import has_own_data, is_temporary, mounts_of, slots_of
 from cluster.store.state import ClusterState
 from stack.engine_api.host_paths import may_hold_data, normal_path
 from stack.engine_api.rollout_rules import PRUNED

@@ -25,15 +25,15 @@ from cluster.locality.storage import (
     storage_map,
     uses_of,
 )
-from cluster.model.anonymous_volumes import anonymous_mounts
-from cluster.model.hooks import extensions_of
-from cluster.model.host_names import data_mounts
 from cluster.model.ids import ServiceId
 from cluster.model.meta import Meta
-from cluster.model.service import Service, ServiceSpec
+from cluster.model.services.service import Service, ServiceSpec
 from cluster.model.stack import archived_name, stack_of
+from cluster.model.tasks.anonymous_volumes import anonymous_mounts
+from cluster.model.tasks.hooks import extensions_of
+from cluster.model.tasks.host_names import data_mounts
+from cluster.model.tasks.volume_mounts import is_single, mounts_of
 from cluster.model.units import Timestamp
-from cluster.model.volume_mounts import is_single, mounts_of
 from cluster.orchestrator.outdated_tasks import OutdatedCheck
 from cluster.store.deployed_services import is_deployed_by_stack
 from cluster.store.state import ClusterState

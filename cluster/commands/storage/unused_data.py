@@ -8,11 +8,11 @@ from collections.abc import Iterator
 
 from cluster.locality.homes import homes_of
 from cluster.locality.renewal import is_renewable
-from cluster.model.container import Mount
-from cluster.model.cron import time_text
-from cluster.model.service import Service
-from cluster.model.volume import NodeVolume
-from cluster.model.volume_mounts import has_own_data, mounts_of, volumes_of_service
+from cluster.model.services.container import Mount
+from cluster.model.services.cron import time_text
+from cluster.model.services.service import Service
+from cluster.model.tasks.volume_mounts import has_own_data, mounts_of, volumes_of_service
+from cluster.model.volumes.volume import NodeVolume
 from cluster.store.state import ClusterState
 from stack.engine_api.anonymous_volumes import SERVICE_LABEL, TARGET_LABEL, is_anonymous
 from stack.engine_api.backup_policy import ID_CHARACTERS

@@ -14,9 +14,9 @@ from cluster.engine.client import EngineClient
 from cluster.engine.errors import EngineUnreachable
 from cluster.errors import ClusterError
 from cluster.executor.restic_version import old_restic_warning
-from cluster.model.encryption import GET_WIREGUARD, NO_WIREGUARD
-from cluster.model.engine_version import CRASH, CRASH_REMEDY, crashes_with_plugins
-from cluster.model.pull_registry import DISTRUST, DISTRUST_REMEDY, is_distrusted
+from cluster.model.images.pull_registry import DISTRUST, DISTRUST_REMEDY, is_distrusted
+from cluster.model.networks.encryption import GET_WIREGUARD, NO_WIREGUARD
+from cluster.model.nodes.engine_version import CRASH, CRASH_REMEDY, crashes_with_plugins
 from cluster.network.encryption import wireguard
 from cluster.network.kernel_check import kernel_problems
 from cluster.system import libc

@@ -20,7 +20,7 @@ import click
 from cluster.engine.client import EngineClient
 from cluster.errors import ClusterError, Unavailable
 from cluster.model.cluster import DEFAULT_HEARTBEAT_PERIOD_NS
-from cluster.model.node import ANNOUNCES_RESTART
+from cluster.model.nodes.node import ANNOUNCES_RESTART
 from cluster.model.units import SECOND_NS
 
 LONG_PERIOD_NS: Final = 10 * SECOND_NS

@@ -15,7 +15,7 @@ from cluster.api.local_node import MemberRequest
 from cluster.daemon.membership.state_dir import Membership
 from cluster.daemon.settings.config import DEFAULT_PORT
 from cluster.errors import InvalidArgument
-from cluster.model.address_family import ONE_FAMILY
+from cluster.model.networks.address_family import ONE_FAMILY
 from cluster.model.units import MAX_PORT
 
 _SIOCGIFADDR = 0x8915

@@ -23,11 +23,11 @@ from cluster.daemon.membership.state_dir import Membership
 from cluster.errors import ClusterError, InvalidArgument
 from cluster.features.interface import Feature
 from cluster.model.cluster import Cluster
-from cluster.model.generation import FIRST_RAFT_ID, first_id, next_generation
 from cluster.model.ids import ClusterId, NetworkId, NewId, NodeId
 from cluster.model.meta import Meta
-from cluster.model.network import INGRESS_NAME, Network, NetworkSpec
-from cluster.model.node import Availability, ManagerStatus, Node, NodeSpec, NodeStatus
+from cluster.model.networks.network import INGRESS_NAME, Network, NetworkSpec
+from cluster.model.nodes.generation import FIRST_RAFT_ID, first_id, next_generation
+from cluster.model.nodes.node import Availability, ManagerStatus, Node, NodeSpec, NodeStatus
 from cluster.orchestrator.restored_state import begin_restored
 from cluster.rpc.join_client import fetch_root_ca, request_certificate
 from cluster.runtime.clock import Clock

@@ -18,8 +18,8 @@ from msgspec.structs import replace
 from cluster.ca.wireguard_key import new_node_key
 from cluster.engine.network_process import NetworkProcessClient
 from cluster.errors import ClusterError, FailedPrecondition, Unavailable
-from cluster.model.encryption import GET_WIREGUARD, NO_WIREGUARD, NodeKey, WireGuardInfo
-from cluster.model.node import Node
+from cluster.model.networks.encryption import GET_WIREGUARD, NO_WIREGUARD, NodeKey, WireGuardInfo
+from cluster.model.nodes.node import Node
 from cluster.runtime.log import log
 from stack.engine_api.phrases import CANNOT_ENCRYPT
 from stack.engine_api.well_known import RETIRED_KEY_LABEL

@@ -16,7 +16,7 @@ from cluster.commands.cluster import the_cluster, update_cluster
 from cluster.daemon.membership.cluster_init import make_only_manager
 from cluster.daemon.membership.state_dir import Membership, StateDir
 from cluster.errors import FailedPrecondition
-from cluster.model.generation import first_id, generation_of, next_generation
+from cluster.model.nodes.generation import first_id, generation_of, next_generation
 from cluster.runtime.clock import Clock
 from cluster.store.audit_log import record
 from cluster.store.state import ClusterState

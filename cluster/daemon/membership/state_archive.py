@@ -21,7 +21,7 @@ from typing import Final
 from cluster.ca.node_lock import FILE_NAME as NODE_KEY
 from cluster.daemon.membership.state_dir import MEMBERSHIP, Membership, StateDir
 from cluster.errors import FatalStorageError, Unavailable
-from cluster.model.generation import generation_of
+from cluster.model.nodes.generation import generation_of
 from cluster.model.units import SECOND_NS, Timestamp
 from cluster.runtime.clock import Clock
 from cluster.runtime.log import log

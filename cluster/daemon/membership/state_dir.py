@@ -25,7 +25,7 @@ import msgspec
 from cluster.ca.node_lock import FILE_NAME as NODE_KEY
 from cluster.errors import FatalStorageError
 from cluster.model.ids import ClusterId, NodeId
-from cluster.model.node import Role
+from cluster.model.nodes.node import Role
 from cluster.model.spec_struct import ObjectStruct
 from cluster.system.durable_files import replace_file, sync_directory
 

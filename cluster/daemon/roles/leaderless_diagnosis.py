@@ -14,10 +14,10 @@ from cluster.daemon.membership.state_dir import Membership
 from cluster.dispatcher.host_check import connection_error
 from cluster.errors import ClusterError, FailedPrecondition, NotLeader, Unavailable
 from cluster.locality.takeover import takeover_steps
-from cluster.model.certificate_expiry import RENEW, RENEW_OR_SET_CLOCK, recorded_expiry
-from cluster.model.diagnosis import Finding
 from cluster.model.ids import NodeId
-from cluster.model.node import Node
+from cluster.model.messages.diagnosis import Finding
+from cluster.model.nodes.certificate_expiry import RENEW, RENEW_OR_SET_CLOCK, recorded_expiry
+from cluster.model.nodes.node import Node
 from cluster.model.units import Timestamp
 from cluster.raft.quorum import majority
 from cluster.rpc import methods

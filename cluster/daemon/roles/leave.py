@@ -17,7 +17,7 @@ from cluster.ca.identity import NodeIdentity
 from cluster.errors import NotFound, NotLeader, Unavailable
 from cluster.model.audit import Author
 from cluster.model.ids import NodeId
-from cluster.model.node import Node
+from cluster.model.nodes.node import Node
 from cluster.orchestrator.node_removal import drop_node
 from cluster.raft.quorum import LOSS_OF_QUORUM
 from cluster.rpc.messages import Empty

@@ -52,14 +52,14 @@ from cluster.dispatcher.volume_reports import ReportedVolumes
 from cluster.errors import FailedPrecondition, NotLeader, PermissionDenied, Unavailable
 from cluster.features.interface import ManagerContext
 from cluster.locality.takeover import takeover_steps
-from cluster.model.certificate_expiry import RENEW, expiry_error, own_expiry, recorded_expiry
 from cluster.model.cluster import Cluster
-from cluster.model.diagnosis import Finding
-from cluster.model.generation import FIRST_RAFT_ID
 from cluster.model.ids import NodeId
-from cluster.model.manager_lag import ManagerLag
-from cluster.model.node import Node
-from cluster.model.pushed_image import PushedImage
+from cluster.model.images.pushed_image import PushedImage
+from cluster.model.messages.diagnosis import Finding
+from cluster.model.nodes.certificate_expiry import RENEW, expiry_error, own_expiry, recorded_expiry
+from cluster.model.nodes.generation import FIRST_RAFT_ID
+from cluster.model.nodes.manager_lag import ManagerLag
+from cluster.model.nodes.node import Node
 from cluster.model.units import Timestamp
 from cluster.raft.quorum import majority
 from cluster.replication.bootstrap import open_store

@@ -32,9 +32,9 @@ from cluster.daemon.roles.leave import DEMOTION_TIMEOUT_S, LEADER_TIMEOUT_S, req
 from cluster.daemon.roles.sudo_rule import switch_sudo_rule
 from cluster.daemon.roles.worker_role import RoleContext, WorkerRole
 from cluster.errors import ClusterError, FatalStorageError, NotLeader, Unavailable, lacks_files
-from cluster.model.certificate_expiry import RENEW_OR_SET_CLOCK, own_expiry
-from cluster.model.generation import FIRST_RAFT_ID, generation_of
-from cluster.model.node import Node
+from cluster.model.nodes.certificate_expiry import RENEW_OR_SET_CLOCK, own_expiry
+from cluster.model.nodes.generation import FIRST_RAFT_ID, generation_of
+from cluster.model.nodes.node import Node
 from cluster.rpc import methods
 from cluster.rpc.error_status import LeaderRedirect
 from cluster.rpc.messages import Empty, RenewCertificateRequest

@@ -17,9 +17,9 @@ from cluster.dispatcher.dispatcher import LINE_TIMEOUT_S, Dispatcher
 from cluster.dispatcher.node_requests import NodeRequests
 from cluster.errors import FailedPrecondition, NotLeader, Unavailable, Unimplemented
 from cluster.model.audit import AuditedChange, Author
-from cluster.model.container_request import FEATURE, ContainerRequest
 from cluster.model.ids import NewId, NodeId
-from cluster.model.node import Node
+from cluster.model.messages.container_request import FEATURE, ContainerRequest
+from cluster.model.nodes.node import Node
 from cluster.replication.replicated_store import ReplicatedStore
 from cluster.rpc import methods
 from cluster.rpc.channel import NodeChannel

@@ -17,9 +17,9 @@ from cluster.ca.chain import digest_of
 from cluster.ca.revocation import fork_of, is_revoked
 from cluster.daemon.roles.leaderless_diagnosis import manager_error
 from cluster.errors import ClusterError, Contested, Superseded, Unavailable
-from cluster.model.diagnosis import Finding
 from cluster.model.ids import NodeId
-from cluster.model.node import Node
+from cluster.model.messages.diagnosis import Finding
+from cluster.model.nodes.node import Node
 from cluster.model.units import SECOND_NS
 from cluster.raft.messages import AppendEntries, Heartbeat, VoteRequest
 from cluster.rpc.messages import RaftBatch

@@ -44,9 +44,9 @@ from cluster.executor.images.spare_room import keep_spare, remove_spare
 from cluster.executor.log_files import remove_kept_logs
 from cluster.executor.volumes.node_volumes import NodeVolumes
 from cluster.features.interface import LoadFeatures, NodeContext, NodeSetup
-from cluster.model import node_paths
 from cluster.model.ids import NewId
-from cluster.model.node import NETWORK_PLUGIN, Node, NodeDescription
+from cluster.model.messages import node_paths
+from cluster.model.nodes.node import NETWORK_PLUGIN, Node, NodeDescription
 from cluster.network.host_routes import read_host_routes
 from cluster.network.kernel.namespaces import inside
 from cluster.rpc.channel import NodeChannel

@@ -8,7 +8,7 @@ from typing import Final
 from msgspec.structs import replace
 
 from cluster.errors import FailedPrecondition
-from cluster.model.diagnosis import Finding, finding
+from cluster.model.messages.diagnosis import Finding, finding
 from cluster.replication.driver import Driver
 from cluster.rpc.cluster_clock import ClusterClock
 from cluster.runtime.log import log

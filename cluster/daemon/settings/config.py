@@ -3,7 +3,7 @@
 from pathlib import Path
 
 from cluster.api.transport.tcp_endpoint import TcpEndpoint
-from cluster.model.resources import GenericResource
+from cluster.model.services.resources import GenericResource
 from cluster.model.spec_struct import ObjectStruct
 
 DEFAULT_STATE_DIR = Path("/var/lib/stackyard")

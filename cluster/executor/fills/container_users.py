@@ -13,7 +13,7 @@ from cluster.engine.engine import Engine
 from cluster.errors import ClusterError, FailedPrecondition, NotFound, Unavailable
 from cluster.executor.fills.file_access import Owner
 from cluster.executor.payloads.create_payload import CLUSTER_LABEL
-from cluster.model.container import owner_number
+from cluster.model.services.container import owner_number
 
 _VARIABLES: Final = (
     ("PUID", "PGID"),

@@ -7,11 +7,11 @@ from typing import NamedTuple
 from cluster.engine.engine import Engine
 from cluster.engine.volume_directory import data_directory
 from cluster.executor.initialisation import storage_of
-from cluster.model.host_names import short_service_name
 from cluster.model.spec_struct import Json
 from cluster.model.stack import stack_of
-from cluster.model.task import Task
-from cluster.model.volume import is_own
+from cluster.model.tasks.host_names import short_service_name
+from cluster.model.tasks.task import Task
+from cluster.model.volumes.volume import is_own
 from stack.engine_api.host_paths import may_hold_data
 
 

@@ -13,9 +13,9 @@ from typing import Final
 
 import msgspec
 
-from cluster.model.host_names import short_service_name
 from cluster.model.ids import ServiceId, TaskId
-from cluster.model.task import Task
+from cluster.model.tasks.host_names import short_service_name
+from cluster.model.tasks.task import Task
 from cluster.system.durable_files import closing_descriptor
 
 _PREFIX: Final = "user.stackyard.first-start."

@@ -20,11 +20,11 @@ from cluster.engine.engine import Engine
 from cluster.executor.first_starts.data_places import DataPlace, data_places, interruption_warning
 from cluster.executor.first_starts.start_marks import StartMark, is_empty, read_mark, write_mark
 from cluster.executor.initialisation import has_init_scripts, runs_init_scripts
-from cluster.model.hooks import is_step
 from cluster.model.ids import TaskId
-from cluster.model.observed_container import ObservedContainer
 from cluster.model.spec_struct import Json
-from cluster.model.task import Task
+from cluster.model.tasks.hooks import is_step
+from cluster.model.tasks.observed_container import ObservedContainer
+from cluster.model.tasks.task import Task
 from cluster.runtime.task_group import wait_at_most
 from stack.engine_api.anonymous_volumes import keeps_anonymous
 from stack.engine_api.well_known import SERVICE_ID_LABEL

@@ -15,8 +15,8 @@ from enum import IntEnum
 from pathlib import Path
 from typing import Final, NamedTuple
 
-from cluster.model.host_names import first_host_name, short_service_name
-from cluster.model.task import Naming, Task
+from cluster.model.tasks.host_names import first_host_name, short_service_name
+from cluster.model.tasks.task import Naming, Task
 from cluster.system.durable_files import closing_descriptor
 from stack.engine_api.host_names import ATTRIBUTE_PREFIX, is_generated, record_attribute
 from stack.engine_api.host_paths import normal_path

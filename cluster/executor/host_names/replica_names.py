@@ -20,12 +20,12 @@ from cluster.executor.host_names.name_records import (
     record_name,
 )
 from cluster.executor.payloads.template_context import TemplateContext
-from cluster.model.container import Mount
-from cluster.model.host_names import data_mounts, may_keep_host_name
-from cluster.model.node import NodeDescription
+from cluster.model.nodes.node import NodeDescription
+from cluster.model.services.container import Mount
 from cluster.model.spec_struct import Json
-from cluster.model.task import Task
-from cluster.model.volume import is_own
+from cluster.model.tasks.host_names import data_mounts, may_keep_host_name
+from cluster.model.tasks.task import Task
+from cluster.model.volumes.volume import is_own
 from stack.engine_api.anonymous_volumes import anonymous_name, keeps_anonymous
 from stack.engine_api.host_names import is_generated
 

@@ -17,9 +17,9 @@ from cluster.executor.disks import engine_directories, measure
 from cluster.executor.images.spare_room import use_spare_if_full
 from cluster.executor.payloads.create_payload import CLUSTER_LABEL
 from cluster.model.ids import ClusterId
-from cluster.model.image_origin import CONTAINERD_STORE, repository
-from cluster.model.local_image import LocalImage, image_key, local_image
-from cluster.model.node_images import ImagesOrder, ImagesReport
+from cluster.model.images.image_origin import CONTAINERD_STORE, repository
+from cluster.model.images.local_image import LocalImage, image_key, local_image
+from cluster.model.messages.node_images import ImagesOrder, ImagesReport
 from cluster.model.spec_struct import Json
 
 

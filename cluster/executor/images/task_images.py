@@ -29,12 +29,12 @@ from cluster.engine.engine import Engine
 from cluster.errors import ClusterError, NotFound, Unavailable
 from cluster.executor.images.image_pulls import ImagePulls, NoRoom
 from cluster.executor.shared_calls import SharedCalls
-from cluster.model.hooks import is_step
 from cluster.model.ids import ServiceId
-from cluster.model.image_origin import ImageOrigin, registry_host, repository, tagged_name
-from cluster.model.node_images import ImagesOrder, ImagesReport
-from cluster.model.registry_login import RegistryAuth
-from cluster.model.task import Task
+from cluster.model.images.image_origin import ImageOrigin, registry_host, repository, tagged_name
+from cluster.model.images.registry_login import RegistryAuth
+from cluster.model.messages.node_images import ImagesOrder, ImagesReport
+from cluster.model.tasks.hooks import is_step
+from cluster.model.tasks.task import Task
 from cluster.runtime.extension_point import ExtensionPoint
 from cluster.runtime.log import log
 from cluster.system.durable_files import replace_file

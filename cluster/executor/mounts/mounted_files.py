@@ -9,14 +9,14 @@ from msgspec.structs import replace
 
 from cluster.errors import InvalidArgument, NotFound
 from cluster.executor.payloads.template_context import TemplateContext
-from cluster.model.container import ContainerSpec, FileTarget, owner_number
 from cluster.model.ids import ConfigId, SecretId, ServiceId
-from cluster.model.node import NodeDescription
-from cluster.model.registry_login import RegistryAuth
-from cluster.model.secrets_configs import ConfigSpec, SecretSpec
+from cluster.model.images.registry_login import RegistryAuth
+from cluster.model.nodes.node import NodeDescription
+from cluster.model.services.container import ContainerSpec, FileTarget, owner_number
+from cluster.model.services.secrets_configs import ConfigSpec, SecretSpec
 from cluster.model.spec_struct import ObjectStruct
-from cluster.model.task import Task
-from cluster.model.task_templates import Function, fill_file
+from cluster.model.tasks.task import Task
+from cluster.model.tasks.task_templates import Function, fill_file
 from cluster.model.units import Timestamp
 from stack.engine_api.go_template.values import from_bytes
 from stack.engine_api.project_files import TARGETS

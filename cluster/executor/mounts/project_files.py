@@ -13,10 +13,10 @@ from cluster.errors import InvalidArgument
 from cluster.executor.fills.volume_changes import Opener, inline_content
 from cluster.executor.mounts.mounted_files import MountedFile
 from cluster.executor.mounts.task_archives import Archives
-from cluster.model.hooks import extensions_of
-from cluster.model.task import Task
+from cluster.model.tasks.hooks import extensions_of
+from cluster.model.tasks.task import Task
+from cluster.model.tasks.volume_mounts import mounts_of
 from cluster.model.units import Timestamp
-from cluster.model.volume_mounts import mounts_of
 from stack.engine_api.extensions import ProjectFile
 from stack.engine_api.host_paths import is_within, normal_path
 from stack.engine_api.project_files import Entry

@@ -14,10 +14,10 @@ from cluster.executor.mounts.mounted_files import MountedFile, TaskSource
 from cluster.executor.mounts.project_files import mounted_trees
 from cluster.executor.mounts.task_archives import Archives, in_thread, opened_archives
 from cluster.executor.mounts.task_files import Mounted, TaskFiles
-from cluster.model.hooks import extensions_of
 from cluster.model.ids import SecretId
 from cluster.model.spec_struct import Json
-from cluster.model.task import Task
+from cluster.model.tasks.hooks import extensions_of
+from cluster.model.tasks.task import Task
 from cluster.model.units import MIB_BYTES, Timestamp
 from stack.engine_api.project_files import READ_ONLY_OF_TASK
 

@@ -14,7 +14,7 @@ from cluster.errors import InvalidArgument
 from cluster.executor.mounts.large_paths import Blobs, OpenedFiles, opened_files
 from cluster.executor.mounts.mounted_files import TaskSource
 from cluster.model.ids import SecretId
-from cluster.model.task import Task
+from cluster.model.tasks.task import Task
 from stack.engine_api.project_files import Archive, TaskLimit, size_of, unpack_archive
 
 T = TypeVar("T")

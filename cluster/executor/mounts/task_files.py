@@ -25,10 +25,10 @@ from cluster.executor.fills.file_access import Owner, access_of
 from cluster.executor.fills.volume_tree import name_of
 from cluster.executor.mounts.mounted_files import MountedFile
 from cluster.executor.mounts.project_files import MountedTree
-from cluster.model.hooks import extensions_of
 from cluster.model.ids import TaskId
 from cluster.model.spec_struct import Json
-from cluster.model.task import Task
+from cluster.model.tasks.hooks import extensions_of
+from cluster.model.tasks.task import Task
 from cluster.model.units import Timestamp
 from cluster.runtime.log import log
 from cluster.system import libc

@@ -33,14 +33,14 @@ from cluster.executor.mounts.mounted_files import MountedFile, TaskSource
 from cluster.executor.mounts.task_archives import Archives, in_thread, opened_archives
 from cluster.executor.mounts.task_files import TaskFiles
 from cluster.executor.payloads.template_context import TemplateContext
-from cluster.model.container import Mount, VolumeOptions
-from cluster.model.hooks import extensions_of, owner_of, part_id
 from cluster.model.ids import TaskId
-from cluster.model.restore_test import CLONE_LABEL
+from cluster.model.messages.restore_test import CLONE_LABEL
+from cluster.model.services.container import Mount, VolumeOptions
 from cluster.model.spec_struct import Json
-from cluster.model.task import Task
-from cluster.model.volume import is_own
-from cluster.model.volume_mounts import mounts_of
+from cluster.model.tasks.hooks import extensions_of, owner_of, part_id
+from cluster.model.tasks.task import Task
+from cluster.model.tasks.volume_mounts import mounts_of
+from cluster.model.volumes.volume import is_own
 from cluster.runtime.extension_point import ExtensionPoint
 from stack.engine_api.extensions import VolumeFill
 from stack.engine_api.host_paths import is_within, normal_path

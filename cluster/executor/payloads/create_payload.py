@@ -24,15 +24,15 @@ from cluster.executor.payloads.extension_payload import (
 )
 from cluster.executor.payloads.preview_payload import with_preview_limits
 from cluster.executor.payloads.template_context import TemplateContext
-from cluster.model.container import ContainerSpec, Driver, HealthCheck, Mount, Privileges
-from cluster.model.hooks import extensions_of
 from cluster.model.ids import ClusterId
-from cluster.model.network_view import OWN_OPTIONS
-from cluster.model.node import NodeDescription
-from cluster.model.resources import ResourceRequirements
+from cluster.model.networks.network_view import OWN_OPTIONS
+from cluster.model.nodes.node import NodeDescription
+from cluster.model.services.container import ContainerSpec, Driver, HealthCheck, Mount, Privileges
+from cluster.model.services.resources import ResourceRequirements
+from cluster.model.services.timetable import schedule_of
 from cluster.model.spec_struct import Json, kept
-from cluster.model.task import Task
-from cluster.model.timetable import schedule_of
+from cluster.model.tasks.hooks import extensions_of
+from cluster.model.tasks.task import Task
 from cluster.model.units import SECOND_NS
 from stack.engine_api import well_known
 from stack.engine_api.backup_policy import without_policy

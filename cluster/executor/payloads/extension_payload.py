@@ -7,12 +7,12 @@ from collections.abc import Iterable, Iterator
 from typing import Final
 
 from cluster.engine.api_version import ApiVersion
-from cluster.model.generic_resources import with_names
-from cluster.model.hooks import extensions_of
-from cluster.model.port_guard import PortGuard
-from cluster.model.resources import GenericResource
+from cluster.model.networks.port_guard import PortGuard
+from cluster.model.services.generic_resources import with_names
+from cluster.model.services.resources import GenericResource
 from cluster.model.spec_struct import Json, kept
-from cluster.model.task import Task
+from cluster.model.tasks.hooks import extensions_of
+from cluster.model.tasks.task import Task
 from stack.engine_api.extensions import BlockIo, ContainerExtensions, DeviceRequest
 
 ENDPOINTS_HAVE_MACS: Final = ApiVersion(1, 44)

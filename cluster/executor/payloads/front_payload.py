@@ -15,7 +15,7 @@ from typing import Final
 from cluster.executor.payloads.network_payload import JoinedNetwork
 from cluster.model.spec_struct import Json
 from cluster.model.stack import stack_of
-from cluster.model.task import Task
+from cluster.model.tasks.task import Task
 from stack.engine_api.companions import ROLE_LABEL, ROLES
 from stack.engine_api.front_proxies import EXPOSE_LABEL, has_routes
 from stack.engine_api.previews import PREVIEW_LABEL

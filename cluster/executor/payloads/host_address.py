@@ -5,10 +5,15 @@ its host name takes the first. Visitors arrive at only one of them.
 `container_creation` applies this last.
 """
 
-from cluster.model.hooks import extensions_of
-from cluster.model.network_view import ADDRESS_OPTION, INGRESS_OPTION, NO_IPV4_OPTION, SHORT_ID
+from cluster.model.networks.network_view import (
+    ADDRESS_OPTION,
+    INGRESS_OPTION,
+    NO_IPV4_OPTION,
+    SHORT_ID,
+)
 from cluster.model.spec_struct import Json
-from cluster.model.task import Task
+from cluster.model.tasks.hooks import extensions_of
+from cluster.model.tasks.task import Task
 from stack.engine_api.anonymous_volumes import keeps_anonymous
 from stack.engine_api.front_proxies import is_engine_socket
 from stack.engine_api.previews import PREVIEW_LABEL

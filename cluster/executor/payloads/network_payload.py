@@ -10,14 +10,14 @@ from collections.abc import Mapping, Sequence
 from typing import Final, NamedTuple
 
 from cluster.executor.payloads.create_payload import CLUSTER_LABEL, driver_options
-from cluster.model import network_view
-from cluster.model.dns_search import EngineResolver, with_search_domain
-from cluster.model.encryption import is_encrypted
-from cluster.model.endpoint import NetworkAttachment
 from cluster.model.ids import ClusterId
-from cluster.model.ipv6_endpoint import ipv6_options, resolver_address
+from cluster.model.networks import network_view
+from cluster.model.networks.dns_search import EngineResolver, with_search_domain
+from cluster.model.networks.encryption import is_encrypted
+from cluster.model.networks.ipv6_endpoint import ipv6_options, resolver_address
+from cluster.model.services.endpoint import NetworkAttachment
 from cluster.model.spec_struct import Json, kept
-from cluster.model.task import Task
+from cluster.model.tasks.task import Task
 from stack.engine_api.well_known import PREDEFINED_NETWORKS
 
 _FORWARDS_WITHOUT_GATEWAY_SINCE: Final = (1, 46)  # Docker Engine 27

@@ -10,7 +10,7 @@ from collections.abc import Iterator, Sequence
 from typing import Final
 
 from cluster.executor.payloads.network_payload import JoinedNetwork
-from cluster.model.network_view import NetworkView
+from cluster.model.networks.network_view import NetworkView
 
 _NO_CONTAINER: Final = "no-container.so-the-engine-leaves-this-name-to-stack-netd.invalid"
 """This is longer than the 64 characters of a host name, so no task can take it."""

@@ -1,9 +1,9 @@
 """Expands templates in a service, such as ``{{.Task.Slot}}``, with the values of one task."""
 
-from cluster.model.hooks import owner_of
-from cluster.model.node import NodeDescription
-from cluster.model.task import Task
-from cluster.model.task_templates import fill, task_data
+from cluster.model.nodes.node import NodeDescription
+from cluster.model.tasks.hooks import owner_of
+from cluster.model.tasks.task import Task
+from cluster.model.tasks.task_templates import fill, task_data
 
 
 class TemplateContext:
@@ -26,5 +26,5 @@ class TemplateContext:
         self.data = task_data(values, task.service_labels)
 
     def fill(self, text: str, place: str) -> str:
-        """Expand every template in `text`, as `cluster.model.task_templates.fill` does."""
+        """Expand every template in `text`, as `cluster.model.tasks.task_templates.fill` does."""
         return fill(text, place, self.data)

@@ -10,8 +10,8 @@ from cluster.engine.freezes import engine_time_s, freezes
 from cluster.errors import ClusterError
 from cluster.executor.observed_container import visited_address
 from cluster.executor.ports.port_check import PortCheck, may_hide_listeners
-from cluster.model.observed_container import ObservedContainer, PortState
-from cluster.model.task import Checks
+from cluster.model.tasks.observed_container import ObservedContainer, PortState
+from cluster.model.tasks.task import Checks
 
 
 class DomainPorts:

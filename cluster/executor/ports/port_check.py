@@ -11,8 +11,8 @@ from ipaddress import IPv4Address
 from typing import Final, NamedTuple
 
 from cluster.executor.ports.tcp_sockets import TcpSocket, listeners, waiting_connections
-from cluster.model.observed_container import PortState
 from cluster.model.spec_struct import Json
+from cluster.model.tasks.observed_container import PortState
 from stack.engine_api.wording import name_some
 
 REOPEN_S: Final = 3.0

@@ -24,8 +24,8 @@ from cluster.executor.slots.slot_mounts import (
 )
 from cluster.model.ids import TaskId
 from cluster.model.spec_struct import Json
-from cluster.model.task import Task
-from cluster.model.volume import is_own
+from cluster.model.tasks.task import Task
+from cluster.model.volumes.volume import is_own
 from cluster.runtime.log import log
 from stack.engine_api.anonymous_volumes import UNADOPTED_LABEL, anonymous_name
 

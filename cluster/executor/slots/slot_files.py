@@ -24,7 +24,7 @@ from typing import Final
 import msgspec
 
 from cluster.engine.directory_trees import exchange, remove_tree, write_out
-from cluster.model.volume import PENDING_DUMP
+from cluster.model.volumes.volume import PENDING_DUMP
 from cluster.system.durable_files import closing_descriptor, replace_file
 from stack.engine_api.path_records import Content
 

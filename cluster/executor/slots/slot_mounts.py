@@ -8,7 +8,7 @@ from collections.abc import Iterable, Mapping
 
 from cluster.model.spec_struct import Json
 from cluster.model.stack import stack_of
-from cluster.model.task import Task
+from cluster.model.tasks.task import Task
 from stack.engine_api.anonymous_volumes import anonymous_labels, anonymous_name
 from stack.engine_api.host_paths import is_within, normal_path
 from stack.engine_api.well_known import SCRATCH, VOLUME_LABEL

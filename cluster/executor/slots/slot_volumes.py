@@ -36,12 +36,12 @@ from cluster.executor.slots.slot_mounts import (
     uncopied_targets,
     with_slot_volumes,
 )
-from cluster.model.hooks import is_step, owner_of
 from cluster.model.ids import TaskId
 from cluster.model.spec_struct import Json
 from cluster.model.stack import stack_of
-from cluster.model.task import Task
-from cluster.model.volume import is_own
+from cluster.model.tasks.hooks import is_step, owner_of
+from cluster.model.tasks.task import Task
+from cluster.model.volumes.volume import is_own
 from cluster.runtime.log import log
 from stack.engine_api.anonymous_volumes import (
     SERVICE_LABEL,

@@ -10,12 +10,12 @@ import posixpath
 from collections.abc import Iterable
 from typing import Final, NamedTuple
 
-from cluster.model.container import VolumeOptions
-from cluster.model.hooks import extensions_of
-from cluster.model.restore_test import CLONE_LABEL
+from cluster.model.messages.restore_test import CLONE_LABEL
+from cluster.model.services.container import VolumeOptions
 from cluster.model.spec_struct import Json
-from cluster.model.task import Task, UnsafeDatabase
-from cluster.model.volume_mounts import mounts_of
+from cluster.model.tasks.hooks import extensions_of
+from cluster.model.tasks.task import Task, UnsafeDatabase
+from cluster.model.tasks.volume_mounts import mounts_of
 from stack.engine_api.extensions import VolumeFill
 from stack.engine_api.host_paths import is_within, may_hold_data, normal_path
 from stack.engine_api.project_files import shown_path

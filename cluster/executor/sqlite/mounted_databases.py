@@ -32,7 +32,7 @@ from cluster.executor.sqlite.file_mounts import (
 )
 from cluster.model.ids import TaskId
 from cluster.model.spec_struct import Json
-from cluster.model.task import Task, UnsafeDatabase
+from cluster.model.tasks.task import Task, UnsafeDatabase
 from cluster.system.durable_files import closing_descriptor
 from stack.engine_api.host_paths import normal_path
 from stack.engine_api.sqlite_files import HEADER, LOG_SUFFIXES, may_be_database

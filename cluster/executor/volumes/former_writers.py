@@ -14,9 +14,9 @@ from cluster.engine.volume_directory import data_directory, source_of
 from cluster.errors import Unavailable
 from cluster.executor.payloads.create_payload import CLUSTER_LABEL
 from cluster.model.stack import stack_of
-from cluster.model.task import Task
-from cluster.model.volume import is_own
-from cluster.model.volume_mounts import has_volumes, mounts_of
+from cluster.model.tasks.task import Task
+from cluster.model.tasks.volume_mounts import has_volumes, mounts_of
+from cluster.model.volumes.volume import is_own
 from stack.engine_api.host_paths import PATH_LABEL, is_within, normal_path
 from stack.engine_api.well_known import SERVICE_ID_LABEL
 

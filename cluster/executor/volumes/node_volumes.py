@@ -29,10 +29,10 @@ from cluster.executor.payloads.create_payload import CLUSTER_LABEL
 from cluster.executor.slots.adoptions import Adoptions
 from cluster.executor.volumes.volume_contents import VolumeContents
 from cluster.locality.anonymous import volumes_among
-from cluster.model.task import Task
+from cluster.model.tasks.task import Task
 from cluster.model.units import SECOND_NS, Timestamp
-from cluster.model.volume import NodeVolume, is_own
-from cluster.model.volume_recovery import ASIDE_LABEL
+from cluster.model.volumes.volume import NodeVolume, is_own
+from cluster.model.volumes.volume_recovery import ASIDE_LABEL
 from cluster.runtime.log import log
 from stack.engine_api.anonymous_volumes import UNADOPTED_LABEL
 from stack.engine_api.host_paths import DIRECTORY_LABEL, may_hold_data, normal_path, overlap

@@ -17,7 +17,7 @@ from cluster.executor.fills.volume_files import content_of
 from cluster.executor.slots.slot_files import slot_content
 from cluster.executor.slots.slot_volumes import is_slot_volume
 from cluster.model.spec_struct import Json
-from cluster.model.volume import is_own
+from cluster.model.volumes.volume import is_own
 from cluster.runtime.task_group import wait_at_most
 from stack.engine_api.host_paths import PATH_LABEL
 from stack.engine_api.path_records import Content

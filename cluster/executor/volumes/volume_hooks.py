@@ -5,10 +5,10 @@
 
 from collections.abc import Callable
 
-from cluster.model.hooks import HookResult
 from cluster.model.ids import TaskId
-from cluster.model.observed_container import ObservedContainer
-from cluster.model.task import Task
+from cluster.model.tasks.hooks import HookResult
+from cluster.model.tasks.observed_container import ObservedContainer
+from cluster.model.tasks.task import Task
 
 
 class VolumeHooks:

@@ -11,14 +11,14 @@ from typing import Final, NamedTuple
 from cluster.commands.deployments.leases import held_lease
 from cluster.features.alerts.problem_stacks import names_in
 from cluster.locality.homes import homes_of
-from cluster.model.diagnosis import Finding, headline
-from cluster.model.node import Node
-from cluster.model.service import Service
+from cluster.model.messages.diagnosis import Finding, headline
+from cluster.model.nodes.node import Node
+from cluster.model.services.service import Service
 from cluster.model.stack import stack_of
-from cluster.model.task import Task
-from cluster.model.task_state import TaskState
+from cluster.model.tasks.task import Task
+from cluster.model.tasks.task_state import TaskState
+from cluster.model.tasks.volume_mounts import volumes_of_service
 from cluster.model.units import Timestamp
-from cluster.model.volume_mounts import volumes_of_service
 from cluster.store.outages import live_tasks, needed_services, up_since
 from cluster.store.proxy import proxy_service
 from cluster.store.state import ClusterState

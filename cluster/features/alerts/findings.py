@@ -6,7 +6,7 @@ from msgspec.structs import replace
 
 from cluster.commands.cluster import the_cluster
 from cluster.features.alerts.announced_work import rebooting_nodes
-from cluster.model.diagnosis import Finding, finding
+from cluster.model.messages.diagnosis import Finding, finding
 from cluster.model.units import Timestamp
 from cluster.store.state import ClusterState
 

@@ -20,7 +20,7 @@ from cluster.features.alerts.announced_work import Work, work_in
 from cluster.features.alerts.problem_stacks import stacks_by_name, without_previews
 from cluster.features.interface import Monitor
 from cluster.model.cluster import AlertReceiver
-from cluster.model.diagnosis import Finding
+from cluster.model.messages.diagnosis import Finding
 from cluster.runtime.clock import Clock
 from cluster.runtime.log import log
 from cluster.runtime.task_group import TaskGroup

@@ -9,9 +9,9 @@ from collections.abc import Mapping, Sequence
 from itertools import pairwise
 from typing import Final
 
-from cluster.model.diagnosis import Finding, headline
+from cluster.model.messages.diagnosis import Finding, headline
 from cluster.model.stack import stack_of
-from cluster.model.volume_mounts import all_mounts
+from cluster.model.tasks.volume_mounts import all_mounts
 from cluster.store.previews import is_preview, preview_owning
 from cluster.store.state import ClusterState
 from stack.engine_api.extensions import routes_of

@@ -21,7 +21,7 @@ from cluster.commands.cluster import the_cluster
 from cluster.features.alerts.announced_work import OVERRUN_S, Work
 from cluster.features.alerts.problem_stacks import stack_of_problem
 from cluster.model.cluster import AlertReceiver
-from cluster.model.diagnosis import Finding, headline
+from cluster.model.messages.diagnosis import Finding, headline
 from cluster.store.audit_log import printable
 from cluster.store.state import ClusterState
 from cluster.store.transaction import Transaction

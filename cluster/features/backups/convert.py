@@ -22,12 +22,12 @@ from cluster.features.backups.rules.shrinking import VolumeWarning, shrink_warni
 from cluster.locality.homes import homes_of
 from cluster.metrics import of_managers
 from cluster.metrics.page import MetricsPage
-from cluster.model.cron import time_text
 from cluster.model.ids import NodeId
-from cluster.model.node import Node
-from cluster.model.offsite import Saved
+from cluster.model.nodes.node import Node
+from cluster.model.services.cron import time_text
 from cluster.model.units import SECOND_NS, Timestamp
-from cluster.model.volume import VolumeBackup
+from cluster.model.volumes.offsite import Saved
+from cluster.model.volumes.volume import VolumeBackup
 from cluster.store.state import ClusterState
 from stack.engine_api.phrases import KEPT_AS_NEWEST
 

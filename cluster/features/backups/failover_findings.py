@@ -16,13 +16,13 @@ from cluster.features.backups.rules.thinning import DAY_NS
 from cluster.features.volumes.asides import asides_on, undo_command
 from cluster.locality.homes import homes_of, left_volumes
 from cluster.locality.left_volumes import aside_name
-from cluster.model.cron import exact_time
-from cluster.model.diagnosis import Finding, finding
-from cluster.model.mount_policy import policy_of
-from cluster.model.service import ServiceSpec
+from cluster.model.messages.diagnosis import Finding, finding
+from cluster.model.services.cron import exact_time
+from cluster.model.services.service import ServiceSpec
+from cluster.model.tasks.volume_mounts import mounts_of
 from cluster.model.units import Timestamp
-from cluster.model.volume_failover import Failover
-from cluster.model.volume_mounts import mounts_of
+from cluster.model.volumes.mount_policy import policy_of
+from cluster.model.volumes.volume_failover import Failover
 from cluster.store.state import ClusterState
 from stack.engine_api.wording import name_some
 

@@ -38,7 +38,7 @@ from cluster.features.backups.rules.preview_data import check_filled
 from cluster.features.interface import Feature, ManagerContext
 from cluster.features.registry.storage.image_store import ImageStore
 from cluster.features.volumes.leader.control import VolumeControl
-from cluster.model.diagnosis import Finding
+from cluster.model.messages.diagnosis import Finding
 from cluster.model.units import Timestamp
 from cluster.rpc import methods
 from cluster.store.state import Admission, ClusterState

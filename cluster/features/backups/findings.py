@@ -39,15 +39,15 @@ from cluster.locality.homes import homes_of
 from cluster.locality.renewal import is_renewable
 from cluster.locality.restored import doubt_about, unreported_nodes, way_to_reports
 from cluster.locality.storage import storage_map
-from cluster.model.cron import time_text
-from cluster.model.diagnosis import Finding, Severity, finding
 from cluster.model.ids import NodeId
-from cluster.model.node import Node
-from cluster.model.offsite import CLUSTER
-from cluster.model.task_state import TaskState
+from cluster.model.messages.diagnosis import Finding, Severity, finding
+from cluster.model.nodes.node import Node
+from cluster.model.services.cron import time_text
+from cluster.model.tasks.task_state import TaskState
+from cluster.model.tasks.volume_mounts import volumes_of_service
 from cluster.model.units import SECOND_NS, Timestamp
-from cluster.model.volume import LINK_PORT
-from cluster.model.volume_mounts import volumes_of_service
+from cluster.model.volumes.offsite import CLUSTER
+from cluster.model.volumes.volume import LINK_PORT
 from cluster.orchestrator.outdated_tasks import present_tasks
 from cluster.orchestrator.restart_policy import ended_by_itself, policy_of
 from cluster.store.state import ClusterState

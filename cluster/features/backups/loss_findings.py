@@ -26,13 +26,13 @@ from cluster.features.volumes.asides import kept_until
 from cluster.locality.homes import homes_of, left_volumes
 from cluster.locality.renewal import is_dispensable
 from cluster.locality.storage import Storage, storage_map
-from cluster.model.cron import time_text
-from cluster.model.diagnosis import Finding, finding
 from cluster.model.ids import NodeId
-from cluster.model.node import Node
-from cluster.model.volume import NodeVolume
-from cluster.model.volume_mounts import mounts_of, volumes_of_service
-from cluster.model.volume_recovery import ASIDE_LABEL
+from cluster.model.messages.diagnosis import Finding, finding
+from cluster.model.nodes.node import Node
+from cluster.model.services.cron import time_text
+from cluster.model.tasks.volume_mounts import mounts_of, volumes_of_service
+from cluster.model.volumes.volume import NodeVolume
+from cluster.model.volumes.volume_recovery import ASIDE_LABEL
 from cluster.store.state import ClusterState
 from stack.engine_api.anonymous_volumes import SERVICE_LABEL, TARGET_LABEL, is_anonymous
 from stack.engine_api.host_paths import normal_path

@@ -11,16 +11,16 @@ from cluster.features.backups.restore_steps import FETCH_FEATURE, RESTING_FEATUR
 from cluster.features.interface import NodeContext
 from cluster.features.volumes.node.handlers import plain
 from cluster.features.volumes.node.steps import VolumeSteps
-from cluster.model.offsite import FEATURE as OFFSITE
-from cluster.model.offsite import RELAY_FEATURE
-from cluster.model.volume import (
+from cluster.model.volumes.offsite import FEATURE as OFFSITE
+from cluster.model.volumes.offsite import RELAY_FEATURE
+from cluster.model.volumes.volume import (
     BACKUPS_FEATURE,
     BLOCKS_FEATURE,
     EXTRAS_FEATURE,
     STACK_BACKUPS_FEATURE,
 )
-from cluster.model.volume_recovery import FEATURE as RECOVERY
-from cluster.model.volume_recovery import SPARES_LEASES
+from cluster.model.volumes.volume_recovery import FEATURE as RECOVERY
+from cluster.model.volumes.volume_recovery import SPARES_LEASES
 
 
 def set_up(node: NodeContext) -> None:

@@ -13,11 +13,11 @@ from cluster.features.backups.rules.thinning import DAY_NS
 from cluster.locality.exchanges import exchanges_in, node_of_exchange
 from cluster.locality.homes import homes_of
 from cluster.locality.renewal import is_renewable
-from cluster.model.cron import exact_time, time_text
-from cluster.model.diagnosis import Finding, finding
-from cluster.model.offsite import Saved
+from cluster.model.messages.diagnosis import Finding, finding
+from cluster.model.services.cron import exact_time, time_text
 from cluster.model.units import Timestamp
-from cluster.model.volume import VolumeBackup
+from cluster.model.volumes.offsite import Saved
+from cluster.model.volumes.volume import VolumeBackup
 from cluster.store.state import ClusterState
 
 

@@ -7,10 +7,10 @@ container uses it.
 from typing import Final
 
 from cluster.features.volumes.steps import TransferStep
-from cluster.model.node_step import NodeStep
-from cluster.model.registry_login import RegistryAuth
+from cluster.model.images.registry_login import RegistryAuth
+from cluster.model.messages.node_step import NodeStep
 from cluster.model.spec_struct import ObjectStruct
-from cluster.model.volume import VolumeBackup
+from cluster.model.volumes.volume import VolumeBackup
 
 RESTING_FEATURE: Final = "backups of resting data"
 """What a node reports if it accepts these steps, and as a leader carries out a whole rollback."""

@@ -20,10 +20,10 @@ from cluster.features.backups.rules.shrinking import has_shrunk
 from cluster.features.backups.rules.thinning import DAY_NS
 from cluster.locality.homes import homes_of
 from cluster.locality.restored import doubt_about
-from cluster.model.diagnosis import Finding, finding
-from cluster.model.node import Node
+from cluster.model.messages.diagnosis import Finding, finding
+from cluster.model.nodes.node import Node
 from cluster.model.units import Timestamp
-from cluster.model.volume import VolumeBackup
+from cluster.model.volumes.volume import VolumeBackup
 from cluster.store.state import ClusterState
 from stack.engine_api.wording import format_size
 

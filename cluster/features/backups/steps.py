@@ -12,10 +12,10 @@ from typing import ClassVar, Final
 import msgspec
 
 from cluster.features.volumes.steps import GroupStep, PipedStep, TransferStep
-from cluster.model.node_step import NodeStep
-from cluster.model.offsite import Destination, OffsiteSnapshot
+from cluster.model.messages.node_step import NodeStep
 from cluster.model.spec_struct import ObjectStruct
-from cluster.model.volume import VolumeBackup
+from cluster.model.volumes.offsite import Destination, OffsiteSnapshot
+from cluster.model.volumes.volume import VolumeBackup
 
 _SUMMARY_FILES: Final = 3
 

@@ -9,8 +9,8 @@ from msgspec.structs import replace
 
 from cluster.commands.lookup import find_service
 from cluster.errors import ClusterError, FailedPrecondition
-from cluster.model.service import Service, ServiceSpec
-from cluster.model.timetable import Timetable, schedule_of
+from cluster.model.services.service import Service, ServiceSpec
+from cluster.model.services.timetable import Timetable, schedule_of
 from cluster.model.units import Timestamp
 from cluster.orchestrator.scheduled_services import (
     FORMAT,

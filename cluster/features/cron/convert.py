@@ -9,8 +9,8 @@ from cluster.api.convert.metrics import service_labels
 from cluster.api.convert.objects import rfc3339
 from cluster.metrics import of_managers
 from cluster.metrics.page import MetricsPage
-from cluster.model.service import Service
-from cluster.model.timetable import Run, schedule_of
+from cluster.model.services.service import Service
+from cluster.model.services.timetable import Run, schedule_of
 from cluster.model.units import SECOND_NS
 from cluster.rules.schedules import label_problem
 from cluster.store.state import ClusterState

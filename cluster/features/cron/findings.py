@@ -3,10 +3,10 @@
 from collections.abc import Iterator
 
 from cluster.features.cron.admission import why_not_followed
-from cluster.model.cron import time_text
-from cluster.model.diagnosis import Finding, Severity, finding
-from cluster.model.service import Service
-from cluster.model.timetable import schedule_of
+from cluster.model.messages.diagnosis import Finding, Severity, finding
+from cluster.model.services.cron import time_text
+from cluster.model.services.service import Service
+from cluster.model.services.timetable import schedule_of
 from cluster.orchestrator.scheduled_services import has_swarm_cronjob
 from cluster.store.state import ClusterState
 

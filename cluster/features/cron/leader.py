@@ -23,13 +23,13 @@ from typing import Final
 
 from msgspec.structs import replace
 
-from cluster.model.cron import from_swarm_cronjob, next_time, time_text
 from cluster.model.ids import NewId, ServiceId
-from cluster.model.node import Node
-from cluster.model.service import Service
-from cluster.model.task import Task
-from cluster.model.task_state import TaskState
-from cluster.model.timetable import Outcome, Run, Schedule, Timetable, schedule_of
+from cluster.model.nodes.node import Node
+from cluster.model.services.cron import from_swarm_cronjob, next_time, time_text
+from cluster.model.services.service import Service
+from cluster.model.services.timetable import Outcome, Run, Schedule, Timetable, schedule_of
+from cluster.model.tasks.task import Task
+from cluster.model.tasks.task_state import TaskState
 from cluster.model.token import DeployToken
 from cluster.model.units import SECOND_NS, Timestamp, after
 from cluster.orchestrator.affected_services import ServiceKeys

@@ -14,12 +14,12 @@ from cluster.commands.lookup import find_service
 from cluster.dispatcher.dispatcher import Dispatcher
 from cluster.errors import InvalidArgument
 from cluster.features.cron.admission import run_now
-from cluster.model.hooks import extensions_of, images_of
 from cluster.model.ids import NodeId
-from cluster.model.image_origin import registry_host
-from cluster.model.node_images import ImagesOrder, ImagesReport
-from cluster.model.service import Service
-from cluster.model.volume_mounts import volumes_of_service
+from cluster.model.images.image_origin import registry_host
+from cluster.model.messages.node_images import ImagesOrder, ImagesReport
+from cluster.model.services.service import Service
+from cluster.model.tasks.hooks import extensions_of, images_of
+from cluster.model.tasks.volume_mounts import volumes_of_service
 from cluster.orchestrator.global_services import fitting_nodes
 from cluster.store.state import ClusterState
 from stack.engine_api.well_known import REGISTRY_AUTH_HEADER

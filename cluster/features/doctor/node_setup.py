@@ -5,8 +5,8 @@ from functools import partial
 from cluster.features.doctor.node.checks import NodeChecks, read_counters
 from cluster.features.doctor.node.disk_survey import DiskSurvey
 from cluster.features.interface import NodeContext
-from cluster.model.diagnosis import DiagnosisOrder
-from cluster.model.network_counters import CountersOrder
+from cluster.model.messages.diagnosis import DiagnosisOrder
+from cluster.model.messages.network_counters import CountersOrder
 from cluster.rpc import methods
 
 

@@ -23,10 +23,10 @@ from cluster.features.logs.convert import LATEST, source_of
 from cluster.features.logs.rules import record_of_task
 from cluster.features.logs.steps import NodePart, PruneLogs, SearchLogs
 from cluster.model.log_retention import LogRetention
-from cluster.model.logs import LogLine, LogOptions, LogSelection
-from cluster.model.node import Node
+from cluster.model.messages.logs import LogLine, LogOptions, LogSelection
+from cluster.model.nodes.node import Node
 from cluster.model.stack import stack_of
-from cluster.model.task import Task
+from cluster.model.tasks.task import Task
 from cluster.runtime.task_group import results_of
 from stack.engine_api.log_search import FEATURE, Line, SearchPart, TextFilter
 

@@ -25,7 +25,7 @@ from cluster.features.logs.convert import LATEST
 from cluster.features.logs.leader import NODES_AT_ONCE, NodeLogs, Search
 from cluster.features.logs.steps import LineQuery, SearchLogs, Wanted
 from cluster.model.log_retention import LogRetention
-from cluster.model.logs import ALL_LINES
+from cluster.model.messages.logs import ALL_LINES
 from cluster.model.spec_struct import Json, SpecStruct
 from cluster.model.units import Timestamp
 from cluster.runtime.computation import compute

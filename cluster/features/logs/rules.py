@@ -18,8 +18,8 @@ from cluster.features.logs.record import FORMAT, LogRecord
 from cluster.features.logs.steps import Scope, Wanted
 from cluster.model.log_retention import LogRetention
 from cluster.model.stack import stack_of
-from cluster.model.task import Task
-from cluster.model.task_state import TaskState
+from cluster.model.tasks.task import Task
+from cluster.model.tasks.task_state import TaskState
 from cluster.model.units import Timestamp
 from cluster.store.state import ClusterState
 from cluster.store.transaction import Transaction

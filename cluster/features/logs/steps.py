@@ -4,8 +4,8 @@ from collections.abc import Mapping
 from typing import ClassVar, Final
 
 from cluster.model.log_retention import LogRetention
-from cluster.model.logs import ALL_LINES
-from cluster.model.node_step import NodeStep
+from cluster.model.messages.logs import ALL_LINES
+from cluster.model.messages.node_step import NodeStep
 from cluster.model.spec_struct import ObjectStruct
 from cluster.model.units import Timestamp
 from stack.engine_api.log_search import SearchPart

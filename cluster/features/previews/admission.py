@@ -12,19 +12,19 @@ from msgspec.structs import replace
 
 from cluster.commands.files import FILE_KINDS, files_of_kind, references_to
 from cluster.errors import FailedPrecondition
-from cluster.model.container import Mount
-from cluster.model.hooks import extensions_of, runs_of
 from cluster.model.ids import NetworkId
-from cluster.model.mount_policy import policy_of
-from cluster.model.network import Network
-from cluster.model.resources import Resources
-from cluster.model.secrets_configs import Config, Secret
-from cluster.model.service import Service, ServiceSpec
+from cluster.model.networks.network import Network
+from cluster.model.services.container import Mount
+from cluster.model.services.resources import Resources
+from cluster.model.services.secrets_configs import Config, Secret
+from cluster.model.services.service import Service, ServiceSpec
+from cluster.model.services.timetable import schedule_of
 from cluster.model.spec_struct import Labels
 from cluster.model.stack import stack_of
-from cluster.model.timetable import schedule_of
-from cluster.model.volume import is_own
-from cluster.model.volume_mounts import is_temporary, lasting_name, mounts_of
+from cluster.model.tasks.hooks import extensions_of, runs_of
+from cluster.model.tasks.volume_mounts import is_temporary, lasting_name, mounts_of
+from cluster.model.volumes.mount_policy import policy_of
+from cluster.model.volumes.volume import is_own
 from cluster.rules.containers import CONTAINER
 from cluster.rules.extensions import PLACE
 from cluster.store.change import Created

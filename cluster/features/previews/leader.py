@@ -22,7 +22,7 @@ from cluster.features.registry.leader import NodeImages
 from cluster.features.registry.storage.replication import ImageReplication
 from cluster.features.volumes.leader.control import VolumeControl
 from cluster.model.ids import NodeId
-from cluster.model.node import Node
+from cluster.model.nodes.node import Node
 from cluster.model.stack import Preview, Stack
 from cluster.runtime.computation import compute
 from cluster.runtime.log import log

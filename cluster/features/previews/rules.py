@@ -19,13 +19,13 @@ from cluster.commands.services import drop_services
 from cluster.commands.stack_revisions import archive_if_empty, services_of_stack
 from cluster.errors import NotFound
 from cluster.model.audit import CLUSTER_ITSELF
-from cluster.model.hooks import images_of
 from cluster.model.ids import NodeId
-from cluster.model.image_origin import repository, tagged_name
-from cluster.model.node import Node
-from cluster.model.pushed_image import PushedImage
+from cluster.model.images.image_origin import repository, tagged_name
+from cluster.model.images.pushed_image import PushedImage
+from cluster.model.nodes.node import Node
 from cluster.model.stack import Preview, Stack, plain_name, stack_of
-from cluster.model.task_state import TaskState
+from cluster.model.tasks.hooks import images_of
+from cluster.model.tasks.task_state import TaskState
 from cluster.model.units import SECOND_NS, Timestamp
 from cluster.orchestrator.slots import with_desired_state
 from cluster.store.audit_log import record

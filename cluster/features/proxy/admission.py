@@ -13,7 +13,7 @@ from cluster.errors import AlreadyExists, FailedPrecondition
 from cluster.features.proxy import previews
 from cluster.features.proxy.rules import MAX_LOGIN_BYTES, MAX_LOGINS, credentials
 from cluster.model.ids import NetworkId
-from cluster.model.service import ServiceSpec
+from cluster.model.services.service import ServiceSpec
 from cluster.model.stack import stack_of
 from cluster.rules.extensions import PLACE
 from cluster.store.formats import use_format

@@ -8,7 +8,7 @@ from cluster.features.proxy.attempts import Attempt
 from cluster.features.proxy.dns_zones import certificate_name, dns_settings_for
 from cluster.metrics import of_managers
 from cluster.metrics.page import MetricsPage
-from cluster.model.service import ServiceSpec
+from cluster.model.services.service import ServiceSpec
 from cluster.store.proxy import mounted_secrets, proxy_service, wildcard_over
 from cluster.store.state import ClusterState
 from stack.engine_api.proxy import OWN_CERTIFICATE, WILDCARD

@@ -5,9 +5,9 @@
 
 from typing import Final, NamedTuple
 
-from cluster.model.diagnosis import Finding, finding
-from cluster.model.task import Task
-from cluster.model.task_state import TaskState
+from cluster.model.messages.diagnosis import Finding, finding
+from cluster.model.tasks.task import Task
+from cluster.model.tasks.task_state import TaskState
 from cluster.model.units import SECOND_NS, Timestamp
 from cluster.store.proxy import proxy_tasks
 from cluster.store.state import ClusterState

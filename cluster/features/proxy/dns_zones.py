@@ -3,7 +3,7 @@
 from contextlib import suppress
 
 from cluster.features.proxy.previews import is_of_preview
-from cluster.model.service import ServiceSpec
+from cluster.model.services.service import ServiceSpec
 from cluster.store.proxy import mounted_secrets, proxy_service, wildcard_over
 from cluster.store.state import ClusterState
 from stack.engine_api.dns_challenge import DNS_FEATURE, DnsSettings, parse_dns_settings

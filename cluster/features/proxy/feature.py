@@ -11,7 +11,7 @@ from cluster.features.proxy.leader import ProxyKeeper
 from cluster.features.proxy.outages import add_outage_metrics
 from cluster.features.proxy.wildcards import check_wildcards
 from cluster.metrics.page import MetricsPage
-from cluster.model.service import ServiceSpec
+from cluster.model.services.service import ServiceSpec
 from cluster.store.state import Admission, ClusterState, Leaving, Writer
 
 

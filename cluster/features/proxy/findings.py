@@ -5,8 +5,8 @@ from collections.abc import Iterator
 from cluster.features.proxy.certificates import DomainStatus, statuses
 from cluster.features.proxy.outages import outage_findings
 from cluster.features.proxy.rules import possible_replicas, unknown_routes
-from cluster.model.cron import time_text
-from cluster.model.diagnosis import Finding, Severity, finding
+from cluster.model.messages.diagnosis import Finding, Severity, finding
+from cluster.model.services.cron import time_text
 from cluster.model.units import SECOND_NS, Timestamp
 from cluster.store.proxy import lacking_ports, proxy_service
 from cluster.store.state import ClusterState

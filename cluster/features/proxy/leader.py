@@ -18,7 +18,7 @@ from cluster.features.proxy.deliveries import Deliveries
 from cluster.features.proxy.dns_zones import certificate_name
 from cluster.features.proxy.issuer import Issuer
 from cluster.features.proxy.node import WriteFiles
-from cluster.model.task import Task
+from cluster.model.tasks.task import Task
 from cluster.runtime.log import log
 from cluster.runtime.task_group import TaskGroup, wait_at_most
 from cluster.store.proxy import is_older

@@ -12,8 +12,8 @@ import msgspec
 
 from cluster.dispatcher.node_requests import NodeRequests
 from cluster.errors import Unavailable
-from cluster.model.container_request import ContainerRequest
-from cluster.model.node import Node
+from cluster.model.messages.container_request import ContainerRequest
+from cluster.model.nodes.node import Node
 from stack.engine_api.proxy import DIRECTORY
 
 # This script unpacks an archive whose routes are in a new directory, $0. If the last member, .end,

@@ -19,9 +19,9 @@ from typing import Final, NoReturn
 
 from cluster.features.interface import NodeContext
 from cluster.model.ids import TaskId
-from cluster.model.observed_container import RunningContainer
 from cluster.model.stack import stack_of
-from cluster.model.task import Task
+from cluster.model.tasks.observed_container import RunningContainer
+from cluster.model.tasks.task import Task
 from cluster.model.units import MIB_BYTES
 from cluster.system.control_groups import group_directories, group_mounts
 from cluster.system.locked_code import lock_program

@@ -8,7 +8,7 @@ from pathlib import Path
 import msgspec
 
 from cluster.errors import Unavailable
-from cluster.model.node_step import NodeStep
+from cluster.model.messages.node_step import NodeStep
 
 _THREAD = ThreadPoolExecutor(1)  # a cancelled step ends before the next one begins
 

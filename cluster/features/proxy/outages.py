@@ -12,11 +12,11 @@ from msgspec.structs import replace
 
 from cluster.metrics import of_managers
 from cluster.metrics.page import MetricsPage
-from cluster.model.diagnosis import Finding, Severity, finding
 from cluster.model.ids import ServiceId
-from cluster.model.service import Service
+from cluster.model.messages.diagnosis import Finding, Severity, finding
+from cluster.model.services.service import Service
 from cluster.model.stack import stack_of
-from cluster.model.task_state import TaskState
+from cluster.model.tasks.task_state import TaskState
 from cluster.model.units import Timestamp
 from cluster.orchestrator.service_problems import ServiceProblem, service_problem
 from cluster.store.outages import live_tasks, up_since

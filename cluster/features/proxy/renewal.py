@@ -8,8 +8,8 @@ from cluster.features.proxy import attempts, rules, storage
 from cluster.features.proxy.attempts import Attempt
 from cluster.features.proxy.certificates import WILDCARD_NEEDS_OWN, can_order, own_certificate
 from cluster.features.proxy.dns_zones import certificate_name
-from cluster.model.cron import time_text
 from cluster.model.ids import NewId
+from cluster.model.services.cron import time_text
 from cluster.model.units import SECOND_NS, Timestamp
 from cluster.rules.problem import shown
 from cluster.store.transaction import Transaction

@@ -16,9 +16,9 @@ from typing import Final
 
 from cluster.features.proxy import storage
 from cluster.features.proxy.dns_zones import certificate_name
-from cluster.model.constraint import node_fits
-from cluster.model.service import Service, TaskSpec
-from cluster.model.task import Task
+from cluster.model.nodes.constraint import node_fits
+from cluster.model.services.service import Service, TaskSpec
+from cluster.model.tasks.task import Task
 from cluster.store import proxy
 from cluster.store.outages import live_tasks
 from cluster.store.state import ClusterState, awaited_ports

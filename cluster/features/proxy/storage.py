@@ -15,8 +15,8 @@ import msgspec
 from cluster.features.proxy.attempts import Attempt
 from cluster.model.ids import NewId, SecretId
 from cluster.model.meta import Meta
-from cluster.model.secrets_configs import Secret, SecretSpec
-from cluster.model.service import ServiceSpec
+from cluster.model.services.secrets_configs import Secret, SecretSpec
+from cluster.model.services.service import ServiceSpec
 from cluster.model.stack import stack_of
 from cluster.store import proxy
 from cluster.store.state import ClusterState

@@ -12,7 +12,7 @@ from cluster.features.proxy.certificates import (
     own_certificate,
 )
 from cluster.features.proxy.dns_zones import dns_settings_for, dns_settings_in
-from cluster.model.service import ServiceSpec
+from cluster.model.services.service import ServiceSpec
 from cluster.rules.extensions import PLACE
 from cluster.store.proxy import is_proxy, mounted_secrets, proxy_service
 from cluster.store.state import ClusterState

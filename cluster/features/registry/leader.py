@@ -10,14 +10,14 @@ from cluster.dispatcher.node_queries import why_missing
 from cluster.errors import Unavailable
 from cluster.features.registry.removal import ImageRemoval
 from cluster.model.ids import NewId
-from cluster.model.node import Node
-from cluster.model.node_images import (
+from cluster.model.messages.node_images import (
     REMOVES_IMAGES,
     ImagesOnNode,
     ImagesOrder,
     ImagesReport,
     NodeBuild,
 )
+from cluster.model.nodes.node import Node
 from cluster.store.transaction import ClusterStore
 
 IMAGES_TIMEOUT_S: Final = 15.0

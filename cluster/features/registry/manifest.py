@@ -9,8 +9,8 @@ from typing import Final
 import msgspec
 
 from cluster.errors import InvalidArgument
+from cluster.model.images.pushed_image import check_digest
 from cluster.model.placement import Platform
-from cluster.model.pushed_image import check_digest
 from stack.engine_api.attestations import attested_digest
 
 MAX_MANIFEST_BYTES: Final = 4 * 1024 * 1024

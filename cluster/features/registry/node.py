@@ -1,7 +1,8 @@
 """Serves the pull half of the registry API (OCI distribution) to the engine of this node.
 
-Engines accept plain HTTP from registries in 127.0.0.0/8 by default; `cluster.model.pull_registry`
-knows the exception. The server reads from the managers and stores nothing.
+Engines accept plain HTTP from registries in 127.0.0.0/8 by default;
+`cluster.model.images.pull_registry` knows the exception. The server reads from the managers and
+stores nothing.
 
 Every local process can reach the port, and so can containers in the host's network, while images
 may hold secrets. So the server demands a password, which only this process knows and gives to the
@@ -26,8 +27,8 @@ from cluster.api.transport.request_gate import closing_unauthenticated, gated, r
 from cluster.errors import ClusterError, NotFound
 from cluster.features.registry.blob_source import BlobSource
 from cluster.features.registry.manifest import read_manifest
-from cluster.model.image_origin import tagged_name
-from cluster.model.pull_registry import HOST, PORT
+from cluster.model.images.image_origin import tagged_name
+from cluster.model.images.pull_registry import HOST, PORT
 from cluster.runtime.log import log
 from cluster.runtime.task_group import listen
 

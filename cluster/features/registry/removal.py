@@ -8,11 +8,11 @@ from collections.abc import Collection, Iterable, Iterator
 from typing import NamedTuple
 
 from cluster.commands.images.data_images import data_images
-from cluster.model.hooks import images_of
-from cluster.model.image_origin import tagged_name
-from cluster.model.pushed_image import PushedImage
-from cluster.model.service import TaskSpec
+from cluster.model.images.image_origin import tagged_name
+from cluster.model.images.pushed_image import PushedImage
+from cluster.model.services.service import TaskSpec
 from cluster.model.stack import plain_name
+from cluster.model.tasks.hooks import images_of
 from cluster.store.state import ClusterState
 from stack.engine_api.built_images import run_name
 

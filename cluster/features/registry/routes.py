@@ -41,8 +41,13 @@ from cluster.features.registry.leader import NodeImages
 from cluster.features.registry.removal import plan_removal
 from cluster.features.registry.storage.replication import CHUNK_BYTES, ImageReplication, used_images
 from cluster.model.audit import AuditedChange
-from cluster.model.node_images import BuildPeriod, ImagesOnNode, NodeBuild
-from cluster.model.pushed_image import PushedImage, check_digest, check_image_name, stored_name
+from cluster.model.images.pushed_image import (
+    PushedImage,
+    check_digest,
+    check_image_name,
+    stored_name,
+)
+from cluster.model.messages.node_images import BuildPeriod, ImagesOnNode, NodeBuild
 from cluster.model.spec_struct import SpecStruct
 from cluster.model.units import QUOTED_CHARACTERS, SECOND_NS, Timestamp
 from cluster.runtime.computation import compute

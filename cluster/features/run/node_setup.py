@@ -1,7 +1,7 @@
 """Sets up one-off tasks on every node."""
 
 from cluster.features.interface import NodeContext
-from cluster.model.task import ONE_OFF, RUN_OPTIONS
+from cluster.model.tasks.task import ONE_OFF, RUN_OPTIONS
 
 
 def set_up(node: NodeContext) -> None:

@@ -9,8 +9,8 @@ from msgspec.structs import replace
 from cluster.allocator.ports import with_ports
 from cluster.commands.service_validation import with_defaults
 from cluster.errors import InvalidArgument
-from cluster.model.endpoint import EndpointSpec
-from cluster.model.service import Service, ServiceSpec
+from cluster.model.services.endpoint import EndpointSpec
+from cluster.model.services.service import Service, ServiceSpec
 from cluster.rules.extensions import decode_extensions
 from cluster.store.state import ClusterState
 from stack.engine_api.extensions import label_text

@@ -20,8 +20,8 @@ from cluster.commands.access.token_scope import check_container_name, denied
 from cluster.errors import InvalidArgument, NotFound
 from cluster.features.run.leader import RunLeases
 from cluster.features.run.rules import RunOptions, create_run, end_runs, start_run
-from cluster.model.task import Task
-from cluster.model.task_state import TaskState
+from cluster.model.tasks.task import Task
+from cluster.model.tasks.task_state import TaskState
 from cluster.runtime.task_group import wait_at_most
 
 ROUTES = Routes()

@@ -21,18 +21,18 @@ from cluster.errors import AlreadyExists, ClusterError, FailedPrecondition, Inva
 from cluster.features.run import ports
 from cluster.locality.runs import tasks_at_work, why_not_beside
 from cluster.locality.storage import has_storage_of_slots, storage_map, uses_of
-from cluster.model.constraint import parse
-from cluster.model.container import HealthCheck, Mount
 from cluster.model.ids import NewId, NodeId, ServiceId, TaskId
+from cluster.model.images.registry_login import RegistryAuth
 from cluster.model.meta import Meta
+from cluster.model.nodes.constraint import parse
 from cluster.model.placement import Placement
-from cluster.model.registry_login import RegistryAuth
-from cluster.model.service import RestartPolicy, Service, ServiceSpec, TaskSpec
+from cluster.model.services.container import HealthCheck, Mount
+from cluster.model.services.service import RestartPolicy, Service, ServiceSpec, TaskSpec
 from cluster.model.stack import stack_of
-from cluster.model.task import ONE_OFF, RUN_OPTIONS, OneOff, Task
-from cluster.model.task_state import TaskState
+from cluster.model.tasks.task import ONE_OFF, RUN_OPTIONS, OneOff, Task
+from cluster.model.tasks.task_state import TaskState
+from cluster.model.tasks.volume_mounts import is_single
 from cluster.model.units import QUOTED_CHARACTERS
-from cluster.model.volume_mounts import is_single
 from cluster.orchestrator.slot_reconciler import new_task
 from cluster.orchestrator.slots import with_desired_state
 from cluster.rules.extensions import decode_extensions

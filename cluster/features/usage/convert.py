@@ -6,9 +6,9 @@ from typing import Final
 from cluster.metrics import of_containers
 from cluster.metrics.page import MetricsPage
 from cluster.model.ids import TaskId
+from cluster.model.messages.usage import HostCounters, TaskCounters, UsageCounters
 from cluster.model.stack import stack_of
-from cluster.model.task import Task
-from cluster.model.usage import HostCounters, TaskCounters, UsageCounters
+from cluster.model.tasks.task import Task
 
 _HOST: Final = ("/", *[""] * 8)
 _OF_HOST: Final = ("cpu_s", "memory_bytes", "received_bytes", "sent_bytes")

@@ -13,9 +13,7 @@ from typing import Final
 from cluster.dispatcher.dispatcher import Dispatcher
 from cluster.dispatcher.node_queries import why_missing
 from cluster.model.ids import NewId, NodeId
-from cluster.model.node import Node
-from cluster.model.units import SECOND_NS
-from cluster.model.usage import (
+from cluster.model.messages.usage import (
     FEATURE,
     LONG_HISTORY_S,
     LONG_STEP_S,
@@ -27,6 +25,8 @@ from cluster.model.usage import (
     UsageSeries,
     UsageTimes,
 )
+from cluster.model.nodes.node import Node
+from cluster.model.units import SECOND_NS
 from cluster.runtime.clock import Clock
 from cluster.runtime.task_group import TaskGroup
 from cluster.store.transaction import ClusterStore

@@ -10,9 +10,9 @@ from typing import Final, NamedTuple
 
 from msgspec.structs import replace
 
-from cluster.model.diagnosis import Finding, finding
 from cluster.model.ids import NodeId
-from cluster.model.usage import UsageSample, little_memory_bytes
+from cluster.model.messages.diagnosis import Finding, finding
+from cluster.model.messages.usage import UsageSample, little_memory_bytes
 from cluster.store.state import ClusterState
 from stack.engine_api.wording import format_size
 

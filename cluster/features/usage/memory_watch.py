@@ -11,10 +11,10 @@ from typing import Final
 from cluster.errors import ClusterError
 from cluster.features.usage.leader import UsageQueries
 from cluster.features.usage.low_memory import MemoryState, after_sample, memory_findings
-from cluster.model.diagnosis import Finding
 from cluster.model.ids import NodeId
+from cluster.model.messages.diagnosis import Finding
+from cluster.model.messages.usage import UsageSample
 from cluster.model.units import Timestamp
-from cluster.model.usage import UsageSample
 from cluster.runtime.clock import Clock
 from cluster.store.state import ClusterState
 

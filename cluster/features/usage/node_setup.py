@@ -9,7 +9,7 @@ from cluster.features.usage.node.history_file import HistoryFile
 from cluster.features.usage.node.reader import UsageReader
 from cluster.features.usage.node.sampler import UsageSampler
 from cluster.metrics.page import MetricsPage
-from cluster.model.usage import FEATURE, UsageOrder
+from cluster.model.messages.usage import FEATURE, UsageOrder
 from cluster.rpc import methods
 
 

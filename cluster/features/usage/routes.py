@@ -20,11 +20,11 @@ from cluster.commands.lookup import find_node, find_service, find_task
 from cluster.errors import InvalidArgument, NotFound
 from cluster.features.usage.leader import Reports, UsageQueries
 from cluster.model.ids import NodeId
-from cluster.model.node import Node
+from cluster.model.messages.usage import NodeUsage, TaskUsage, UsageSample
+from cluster.model.nodes.node import Node
 from cluster.model.stack import stack_of
-from cluster.model.task import Task
+from cluster.model.tasks.task import Task
 from cluster.model.units import SECOND_NS
-from cluster.model.usage import NodeUsage, TaskUsage, UsageSample
 
 ROUTES = Routes()
 

@@ -13,13 +13,13 @@ from cluster.locality.exchanges import exchanges_in, exchanges_on
 from cluster.locality.homes import left_volumes
 from cluster.locality.left_volumes import aside_name, aside_stem
 from cluster.model.ids import VOLUME_NAME, NodeId
-from cluster.model.node import Node
+from cluster.model.nodes.node import Node
 from cluster.model.spec_struct import Labels
 from cluster.model.stack import stack_of
+from cluster.model.tasks.volume_mounts import volumes_of_service
 from cluster.model.units import SECOND_NS, Timestamp
-from cluster.model.volume_exchange import EXCHANGES, KEPT_UNTIL_LABEL, TOGETHER_LABEL
-from cluster.model.volume_mounts import volumes_of_service
-from cluster.model.volume_recovery import ASIDE_LABEL
+from cluster.model.volumes.volume_exchange import EXCHANGES, KEPT_UNTIL_LABEL, TOGETHER_LABEL
+from cluster.model.volumes.volume_recovery import ASIDE_LABEL
 from cluster.store.backup_pins import pins_in
 from cluster.store.state import ClusterState
 from cluster.store.table import Table

@@ -24,13 +24,13 @@ from cluster.locality.renewal import (
 from cluster.locality.restored import doubt_about, unreported_nodes
 from cluster.locality.storage import Storage, StorageMap, storage_map
 from cluster.model.ids import NodeId, ServiceId
-from cluster.model.node import Node
-from cluster.model.service import Service
+from cluster.model.nodes.node import Node
+from cluster.model.services.service import Service
 from cluster.model.stack import plain_name, stack_of
+from cluster.model.tasks.volume_mounts import all_volume_names, volumes_of_service
 from cluster.model.units import Timestamp
-from cluster.model.volume import NodeVolume, RestoreTest, VolumeHome
-from cluster.model.volume_mounts import all_volume_names, volumes_of_service
-from cluster.model.volume_recovery import ASIDE_LABEL
+from cluster.model.volumes.volume import NodeVolume, RestoreTest, VolumeHome
+from cluster.model.volumes.volume_recovery import ASIDE_LABEL
 from cluster.store.state import ClusterState
 from stack.engine_api.anonymous_volumes import SERVICE_LABEL, is_anonymous
 

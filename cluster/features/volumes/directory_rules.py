@@ -14,9 +14,9 @@ from cluster.locality.exchanges import exchanges_in
 from cluster.locality.homes import home_node, homes_of
 from cluster.locality.restored import doubt_about
 from cluster.model.ids import NodeId
-from cluster.model.node import Node
+from cluster.model.nodes.node import Node
+from cluster.model.tasks.volume_mounts import all_mounts
 from cluster.model.units import SECOND_NS, Timestamp
-from cluster.model.volume_mounts import all_mounts
 from cluster.store.state import ClusterState
 from stack.engine_api.host_paths import (
     OUTDATED_FILES,

@@ -6,7 +6,7 @@
 from typing import Final
 
 from cluster.features.volumes.steps import TransferStep
-from cluster.model.node_step import NodeStep
+from cluster.model.messages.node_step import NodeStep
 from cluster.model.spec_struct import Labels
 from stack.engine_api.host_paths import PATH_LABEL
 

@@ -21,16 +21,16 @@ from cluster.locality.homes import check_homes, forget_home, hold_volume, homes_
 from cluster.locality.places import VolumePlaces
 from cluster.locality.storage import Storage, Use, storage_map, uses_of
 from cluster.locality.task_places import TaskPlaces
-from cluster.model.endpoint import NetworkAttachment
 from cluster.model.ids import NetworkId, NewId
-from cluster.model.node import Node
-from cluster.model.service import Service
+from cluster.model.nodes.node import Node
+from cluster.model.services.endpoint import NetworkAttachment
+from cluster.model.services.service import Service
 from cluster.model.spec_struct import Labels
 from cluster.model.stack import stack_of
-from cluster.model.task import Task
+from cluster.model.tasks.task import Task
 from cluster.model.token import DeployToken
 from cluster.model.units import Timestamp
-from cluster.model.volume import VolumeHold
+from cluster.model.volumes.volume import VolumeHold
 from cluster.orchestrator.slot_reconciler import new_task
 from cluster.scheduler.criteria import ranking_for_data
 from cluster.store.state import ClusterState

@@ -10,8 +10,8 @@ from cluster.features.volumes.node.host_directories import HostDirectories
 from cluster.features.volumes.node.steps import VolumeSteps
 from cluster.features.volumes.steps import COMPARES, MAKES_ROOM, TAKES_OVER
 from cluster.locality.renewal import STAYS_WITH_STACK
-from cluster.model.volume import FEATURE
-from cluster.model.volume_exchange import EXCHANGES
+from cluster.model.volumes.volume import FEATURE
+from cluster.model.volumes.volume_exchange import EXCHANGES
 
 
 def set_up(node: NodeContext) -> None:

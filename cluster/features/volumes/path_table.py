@@ -18,7 +18,7 @@ from cluster.errors import InvalidArgument
 from cluster.locality.homes import homes_of
 from cluster.locality.paths import path_homes
 from cluster.model.ids import NodeId
-from cluster.model.node import Node
+from cluster.model.nodes.node import Node
 from cluster.model.stack import archived_name
 from cluster.model.token import DeployToken
 from cluster.model.units import Timestamp

@@ -16,11 +16,11 @@ from cluster.locality.places import suits
 from cluster.locality.runs import tasks_at_work, written_alone
 from cluster.locality.storage import Storage, storage_map, uses_of
 from cluster.model.ids import NodeId
-from cluster.model.node import Node
-from cluster.model.service import Service
-from cluster.model.task import Task
+from cluster.model.nodes.node import Node
+from cluster.model.services.service import Service
+from cluster.model.tasks.task import Task
 from cluster.model.units import Timestamp
-from cluster.model.volume import PathHome
+from cluster.model.volumes.volume import PathHome
 from cluster.orchestrator.slot_reconciler import new_task
 from cluster.store.state import ClusterState
 from cluster.store.transaction import Transaction

@@ -9,7 +9,7 @@ from collections.abc import Sequence
 
 from msgspec.structs import replace
 
-from cluster.model.volume_mounts import volumes_of_service
+from cluster.model.tasks.volume_mounts import volumes_of_service
 from cluster.orchestrator.outdated_tasks import OutdatedCheck
 from cluster.orchestrator.update_failures import is_paused
 from cluster.store.transaction import Transaction

@@ -44,12 +44,12 @@ from cluster.features.volumes.take_overs import SHOWN_PATH_LETTERS
 from cluster.locality.fronts.warnings import drain_warnings, move_warnings
 from cluster.locality.homes import forget_home, home_node, homes_of, load_target, use_volume
 from cluster.model.audit import Deed
-from cluster.model.node import Node
+from cluster.model.nodes.node import Node
 from cluster.model.spec_struct import Labels
 from cluster.model.stack import stack_of
 from cluster.model.token import DeployToken
 from cluster.model.units import Timestamp
-from cluster.model.volume import SaveOptions, VolumeJob
+from cluster.model.volumes.volume import SaveOptions, VolumeJob
 from cluster.orchestrator.waiting_parts import parts_that_would_wait
 from cluster.runtime.computation import compute
 from cluster.store.audit_log import record_volume

@@ -24,15 +24,15 @@ from cluster.locality.renewal import is_renewable
 from cluster.locality.restored import check_certain
 from cluster.locality.storage import Storage, mounted_by, storage_map, uses_of
 from cluster.model.ids import NodeId
-from cluster.model.node import Node
-from cluster.model.node_step import check_release
-from cluster.model.service import Service
+from cluster.model.messages.node_step import check_release
+from cluster.model.nodes.node import Node
+from cluster.model.services.service import Service
 from cluster.model.spec_struct import Labels
 from cluster.model.stack import stack_of
-from cluster.model.task import Task
+from cluster.model.tasks.task import Task
+from cluster.model.tasks.volume_mounts import volumes_of, volumes_of_service
 from cluster.model.units import SECOND_NS, Timestamp
-from cluster.model.volume import FEATURE, Measures, is_own
-from cluster.model.volume_mounts import volumes_of, volumes_of_service
+from cluster.model.volumes.volume import FEATURE, Measures, is_own
 from cluster.scheduler.criteria import ranking_for_data
 from cluster.scheduler.filters import Pipeline
 from cluster.scheduler.node_load import NodeLoad

@@ -11,7 +11,7 @@ from typing import ClassVar, Final, Literal
 
 import msgspec
 
-from cluster.model.node_step import NodeStep
+from cluster.model.messages.node_step import NodeStep
 from cluster.model.spec_struct import Labels, ObjectStruct
 
 COMPARES: Final = "volume comparisons"

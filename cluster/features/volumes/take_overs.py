@@ -21,13 +21,13 @@ from cluster.locality.homes import check_free, check_homes, homes_of, set_home
 from cluster.locality.left_volumes import with_left
 from cluster.locality.restored import check_certain
 from cluster.model.ids import NodeId
-from cluster.model.node import Node
+from cluster.model.nodes.node import Node
 from cluster.model.spec_struct import Labels, SpecStruct
-from cluster.model.task_state import TaskState
+from cluster.model.tasks.task_state import TaskState
+from cluster.model.tasks.volume_mounts import volumes_of
 from cluster.model.token import WORKERS_ONLY, DeployToken
 from cluster.model.units import Timestamp
-from cluster.model.volume import VolumeHome
-from cluster.model.volume_mounts import volumes_of
+from cluster.model.volumes.volume import VolumeHome
 from cluster.orchestrator.slots import with_desired_state
 from cluster.store.formats import use_format
 from cluster.store.previews import preview_owning

@@ -13,7 +13,7 @@ from typing import NamedTuple
 
 from cluster.model.abort_flag import abort_if_asked
 from cluster.model.ids import ServiceId
-from cluster.model.service import Service
+from cluster.model.services.service import Service
 from cluster.model.stack import stack_of
 from cluster.store.state import ClusterState
 from cluster.store.table import Table

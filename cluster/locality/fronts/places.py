@@ -18,9 +18,9 @@ from cluster.locality.renewal import is_dispensable, is_renewable
 from cluster.locality.storage import Storage, storage_map
 from cluster.locality.task_places import TaskPlaces
 from cluster.model.ids import NodeId, ServiceId
-from cluster.model.service import Service
+from cluster.model.services.service import Service
 from cluster.model.stack import stack_of
-from cluster.model.task import Task
+from cluster.model.tasks.task import Task
 from cluster.model.units import Timestamp
 from cluster.store.previews import is_preview
 from cluster.store.state import ClusterState

@@ -11,8 +11,8 @@ from cluster.locality.fronts.places import MOST_NAMED, FrontPlaces, has_own_entr
 from cluster.locality.places import suits
 from cluster.locality.storage import storage_map
 from cluster.model.ids import NodeId, ServiceId
-from cluster.model.node import Node
-from cluster.model.service import Service, ServiceSpec
+from cluster.model.nodes.node import Node
+from cluster.model.services.service import Service, ServiceSpec
 from cluster.store.state import ClusterState
 from stack.engine_api.wording import name_some
 

@@ -13,7 +13,7 @@ import socket
 from collections.abc import Collection
 from typing import NamedTuple
 
-from cluster.model.network_view import NetworkView, TaskEndpoint
+from cluster.model.networks.network_view import NetworkView, TaskEndpoint
 from cluster.network.balancing import balancer_rules
 from cluster.network.balancing.half_open_connections import HalfOpenConnections
 from cluster.network.device_names import TABLE

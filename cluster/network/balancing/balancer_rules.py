@@ -19,7 +19,7 @@ from typing import Final
 
 import msgspec
 
-from cluster.model.network_view import NetworkView, backends_in, named_addresses_in
+from cluster.model.networks.network_view import NetworkView, backends_in, named_addresses_in
 from cluster.network.device_names import TABLE, TUNNEL, tunnel_mac
 
 SERVICE: Final = "s_"

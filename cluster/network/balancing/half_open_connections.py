@@ -13,7 +13,7 @@ import time
 from collections.abc import Callable, Iterable
 from typing import Final
 
-from cluster.model.network_view import TaskEndpoint
+from cluster.model.networks.network_view import TaskEndpoint
 from cluster.network.kernel.conntrack import SYN_SENT, Connection, Conntrack
 
 POLL_INTERVAL_S: Final = 0.1

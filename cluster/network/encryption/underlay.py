@@ -19,7 +19,7 @@ from typing import Final
 import msgspec
 
 from cluster.errors import FailedPrecondition, InvalidArgument, Unavailable
-from cluster.model.encryption import KeyStatus, NodeKey, WireGuardInfo, key_bytes
+from cluster.model.networks.encryption import KeyStatus, NodeKey, WireGuardInfo, key_bytes
 from cluster.network.encryption import wireguard
 from cluster.network.encryption.underlay_plan import Peer, UnderlayPlan, with_keys_in_use
 from cluster.network.kernel import namespaces

@@ -10,9 +10,9 @@ from typing import Final
 import msgspec
 from msgspec.structs import replace
 
-from cluster.model.diagnosis import DiagnosisOrder
-from cluster.model.encryption import ENCRYPTION_OVERHEAD_BYTES, is_encrypted, key_bytes
-from cluster.model.network_view import NetworkView, NodeView, PeerNode
+from cluster.model.messages.diagnosis import DiagnosisOrder
+from cluster.model.networks.encryption import ENCRYPTION_OVERHEAD_BYTES, is_encrypted, key_bytes
+from cluster.model.networks.network_view import NetworkView, NodeView, PeerNode
 from cluster.network.device_names import VXLAN_OVERHEAD_V4_BYTES, tunnel_address
 
 KEEPALIVE_S: Final = 25

@@ -20,7 +20,13 @@ from pathlib import Path
 from typing import Final
 
 from cluster.errors import FailedPrecondition, Unavailable
-from cluster.model.encryption import GET_WIREGUARD, KERNEL, KEY_BYTES, NO_WIREGUARD, USER_SPACE
+from cluster.model.networks.encryption import (
+    GET_WIREGUARD,
+    KERNEL,
+    KEY_BYTES,
+    NO_WIREGUARD,
+    USER_SPACE,
+)
 from cluster.network.encryption.underlay_plan import Peer
 from cluster.network.kernel import namespaces
 from cluster.network.kernel.netlink import Netlink

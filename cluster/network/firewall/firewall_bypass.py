@@ -10,8 +10,8 @@ from collections.abc import Iterator, Sequence
 from contextlib import closing
 from typing import Final
 
-from cluster.model.address_family import family_of
-from cluster.model.diagnosis import BypassedFirewall, DiagnosisOrder, OpenPort
+from cluster.model.messages.diagnosis import BypassedFirewall, DiagnosisOrder, OpenPort
+from cluster.model.networks.address_family import family_of
 from cluster.network.device_names import UPLINK_HOST, UPLINK_INSIDE_ADDRESS
 from cluster.network.firewall.firewall_rules import (
     DNAT,

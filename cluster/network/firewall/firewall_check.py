@@ -14,7 +14,7 @@ from typing import Final
 
 import msgspec
 
-from cluster.model.diagnosis import FirewallProblem
+from cluster.model.messages.diagnosis import FirewallProblem
 from cluster.network.firewall.host_firewall import FORWARDING, ForwardChain, forward_chain
 from cluster.network.kernel.nftables import Nftables, RulesError
 
@@ -68,7 +68,7 @@ def is_router(root: Path) -> bool:
 
 
 def findings(host: HostRules) -> Iterator[FirewallProblem]:
-    """Yield the likely problems, by their names in `cluster.model.diagnosis`."""
+    """Yield the likely problems, by their names in `cluster.model.messages.diagnosis`."""
     chain = host.chain or ForwardChain()
     is_closed = chain.drops or bool(host.firewalld) or bool(_DROPPING.search(host.chains))
     if host.forwards and not host.is_router and not is_closed:

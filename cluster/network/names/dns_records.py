@@ -20,7 +20,7 @@ from typing import Final
 import msgspec
 from msgspec.structs import replace
 
-from cluster.model import network_view
+from cluster.model.networks import network_view
 from cluster.network.names.dns_message import can_be_encoded
 
 REVERSE_SUFFIX: Final = b".in-addr.arpa"

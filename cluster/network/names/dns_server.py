@@ -19,8 +19,8 @@ from collections.abc import Callable, Iterator
 from typing import Final
 from weakref import WeakValueDictionary
 
-from cluster.model.network_counters import NameCounts
-from cluster.model.network_view import NodeView
+from cluster.model.messages.network_counters import NameCounts
+from cluster.model.networks.network_view import NodeView
 from cluster.network.device_names import namespace_name
 from cluster.network.kernel import namespaces
 from cluster.network.names import dns_message

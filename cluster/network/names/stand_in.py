@@ -14,7 +14,7 @@ from pathlib import Path
 from typing import Final
 
 from cluster.errors import FatalStorageError
-from cluster.model.network_view import NodeView
+from cluster.model.networks.network_view import NodeView
 from cluster.network import stored_state
 from cluster.network.names.dns_server import DnsServer
 from cluster.runtime.task_group import TaskGroup

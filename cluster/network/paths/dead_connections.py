@@ -10,8 +10,8 @@ from collections.abc import Iterable, Iterator, Set
 from typing import NamedTuple
 
 from cluster.model.ids import TaskId
-from cluster.model.network_view import NodeView, TaskEndpoint
-from cluster.model.reach import SHORT_SILENCE_S
+from cluster.model.networks.network_view import NodeView, TaskEndpoint
+from cluster.model.networks.reach import SHORT_SILENCE_S
 from cluster.network.balancing.balancer import OpenConnection
 from cluster.network.engine_endpoint import EngineEndpoint
 from cluster.network.kernel import tcp_resets

@@ -11,7 +11,7 @@ import socket
 from collections.abc import Callable
 from typing import Final
 
-from cluster.model.network_view import NodeView
+from cluster.model.networks.network_view import NodeView
 from cluster.network.device_names import namespace_name
 from cluster.network.kernel import namespaces
 from cluster.network.paths.usable_view import Observations, paths_to_watch, reach_of

@@ -15,10 +15,10 @@ from typing import NamedTuple
 
 from msgspec.structs import replace
 
-from cluster.model.encryption import is_encrypted
 from cluster.model.ids import TaskId
-from cluster.model.network_view import NetworkView, NodeView, TaskEndpoint
-from cluster.model.reach import MAX_BAD_PATHS, BadPath, Reach
+from cluster.model.networks.encryption import is_encrypted
+from cluster.model.networks.network_view import NetworkView, NodeView, TaskEndpoint
+from cluster.model.networks.reach import MAX_BAD_PATHS, BadPath, Reach
 from cluster.network.paths.quality import NodePath
 
 

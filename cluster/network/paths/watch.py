@@ -11,10 +11,10 @@ from typing import Final, NamedTuple
 
 from msgspec.structs import replace
 
-from cluster.model.diagnosis import DiagnosisOrder
 from cluster.model.ids import TaskId
-from cluster.model.network_view import NodeView
-from cluster.model.reach import SHORT_SILENCE_S
+from cluster.model.messages.diagnosis import DiagnosisOrder
+from cluster.model.networks.network_view import NodeView
+from cluster.model.networks.reach import SHORT_SILENCE_S
 from cluster.network.device_names import namespace_name
 from cluster.network.kernel import namespaces
 from cluster.network.kernel.netlink import Netlink

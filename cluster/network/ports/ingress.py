@@ -14,8 +14,8 @@ from contextlib import suppress
 from msgspec.structs import replace
 
 from cluster.errors import InvalidArgument
-from cluster.model.network_view import IngressView, NodeView
-from cluster.model.port_guard import PortGuard
+from cluster.model.networks.network_view import IngressView, NodeView
+from cluster.model.networks.port_guard import PortGuard
 from cluster.network.balancing.balancer_rules import without_table
 from cluster.network.balancing.half_open_connections import HalfOpenConnections
 from cluster.network.device_names import (

@@ -21,7 +21,7 @@ from collections.abc import Iterable, Mapping
 import msgspec
 from msgspec.structs import replace
 
-from cluster.model.network_view import NEIGHBOURS, IngressView, NodeView, backends_in
+from cluster.model.networks.network_view import NEIGHBOURS, IngressView, NodeView, backends_in
 from cluster.network.balancing.balancer_rules import (
     Chain,
     Chains,

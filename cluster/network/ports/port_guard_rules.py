@@ -14,7 +14,7 @@ import ipaddress
 from collections.abc import Collection, Iterable, Iterator
 from typing import Final, NamedTuple
 
-from cluster.model.port_guard import PortGuard
+from cluster.model.networks.port_guard import PortGuard
 from cluster.network.device_names import TABLE, UPLINK_HOST
 from cluster.network.ports.preview_rules import PREVIEW_DSCP
 from stack.engine_api.extensions import CLUSTER_SOURCE

@@ -15,8 +15,8 @@ from typing import Final
 import msgspec
 
 from cluster.errors import FailedPrecondition, FatalStorageError, Unavailable
-from cluster.model.network_view import NodeView
-from cluster.model.port_guard import ContainerGuards, PortGuard
+from cluster.model.networks.network_view import NodeView
+from cluster.model.networks.port_guard import ContainerGuards, PortGuard
 from cluster.network.kernel.nftables import Nftables, RulesError
 from cluster.network.ports.ingress_rules import PortRule
 from cluster.network.ports.port_guard_rules import GUARD_TABLE, WITHOUT_GUARDS, render_guards

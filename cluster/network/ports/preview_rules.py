@@ -12,7 +12,7 @@ The rules compare with literals, as a packet can find a replaced set empty.
 
 from typing import Final, NamedTuple
 
-from cluster.model.network_view import IngressView, NodeView
+from cluster.model.networks.network_view import IngressView, NodeView
 from cluster.network.device_names import TABLE
 
 PREVIEW_DSCP: Final = 3

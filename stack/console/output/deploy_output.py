@@ -32,8 +32,8 @@ from stack.deploy.events import (
     failure_lines,
     line_of,
 )
-from stack.deploy.failure_details import failure_events
 from stack.deploy.poller import Poller
+from stack.deploy.waiting.failure_details import failure_events
 from stack.engine.client import EngineClient
 from stack.errors import NotConverged, StackError
 

@@ -11,8 +11,8 @@ from stack.console.command_context import print_warnings
 from stack.console.output.rows import is_table, table_columns
 from stack.console.output.tables import Listing, age, short_id
 from stack.console.terminal import one_line, say
-from stack.deploy.schedule_status import is_scheduled, schedule_line
-from stack.deploy.task_status import task_warnings
+from stack.deploy.waiting.schedule_status import is_scheduled, schedule_line
+from stack.deploy.waiting.task_status import task_warnings
 from stack.engine.client import EngineClient
 from stack.engine.payloads import Json, Service, ServiceStatus, Task, node_name
 from stack.engine_api.well_known import EXTENSION_LABEL

@@ -7,9 +7,9 @@ from typing import Final
 from stack.console.command_context import if_unsupported, print_warnings
 from stack.console.terminal import say
 from stack.console.volume_jobs import follow_job
-from stack.deploy.converge import converge, list_ended
 from stack.deploy.options import WaitOptions
 from stack.deploy.poller import Poller
+from stack.deploy.waiting.converge import converge, list_ended
 from stack.engine.client import EngineClient
 from stack.engine.payloads import Json, node_name
 from stack.errors import NotConverged, StackError

@@ -10,7 +10,7 @@ from stack.console.output.tables import Listing, format_options
 from stack.console.service_names import find_service
 from stack.console.terminal import say
 from stack.deploy.job_triggers import check_may_run, is_manual_job
-from stack.deploy.schedule_status import is_scheduled, moment, outcome, schedule_line
+from stack.deploy.waiting.schedule_status import is_scheduled, moment, outcome, schedule_line
 from stack.engine.client import EngineClient
 from stack.engine.payloads import Json, Service
 from stack.engine_api.docker_phrases import NON_ZERO_EXIT

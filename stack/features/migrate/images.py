@@ -9,8 +9,8 @@ from contextlib import closing
 import msgspec
 
 from stack.console.terminal import say
-from stack.deploy.image_digests import Distribution, image_of, short_name
-from stack.deploy.plan import ObservedStack
+from stack.deploy.images.image_digests import Distribution, image_of, short_name
+from stack.deploy.planning.plan import ObservedStack
 from stack.engine.client import EngineClient
 from stack.engine.local_engine import LocalEngine
 from stack.engine.payloads import Json

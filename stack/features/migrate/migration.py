@@ -13,8 +13,8 @@ from stack.console.command_context import print_warnings
 from stack.console.confirmation import confirm
 from stack.console.output.deploy_output import Output
 from stack.console.terminal import say
-from stack.deploy.converge import converge, list_ended
 from stack.deploy.options import WaitOptions
+from stack.deploy.waiting.converge import converge, list_ended
 from stack.engine.client import EngineClient
 from stack.engine.payloads import Node
 from stack.engine_api import proxy

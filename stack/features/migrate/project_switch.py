@@ -11,10 +11,10 @@ from stack.compose.path_choices import PathChoices
 from stack.compose.types import Network
 from stack.console.command_context import print_warnings
 from stack.console.output.deploy_output import Output
+from stack.deploy.data.path_table import check_take_overs, take_over
 from stack.deploy.deployment import Deployment, DeployOptions
-from stack.deploy.image_digests import Distribution
+from stack.deploy.images.image_digests import Distribution
 from stack.deploy.options import StackOptions, WaitOptions
-from stack.deploy.path_table import check_take_overs, take_over
 from stack.deploy.poller import Poller
 from stack.deploy.trial import try_stack
 from stack.engine.client import EngineClient

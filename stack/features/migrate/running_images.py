@@ -11,7 +11,7 @@ import shlex
 from collections.abc import Iterator, Sequence
 from typing import Final
 
-from stack.deploy.image_digests import short_name
+from stack.deploy.images.image_digests import short_name
 from stack.engine.payloads import Json
 from stack.features.migrate.facts import Facts
 from stack.hosts.host import Host

@@ -12,11 +12,11 @@ from stack.compose.types import Network
 from stack.console.command_context import print_warnings
 from stack.console.output.deploy_output import Output
 from stack.console.terminal import say
-from stack.deploy.converge import list_ended
-from stack.deploy.deployment_status import last_rollout
 from stack.deploy.poller import INTERVAL_S, Poller
-from stack.deploy.proxy_delivery import specs_of, wait_for_routes
-from stack.deploy.rollout import RolloutWatch
+from stack.deploy.waiting.converge import list_ended
+from stack.deploy.waiting.deployment_status import last_rollout
+from stack.deploy.waiting.proxy_delivery import specs_of, wait_for_routes
+from stack.deploy.waiting.rollout import RolloutWatch
 from stack.errors import NotConverged, RolledBack, StackError
 from stack.features.migrate import (
     anonymous_data,

@@ -10,7 +10,7 @@ from collections.abc import Iterator, Sequence
 from stack.console.terminal import say
 from stack.deploy.lease import StackLease, author
 from stack.deploy.poller import Poller
-from stack.deploy.removal import remove_stack
+from stack.deploy.stopping.removal import remove_stack
 from stack.engine.client import EngineClient
 from stack.engine.connection import Connection
 from stack.errors import NotFound, StackError

@@ -29,7 +29,7 @@ from stack.deploy.deployment import Deployment, DeployOptions
 from stack.deploy.events import WarningEvent
 from stack.deploy.options import WaitOptions
 from stack.deploy.poller import Poller
-from stack.deploy.proxy_delivery import wait_for_files
+from stack.deploy.waiting.proxy_delivery import wait_for_files
 from stack.engine.client import EngineClient
 from stack.engine.payloads import Json
 from stack.engine_api.dns_challenge import parse_dns_settings

@@ -16,7 +16,7 @@ from urllib.parse import urlencode, urlsplit
 from urllib.request import Request, urlopen
 
 from stack.console.terminal import show_progress
-from stack.deploy.image_digests import short_name
+from stack.deploy.images.image_digests import short_name
 from stack.engine.registry_logins import DOCKER_HUB, RegistryLogins, registry_of
 from stack.engine.tls_context import client_context
 

@@ -17,8 +17,8 @@ from threading import Lock
 from typing import BinaryIO, Final
 
 from stack.console.output.tables import short_id
-from stack.deploy.build import UNKNOWN_DIGEST
-from stack.deploy.image_digests import Distribution
+from stack.deploy.building.build import UNKNOWN_DIGEST
+from stack.deploy.images.image_digests import Distribution
 from stack.engine.client import EngineClient
 from stack.engine.local_engine import LocalEngine
 from stack.engine.payloads import Json

@@ -3,7 +3,7 @@
 Two builds of one source have different digests, if only for the dates of their files. So
 `stack.features.registry.push` asks here, and names the running image as the new build if
 `image_content` finds no difference. Otherwise the user gets a warning, unless the project has
-changed the build's inputs (`stack.deploy.build_inputs`).
+changed the build's inputs (`stack.deploy.building.build_inputs`).
 
 The running image is read from the manager, so it does not matter which client has pushed it.
 """
@@ -17,11 +17,11 @@ from typing import IO, Final, NamedTuple
 
 from stack.compose.builds import Build
 from stack.compose.loader import Loaded
-from stack.deploy.build_inputs import inputs_digest
-from stack.deploy.image_digests import image_of
-from stack.deploy.moved_tags import with_data
-from stack.deploy.pulled_tags import tag_of
-from stack.deploy.step_images import step_specs
+from stack.deploy.building.build_inputs import inputs_digest
+from stack.deploy.images.image_digests import image_of
+from stack.deploy.images.moved_tags import with_data
+from stack.deploy.images.pulled_tags import tag_of
+from stack.deploy.planning.step_images import step_specs
 from stack.engine.client import EngineClient
 from stack.engine_api.wording import name_some
 from stack.errors import StackError, reason_of

@@ -14,9 +14,9 @@ from io import BytesIO
 from typing import NamedTuple
 
 from stack.console.terminal import show_progress
-from stack.deploy.image_digests import image_of
-from stack.deploy.plan import Step
-from stack.deploy.step_images import step_specs
+from stack.deploy.images.image_digests import image_of
+from stack.deploy.planning.plan import Step
+from stack.deploy.planning.step_images import step_specs
 from stack.engine.client import EngineClient
 from stack.engine.payloads import Json
 from stack.engine_api.attestations import attested_digest

@@ -16,14 +16,14 @@ from stack.console.project import ProjectOptions
 from stack.console.project_choice import root_option, stack_here
 from stack.console.service_names import find_service, namesakes, service_called
 from stack.console.terminal import say
-from stack.deploy.image_digests import (
+from stack.deploy.images.image_digests import (
     Distribution,
     image_of,
     pusher_lookup,
     registry_lookup,
     with_digest,
 )
-from stack.deploy.pull_policy import Pull
+from stack.deploy.images.pull_policy import Pull
 from stack.engine.client import EngineClient
 from stack.engine.payloads import Json, Service
 from stack.engine_api.extensions import dependencies_of

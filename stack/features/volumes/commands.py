@@ -16,7 +16,7 @@ from stack.console.confirmation import confirm, yes_option
 from stack.console.output import tables
 from stack.console.output.rows import table_columns
 from stack.console.terminal import say
-from stack.deploy.front_warnings import front_warnings
+from stack.deploy.draining.front_warnings import front_warnings
 from stack.engine.client import EngineClient
 from stack.engine.payloads import Json
 from stack.engine_api.anonymous_volumes import TARGET_LABEL, is_anonymous

@@ -29,9 +29,9 @@ from stack.console.files import whole_file
 from stack.console.site_waits import wait_for_sites
 from stack.console.terminal import say
 from stack.console.volume_jobs import data_job, print_steps
-from stack.deploy.front_warnings import front_warnings
+from stack.deploy.data.volume_upload import send_archive
+from stack.deploy.draining.front_warnings import front_warnings
 from stack.deploy.poller import INTERVAL_S, Poller
-from stack.deploy.volume_upload import send_archive
 from stack.engine.client import EngineClient
 from stack.engine.engine_volumes import engine_archives
 from stack.engine.payloads import Json

@@ -18,7 +18,7 @@ from pathlib import Path
 import pytest
 import yaml
 
-from stack.deploy.swarm_secrets import READER_IMAGE
+from stack.deploy.secrets.swarm_secrets import READER_IMAGE
 from tests.support.github_action import Job, run_action
 from tests.support.typed_commands import blocks, replaced
 from tools.lab.cluster import MANAGER, Cluster, wait_for

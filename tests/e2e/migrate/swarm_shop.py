@@ -10,7 +10,7 @@ import json
 import shlex
 from pathlib import Path
 
-from stack.deploy.swarm_secrets import READER_IMAGE
+from stack.deploy.secrets.swarm_secrets import READER_IMAGE
 from tests.e2e.hosts.rebooted_site import STACK
 from tools.lab.cluster import wait_for
 from tools.lab.host import ROOT, run

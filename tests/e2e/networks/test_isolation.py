@@ -21,7 +21,7 @@ import msgspec
 import pytest
 
 from cluster.daemon.interpreter.process_settings import raise_file_limit
-from cluster.model.network_view import IngressView
+from cluster.model.networks.network_view import IngressView
 from cluster.network.device_names import UPLINK_HOST_ADDRESS, UPLINK_INSIDE_ADDRESS
 from cluster.network.kernel import namespaces
 from cluster.network.ports.ingress_rules import PortRule, plan_ports

@@ -9,7 +9,7 @@ from pathlib import Path
 import pytest
 
 from cluster.model.ids import ServiceId
-from cluster.model.network_view import PublishedPort, ServiceEndpoint
+from cluster.model.networks.network_view import PublishedPort, ServiceEndpoint
 from tools.workloads.data_plane import INGRESS, PORT, DataPlane, Net, data_plane
 
 TEST_LIMIT_S = 900  # against tests that hang; the first one waits for the hosts as well

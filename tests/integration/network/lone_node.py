@@ -8,7 +8,7 @@ from pathlib import Path
 import msgspec
 
 from cluster.model.ids import NetworkId, ServiceId
-from cluster.model.network_view import (
+from cluster.model.networks.network_view import (
     IngressView,
     NetworkView,
     NodeView,

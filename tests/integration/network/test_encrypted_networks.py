@@ -11,8 +11,8 @@ import pytest
 from msgspec.structs import replace
 
 from cluster.ca.wireguard_key import new_node_key
-from cluster.model.encryption import ENCRYPTED_VNI, USER_SPACE
-from cluster.model.network_view import NodeView
+from cluster.model.networks.encryption import ENCRYPTED_VNI, USER_SPACE
+from cluster.model.networks.network_view import NodeView
 from cluster.network.device_names import namespace_name, tunnel_address, tunnel_mac
 from tests.support.canary import Stream, echoing, listening, streaming
 from tools.workloads.data_plane import PYTHON, DataPlane, Net, eventually

@@ -16,7 +16,7 @@ ip route add default via 2001:db8:1::fe
 """
 
 COMPARE = """
-from cluster.model.diagnosis import DiagnosisOrder, OpenPort
+from cluster.model.messages.diagnosis import DiagnosisOrder, OpenPort
 from cluster.network.firewall.firewall_bypass import bypassed_firewalls
 ports = (
     OpenPort(protocol="tcp", port=80),

@@ -4,7 +4,7 @@ import socket
 from contextlib import ExitStack
 
 from cluster.model.ids import ServiceId
-from cluster.model.network_view import PublishedPort
+from cluster.model.networks.network_view import PublishedPort
 from cluster.network.kernel import namespaces
 from tools.lab.host import running
 from tools.workloads.data_plane import PYTHON, DataPlane, eventually

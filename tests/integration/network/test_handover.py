@@ -3,7 +3,7 @@
 import pytest
 from msgspec.structs import replace
 
-from cluster.model.network_view import ServiceEndpoint
+from cluster.model.networks.network_view import ServiceEndpoint
 from tools.workloads.data_plane import INGRESS, PORT, PYTHON
 
 FRONT = "frontnet00"

@@ -9,7 +9,7 @@ from typing import Any
 import pytest
 
 from cluster.model.ids import ServiceId
-from cluster.model.network_view import PublishedPort
+from cluster.model.networks.network_view import PublishedPort
 from tools.workloads.data_plane import PORT, PROBE, PYTHON, DataPlane, eventually
 from tools.workloads.held_connection import holding
 

@@ -18,7 +18,7 @@ from msgspec.structs import replace
 
 from cluster.daemon.interpreter.process_settings import raise_file_limit
 from cluster.model.ids import ServiceId
-from cluster.model.network_view import PublishedPort, ServiceEndpoint
+from cluster.model.networks.network_view import PublishedPort, ServiceEndpoint
 from cluster.network.kernel import namespaces
 from cluster.network.ports.port_relay import MAX_CONNECTIONS, MAX_CONNECTIONS_OF_CLIENT, MAX_FLOWS
 from tools.lab.host import running

@@ -9,7 +9,7 @@ from collections.abc import Iterator
 import pytest
 
 from cluster.model.ids import ServiceId
-from cluster.model.network_view import PublishedPort, ServiceEndpoint
+from cluster.model.networks.network_view import PublishedPort, ServiceEndpoint
 from tools.lab.host import run
 from tools.workloads.data_plane import INGRESS, PORT, PROBE, PYTHON, DataPlane, eventually
 

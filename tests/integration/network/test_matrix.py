@@ -9,10 +9,10 @@ from dataclasses import dataclass
 import pytest
 from msgspec.structs import replace
 
-from cluster.model.encryption import ENCRYPTED_VNI
 from cluster.model.ids import ServiceId
-from cluster.model.ipv6 import Ipv6Subnet
-from cluster.model.network_view import ServiceEndpoint
+from cluster.model.networks.encryption import ENCRYPTED_VNI
+from cluster.model.networks.ipv6 import Ipv6Subnet
+from cluster.model.networks.network_view import ServiceEndpoint
 from tools.workloads.data_plane import PORT, PROBE, PYTHON, DataPlane, Net, eventually
 
 KINDS = [f"{ip}-{way}" for ip in ("ipv4", "ipv6", "both") for way in ("plain", "encrypted")]

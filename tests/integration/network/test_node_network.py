@@ -17,7 +17,7 @@ import pytest
 from cluster.daemon.install.network_leftovers import remove_iptables_rules
 from cluster.errors import NotFound
 from cluster.model.ids import NetworkId, NodeId, TaskId
-from cluster.model.network_view import (
+from cluster.model.networks.network_view import (
     NetworkView,
     NodeView,
     PeerNode,

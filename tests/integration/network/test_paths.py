@@ -5,7 +5,7 @@ import time
 import pytest
 from msgspec.structs import replace
 
-from cluster.model.reach import SHORT_SILENCE_S
+from cluster.model.networks.reach import SHORT_SILENCE_S
 from cluster.network.paths.quality import ROUND_S
 from tools.lab.faults import blocked_tunnels
 from tools.workloads.data_plane import PORT, eventually

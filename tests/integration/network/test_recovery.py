@@ -7,7 +7,7 @@ import msgspec
 import pytest
 
 from cluster.model.ids import ServiceId
-from cluster.model.network_view import NEIGHBOURS, PublishedPort
+from cluster.model.networks.network_view import NEIGHBOURS, PublishedPort
 from cluster.network.device_names import TABLE
 from tests.integration.network.plain_containers import plain_container
 from tools.workloads.data_plane import PORT, DataPlane, Net, eventually

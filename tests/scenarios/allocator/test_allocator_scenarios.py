@@ -5,8 +5,8 @@ from pathlib import Path
 import pytest
 
 from cluster.allocator.allocate import Allocator
-from cluster.model.task import Task
-from cluster.model.task_state import TaskState
+from cluster.model.tasks.task import Task
+from cluster.model.tasks.task_state import TaskState
 from tests.support.datadriven import Command, run_file
 from tools.support.builders import counting_ids, make_service, make_state, make_task, seconds
 

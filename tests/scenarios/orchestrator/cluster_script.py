@@ -5,7 +5,7 @@ from __future__ import annotations
 import json
 
 from cluster.errors import ClusterError
-from cluster.model.service import (
+from cluster.model.services.service import (
     GlobalJobMode,
     ReplicatedJobMode,
     ReplicatedMode,
@@ -13,7 +13,7 @@ from cluster.model.service import (
     ServiceMode,
     UpdateConfig,
 )
-from cluster.model.task import Task
+from cluster.model.tasks.task import Task
 from cluster.model.units import SECOND_NS
 from cluster.orchestrator.dependencies import unmet_dependencies
 from stack.engine_api.extensions import PreStartStep

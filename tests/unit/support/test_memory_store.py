@@ -7,7 +7,7 @@ import pytest
 from cluster.errors import NotLeader
 from cluster.model.ids import NodeId
 from cluster.model.meta import Meta
-from cluster.model.node import Node, NodeSpec
+from cluster.model.nodes.node import Node, NodeSpec
 from cluster.store.change import Created, Deleted
 from cluster.store.transaction import ClusterStore
 from tests.support.memory_store import MemoryStore

@@ -23,12 +23,12 @@ from cluster.features.backups.rules.lost_volumes import lost_with
 from cluster.features.volumes.leader.control import VolumeControl
 from cluster.features.volumes.leader.transfers import Report
 from cluster.locality.homes import check_free
-from cluster.model.backup_pin import Occasion
 from cluster.model.ids import NewId
-from cluster.model.node import Node
+from cluster.model.nodes.node import Node
 from cluster.model.stack import StackRevision
 from cluster.model.token import DeployToken
 from cluster.model.units import Timestamp
+from cluster.model.volumes.backup_pin import Occasion
 from cluster.runtime.clock import Clock
 from cluster.store.state import ClusterState
 from cluster.store.transaction import ClusterStore

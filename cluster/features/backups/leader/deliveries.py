@@ -31,8 +31,8 @@ from cluster.features.volumes.leader.pipes import (
 from cluster.features.volumes.leader.transfers import Report
 from cluster.features.volumes.steps import MAKES_ROOM, Push
 from cluster.model.ids import NodeId
-from cluster.model.node import Node
-from cluster.model.volume import (
+from cluster.model.nodes.node import Node
+from cluster.model.volumes.volume import (
     BLOCKS_FEATURE,
     STACK_BACKUPS_FEATURE,
     VolumeBackup,

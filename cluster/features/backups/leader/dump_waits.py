@@ -8,9 +8,9 @@ from cluster.errors import FailedPrecondition
 from cluster.features.backups.rules import groups
 from cluster.features.backups.rules.lost_volumes import users_of
 from cluster.features.volumes.leader.transfers import Report
-from cluster.model.node import Node
-from cluster.model.task import Task
-from cluster.model.volume_mounts import volumes_of
+from cluster.model.nodes.node import Node
+from cluster.model.tasks.task import Task
+from cluster.model.tasks.volume_mounts import volumes_of
 from cluster.store.state import ClusterState
 from cluster.store.transaction import ClusterStore
 

@@ -34,9 +34,9 @@ from cluster.features.volumes.leader.pipes import NODE_TIMEOUT_S, TRANSFER_TIMEO
 from cluster.features.volumes.steps import Freeze, KeepMirror, Measure, TransferStep
 from cluster.locality.homes import check_free, homes_of
 from cluster.model.ids import NewId, NodeId
-from cluster.model.node import Node
+from cluster.model.nodes.node import Node
 from cluster.model.units import SECOND_NS, Timestamp
-from cluster.model.volume import (
+from cluster.model.volumes.volume import (
     BACKUPS_FEATURE,
     BackupPause,
     FrozenVolume,

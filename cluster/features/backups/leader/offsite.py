@@ -40,12 +40,12 @@ from cluster.features.backups.rules.plans import error_text
 from cluster.features.registry.storage.image_store import ImageStore
 from cluster.features.volumes.leader.control import VolumeControl
 from cluster.features.volumes.leader.transfers import Report
-from cluster.model.offsite import (
+from cluster.model.units import Timestamp
+from cluster.model.volumes.offsite import (
     CLUSTER,
     Offsite,
     OffsiteSnapshot,
 )
-from cluster.model.units import Timestamp
 from cluster.replication.backup_file import encrypt_backup
 from cluster.runtime.clock import Clock
 from cluster.runtime.log import log

@@ -17,11 +17,11 @@ from cluster.features.backups.rules.offsite_retention import (
     unkept_snapshots,
 )
 from cluster.features.volumes.leader.transfers import Report
-from cluster.model.offsite import (
+from cluster.model.units import SECOND_NS, Timestamp
+from cluster.model.volumes.offsite import (
     CLUSTER,
     Offsite,
 )
-from cluster.model.units import SECOND_NS, Timestamp
 from cluster.runtime.clock import Clock
 from cluster.store.transaction import ClusterStore
 

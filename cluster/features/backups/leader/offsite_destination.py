@@ -11,8 +11,8 @@ from cluster.errors import ClusterError, FailedPrecondition
 from cluster.features.backups import steps
 from cluster.features.backups.leader.repositories import Repositories
 from cluster.features.backups.rules import offsite as rules
-from cluster.model.node import Node
-from cluster.model.offsite import (
+from cluster.model.nodes.node import Node
+from cluster.model.volumes.offsite import (
     CLUSTER,
     Destination,
     Offsite,

@@ -21,14 +21,14 @@ from cluster.features.volumes.leader.control import VolumeControl
 from cluster.features.volumes.leader.transfers import Report
 from cluster.locality.homes import homes_of
 from cluster.locality.restored import await_reports
-from cluster.model.node import Node
-from cluster.model.offsite import (
+from cluster.model.nodes.node import Node
+from cluster.model.units import Timestamp
+from cluster.model.volumes.offsite import (
     CLUSTER,
     SNAPSHOT_ID_CHARACTERS,
     Destination,
     OffsiteSnapshot,
 )
-from cluster.model.units import Timestamp
 from cluster.replication.backup_file import decrypt_backup
 from cluster.store.state import ClusterState
 from cluster.store.transaction import ClusterStore, Transaction

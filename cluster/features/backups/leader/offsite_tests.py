@@ -24,10 +24,10 @@ from cluster.features.volumes.leader.pipes import NODE_TIMEOUT_S
 from cluster.features.volumes.leader.transfers import Report
 from cluster.features.volumes.steps import Measure
 from cluster.model.ids import NewId
-from cluster.model.node import Node
-from cluster.model.offsite import SNAPSHOT_ID_CHARACTERS, Saved
+from cluster.model.nodes.node import Node
 from cluster.model.units import SECOND_NS
-from cluster.model.volume import Measures, RestoreTest
+from cluster.model.volumes.offsite import SNAPSHOT_ID_CHARACTERS, Saved
+from cluster.model.volumes.volume import Measures, RestoreTest
 from cluster.runtime.clock import Clock
 from cluster.runtime.computation import compute
 from cluster.runtime.log import log

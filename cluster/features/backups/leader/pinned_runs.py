@@ -16,11 +16,11 @@ from cluster.features.backups.rules import data_rollbacks, deployments, pins
 from cluster.features.backups.rules.groups import group_of, volumes_in
 from cluster.features.backups.rules.stack_runs import peers_of
 from cluster.features.volumes.leader.transfers import Report
-from cluster.model.backup_pin import BackupPin, Occasion
-from cluster.model.cron import time_text
 from cluster.model.ids import NewId
+from cluster.model.services.cron import time_text
 from cluster.model.stack import StackRevision
 from cluster.model.units import SECOND_NS, Timestamp, after
+from cluster.model.volumes.backup_pin import BackupPin, Occasion
 from cluster.runtime.clock import Clock
 from cluster.store.formats import format_of
 from cluster.store.transaction import ClusterStore

@@ -25,7 +25,7 @@ from cluster.features.volumes.leader.control import VolumeControl
 from cluster.features.volumes.leader.transfers import Report
 from cluster.features.volumes.rules import lack_of_room
 from cluster.locality.homes import homes_of
-from cluster.model.node import Node
+from cluster.model.nodes.node import Node
 from cluster.model.stack import Preview
 from cluster.model.token import DeployToken
 from cluster.store.transaction import ClusterStore

@@ -30,10 +30,10 @@ from cluster.features.volumes.leader.host_directories import leave_directory
 from cluster.features.volumes.leader.transfers import Report
 from cluster.locality.homes import home_node, homes_of, left_volumes, set_home
 from cluster.model.audit import CLUSTER_ITSELF
-from cluster.model.node import Node
+from cluster.model.nodes.node import Node
 from cluster.model.units import Timestamp
-from cluster.model.volume_failover import Failover
-from cluster.model.volume_recovery import Lease, LeftVolume
+from cluster.model.volumes.volume_failover import Failover
+from cluster.model.volumes.volume_recovery import Lease, LeftVolume
 from cluster.runtime.clock import Clock
 from cluster.runtime.log import log
 from cluster.runtime.task_group import TaskGroup, run_beside

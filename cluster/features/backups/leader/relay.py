@@ -24,7 +24,7 @@ from cluster.features.backups.leader.repository_files import RepositoryFiles, op
 from cluster.features.backups.node.relay import Head, receive_body, send_message
 from cluster.features.backups.node.restic import STALL_S, Restic, is_snapshot
 from cluster.features.volumes.node.files import in_thread
-from cluster.model.offsite import Destination, OffsiteSnapshot
+from cluster.model.volumes.offsite import Destination, OffsiteSnapshot
 from cluster.rpc.running_request import RunningRequest
 
 SCRATCH: Final = "relay"

@@ -31,9 +31,9 @@ from cluster.features.volumes.leader.pipes import (
 from cluster.features.volumes.leader.transfers import Report
 from cluster.features.volumes.steps import MAKES_ROOM, MakeRoom, Measure
 from cluster.model.audit import CLUSTER_ITSELF
-from cluster.model.node import Node
+from cluster.model.nodes.node import Node
 from cluster.model.units import Timestamp
-from cluster.model.volume import (
+from cluster.model.volumes.volume import (
     EXTRAS_FEATURE,
     Measures,
     VolumeBackup,

@@ -22,9 +22,9 @@ from cluster.features.backups.rules.anonymous import anonymous_with
 from cluster.features.backups.rules.groups import BackupGroup, by_run, volumes_in
 from cluster.features.backups.rules.snapshot_restores import choose_for_peers
 from cluster.features.volumes.leader.pipes import TRANSFER_TIMEOUT_S
-from cluster.model.node import Node
-from cluster.model.offsite import CLUSTER, Destination, Offsite, OffsiteSnapshot
+from cluster.model.nodes.node import Node
 from cluster.model.units import Timestamp
+from cluster.model.volumes.offsite import CLUSTER, Destination, Offsite, OffsiteSnapshot
 from cluster.store.transaction import ClusterStore
 
 

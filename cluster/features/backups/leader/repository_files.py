@@ -15,7 +15,7 @@ from cluster.features.backups.node.restic import Restic, messages_in
 from cluster.features.volumes.node.child_process import ChildProcess
 from cluster.features.volumes.node.confinement import DIRECTORY, closed_directory, path_of
 from cluster.features.volumes.node.files import in_thread
-from cluster.model.offsite import Destination
+from cluster.model.volumes.offsite import Destination
 from cluster.system.durable_files import TEMPORARY_SUFFIX, replace_file
 
 T = TypeVar("T")

@@ -33,12 +33,12 @@ from cluster.features.volumes.steps import Remove
 from cluster.locality.homes import check_free
 from cluster.locality.replaced_data import note_copy
 from cluster.locality.restored import check_certain
-from cluster.model.backup_pin import RESTING_PREFIX, BackupPin
 from cluster.model.ids import NewId
-from cluster.model.node import Node
+from cluster.model.nodes.node import Node
 from cluster.model.stack import archived_name
 from cluster.model.units import after
-from cluster.model.volume import VolumeBackup
+from cluster.model.volumes.backup_pin import RESTING_PREFIX, BackupPin
+from cluster.model.volumes.volume import VolumeBackup
 from cluster.runtime.clock import Clock
 from cluster.runtime.log import log
 from cluster.runtime.task_group import TaskGroup, unavailable_after

@@ -26,8 +26,8 @@ from cluster.features.backups.rules.restore_room import DiskNeeds, Need, mirrors
 from cluster.features.volumes.leader.pipes import NODE_TIMEOUT_S
 from cluster.features.volumes.steps import Measure
 from cluster.model.ids import NodeId
-from cluster.model.node import Node
-from cluster.model.volume import Measures
+from cluster.model.nodes.node import Node
+from cluster.model.volumes.volume import Measures
 from cluster.runtime.log import log
 from cluster.runtime.task_group import unavailable_after
 from cluster.store.transaction import ClusterStore

@@ -38,10 +38,10 @@ from cluster.features.backups.rules.restore_tests import (
 from cluster.features.volumes.leader.pipes import TRANSFER_TIMEOUT_S
 from cluster.features.volumes.leader.transfers import Report
 from cluster.model.ids import NewId
-from cluster.model.node import Node
-from cluster.model.restore_test import RestoreTestOrder, RestoreTestResult
-from cluster.model.service import Service
-from cluster.model.volume import RestoreTest
+from cluster.model.messages.restore_test import RestoreTestOrder, RestoreTestResult
+from cluster.model.nodes.node import Node
+from cluster.model.services.service import Service
+from cluster.model.volumes.volume import RestoreTest
 from cluster.runtime.clock import Clock
 from cluster.runtime.computation import compute
 from cluster.runtime.log import log

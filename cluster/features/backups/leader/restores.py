@@ -44,9 +44,9 @@ from cluster.features.volumes.leader.transfers import Report
 from cluster.locality.homes import homes_of, set_home
 from cluster.locality.left_volumes import LEFT_FORMAT
 from cluster.model.ids import NodeId
-from cluster.model.node import Node
+from cluster.model.nodes.node import Node
 from cluster.model.units import Timestamp
-from cluster.model.volume import VolumeBackup, VolumeHome
+from cluster.model.volumes.volume import VolumeBackup, VolumeHome
 from cluster.store.formats import use_format
 from cluster.store.state import ClusterState
 from cluster.store.transaction import ClusterStore, Transaction

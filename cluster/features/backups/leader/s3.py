@@ -17,7 +17,7 @@ from xml.etree import ElementTree as ET
 import aiohttp
 from yarl import URL
 
-from cluster.model.offsite import Destination
+from cluster.model.volumes.offsite import Destination
 from cluster.system.outside_tls import client_context
 
 _RETRY_AFTER_S: Final = (0, 1, 3, 9)  # the pause before each attempt of a request

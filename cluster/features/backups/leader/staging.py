@@ -21,9 +21,9 @@ from cluster.features.backups.rules.restore_plan import (
 from cluster.features.volumes.leader.pipes import pipe, silence_limit_s
 from cluster.features.volumes.leader.transfers import Report
 from cluster.features.volumes.steps import Clean, Stage, TransferStep
-from cluster.model.node import Node
-from cluster.model.offsite import SNAPSHOT_ID_CHARACTERS
-from cluster.model.volume import STACK_BACKUPS_FEATURE, VolumeBackup
+from cluster.model.nodes.node import Node
+from cluster.model.volumes.offsite import SNAPSHOT_ID_CHARACTERS
+from cluster.model.volumes.volume import STACK_BACKUPS_FEATURE, VolumeBackup
 from cluster.store.transaction import ClusterStore
 from stack.engine_api.phrases import IS_DAMAGED
 

@@ -17,7 +17,7 @@ from cluster.features.backups.rules.groups import group_of, owner_of
 from cluster.features.backups.rules.stack_runs import peers_of
 from cluster.features.volumes.leader.transfers import Report
 from cluster.model.ids import NodeId
-from cluster.model.node import Node
+from cluster.model.nodes.node import Node
 from cluster.store.transaction import ClusterStore
 from stack.engine_api.wording import counted
 

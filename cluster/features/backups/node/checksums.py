@@ -22,7 +22,7 @@ from cluster.features.backups.node import segments
 from cluster.features.volumes.node.confinement import closed_directory, path_of
 from cluster.features.volumes.node.files import next_data, walk
 from cluster.model.units import SECOND_NS
-from cluster.model.volume import BLOCKWISE
+from cluster.model.volumes.volume import BLOCKWISE
 from cluster.system.durable_files import closing_descriptor
 
 Known = Mapping[bytes, bytes]

@@ -28,7 +28,7 @@ from cluster.features.backups.rules.extra_room import giving_way
 from cluster.features.volumes.node.files import in_thread, room_at
 from cluster.features.volumes.node.mirror import can_clone
 from cluster.model.ids import VOLUME_NAME
-from cluster.model.volume import VolumeBackup
+from cluster.model.volumes.volume import VolumeBackup
 from cluster.runtime.log import log
 from cluster.system.durable_files import replace_file
 

@@ -21,10 +21,10 @@ from cluster.features.backups.rules.anonymous import mount_above
 from cluster.features.volumes.node import files
 from cluster.features.volumes.node.pending_dumps import staged_dump
 from cluster.locality.policies import policies_of
-from cluster.model.hooks import HookResult
-from cluster.model.task import Task
-from cluster.model.volume import DUMP_FILE, PENDING_DUMP
-from cluster.model.volume_mounts import mounts_of, volumes_of
+from cluster.model.tasks.hooks import HookResult
+from cluster.model.tasks.task import Task
+from cluster.model.tasks.volume_mounts import mounts_of, volumes_of
+from cluster.model.volumes.volume import DUMP_FILE, PENDING_DUMP
 from stack.engine_api.anonymous_volumes import TARGET_LABEL, anonymous_name
 from stack.engine_api.extensions import Hook
 from stack.engine_api.host_paths import normal_path

@@ -30,9 +30,9 @@ from cluster.features.backups.node import fence_guard
 from cluster.features.backups.rules.lease_limits import limits_of
 from cluster.locality.policies import policies_of
 from cluster.model.ids import TaskId
-from cluster.model.observed_container import ObservedContainer
-from cluster.model.task import Task
-from cluster.model.volume_recovery import LEASE_VOLUMES, Lease
+from cluster.model.tasks.observed_container import ObservedContainer
+from cluster.model.tasks.task import Task
+from cluster.model.volumes.volume_recovery import LEASE_VOLUMES, Lease
 from cluster.runtime.log import log
 from cluster.runtime.task_group import run_beside
 from stack.engine_api.backup_policy import defaults_in

@@ -4,9 +4,9 @@ from cluster.executor.volumes.volume_hooks import VolumeHooks
 from cluster.features.backups.node import dumps
 from cluster.features.backups.node.fences import ASK_TIMEOUT_S, VolumeFences
 from cluster.features.interface import NodeContext
-from cluster.model.hooks import HookResult
-from cluster.model.task import Task
-from cluster.model.volume_recovery import UNFENCED, Lease
+from cluster.model.tasks.hooks import HookResult
+from cluster.model.tasks.task import Task
+from cluster.model.volumes.volume_recovery import UNFENCED, Lease
 from cluster.rpc import methods
 
 

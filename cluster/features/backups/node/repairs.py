@@ -24,7 +24,7 @@ from cluster.features.backups.node.stored_backup import StoredBackup
 from cluster.features.backups.steps import Damage
 from cluster.features.volumes.node.files import in_thread
 from cluster.model.units import SECOND_NS
-from cluster.model.volume import VolumeBackup
+from cluster.model.volumes.volume import VolumeBackup
 
 _MOST_NAMED: Final = 200  # files in a result; the leader keeps the lines of a job in memory
 _NAME_CHARACTERS: Final = 500  # a container chooses the names

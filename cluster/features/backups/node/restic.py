@@ -36,8 +36,8 @@ from cluster.features.volumes.node.confinement import (
     path_of,
 )
 from cluster.features.volumes.node.files import in_thread, remove_devices
-from cluster.model.offsite import Destination, OffsiteSnapshot
 from cluster.model.units import SECOND_NS, Timestamp
+from cluster.model.volumes.offsite import Destination, OffsiteSnapshot
 from cluster.runtime.task_group import run_beside
 from cluster.system import libc
 

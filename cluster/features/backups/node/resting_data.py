@@ -18,7 +18,7 @@ from cluster.features.volumes.node.mirror import MIRROR_PREFIX, Mirror
 from cluster.features.volumes.node.pending_dumps import check_restored
 from cluster.features.volumes.node.programs import Send
 from cluster.features.volumes.node.steps import VolumeSteps
-from cluster.model.volume import FrozenVolume
+from cluster.model.volumes.volume import FrozenVolume
 
 
 class RestingData(Mirror):

@@ -33,25 +33,25 @@ from cluster.features.backups.node.stored_backup import FILES, StoredBackup
 from cluster.features.backups.steps import RunRestoreTest, VerifyChecksums
 from cluster.features.volumes.node.files import empty_directory, in_thread
 from cluster.features.volumes.node.handlers import plain, streaming, watch_room
-from cluster.model.container import Driver, Mount, VolumeOptions
-from cluster.model.hooks import extensions_of
-from cluster.model.host_names import compose_name, data_mounts
 from cluster.model.ids import ConfigId, SecretId, ServiceId, TaskId
-from cluster.model.offsite import OffsiteSnapshot
-from cluster.model.registry_login import RegistryAuth
-from cluster.model.restore_test import (
+from cluster.model.images.registry_login import RegistryAuth
+from cluster.model.messages.restore_test import (
     CLONE_LABEL,
     START_TIMEOUT_S,
     RestoreTestOrder,
     RestoreTestResult,
 )
-from cluster.model.secrets_configs import ConfigSpec, SecretSpec
-from cluster.model.service import NetworkAttachmentConfig, TaskExtensions
+from cluster.model.services.container import Driver, Mount, VolumeOptions
+from cluster.model.services.secrets_configs import ConfigSpec, SecretSpec
+from cluster.model.services.service import NetworkAttachmentConfig, TaskExtensions
 from cluster.model.stack import stack_of
-from cluster.model.task import Task
+from cluster.model.tasks.hooks import extensions_of
+from cluster.model.tasks.host_names import compose_name, data_mounts
+from cluster.model.tasks.task import Task
+from cluster.model.tasks.volume_mounts import mounts_of
 from cluster.model.units import Timestamp
-from cluster.model.volume import DUMP_FILE, PENDING_DUMP, VolumeBackup
-from cluster.model.volume_mounts import mounts_of
+from cluster.model.volumes.offsite import OffsiteSnapshot
+from cluster.model.volumes.volume import DUMP_FILE, PENDING_DUMP, VolumeBackup
 from cluster.runtime.task_group import run_beside
 from stack.engine_api.anonymous_volumes import KEEPS_LABEL
 from stack.engine_api.extensions import ContainerExtensions

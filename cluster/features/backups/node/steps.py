@@ -60,7 +60,7 @@ from cluster.features.volumes.node.mirror import MIRROR_PREFIX, Mirror, can_clon
 from cluster.features.volumes.node.pending_dumps import check_restored
 from cluster.features.volumes.node.programs import Send, check_rsync, push, take
 from cluster.features.volumes.node.steps import VolumeSteps
-from cluster.model.volume import DUMP_FILE, FrozenVolume
+from cluster.model.volumes.volume import DUMP_FILE, FrozenVolume
 from cluster.runtime.task_group import run_beside, unavailable_after
 from stack.engine_api.phrases import IS_DAMAGED
 from stack.engine_api.well_known import TASK_ID_LABEL

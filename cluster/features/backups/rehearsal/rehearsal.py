@@ -28,15 +28,15 @@ from cluster.features.backups.rules.restore_test_orders import (
 )
 from cluster.features.backups.rules.restore_tests import time_limit_s
 from cluster.features.volumes.leader.transfers import Report
-from cluster.model.hooks import runs_of
 from cluster.model.ids import NewId, NodeId
-from cluster.model.image_origin import registry_host
+from cluster.model.images.image_origin import registry_host
+from cluster.model.images.registry_login import RegistryAuth
 from cluster.model.meta import Meta
-from cluster.model.node import Node
-from cluster.model.offsite import Destination, OffsiteSnapshot
-from cluster.model.registry_login import RegistryAuth
+from cluster.model.nodes.node import Node
 from cluster.model.stack import stack_of
-from cluster.model.volume import RestoreTest
+from cluster.model.tasks.hooks import runs_of
+from cluster.model.volumes.offsite import Destination, OffsiteSnapshot
+from cluster.model.volumes.volume import RestoreTest
 from cluster.runtime.clock import Clock
 from cluster.store.previews import preview_of
 from cluster.store.state import ClusterState

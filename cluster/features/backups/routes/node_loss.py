@@ -20,7 +20,7 @@ from cluster.features.backups.dependences import RecentDependences
 from cluster.features.backups.rules.loss_trial import managers_without
 from cluster.features.backups.rules.node_loss import Dependence, Effect, LossForecast, uncertainty
 from cluster.model.ids import NodeId
-from cluster.model.usage import UsageSample
+from cluster.model.messages.usage import UsageSample
 from cluster.runtime.computation import compute
 from cluster.runtime.extension_point import ExtensionPoint
 

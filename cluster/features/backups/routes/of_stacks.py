@@ -36,9 +36,9 @@ from cluster.features.backups.rules.data_rollbacks import Target
 from cluster.features.backups.rules.groups import group_of, volumes_in
 from cluster.features.volumes.routes import job_begun
 from cluster.features.volumes.rules import common_source
-from cluster.model.backup_pin import Occasion
 from cluster.model.spec_struct import SpecStruct
 from cluster.model.stack import StackRevision
+from cluster.model.volumes.backup_pin import Occasion
 from cluster.runtime.computation import compute
 from cluster.store.backup_pins import data_rollback_of
 from cluster.store.state import ClusterState

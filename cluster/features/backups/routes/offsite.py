@@ -36,10 +36,10 @@ from cluster.features.backups.rules.offsite_gaps import (
 from cluster.features.volumes.leader.transfers import Report
 from cluster.features.volumes.routes import job_begun
 from cluster.locality.homes import homes_of
-from cluster.model.offsite import CLUSTER, Destination, Saved
 from cluster.model.spec_struct import Json, SpecStruct
 from cluster.model.units import SECOND_NS, Timestamp
-from cluster.model.volume import VolumeJob
+from cluster.model.volumes.offsite import CLUSTER, Destination, Saved
+from cluster.model.volumes.volume import VolumeJob
 from cluster.runtime.log import log
 from cluster.store.state import ClusterState
 

@@ -10,11 +10,11 @@ from collections.abc import Collection, Iterable, Iterator
 from typing import NamedTuple
 
 from cluster.locality.storage import Storage, StorageGroup, StorageMap, storage_map, uses_of
-from cluster.model.container import Mount
-from cluster.model.node import Node
-from cluster.model.service import Service
+from cluster.model.nodes.node import Node
+from cluster.model.services.container import Mount
+from cluster.model.services.service import Service
 from cluster.model.stack import stack_of
-from cluster.model.volume import NodeVolume
+from cluster.model.volumes.volume import NodeVolume
 from cluster.store.state import ClusterState
 from cluster.store.table import Table
 from stack.engine_api.anonymous_volumes import (

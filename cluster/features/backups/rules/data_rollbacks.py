@@ -1,7 +1,7 @@
 """Plans a rollback with data: the revision, its backups, and the services that must stop.
 
 `leader.rollbacks` carries it out. If the client or one of the nodes has an earlier release, the
-client leads instead, under the stack's lease (`stack.deploy.stepwise_rollback`):
+client leads instead, under the stack's lease (`stack.deploy.data.stepwise_rollback`):
 
 1. `begin` stores the intention in the stack, once nothing speaks against the whole rollback.
 2. The services stop, and their present data is backed up, so that the rollback can be undone.
@@ -54,18 +54,18 @@ from cluster.features.volumes.rules import reported_labels
 from cluster.locality.homes import check_free, home_node, homes_of
 from cluster.locality.renewal import is_renewable
 from cluster.locality.restored import check_certain
-from cluster.model.backup_pin import RESTING_PREFIX, BackupPin, DataRollback
-from cluster.model.cron import time_text
-from cluster.model.diagnosis import Finding, finding
 from cluster.model.ids import NewId
-from cluster.model.mount_policy import policy_of
-from cluster.model.node import Node
-from cluster.model.service import Service
+from cluster.model.messages.diagnosis import Finding, finding
+from cluster.model.nodes.node import Node
+from cluster.model.services.cron import time_text
+from cluster.model.services.service import Service
 from cluster.model.spec_struct import Labels
 from cluster.model.stack import Stack, StackRevision
+from cluster.model.tasks.volume_mounts import mounts_of, volumes_of_service
 from cluster.model.units import SECOND_NS, Timestamp
-from cluster.model.volume import VolumeBackup
-from cluster.model.volume_mounts import mounts_of, volumes_of_service
+from cluster.model.volumes.backup_pin import RESTING_PREFIX, BackupPin, DataRollback
+from cluster.model.volumes.mount_policy import policy_of
+from cluster.model.volumes.volume import VolumeBackup
 from cluster.store.backup_pins import data_rollback_of, has_backups, pinned_backups, pins_in
 from cluster.store.state import ClusterState
 from cluster.store.transaction import Transaction

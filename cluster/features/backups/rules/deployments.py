@@ -16,11 +16,11 @@ from cluster.features.backups.rules.lost_volumes import users_of
 from cluster.features.backups.rules.pins import FORMAT as PINS_FORMAT
 from cluster.locality.homes import home_node, homes_of
 from cluster.locality.storage import storage_map, uses_of
-from cluster.model.backup_pin import BackupPin
-from cluster.model.service import Service
+from cluster.model.services.service import Service
 from cluster.model.stack import Rollout, StackRevision, archived_name
-from cluster.model.task_work import has_worked
+from cluster.model.tasks.task_work import has_worked
 from cluster.model.units import SECOND_NS, Timestamp
+from cluster.model.volumes.backup_pin import BackupPin
 from cluster.orchestrator.outdated_tasks import present_tasks
 from cluster.orchestrator.rollout_outcome import service_facts
 from cluster.orchestrator.scheduled_services import is_scheduled

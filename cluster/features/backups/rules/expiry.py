@@ -20,9 +20,9 @@ from cluster.features.backups.rules.thinning import DAY_NS
 from cluster.locality.exchanges import unfinished_volumes
 from cluster.locality.homes import homes_of
 from cluster.locality.restored import doubt_about
-from cluster.model.node import Node
+from cluster.model.nodes.node import Node
 from cluster.model.units import Timestamp, after
-from cluster.model.volume import ReplacedData, VolumeBackup
+from cluster.model.volumes.volume import ReplacedData, VolumeBackup
 from cluster.store.state import ClusterState
 
 STALE_DAYS: Final = 7

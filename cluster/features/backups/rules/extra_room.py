@@ -9,7 +9,7 @@ from collections.abc import Sequence
 from typing import Final
 
 from cluster.model.stack import stack_of
-from cluster.model.volume import VolumeBackup
+from cluster.model.volumes.volume import VolumeBackup
 
 MAX_EXTRAS_ON_NODE: Final = 600
 """Each report of a node writes the records of all its backups to the managers' log."""

@@ -19,8 +19,8 @@ from cluster.features.backups.rules.groups import BackupGroup, current_backups, 
 from cluster.features.backups.rules.stack_runs import last_whole_run, peers_of
 from cluster.features.backups.rules.thinning import DAY_NS, HOUR_NS, RECENT_NS, thin_out
 from cluster.model.ids import NodeId
-from cluster.model.node import Node
-from cluster.model.volume import EXTRAS_FEATURE, VolumeBackup
+from cluster.model.nodes.node import Node
+from cluster.model.volumes.volume import EXTRAS_FEATURE, VolumeBackup
 from cluster.store.state import ClusterState
 
 LAST_RUNS: Final = 3

@@ -45,14 +45,14 @@ from cluster.locality.homes import home_node, homes_of
 from cluster.locality.renewal import REBOOT_NS
 from cluster.locality.restored import doubt_about
 from cluster.locality.storage import Storage, storage_map
-from cluster.model.hooks import extensions_of, runs_of, step_task
 from cluster.model.ids import NodeId
-from cluster.model.image_origin import registry_host
-from cluster.model.node import Node
-from cluster.model.task_state import TaskState
+from cluster.model.images.image_origin import registry_host
+from cluster.model.nodes.node import Node
+from cluster.model.tasks.hooks import extensions_of, runs_of, step_task
+from cluster.model.tasks.task_state import TaskState
+from cluster.model.tasks.volume_mounts import mounts_of, volumes_of
 from cluster.model.units import SECOND_NS, Timestamp
-from cluster.model.volume_mounts import mounts_of, volumes_of
-from cluster.model.volume_recovery import LeftVolume
+from cluster.model.volumes.volume_recovery import LeftVolume
 from cluster.store.state import ClusterState
 
 ACTION: Final = "volume recover"

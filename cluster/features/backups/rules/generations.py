@@ -26,7 +26,7 @@ from cluster.features.backups.rules.shrinking import shrinkage_after
 from cluster.locality.homes import homes_of, set_home
 from cluster.locality.restored import check_certain
 from cluster.model.ids import NodeId
-from cluster.model.volume import (
+from cluster.model.volumes.volume import (
     FrozenVolume,
     RunStamp,
     Setback,

@@ -27,14 +27,14 @@ from cluster.locality.homes import homes_of
 from cluster.locality.renewal import is_renewable
 from cluster.locality.storage import Storage, StorageMap, storage_map, uses_of
 from cluster.model.ids import VOLUME_NAME, NodeId
-from cluster.model.mount_policy import policy_of
-from cluster.model.node import Node
-from cluster.model.service import Service, ServiceSpec
+from cluster.model.nodes.node import Node
+from cluster.model.services.service import Service, ServiceSpec
 from cluster.model.stack import stack_of
-from cluster.model.task_state import TaskState
+from cluster.model.tasks.task_state import TaskState
+from cluster.model.tasks.volume_mounts import mounts_of
 from cluster.model.units import SECOND_NS, Timestamp
-from cluster.model.volume import VolumeBackup, VolumeHome
-from cluster.model.volume_mounts import mounts_of
+from cluster.model.volumes.mount_policy import policy_of
+from cluster.model.volumes.volume import VolumeBackup, VolumeHome
 from cluster.store.formats import use_format
 from cluster.store.state import ClusterState, Writer
 from cluster.store.table import Table

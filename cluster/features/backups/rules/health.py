@@ -27,9 +27,9 @@ from cluster.features.backups.rules.groups import (
 from cluster.features.backups.rules.partial_runs import is_ahead
 from cluster.locality.homes import homes_of
 from cluster.model.ids import NodeId
-from cluster.model.offsite import CLUSTER, Offsite, Saved
 from cluster.model.units import SECOND_NS, Timestamp
-from cluster.model.volume import VolumeHome
+from cluster.model.volumes.offsite import CLUSTER, Offsite, Saved
+from cluster.model.volumes.volume import VolumeHome
 from cluster.store.state import ClusterState, wanted_key
 
 MISSED_RUNS: Final = 2

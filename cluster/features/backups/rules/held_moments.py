@@ -13,7 +13,7 @@ from cluster.features.backups.rules.offsite import saved_of
 from cluster.features.backups.rules.shrinking import before_shrinking, offsite_sizes, size_of
 from cluster.locality.homes import homes_of
 from cluster.model.units import Timestamp
-from cluster.model.volume import Setback, VolumeBackup
+from cluster.model.volumes.volume import Setback, VolumeBackup
 from cluster.store.state import ClusterState
 from stack.engine_api.phrases import KEPT_BEFORE_SHRINKING
 

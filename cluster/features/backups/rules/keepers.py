@@ -24,11 +24,11 @@ from cluster.features.backups.rules.partial_runs import ready_home
 from cluster.features.backups.rules.retention import current_on
 from cluster.locality.homes import home_node, homes_of, set_home
 from cluster.locality.storage import Storage, storage_map
-from cluster.model.constraint import node_fits, parse
-from cluster.model.hooks import has_project_files
 from cluster.model.ids import NodeId
-from cluster.model.node import Node
-from cluster.model.volume import (
+from cluster.model.nodes.constraint import node_fits, parse
+from cluster.model.nodes.node import Node
+from cluster.model.tasks.hooks import has_project_files
+from cluster.model.volumes.volume import (
     BACKUPS_FEATURE,
     BLOCKS_FEATURE,
     VolumeBackup,

@@ -1,7 +1,7 @@
 """Reads how long a task may run on its lease, for `node.fences` and for the leader's rules."""
 
 from cluster.locality.policies import policies_of
-from cluster.model.task import Task
+from cluster.model.tasks.task import Task
 
 
 def limits_of(task: Task) -> dict[str, int]:

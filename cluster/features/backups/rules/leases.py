@@ -5,8 +5,8 @@ from typing import Final
 from cluster.errors import Unavailable
 from cluster.features.backups.rules.lost_volumes import can_never_fail_over
 from cluster.locality.homes import homes_of
-from cluster.model.node import Node
-from cluster.model.volume_recovery import SPARES_LEASES, UNFENCED, Lease
+from cluster.model.nodes.node import Node
+from cluster.model.volumes.volume_recovery import SPARES_LEASES, UNFENCED, Lease
 from cluster.store.state import ClusterState
 
 SAFE_MANAGERS: Final = 3

@@ -14,7 +14,7 @@ from msgspec.structs import replace
 from cluster.allocator.allocate import NEW_TASKS, Allocator
 from cluster.locality.renewal import REBOOT_NS
 from cluster.model.meta import Meta
-from cluster.model.node import Node
+from cluster.model.nodes.node import Node
 from cluster.model.units import Timestamp, after
 from cluster.orchestrator.replicated_services import ReplicatedServices
 from cluster.raft.quorum import majority

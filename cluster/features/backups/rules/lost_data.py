@@ -31,10 +31,10 @@ from cluster.locality.paths import is_on_network
 from cluster.locality.renewal import is_renewable
 from cluster.locality.storage import Storage, elsewhere_in, mounted_by
 from cluster.locality.takeover import takeover_command
-from cluster.model.node import Node
-from cluster.model.task_state import TaskState
+from cluster.model.nodes.node import Node
+from cluster.model.tasks.task_state import TaskState
+from cluster.model.tasks.volume_mounts import volumes_of
 from cluster.model.units import Timestamp
-from cluster.model.volume_mounts import volumes_of
 from cluster.store.state import ClusterState
 from stack.engine_api.anonymous_volumes import is_anonymous
 

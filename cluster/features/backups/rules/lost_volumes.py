@@ -26,13 +26,13 @@ from cluster.features.volumes.rules import nodes_with_front, why_not_on
 from cluster.locality.homes import check_free, home_node, homes_of
 from cluster.locality.renewal import REBOOT_NS, has_only_anonymous_data, is_renewable
 from cluster.locality.storage import Storage, storage_map
-from cluster.model.node import Node
-from cluster.model.task import Task
-from cluster.model.task_state import TaskState
+from cluster.model.nodes.node import Node
+from cluster.model.tasks.task import Task
+from cluster.model.tasks.task_state import TaskState
+from cluster.model.tasks.volume_mounts import volumes_of
 from cluster.model.units import SECOND_NS, Timestamp
-from cluster.model.volume import STACK_BACKUPS_FEATURE
-from cluster.model.volume_mounts import volumes_of
-from cluster.model.volume_recovery import FEATURE, UNFENCED
+from cluster.model.volumes.volume import STACK_BACKUPS_FEATURE
+from cluster.model.volumes.volume_recovery import FEATURE, UNFENCED
 from cluster.store.state import ClusterState
 from stack.engine_api.phrases import FAILS_OVER_AFTER, RESTORE_COMMAND
 from stack.engine_api.wording import counted

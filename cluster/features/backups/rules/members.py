@@ -9,11 +9,11 @@ from typing import NamedTuple
 
 from cluster.locality.service_needs import calls
 from cluster.locality.twins import speaks_of_replication
-from cluster.model.container import Mount
-from cluster.model.mount_policy import policy_of
-from cluster.model.service import ServiceSpec
+from cluster.model.services.container import Mount
+from cluster.model.services.service import ServiceSpec
 from cluster.model.stack import stack_of
-from cluster.model.volume_mounts import mounts_of
+from cluster.model.tasks.volume_mounts import mounts_of
+from cluster.model.volumes.mount_policy import policy_of
 from cluster.store.state import ClusterState
 
 

@@ -12,12 +12,12 @@ from typing import NamedTuple
 from cluster.locality.homes import homes_of
 from cluster.locality.storage import Storage, storage_map
 from cluster.model.ids import NodeId
-from cluster.model.node import Node
-from cluster.model.service import TaskSpec
+from cluster.model.messages.usage import UsageSample, little_memory_bytes
+from cluster.model.nodes.node import Node
+from cluster.model.services.service import TaskSpec
 from cluster.model.stack import stack_of
-from cluster.model.task import Task
-from cluster.model.usage import UsageSample, little_memory_bytes
-from cluster.model.volume_mounts import volumes_of_service
+from cluster.model.tasks.task import Task
+from cluster.model.tasks.volume_mounts import volumes_of_service
 from cluster.store.state import ClusterState
 
 

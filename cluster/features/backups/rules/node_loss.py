@@ -24,17 +24,17 @@ from cluster.features.volumes.paths import kept_paths
 from cluster.locality.places import suits
 from cluster.locality.renewal import REBOOT_NS, is_dispensable
 from cluster.locality.storage import Storage, storage_map
-from cluster.model.diagnosis import Severity
 from cluster.model.ids import NodeId, ServiceId
-from cluster.model.image_origin import registry_host
-from cluster.model.node import Node
-from cluster.model.service import Service
+from cluster.model.images.image_origin import registry_host
+from cluster.model.messages.diagnosis import Severity
+from cluster.model.messages.usage import UsageSample
+from cluster.model.nodes.node import Node
+from cluster.model.services.service import Service
 from cluster.model.stack import stack_of
-from cluster.model.task import Task
-from cluster.model.task_state import TaskState
+from cluster.model.tasks.task import Task
+from cluster.model.tasks.task_state import TaskState
 from cluster.model.units import SECOND_NS, Timestamp
-from cluster.model.usage import UsageSample
-from cluster.model.volume_recovery import UNFENCED
+from cluster.model.volumes.volume_recovery import UNFENCED
 from cluster.orchestrator.restart_policy import policy_of
 from cluster.orchestrator.scheduled_services import is_scheduled
 from cluster.raft.quorum import majority

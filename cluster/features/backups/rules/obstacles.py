@@ -33,11 +33,11 @@ from cluster.locality.paths import is_on_network
 from cluster.locality.places import VolumePlaces, suits
 from cluster.locality.renewal import is_dispensable, is_renewable
 from cluster.locality.storage import Storage, StorageGroup, Use, storage_map, uses_of
-from cluster.model.hooks import extensions_of
 from cluster.model.ids import NodeId
-from cluster.model.node import Node
-from cluster.model.service import Service
+from cluster.model.nodes.node import Node
+from cluster.model.services.service import Service
 from cluster.model.stack import stack_of
+from cluster.model.tasks.hooks import extensions_of
 from cluster.model.units import Timestamp
 from cluster.store.state import ClusterState
 from stack.engine_api.host_paths import held_paths_in, normal_path

@@ -24,8 +24,12 @@ from cluster.features.backups.rules.groups import (
 )
 from cluster.locality.homes import homes_of, set_home
 from cluster.model.ids import NodeId
-from cluster.model.node import Node
-from cluster.model.offsite import (
+from cluster.model.nodes.node import Node
+from cluster.model.spec_struct import Labels
+from cluster.model.stack import is_archived
+from cluster.model.tasks.volume_mounts import mounts_of
+from cluster.model.units import SECOND_NS, Timestamp
+from cluster.model.volumes.offsite import (
     CLUSTER,
     FEATURE,
     RELAY_FEATURE,
@@ -33,11 +37,7 @@ from cluster.model.offsite import (
     Offsite,
     Saved,
 )
-from cluster.model.spec_struct import Labels
-from cluster.model.stack import is_archived
-from cluster.model.units import SECOND_NS, Timestamp
-from cluster.model.volume import VolumeHome
-from cluster.model.volume_mounts import mounts_of
+from cluster.model.volumes.volume import VolumeHome
 from cluster.store.state import ClusterState
 from cluster.store.transaction import Transaction
 from stack.engine_api.backup_policy import without_policy

@@ -4,7 +4,7 @@ from collections.abc import Mapping, Sequence
 from typing import Final
 
 from cluster.errors import NotFound
-from cluster.model.offsite import (
+from cluster.model.volumes.offsite import (
     CLUSTER,
     OffsiteSnapshot,
 )

@@ -6,9 +6,9 @@ from cluster.features.backups.rules.groups import below_dumps, volumes_in
 from cluster.features.backups.rules.offsite import groups_with
 from cluster.locality.homes import homes_of
 from cluster.locality.storage import StorageGroup, Use, storage_map, uses_of
-from cluster.model.mount_policy import policy_of
 from cluster.model.stack import stack_of
-from cluster.model.volume import UNWRITTEN
+from cluster.model.volumes.mount_policy import policy_of
+from cluster.model.volumes.volume import UNWRITTEN
 from cluster.store.previews import preview_of
 from cluster.store.state import ClusterState
 

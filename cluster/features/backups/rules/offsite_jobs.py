@@ -31,12 +31,12 @@ from cluster.locality.exchanges import unfinished_volumes
 from cluster.locality.homes import forget_home, homes_of
 from cluster.locality.paths import path_homes
 from cluster.locality.restored import doubt_about, unreported_nodes
-from cluster.model.offsite import (
+from cluster.model.units import SECOND_NS, Timestamp
+from cluster.model.volumes.offsite import (
     CLUSTER,
     Saved,
 )
-from cluster.model.units import SECOND_NS, Timestamp
-from cluster.model.volume import VolumeBackup
+from cluster.model.volumes.volume import VolumeBackup
 from cluster.store.state import ClusterState
 from cluster.store.transaction import Transaction
 

@@ -16,8 +16,8 @@ from cluster.features.backups.rules.offsite import groups_with, the_offsite
 from cluster.features.backups.rules.offsite_choice import choose
 from cluster.features.backups.rules.thinning import thin_out
 from cluster.locality.homes import homes_of
-from cluster.model.offsite import CLUSTER, OffsiteSnapshot
 from cluster.model.units import SECOND_NS, Timestamp
+from cluster.model.volumes.offsite import CLUSTER, OffsiteSnapshot
 from cluster.store.state import ClusterState
 
 

@@ -26,15 +26,15 @@ from cluster.locality.places import VolumePlaces
 from cluster.locality.renewal import is_renewable
 from cluster.locality.restored import check_certain
 from cluster.locality.storage import Storage, storage_map, uses_of
-from cluster.model.container import Mount
-from cluster.model.cron import time_text
 from cluster.model.ids import VOLUME_NAME
-from cluster.model.node import Node
-from cluster.model.offsite import SNAPSHOT_ID_CHARACTERS, OffsiteSnapshot
-from cluster.model.service import Service
+from cluster.model.nodes.node import Node
+from cluster.model.services.container import Mount
+from cluster.model.services.cron import time_text
+from cluster.model.services.service import Service
 from cluster.model.spec_struct import Labels
+from cluster.model.tasks.volume_mounts import has_own_data
 from cluster.model.units import Timestamp
-from cluster.model.volume_mounts import has_own_data
+from cluster.model.volumes.offsite import SNAPSHOT_ID_CHARACTERS, OffsiteSnapshot
 from cluster.store.state import ClusterState
 from stack.engine_api.backup_policy import ID_CHARACTERS, without_policy
 

@@ -35,11 +35,11 @@ from cluster.locality.homes import home_node, homes_of
 from cluster.locality.renewal import is_renewable
 from cluster.locality.restored import check_certain
 from cluster.locality.storage import Storage, storage_map
-from cluster.model.cron import exact_time
-from cluster.model.node import Node
+from cluster.model.nodes.node import Node
+from cluster.model.services.cron import exact_time
+from cluster.model.tasks.volume_mounts import volumes_of_service
 from cluster.model.units import Timestamp
-from cluster.model.volume import BLOCKS_FEATURE, VolumeBackup
-from cluster.model.volume_mounts import volumes_of_service
+from cluster.model.volumes.volume import BLOCKS_FEATURE, VolumeBackup
 from cluster.store.formats import newest_format_of
 from cluster.store.state import ClusterState
 from stack.engine_api.backup_policy import ID_CHARACTERS

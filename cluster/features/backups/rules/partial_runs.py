@@ -18,9 +18,9 @@ from cluster.features.backups.rules.groups import (
 from cluster.features.backups.rules.pauses import WAYS_OUT, delays_retry, last_pause
 from cluster.features.volumes.rules import common_source, source_of
 from cluster.locality.homes import home_node
-from cluster.model.cron import exact_time
 from cluster.model.ids import NodeId
-from cluster.model.node import Node
+from cluster.model.nodes.node import Node
+from cluster.model.services.cron import exact_time
 from cluster.model.units import Timestamp
 from cluster.store.state import ClusterState
 from stack.engine_api.backup_policy import ID_CHARACTERS

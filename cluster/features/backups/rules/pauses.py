@@ -12,11 +12,11 @@ from msgspec.structs import replace
 from cluster.features.backups.rules.groups import BackupGroup, backups_of, groups_of
 from cluster.features.backups.rules.offsite import saved_of
 from cluster.locality.homes import homes_of, set_home
-from cluster.model.cron import time_text
-from cluster.model.diagnosis import Finding, Severity, finding
 from cluster.model.ids import NodeId
+from cluster.model.messages.diagnosis import Finding, Severity, finding
+from cluster.model.services.cron import time_text
 from cluster.model.units import SECOND_NS, Timestamp, after
-from cluster.model.volume import BackupPause
+from cluster.model.volumes.volume import BackupPause
 from cluster.store.state import ClusterState
 from cluster.store.transaction import Transaction
 from stack.engine_api.wording import name_some

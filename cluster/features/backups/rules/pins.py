@@ -1,8 +1,8 @@
 """Decides which backups are pinned, and for how long; `retention` keeps what is pinned.
 
-A *pin* (`cluster.model.backup_pin`) keeps the backups that a user has asked for, and those from
-before a deployment or a rollback with data. Only the leader removes backups, and pins need a stored
-format that earlier releases cannot read. So no manager that would ignore a pin can lead.
+A *pin* (`cluster.model.volumes.backup_pin`) keeps the backups that a user has asked for, and those
+from before a deployment or a rollback with data. Only the leader removes backups, and pins need a
+stored format that earlier releases cannot read. So no manager that would ignore a pin can lead.
 """
 
 from collections.abc import Iterable, Iterator, Mapping, Sequence
@@ -11,11 +11,11 @@ from typing import Final
 from msgspec.structs import replace
 
 from cluster.errors import FailedPrecondition
-from cluster.model.backup_pin import BackupPin, Occasion
-from cluster.model.cron import time_text
 from cluster.model.ids import RevisionId
+from cluster.model.services.cron import time_text
 from cluster.model.units import SECOND_NS, Timestamp, after
-from cluster.model.volume import VolumeBackup
+from cluster.model.volumes.backup_pin import BackupPin, Occasion
+from cluster.model.volumes.volume import VolumeBackup
 from cluster.store.backup_pins import data_rollback_of, has_backups, keeps, pinned_backups, pins_in
 from cluster.store.formats import use_format
 from cluster.store.state import ClusterState

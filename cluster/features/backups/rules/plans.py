@@ -42,11 +42,11 @@ from cluster.locality.homes import check_free, home_node, homes_of, set_home
 from cluster.locality.policies import policies_of
 from cluster.locality.restored import check_certain, doubt_about
 from cluster.model.ids import NodeId
-from cluster.model.node import Node
-from cluster.model.task import TaskStatus
-from cluster.model.task_state import TaskState
+from cluster.model.nodes.node import Node
+from cluster.model.tasks.task import TaskStatus
+from cluster.model.tasks.task_state import TaskState
+from cluster.model.tasks.volume_mounts import volumes_of
 from cluster.model.units import SECOND_NS, Timestamp
-from cluster.model.volume_mounts import volumes_of
 from cluster.orchestrator.outdated_tasks import OutdatedCheck
 from cluster.store.formats import can_use_format
 from cluster.store.state import ClusterState

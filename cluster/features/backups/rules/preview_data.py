@@ -22,15 +22,15 @@ from cluster.features.backups.rules.stack_runs import common_moment, peers_of, s
 from cluster.features.volumes.first_fills import FirstFill, plan_first_fill
 from cluster.locality.homes import homes_of
 from cluster.locality.storage import Storage, Use, storage_map, uses_of
-from cluster.model.anonymous_volumes import as_anonymous
 from cluster.model.ids import NewId
-from cluster.model.mount_policy import policy_of
-from cluster.model.node import Node
-from cluster.model.service import Service
+from cluster.model.nodes.node import Node
+from cluster.model.services.service import Service
 from cluster.model.stack import Preview, stack_of
-from cluster.model.task import Task
+from cluster.model.tasks.anonymous_volumes import as_anonymous
+from cluster.model.tasks.task import Task
 from cluster.model.units import Timestamp
-from cluster.model.volume import AnonymousVolume, NodeVolume
+from cluster.model.volumes.mount_policy import policy_of
+from cluster.model.volumes.volume import AnonymousVolume, NodeVolume
 from cluster.store.change import Deleted
 from cluster.store.previews import being_removed, preview_of, preview_owning
 from cluster.store.state import ClusterState, Writer

@@ -7,7 +7,7 @@ which would take a single member back in time.
 
 from cluster.locality.homes import home_node
 from cluster.locality.storage import Storage, Use, storage_map, uses_of
-from cluster.model.mount_policy import policy_of
+from cluster.model.volumes.mount_policy import policy_of
 from cluster.store.state import ClusterState
 
 

@@ -16,11 +16,11 @@ from cluster.features.volumes.asides import ASIDE_NS, Aside, asides_on, set_asid
 from cluster.locality.exchanges import exchanges_in
 from cluster.locality.homes import homes_of
 from cluster.locality.left_volumes import aside_name
-from cluster.model.backup_pin import RESTING_PREFIX, BackupPin
-from cluster.model.node import Node
+from cluster.model.nodes.node import Node
 from cluster.model.stack import stack_of
+from cluster.model.tasks.volume_mounts import volumes_of_service
 from cluster.model.units import Timestamp
-from cluster.model.volume_mounts import volumes_of_service
+from cluster.model.volumes.backup_pin import RESTING_PREFIX, BackupPin
 from cluster.store.backup_pins import pinned_backups, pins_in
 from cluster.store.state import ClusterState
 from cluster.store.transaction import Transaction

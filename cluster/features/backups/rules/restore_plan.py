@@ -15,12 +15,12 @@ from cluster.locality.fronts.warnings import move_warnings
 from cluster.locality.homes import check_free
 from cluster.locality.renewal import is_renewable
 from cluster.locality.storage import Storage, storage_map
-from cluster.model.cron import exact_time, time_text
-from cluster.model.node import Node
-from cluster.model.offsite import OffsiteSnapshot
+from cluster.model.nodes.node import Node
+from cluster.model.services.cron import exact_time, time_text
 from cluster.model.spec_struct import Labels
 from cluster.model.units import Timestamp
-from cluster.model.volume import VolumeBackup
+from cluster.model.volumes.offsite import OffsiteSnapshot
+from cluster.model.volumes.volume import VolumeBackup
 from cluster.store.state import ClusterState
 
 DAMAGE_HINT: Final = "--allow-damaged restores it anyway, and names the bad files"

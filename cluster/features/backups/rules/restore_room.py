@@ -12,7 +12,7 @@ from cluster.errors import DiskFull
 from cluster.features.backups.restore_steps import VolumeRoom
 from cluster.features.backups.rules.groups import group_of
 from cluster.features.backups.rules.restore_plan import AtDestination, OnNode, RestorePart
-from cluster.model.node import Node
+from cluster.model.nodes.node import Node
 from cluster.store.state import ClusterState
 from stack.engine_api.wording import format_size
 

@@ -17,15 +17,15 @@ from cluster.locality.host_names import naming_of
 from cluster.locality.places import suits
 from cluster.locality.service_needs import needed_services
 from cluster.locality.storage import storage_map
-from cluster.model.anonymous_volumes import anonymous_mounts
-from cluster.model.hooks import has_project_files
 from cluster.model.ids import ConfigId, SecretId
-from cluster.model.node import Node
-from cluster.model.offsite import OffsiteSnapshot, Saved
-from cluster.model.restore_test import RestoreTestOrder, RestoreTestResult
-from cluster.model.service import Service, TaskSpec
-from cluster.model.volume import RestoreTest, VolumeBackup
-from cluster.model.volume_mounts import volumes_of_slot
+from cluster.model.messages.restore_test import RestoreTestOrder, RestoreTestResult
+from cluster.model.nodes.node import Node
+from cluster.model.services.service import Service, TaskSpec
+from cluster.model.tasks.anonymous_volumes import anonymous_mounts
+from cluster.model.tasks.hooks import has_project_files
+from cluster.model.tasks.volume_mounts import volumes_of_slot
+from cluster.model.volumes.offsite import OffsiteSnapshot, Saved
+from cluster.model.volumes.volume import RestoreTest, VolumeBackup
 from cluster.store.state import ClusterState
 from stack.engine_api.host_paths import normal_path
 from stack.engine_api.project_files import FEATURE as FILES

@@ -15,11 +15,11 @@ from cluster.features.backups.rules.obstacles import adoption_advice
 from cluster.locality.homes import homes_of, set_home
 from cluster.locality.places import suits
 from cluster.locality.storage import Storage, storage_map
-from cluster.model.cron import next_time, schedule_problem
-from cluster.model.node import Node
-from cluster.model.offsite import Saved
+from cluster.model.nodes.node import Node
+from cluster.model.services.cron import next_time, schedule_problem
 from cluster.model.units import SECOND_NS, Timestamp
-from cluster.model.volume import STACK_BACKUPS_FEATURE, RestoreTest, VolumeBackup
+from cluster.model.volumes.offsite import Saved
+from cluster.model.volumes.volume import STACK_BACKUPS_FEATURE, RestoreTest, VolumeBackup
 from cluster.store.state import ClusterState
 from cluster.store.transaction import Transaction
 from stack.engine_api.backup_policy import BackupPolicy

@@ -30,9 +30,9 @@ from cluster.features.backups.rules.shrinking import VolumeWarning, last_full_ex
 from cluster.features.backups.rules.thinning import DAY_NS, HOUR_NS, RECENT_NS, thin_out
 from cluster.locality.homes import homes_of
 from cluster.model.ids import NodeId
-from cluster.model.node import Node
+from cluster.model.nodes.node import Node
 from cluster.model.units import Timestamp
-from cluster.model.volume import VolumeBackup, VolumeHome
+from cluster.model.volumes.volume import VolumeBackup, VolumeHome
 from cluster.store.backup_pins import pins_in
 from cluster.store.state import ClusterState
 from stack.engine_api.phrases import KEPT_AS_NEWEST

@@ -11,7 +11,7 @@ from cluster.commands.services import with_spec
 from cluster.commands.stack_revisions import services_of_stack
 from cluster.features.backups.rules.data_rollbacks import services_to_stop
 from cluster.model.audit import CLUSTER_ITSELF
-from cluster.model.service import Service, ServiceSpec
+from cluster.model.services.service import Service, ServiceSpec
 from cluster.store.audit_log import record
 from cluster.store.backup_pins import data_rollback_of
 from cluster.store.state import ClusterState

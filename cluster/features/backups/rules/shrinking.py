@@ -14,10 +14,10 @@ from cluster.features.backups.rules.anonymous import anonymous_with
 from cluster.features.backups.rules.groups import BackupGroup, current_backups, group_of
 from cluster.features.backups.rules.offsite import saved_of
 from cluster.locality.homes import homes_of
-from cluster.model.cron import time_text
-from cluster.model.offsite import Saved
+from cluster.model.services.cron import time_text
 from cluster.model.units import SECOND_NS, Timestamp
-from cluster.model.volume import BackupSize, Shrinkage, VolumeBackup
+from cluster.model.volumes.offsite import Saved
+from cluster.model.volumes.volume import BackupSize, Shrinkage, VolumeBackup
 from cluster.store.state import ClusterState
 from stack.engine_api.backup_policy import DEFAULT_KEEP_DAYS, ID_CHARACTERS
 from stack.engine_api.wording import format_size

@@ -27,9 +27,9 @@ from cluster.locality.places import VolumePlaces
 from cluster.locality.renewal import is_renewable
 from cluster.locality.restored import name_for_commands
 from cluster.locality.storage import Storage, storage_map
-from cluster.model.node import Node
-from cluster.model.offsite import SNAPSHOT_ID_CHARACTERS, OffsiteSnapshot
+from cluster.model.nodes.node import Node
 from cluster.model.units import Timestamp
+from cluster.model.volumes.offsite import SNAPSHOT_ID_CHARACTERS, OffsiteSnapshot
 from cluster.store.state import ClusterState
 
 _REASONS_CHARACTERS: Final = 300  # of why each node is unfit, so that an error has room for them

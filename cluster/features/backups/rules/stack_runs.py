@@ -22,7 +22,7 @@ from cluster.locality.homes import homes_of
 from cluster.locality.service_needs import count_needed
 from cluster.locality.storage import Storage, storage_map
 from cluster.model.units import Timestamp
-from cluster.model.volume import VolumeHome
+from cluster.model.volumes.volume import VolumeHome
 from cluster.store.state import ClusterState
 
 

@@ -42,9 +42,9 @@ from cluster.features.doctor.findings.unsteady import (
 )
 from cluster.locality.restored import way_to_reports
 from cluster.locality.takeover import login_of
-from cluster.model.address_family import family_of
-from cluster.model.certificate_expiry import RENEW
-from cluster.model.diagnosis import (
+from cluster.model.ids import NodeId
+from cluster.model.images.pull_registry import DISTRUST, DISTRUST_REMEDY
+from cluster.model.messages.diagnosis import (
     LEFTOVER,
     DiagnosisOrder,
     Finding,
@@ -52,18 +52,18 @@ from cluster.model.diagnosis import (
     Severity,
     finding,
 )
-from cluster.model.engine_version import (
+from cluster.model.networks.address_family import family_of
+from cluster.model.networks.network_view import PeerNode, neighbours
+from cluster.model.nodes.certificate_expiry import RENEW
+from cluster.model.nodes.engine_version import (
     CRASH,
     CRASH_REMEDY,
     crashes_with_plugins,
     keeps_internal_names,
     maps_own_address,
 )
-from cluster.model.ids import NodeId
-from cluster.model.manager_lag import ManagerLag
-from cluster.model.network_view import PeerNode, neighbours
-from cluster.model.node import Node
-from cluster.model.pull_registry import DISTRUST, DISTRUST_REMEDY
+from cluster.model.nodes.manager_lag import ManagerLag
+from cluster.model.nodes.node import Node
 from cluster.model.units import SECOND_NS, Timestamp
 from cluster.raft.quorum import majority
 from cluster.store.state import ClusterState

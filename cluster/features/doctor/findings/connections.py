@@ -11,8 +11,8 @@ from typing import Final, NamedTuple
 
 from cluster.dispatcher.network_views import peer_of, tunnel_ports
 from cluster.dispatcher.node_queries import Response
-from cluster.model.address_family import ONE_FAMILY, family_of
-from cluster.model.diagnosis import (
+from cluster.model.ids import NodeId
+from cluster.model.messages.diagnosis import (
     PROBE_S,
     Finding,
     NetworkDiagnosis,
@@ -21,13 +21,13 @@ from cluster.model.diagnosis import (
     ProbeDelays,
     finding,
 )
-from cluster.model.encryption import ENCRYPTION_OVERHEAD_BYTES
-from cluster.model.ids import NodeId
-from cluster.model.network import MTU_OPTION
-from cluster.model.network_view import neighbours
-from cluster.model.node import Node
+from cluster.model.networks.address_family import ONE_FAMILY, family_of
+from cluster.model.networks.encryption import ENCRYPTION_OVERHEAD_BYTES
+from cluster.model.networks.network import MTU_OPTION
+from cluster.model.networks.network_view import neighbours
+from cluster.model.nodes.node import Node
 from cluster.model.units import SECOND_NS
-from cluster.model.volume import LINK_PORT
+from cluster.model.volumes.volume import LINK_PORT
 from cluster.network.device_names import VXLAN_OVERHEAD_V4_BYTES, VXLAN_OVERHEAD_V6_BYTES
 from cluster.store.state import ClusterState
 from stack.engine_api.wording import name_some

@@ -10,12 +10,19 @@ from shlex import quote
 from typing import Final
 
 from cluster.locality.left_volumes import aside_time
-from cluster.model.diagnosis import Amount, DiskPart, FillingDisk, Finding, NodeDiagnosis, finding
-from cluster.model.node import Node
+from cluster.model.messages.diagnosis import (
+    Amount,
+    DiskPart,
+    FillingDisk,
+    Finding,
+    NodeDiagnosis,
+    finding,
+)
+from cluster.model.nodes.node import Node
 from cluster.model.units import SECOND_NS, Timestamp
-from cluster.model.volume import NodeVolume
-from cluster.model.volume_exchange import KEPT_UNTIL_LABEL
-from cluster.model.volume_recovery import ASIDE_LABEL
+from cluster.model.volumes.volume import NodeVolume
+from cluster.model.volumes.volume_exchange import KEPT_UNTIL_LABEL
+from cluster.model.volumes.volume_recovery import ASIDE_LABEL
 from stack.engine_api.well_known import FREE_SPACE
 from stack.engine_api.wording import counted, format_size, name_some
 

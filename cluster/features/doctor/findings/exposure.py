@@ -9,9 +9,9 @@ from ipaddress import ip_address
 from typing import Final, NamedTuple
 
 from cluster.dispatcher.published_ports import published_ports
-from cluster.model.diagnosis import BypassedFirewall, Finding, OpenPort, Severity, finding
 from cluster.model.ids import NodeId, ServiceId
-from cluster.model.service import numbers_of
+from cluster.model.messages.diagnosis import BypassedFirewall, Finding, OpenPort, Severity, finding
+from cluster.model.services.service import numbers_of
 from cluster.store.encryption import why_excluded, why_plain
 from cluster.store.state import ClusterState
 from stack.engine_api.extensions import port_settings_of

@@ -11,9 +11,9 @@ from typing import Final
 from cluster.locality.fronts.members import Front
 from cluster.locality.fronts.places import FrontPlaces
 from cluster.locality.places import suits
-from cluster.model.diagnosis import Finding, Severity, finding
-from cluster.model.node import Node
-from cluster.model.service import Service
+from cluster.model.messages.diagnosis import Finding, Severity, finding
+from cluster.model.nodes.node import Node
+from cluster.model.services.service import Service
 from cluster.store.state import ClusterState
 
 _FOR_GOOD: Final = (

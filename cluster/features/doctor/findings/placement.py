@@ -8,9 +8,9 @@ from collections.abc import Iterator
 from typing import Final
 
 from cluster.locality.sites import RelationCache
-from cluster.model.diagnosis import Finding, finding
 from cluster.model.ids import NodeId
-from cluster.model.service import Service
+from cluster.model.messages.diagnosis import Finding, finding
+from cluster.model.services.service import Service
 from cluster.model.units import Timestamp
 from cluster.scheduler.node_set import LoadCache
 from cluster.scheduler.task_moves import Moves, is_settled, may_move

@@ -6,8 +6,8 @@ The previous release runs again after such a rollback, so no other finding would
 
 from collections.abc import Iterator
 
-from cluster.model.diagnosis import Finding, finding
-from cluster.model.service import Service
+from cluster.model.messages.diagnosis import Finding, finding
+from cluster.model.services.service import Service
 from cluster.model.stack import Rollout, stack_of
 from cluster.store.state import ClusterState
 

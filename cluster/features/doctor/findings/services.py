@@ -11,12 +11,12 @@ from typing import Final, NamedTuple
 
 from cluster.dispatcher.node_queries import Response
 from cluster.locality.homes import homes_of
-from cluster.model.diagnosis import Finding, NodeDiagnosis, Severity, TaskLimits, finding
 from cluster.model.ids import NodeId, ServiceId, TaskId
-from cluster.model.node import Node
-from cluster.model.service import Service
+from cluster.model.messages.diagnosis import Finding, NodeDiagnosis, Severity, TaskLimits, finding
+from cluster.model.nodes.node import Node
+from cluster.model.services.service import Service
 from cluster.model.stack import Rollout, stack_of
-from cluster.model.task_state import TaskState
+from cluster.model.tasks.task_state import TaskState
 from cluster.model.units import SECOND_NS, Timestamp
 from cluster.orchestrator.rollout_outcome import service_facts
 from cluster.orchestrator.service_problems import (

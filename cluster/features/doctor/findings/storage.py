@@ -18,11 +18,11 @@ from cluster.locality.mount_conflicts import other_options, other_writers
 from cluster.locality.paths import homes_of_path, is_on_network
 from cluster.locality.places import VolumePlaces
 from cluster.locality.storage import Storage, Use, storage_map, uses_of
-from cluster.model.diagnosis import Finding, Severity, finding
-from cluster.model.node import Node
-from cluster.model.service import Service
+from cluster.model.messages.diagnosis import Finding, Severity, finding
+from cluster.model.nodes.node import Node
+from cluster.model.services.service import Service
 from cluster.model.stack import stack_of
-from cluster.model.task_state import TaskState
+from cluster.model.tasks.task_state import TaskState
 from cluster.model.units import Timestamp
 from cluster.store.state import ClusterState
 from stack.engine_api.host_paths import PATH_LABEL

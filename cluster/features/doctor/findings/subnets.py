@@ -10,8 +10,8 @@ from ipaddress import IPv4Network
 from typing import NamedTuple
 
 from cluster.allocator.subnets import routes_to_avoid
-from cluster.model.diagnosis import Finding, Severity, finding
-from cluster.model.network import Network
+from cluster.model.messages.diagnosis import Finding, Severity, finding
+from cluster.model.networks.network import Network
 from cluster.store.state import ClusterState
 from stack.engine_api.well_known import NAMESPACE_LABEL
 

@@ -4,8 +4,8 @@ from collections.abc import Iterator
 from shlex import quote
 from typing import Final
 
-from cluster.model.cron import time_text
-from cluster.model.diagnosis import Finding, Severity, finding
+from cluster.model.messages.diagnosis import Finding, Severity, finding
+from cluster.model.services.cron import time_text
 from cluster.model.token import DeployToken
 from cluster.model.units import SECOND_NS, Timestamp
 from cluster.store.state import ClusterState

@@ -9,9 +9,9 @@ from typing import Final
 from msgspec.structs import replace
 
 from cluster.dispatcher.network_views import tunnel_ports
-from cluster.model.cron import exact_time
-from cluster.model.diagnosis import Finding, NetworkDiagnosis, finding
-from cluster.model.node import Node
+from cluster.model.messages.diagnosis import Finding, NetworkDiagnosis, finding
+from cluster.model.nodes.node import Node
+from cluster.model.services.cron import exact_time
 from cluster.model.units import SECOND_NS, Timestamp
 from cluster.store.state import ClusterState
 from cluster.store.unsteady_nodes import (

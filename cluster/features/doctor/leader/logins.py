@@ -15,10 +15,10 @@ from typing import Final, NamedTuple
 from cluster.engine.client import EngineClient
 from cluster.errors import ClusterError
 from cluster.features.interface import ManagerContext
-from cluster.model.diagnosis import Finding, finding
-from cluster.model.hooks import images_of
-from cluster.model.image_origin import registry_host
-from cluster.model.registry_login import decode_registry_auth
+from cluster.model.images.image_origin import registry_host
+from cluster.model.images.registry_login import decode_registry_auth
+from cluster.model.messages.diagnosis import Finding, finding
+from cluster.model.tasks.hooks import images_of
 from cluster.model.units import Timestamp
 from cluster.runtime.task_group import TaskGroup
 from cluster.store.state import ClusterState

@@ -9,9 +9,9 @@ from typing import Any, Final
 from cluster.api.convert.objects import all_members
 from cluster.dispatcher.node_queries import Response, why_missing
 from cluster.model.ids import NodeId
-from cluster.model.network import Network
-from cluster.model.network_counters import CountersReport
-from cluster.model.node import Node
+from cluster.model.messages.network_counters import CountersReport
+from cluster.model.networks.network import Network
+from cluster.model.nodes.node import Node
 from cluster.store.state import ClusterState
 
 TIMEOUT_S: Final = 10.0

@@ -10,9 +10,9 @@ from cluster.errors import NotFound, Unavailable
 from cluster.features.doctor.findings import cluster as diagnosis
 from cluster.features.doctor.leader import network_stats
 from cluster.features.interface import Findings, Loop, Monitor
-from cluster.model.diagnosis import PROBE_S, Finding, NodeDiagnosis
 from cluster.model.ids import NetworkId, NewId, NodeId
-from cluster.model.network_counters import CountersOrder, CountersReport
+from cluster.model.messages.diagnosis import PROBE_S, Finding, NodeDiagnosis
+from cluster.model.messages.network_counters import CountersOrder, CountersReport
 from cluster.runtime.clock import Clock
 from cluster.runtime.computation import compute
 from cluster.runtime.task_group import TaskGroup

@@ -21,11 +21,16 @@ from cluster.executor.disks import engine_directories, measure, nearly_full
 from cluster.features.doctor.node.disk_survey import DiskSurvey
 from cluster.features.doctor.node.reboots import reboot_reason
 from cluster.features.interface import NodeContext
-from cluster.model.diagnosis import DiagnosisOrder, NetworkDiagnosis, NodeDiagnosis, TaskLimits
-from cluster.model.network_counters import CountersOrder, CountersReport
-from cluster.model.pull_registry import is_distrusted
+from cluster.model.images.pull_registry import is_distrusted
+from cluster.model.messages.diagnosis import (
+    DiagnosisOrder,
+    NetworkDiagnosis,
+    NodeDiagnosis,
+    TaskLimits,
+)
+from cluster.model.messages.network_counters import CountersOrder, CountersReport
 from cluster.model.units import SECOND_NS, Timestamp
-from cluster.model.volume import LINK_PORT
+from cluster.model.volumes.volume import LINK_PORT
 from cluster.runtime.clock import Clock
 from cluster.runtime.task_group import TaskGroup
 from stack.engine_api.well_known import SERVICE_ID_LABEL

@@ -20,10 +20,10 @@ from cluster.engine.engine import Engine
 from cluster.errors import ClusterError
 from cluster.executor.disks import RELIEF, Disk
 from cluster.features.doctor.node.file_counts import count_files
-from cluster.model.diagnosis import Amount, DiskPart, FillingDisk
+from cluster.model.messages.diagnosis import Amount, DiskPart, FillingDisk
 from cluster.model.spec_struct import Json
-from cluster.model.volume import is_own
-from cluster.model.volume_recovery import ASIDE_LABEL
+from cluster.model.volumes.volume import is_own
+from cluster.model.volumes.volume_recovery import ASIDE_LABEL
 from cluster.runtime.clock import Clock
 from cluster.runtime.log import log
 

@@ -9,7 +9,7 @@ from collections.abc import Iterator, Sequence
 from pathlib import Path
 from typing import Final
 
-from cluster.model.diagnosis import Amount
+from cluster.model.messages.diagnosis import Amount
 
 _BLOCK_BYTES: Final = 512  # the unit of st_blocks
 

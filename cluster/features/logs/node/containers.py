@@ -11,12 +11,12 @@ from cluster.executor.log_files import JSON_FILE
 from cluster.executor.observed_container import inspected_container
 from cluster.features.logs.record import FORMAT, LogRecord
 from cluster.features.logs.rules import record_of_task
-from cluster.model.hooks import owner_of
 from cluster.model.ids import TaskId
 from cluster.model.spec_struct import Json, Labels
 from cluster.model.stack import stack_of
-from cluster.model.task import Task
-from cluster.model.task_state import TaskState
+from cluster.model.tasks.hooks import owner_of
+from cluster.model.tasks.task import Task
+from cluster.model.tasks.task_state import TaskState
 from cluster.model.units import SECOND_NS, Timestamp
 from cluster.orchestrator.restart_policy import STABLE_NS
 from stack.engine_api.docker_phrases import UNHEALTHY

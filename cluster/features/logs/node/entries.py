@@ -19,7 +19,7 @@ from cluster.engine.log_reader import PART_BYTES
 from cluster.features.logs.convert import LATEST
 from cluster.features.logs.node.files import LONGEST_ENTRY_BYTES, LogFile, blocks_of, last_bytes
 from cluster.features.logs.steps import LineQuery
-from cluster.model.logs import ALL_LINES
+from cluster.model.messages.logs import ALL_LINES
 from stack.engine_api.log_frames import STDERR, STDOUT
 from stack.engine_api.log_search import Line, TextFilter
 

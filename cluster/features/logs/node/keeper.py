@@ -19,11 +19,11 @@ from cluster.features.logs import rules
 from cluster.features.logs.node.containers import full_record, has_json_log, log_paths
 from cluster.features.logs.node.directory import LogDirectory
 from cluster.features.logs.record import LogRecord
-from cluster.model.hooks import owner_of
 from cluster.model.ids import TaskId
 from cluster.model.log_retention import LogRetention
 from cluster.model.spec_struct import Json, Labels
-from cluster.model.task import Task
+from cluster.model.tasks.hooks import owner_of
+from cluster.model.tasks.task import Task
 from cluster.model.units import SECOND_NS, Timestamp
 from cluster.runtime.log import log
 from cluster.runtime.task_group import wait_at_most

@@ -33,7 +33,7 @@ from cluster.features.logs.node.keeper import LogKeeper
 from cluster.features.logs.record import FORMAT, LogRecord
 from cluster.features.logs.rules import is_selected
 from cluster.features.logs.steps import LineQuery, NodePart, SearchLogs
-from cluster.model.logs import ALL_LINES
+from cluster.model.messages.logs import ALL_LINES
 from cluster.model.units import SECOND_NS
 from stack.engine_api.log_search import Line
 

@@ -17,8 +17,8 @@ from cluster.features.proxy.failures.node import COUNTS_FEATURE, CountRequests, 
 from cluster.features.proxy.failures.rules import RequestCounts, mostly_fails
 from cluster.features.proxy.rules import route_address
 from cluster.model.ids import ServiceId
-from cluster.model.service import FailingRoutes, Service
-from cluster.model.task import Task
+from cluster.model.services.service import FailingRoutes, Service
+from cluster.model.tasks.task import Task
 from cluster.runtime.log import log
 from cluster.store.outages import root_outages
 from cluster.store.state import ClusterState

@@ -12,7 +12,7 @@ import msgspec
 from cluster.executor.executor import DockerExecutor
 from cluster.features.proxy.failures.rules import RequestCounts
 from cluster.model.ids import TaskId
-from cluster.model.node_step import NodeStep
+from cluster.model.messages.node_step import NodeStep
 from cluster.model.units import MIB_BYTES
 from stack.engine_api.proxy import MEMORY_DIRECTORY, SAMPLE_NAME
 

@@ -19,8 +19,8 @@ from cluster.features.registry.cleanup.rules import (
     Pressure,
     expendable_cache,
 )
-from cluster.model.local_image import local_image
-from cluster.model.node_images import CleanupQuestion
+from cluster.model.images.local_image import local_image
+from cluster.model.messages.node_images import CleanupQuestion
 from cluster.model.units import SECOND_NS, Timestamp
 from cluster.runtime.clock import Clock
 from cluster.runtime.log import log

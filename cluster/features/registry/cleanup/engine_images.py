@@ -10,10 +10,10 @@ from cluster.features.registry.cleanup.node import Ask
 from cluster.features.registry.cleanup.records import BroughtRecords
 from cluster.features.registry.cleanup.rules import Pressure, expendable_images
 from cluster.model.ids import ClusterId
-from cluster.model.image_origin import tagged_name
-from cluster.model.local_image import LocalImage, local_image
-from cluster.model.node_images import BroughtImage, CleanupQuestion, NodeBuild
-from cluster.model.pull_registry import HOST, PORT
+from cluster.model.images.image_origin import tagged_name
+from cluster.model.images.local_image import LocalImage, local_image
+from cluster.model.images.pull_registry import HOST, PORT
+from cluster.model.messages.node_images import BroughtImage, CleanupQuestion, NodeBuild
 from cluster.model.units import Timestamp
 from cluster.runtime.clock import Clock
 from cluster.runtime.log import log

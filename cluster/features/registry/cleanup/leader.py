@@ -13,9 +13,9 @@ from cluster.features.registry.storage.replication import (
     rollback_templates,
     used_images,
 )
-from cluster.model.hooks import images_of
-from cluster.model.local_image import image_key
-from cluster.model.node_images import CleanupAnswer, CleanupQuestion
+from cluster.model.images.local_image import image_key
+from cluster.model.messages.node_images import CleanupAnswer, CleanupQuestion
+from cluster.model.tasks.hooks import images_of
 from cluster.runtime.computation import compute
 from cluster.store.state import ClusterState
 from cluster.store.transaction import ClusterStore

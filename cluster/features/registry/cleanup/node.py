@@ -15,7 +15,7 @@ from cluster.agent.session import Session
 from cluster.errors import ClusterError, Unimplemented
 from cluster.executor.disks import RELIEF, measure
 from cluster.features.registry.cleanup.rules import FILLING_SHARE, Pressure
-from cluster.model.node_images import CleanupAnswer, CleanupQuestion
+from cluster.model.messages.node_images import CleanupAnswer, CleanupQuestion
 from cluster.model.units import SECOND_NS
 from cluster.rpc import methods
 from cluster.runtime.clock import Clock

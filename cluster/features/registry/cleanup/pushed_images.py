@@ -3,7 +3,7 @@
 from cluster.features.registry.cleanup.node import Ask
 from cluster.features.registry.cleanup.rules import PUSHED_SHARE, Pressure, expendable_pushes
 from cluster.features.registry.storage.image_store import ImageStore
-from cluster.model.node_images import CleanupQuestion
+from cluster.model.messages.node_images import CleanupQuestion
 from cluster.runtime.clock import Clock
 
 

@@ -11,7 +11,7 @@ from typing import Final, Literal
 
 import msgspec
 
-from cluster.model.node_images import BroughtImage, BuildPeriod
+from cluster.model.messages.node_images import BroughtImage, BuildPeriod
 from cluster.runtime.log import log
 from cluster.system.durable_files import replace_file
 

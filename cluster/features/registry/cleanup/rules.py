@@ -9,10 +9,10 @@ from collections.abc import Collection, Iterable, Mapping
 from typing import Final, Literal, NamedTuple
 
 from cluster.commands.images.awaited_images import last_explicit_pushes
-from cluster.model.image_origin import repository, tagged_name
-from cluster.model.local_image import LocalImage
-from cluster.model.node_images import BroughtImage, BuildPeriod
-from cluster.model.pushed_image import PushedImage
+from cluster.model.images.image_origin import repository, tagged_name
+from cluster.model.images.local_image import LocalImage
+from cluster.model.images.pushed_image import PushedImage
+from cluster.model.messages.node_images import BroughtImage, BuildPeriod
 from cluster.model.units import SECOND_NS, DurationNs, Timestamp
 
 Pressure = Literal["none", "filling", "full"]

@@ -19,8 +19,8 @@ from pathlib import Path
 from typing import Final
 
 from cluster.errors import FailedPrecondition, InvalidArgument, NotFound
-from cluster.model.pushed_image import BlobState, check_digest
-from cluster.model.room import reserve_inodes, room_bytes
+from cluster.model.images.pushed_image import BlobState, check_digest
+from cluster.model.volumes.room import reserve_inodes, room_bytes
 
 _PART: Final = ".part"
 _GRANTED: Final = ".granted"

@@ -9,7 +9,7 @@ from collections.abc import Iterable
 
 from cluster.commands.images.image_choice import with_deployments
 from cluster.features.registry.storage.image_store import ImageStore
-from cluster.model.service import Service
+from cluster.model.services.service import Service
 from cluster.model.stack import stack_of
 from cluster.runtime.task_group import TaskGroup
 from cluster.store.previews import is_preview

@@ -10,8 +10,8 @@ from typing import Final, NamedTuple
 from cluster.errors import InvalidArgument
 from cluster.features.registry.manifest import MAX_MANIFEST_BYTES, read_manifest, read_platform
 from cluster.features.registry.storage.blob_files import BlobFiles
+from cluster.model.images.pushed_image import PushedImage
 from cluster.model.placement import Platform
-from cluster.model.pushed_image import PushedImage
 from cluster.runtime.log import log
 
 MOST_BLOBS: Final = 5000

@@ -23,14 +23,14 @@ from cluster.executor.room_maker import RoomMaker
 from cluster.features.registry.storage import image_blobs
 from cluster.features.registry.storage.blob_files import BlobFiles, NoSpace
 from cluster.features.registry.storage.push_quota import MOST_RECORD_BYTES, PushQuota, check_images
-from cluster.model.image_origin import tagged_name
-from cluster.model.placement import Platform
-from cluster.model.pushed_image import (
+from cluster.model.images.image_origin import tagged_name
+from cluster.model.images.pushed_image import (
     BlobState,
     ImageBuild,
     PushedImage,
     latest_stamps,
 )
+from cluster.model.placement import Platform
 from cluster.model.units import SECOND_NS, Timestamp
 from cluster.runtime.clock import Clock
 from cluster.runtime.log import log

@@ -9,7 +9,7 @@ from collections.abc import Collection, Iterable, Mapping
 from typing import Final
 
 from cluster.errors import PermissionDenied
-from cluster.model.pushed_image import PushedImage
+from cluster.model.images.pushed_image import PushedImage
 
 MOST_IMAGES: Final = 10_000
 """The most images of one token. A name counts once for each content that it has had."""

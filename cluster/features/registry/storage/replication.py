@@ -26,13 +26,13 @@ from cluster.features.registry.storage.image_store import (
     ImageStore,
     Only,
 )
-from cluster.model.hooks import images_of
-from cluster.model.image_origin import registry_host
-from cluster.model.node_images import UsedImages
+from cluster.model.images.image_origin import registry_host
+from cluster.model.images.pushed_image import ImageCopies, PushedImage, stored_name, token_of_author
+from cluster.model.images.registry_login import RegistryAuth
+from cluster.model.messages.node_images import UsedImages
 from cluster.model.placement import Platform
-from cluster.model.pushed_image import ImageCopies, PushedImage, stored_name, token_of_author
-from cluster.model.registry_login import RegistryAuth
-from cluster.model.service import TaskSpec
+from cluster.model.services.service import TaskSpec
+from cluster.model.tasks.hooks import images_of
 from cluster.model.token import DeployToken
 from cluster.rpc import methods
 from cluster.rpc.channel import NodeChannel

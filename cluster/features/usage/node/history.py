@@ -13,7 +13,7 @@ from array import array
 from collections.abc import Collection, Mapping, Sequence
 from typing import Any, Final, NamedTuple
 
-from cluster.model.usage import (
+from cluster.model.messages.usage import (
     LONG_HISTORY_S,
     LONG_STEP_S,
     SERIES_MEMBERS,

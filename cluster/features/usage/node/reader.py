@@ -20,9 +20,9 @@ from cluster.features.usage.node.control_groups import (
     read_file,
     read_group,
 )
-from cluster.model.network_counters import Traffic, device_traffic, total_traffic
-from cluster.model.observed_container import RunningContainer
-from cluster.model.usage import HostCounters, TaskCounters, UsageCounters
+from cluster.model.messages.network_counters import Traffic, device_traffic, total_traffic
+from cluster.model.messages.usage import HostCounters, TaskCounters, UsageCounters
+from cluster.model.tasks.observed_container import RunningContainer
 from cluster.system.control_groups import GroupMount, group_directories, group_mounts
 
 _TICKS_PER_S: Final = os.sysconf("SC_CLK_TCK")

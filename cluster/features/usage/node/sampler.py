@@ -13,10 +13,7 @@ from cluster.features.usage.node.history import UsageHistory
 from cluster.features.usage.node.history_file import HistoryFile
 from cluster.features.usage.node.reader import UsageReader
 from cluster.model.ids import NodeId, TaskId
-from cluster.model.observed_container import RunningContainer
-from cluster.model.task import Task
-from cluster.model.units import SECOND_NS
-from cluster.model.usage import (
+from cluster.model.messages.usage import (
     STEP_S,
     HostCounters,
     NodeUsage,
@@ -27,6 +24,9 @@ from cluster.model.usage import (
     UsageReport,
     UsageSample,
 )
+from cluster.model.tasks.observed_container import RunningContainer
+from cluster.model.tasks.task import Task
+from cluster.model.units import SECOND_NS
 from cluster.runtime.clock import Clock
 from cluster.runtime.log import log
 

@@ -32,11 +32,11 @@ from cluster.features.volumes.rules import companions, lack_of_room, node_to_com
 from cluster.features.volumes.steps import Compare, GetSizes, Remove
 from cluster.locality.homes import check_free, forget_home, release_all
 from cluster.model.ids import NewId, NodeId, TokenId
-from cluster.model.node import Node
+from cluster.model.nodes.node import Node
 from cluster.model.spec_struct import Labels
 from cluster.model.token import DeployToken
 from cluster.model.units import Timestamp
-from cluster.model.volume import SaveOptions, VolumeJob
+from cluster.model.volumes.volume import SaveOptions, VolumeJob
 from cluster.rpc.bounded_stream import BoundedStream
 from cluster.runtime.clock import Clock
 from cluster.runtime.computation import compute

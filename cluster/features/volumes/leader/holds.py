@@ -10,10 +10,10 @@ from collections.abc import Iterable
 from cluster.locality.homes import homes_of
 from cluster.model.cluster import Cluster
 from cluster.model.ids import NewId
-from cluster.model.task import Task
-from cluster.model.task_state import TaskState
+from cluster.model.tasks.task import Task
+from cluster.model.tasks.task_state import TaskState
+from cluster.model.tasks.volume_mounts import volumes_of
 from cluster.model.units import Timestamp
-from cluster.model.volume_mounts import volumes_of
 from cluster.orchestrator.slots import TASK_WRITES, with_desired_state
 from cluster.store.change import Change, ChangePlan
 from cluster.store.state import ClusterState, carried_key

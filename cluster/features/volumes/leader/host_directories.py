@@ -19,7 +19,7 @@ from cluster.features.volumes.directory_steps import (
 from cluster.features.volumes.leader.pipes import TRANSFER_TIMEOUT_S
 from cluster.features.volumes.rules import directory_of
 from cluster.locality.homes import homes_of
-from cluster.model.node import Node
+from cluster.model.nodes.node import Node
 from cluster.runtime.clock import Clock
 from cluster.runtime.log import log
 from cluster.store.state import ClusterState

@@ -17,7 +17,7 @@ from msgspec.structs import replace
 from cluster.features.volumes.path_table import followed, table_of
 from cluster.model.cluster import Cluster
 from cluster.model.ids import NewId
-from cluster.model.node import Node
+from cluster.model.nodes.node import Node
 from cluster.model.units import Timestamp
 from cluster.store.change import Change, ChangePlan
 from cluster.store.state import ClusterState

@@ -16,8 +16,8 @@ from cluster.dispatcher.node_requests import NodeRequests, time_limit
 from cluster.errors import FailedPrecondition
 from cluster.features.volumes.steps import PipedStep, Push
 from cluster.model.ids import NodeId
-from cluster.model.node import Node
-from cluster.model.volume import BACKUPS_FEATURE, LINK_PORT, LINKED, LISTEN
+from cluster.model.nodes.node import Node
+from cluster.model.volumes.volume import BACKUPS_FEATURE, LINK_PORT, LINKED, LISTEN
 from cluster.rpc.running_request import RunningRequest
 from cluster.runtime.log import log
 from cluster.runtime.task_group import run_beside, unavailable_after

@@ -41,16 +41,16 @@ from cluster.locality.exchanges import exchanges_in, node_of_exchange
 from cluster.locality.homes import check_free, claim_home, homes_of, left_volumes
 from cluster.locality.left_volumes import LEFT_FORMAT, aside_name, with_left
 from cluster.locality.replaced_data import note_replaced
-from cluster.model.cron import time_text
 from cluster.model.ids import NewId, NodeId
-from cluster.model.node import Node
-from cluster.model.node_step import check_release
+from cluster.model.messages.node_step import check_release
+from cluster.model.nodes.node import Node
+from cluster.model.services.cron import time_text
 from cluster.model.spec_struct import Labels
 from cluster.model.stack import stack_of
-from cluster.model.task_state import TaskState
+from cluster.model.tasks.task_state import TaskState
+from cluster.model.tasks.volume_mounts import volumes_of
 from cluster.model.units import SECOND_NS, Timestamp, after
-from cluster.model.volume_exchange import VolumeExchange
-from cluster.model.volume_mounts import volumes_of
+from cluster.model.volumes.volume_exchange import VolumeExchange
 from cluster.orchestrator.slots import with_desired_state
 from cluster.runtime.clock import Clock
 from cluster.runtime.log import log

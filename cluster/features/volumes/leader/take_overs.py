@@ -17,7 +17,7 @@ from cluster.features.volumes.take_overs import SetAside, TakeOver
 from cluster.locality.homes import check_free, homes_of
 from cluster.locality.left_volumes import aside_name
 from cluster.model.ids import NodeId
-from cluster.model.node import Node
+from cluster.model.nodes.node import Node
 from cluster.runtime.clock import Clock
 from cluster.store.transaction import ClusterStore, Transaction
 

@@ -37,12 +37,12 @@ from cluster.locality.homes import (
 )
 from cluster.locality.places import VolumePlaces
 from cluster.model.ids import NewId
-from cluster.model.node import Node
-from cluster.model.node_step import NodeStep
+from cluster.model.messages.node_step import NodeStep
+from cluster.model.nodes.node import Node
 from cluster.model.spec_struct import Labels
-from cluster.model.task_state import TaskState
+from cluster.model.tasks.task_state import TaskState
 from cluster.model.units import Timestamp
-from cluster.model.volume import Measures, SaveOptions, VolumeHold
+from cluster.model.volumes.volume import Measures, SaveOptions, VolumeHold
 from cluster.orchestrator.slots import with_desired_state
 from cluster.runtime.clock import Clock
 from cluster.runtime.log import log

@@ -30,9 +30,9 @@ from cluster.features.volumes.node.volume_users import (
     users_of,
     writers_of,
 )
-from cluster.model.network_view import SHORT_ID
+from cluster.model.networks.network_view import SHORT_ID
 from cluster.model.spec_struct import Json
-from cluster.model.volume import MAX_PAUSE_HINT
+from cluster.model.volumes.volume import MAX_PAUSE_HINT
 from cluster.runtime.log import log
 from cluster.runtime.task_group import run_beside
 

@@ -20,8 +20,8 @@ from cluster.ca.credentials import NodeCredentials
 from cluster.errors import FailedPrecondition, InvalidArgument, Unavailable
 from cluster.features.volumes.node.programs import Send
 from cluster.features.volumes.steps import PipedStep
-from cluster.model.node_step import NodeStep
-from cluster.model.volume import LINK_PORT, LINKED, LISTEN
+from cluster.model.messages.node_step import NodeStep
+from cluster.model.volumes.volume import LINK_PORT, LINKED, LISTEN
 from cluster.rpc.bounded_stream import BoundedStream
 from cluster.rpc.multiplexer import listen
 from cluster.rpc.tls_context import server_context, unverified_client_context

@@ -28,8 +28,8 @@ from cluster.features.volumes.node.handlers import Action, plain
 from cluster.features.volumes.node.local_volumes import STAGED_PREFIX
 from cluster.features.volumes.node.steps import VolumeSteps
 from cluster.model.stack import stack_of
-from cluster.model.volume import DUMP_FILE, PENDING_DUMP, is_own
-from cluster.model.volume_recovery import ASIDE_LABEL
+from cluster.model.volumes.volume import DUMP_FILE, PENDING_DUMP, is_own
+from cluster.model.volumes.volume_recovery import ASIDE_LABEL
 from stack.engine_api.host_paths import (
     DIRECTORY_LABEL,
     OUTDATED_FILES,

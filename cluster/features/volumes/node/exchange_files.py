@@ -27,7 +27,7 @@ from cluster.engine.directory_trees import copy_access, exchange, remove_tree, w
 from cluster.errors import ClusterError
 from cluster.features.volumes.node import directory_exchange
 from cluster.model.spec_struct import Labels
-from cluster.model.volume import PENDING_DUMP
+from cluster.model.volumes.volume import PENDING_DUMP
 from cluster.runtime.log import log
 from cluster.system.durable_files import replace_file
 

@@ -17,7 +17,7 @@ from typing import BinaryIO, Final, ParamSpec, TypeVar
 
 from cluster.engine.directory_trees import remove_tree
 from cluster.features.volumes.node.confinement import closed_directory, path_of
-from cluster.model.room import reserve_inodes, room_bytes
+from cluster.model.volumes.room import reserve_inodes, room_bytes
 
 _BLOCK_BYTES: Final = 512
 _CHUNK_BYTES: Final = 1024 * 1024

@@ -10,7 +10,7 @@ from cluster.errors import ClusterError, DiskFull
 from cluster.executor.disks import measure, wait_full
 from cluster.features.volumes.node.files import in_thread
 from cluster.features.volumes.node.programs import Send
-from cluster.model.node_step import NodeStep
+from cluster.model.messages.node_step import NodeStep
 from cluster.runtime.log import log
 from cluster.runtime.task_group import run_beside, wait_at_most
 

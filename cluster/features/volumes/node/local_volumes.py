@@ -19,7 +19,7 @@ from cluster.features.volumes.node.directory_exchange import HOLDER_SUFFIX, remo
 from cluster.features.volumes.node.files import (
     in_thread,
 )
-from cluster.model.volume import is_own
+from cluster.model.volumes.volume import is_own
 from stack.engine_api.well_known import TASK_ID_LABEL
 
 RETRY_S: Final = 1.0

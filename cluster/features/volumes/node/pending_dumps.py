@@ -7,7 +7,7 @@ from pathlib import Path
 
 from cluster.engine.directory_trees import remove_tree
 from cluster.errors import FailedPrecondition
-from cluster.model.volume import DUMP_FILE, PENDING_DUMP
+from cluster.model.volumes.volume import DUMP_FILE, PENDING_DUMP
 
 
 def staged_dump(staged: Path) -> Path:

@@ -45,8 +45,8 @@ from cluster.features.volumes.node.mirror import MIRROR_PREFIX, can_clone
 from cluster.features.volumes.node.programs import Send, check_rsync
 from cluster.features.volumes.node.transfer_source import TransferSource
 from cluster.features.volumes.node.transfer_target import TransferTarget
-from cluster.model.node_step import NodeStep
-from cluster.model.volume import Measures
+from cluster.model.messages.node_step import NodeStep
+from cluster.model.volumes.volume import Measures
 from cluster.runtime.extension_point import ExtensionPoint
 from cluster.runtime.log import log
 

@@ -14,8 +14,8 @@ from pathlib import Path
 from typing import Final
 
 from stack.console.command_context import print_warnings
-from stack.deploy.image_digests import short_name
-from stack.deploy.task_status import has_ended, state_of
+from stack.deploy.images.image_digests import short_name
+from stack.deploy.waiting.task_status import has_ended, state_of
 from stack.engine.client import EngineClient
 from stack.engine.local_engine import LocalEngine
 from stack.engine.payloads import Json

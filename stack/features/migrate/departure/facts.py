@@ -3,7 +3,7 @@
 from collections.abc import Iterable, Mapping, Sequence
 from dataclasses import dataclass
 
-from stack.deploy.task_status import by_age, has_ended, state_of
+from stack.deploy.waiting.task_status import by_age, has_ended, state_of
 from stack.engine.payloads import Json, Network, Node, Service, Task, node_name
 from stack.engine_api.well_known import NAMESPACE_LABEL
 

@@ -11,10 +11,10 @@ from pathlib import Path
 from stack.console.command_context import print_warnings
 from stack.console.output.deploy_output import Output
 from stack.console.terminal import say
-from stack.deploy.converge import converge, list_ended
 from stack.deploy.options import WaitOptions
-from stack.deploy.service_stops import change_service
-from stack.deploy.task_status import has_ended
+from stack.deploy.stopping.service_stops import change_service
+from stack.deploy.waiting.converge import converge, list_ended
+from stack.deploy.waiting.task_status import has_ended
 from stack.engine.client import EngineClient
 from stack.engine.payloads import Json
 from stack.engine_api.well_known import INTERIM_STOP_LABEL

@@ -10,8 +10,8 @@ from copy import deepcopy
 from dataclasses import dataclass, replace
 from typing import Literal
 
-from cluster.model.task_templates import fill, task_data
-from cluster.model.timetable import schedule_of
+from cluster.model.services.timetable import schedule_of
+from cluster.model.tasks.task_templates import fill, task_data
 from stack.engine.payloads import Json, Service
 from stack.engine_api.anonymous_volumes import SERVICE_LABEL, SLOT_LABEL, is_anonymous
 from stack.engine_api.extensions import label_json
@@ -191,7 +191,7 @@ def _anonymous_data(facts: ClusterFacts, replica: Replica) -> Iterator[Json]:
 
 
 def _keeps_host_name(replica: Replica) -> bool:
-    """Decide as `cluster.model.host_names` does for a task."""
+    """Decide as `cluster.model.tasks.host_names` does for a task."""
     networks = replica.spec["TaskTemplate"].get("Networks") or ()
     is_on_host = any(one["Target"] == "host" for one in networks)
     has_name = replica.container.get("Hostname") or is_on_host or replica.settings.get("uts")
@@ -216,7 +216,7 @@ def _has_templates(facts: ClusterFacts, replica: Replica) -> bool:
 
 
 def _steps_of(replica: Replica) -> Iterator[Replica]:
-    """Yield the ``pre_start`` steps of a service, as `cluster.model.hooks` makes them."""
+    """Yield the ``pre_start`` steps of a service, as `cluster.model.tasks.hooks` makes them."""
     document = beyond_the_api(replica.spec)
     for number, step in enumerate(document.get("pre_start", ()), 1):
         spec = deepcopy(replica.spec)

@@ -5,7 +5,7 @@ import shlex
 from collections.abc import Iterator
 from typing import Final
 
-from cluster.model.timetable import schedule_of
+from cluster.model.services.timetable import schedule_of
 from stack.engine_api.anonymous_volumes import TARGET_LABEL, is_anonymous
 from stack.engine_api.backup_policy import BACKUPS_LABEL, DEFAULTS_LABEL
 from stack.engine_api.extensions import routes_of

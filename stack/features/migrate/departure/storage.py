@@ -10,7 +10,7 @@ from collections import Counter
 from collections.abc import Iterator, Sequence
 from typing import Final, Literal, NamedTuple
 
-from cluster.model.volume import is_own
+from cluster.model.volumes.volume import is_own
 from stack.engine.payloads import Json
 from stack.engine_api.host_paths import is_within
 from stack.engine_api.well_known import SCRATCH, SHARED

@@ -16,8 +16,8 @@ from stack.check.kept_storage import suits
 from stack.console.command_context import print_warnings
 from stack.console.terminal import say
 from stack.deploy.poller import Poller
-from stack.deploy.removal import remove_stack
-from stack.deploy.service_stops import change_service, stop_services
+from stack.deploy.stopping.removal import remove_stack
+from stack.deploy.stopping.service_stops import change_service, stop_services
 from stack.engine.payloads import Json
 from stack.errors import RolledBack, StackError
 from stack.features.migrate import phases, shared_networks

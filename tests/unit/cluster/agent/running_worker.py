@@ -10,8 +10,8 @@ from pathlib import Path
 from cluster.agent.task_dependencies import TaskDependencies
 from cluster.agent.worker import Worker
 from cluster.model.ids import TaskId
-from cluster.model.task import Task
-from cluster.model.task_state import TaskState
+from cluster.model.tasks.task import Task
+from cluster.model.tasks.task_state import TaskState
 from cluster.rpc.messages import AssignmentsMessage
 from cluster.runtime.clock import SystemClock
 from tests.support.fake_executor import FakeExecutor

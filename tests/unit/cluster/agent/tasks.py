@@ -2,12 +2,12 @@
 
 from __future__ import annotations
 
-from cluster.model.container import ContainerSpec
 from cluster.model.ids import NodeId, ServiceId, TaskId
 from cluster.model.meta import Meta
-from cluster.model.service import TaskSpec
-from cluster.model.task import Task, TaskStatus
-from cluster.model.task_state import TaskState
+from cluster.model.services.container import ContainerSpec
+from cluster.model.services.service import TaskSpec
+from cluster.model.tasks.task import Task, TaskStatus
+from cluster.model.tasks.task_state import TaskState
 
 
 def a_task(

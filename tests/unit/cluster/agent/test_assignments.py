@@ -4,7 +4,7 @@ import pytest
 
 from cluster.agent.assignments import apply, expect_sequence
 from cluster.errors import OutOfSequence
-from cluster.model.task_state import TaskState
+from cluster.model.tasks.task_state import TaskState
 from cluster.rpc.messages import AssignmentsMessage
 from tests.unit.cluster.agent.tasks import a_task
 

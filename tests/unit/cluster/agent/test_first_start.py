@@ -7,9 +7,9 @@ from msgspec.structs import replace
 
 from cluster.agent.first_start import with_advice
 from cluster.executor.observed_container import failed_check, without_secrets
-from cluster.model.container import HealthCheck
-from cluster.model.task import FailedCheck
-from cluster.model.task_state import TaskState
+from cluster.model.services.container import HealthCheck
+from cluster.model.tasks.task import FailedCheck
+from cluster.model.tasks.task_state import TaskState
 from stack.engine_api.extensions import EXTENSION_LABEL
 from tools.support.builders import make_service, make_task
 

@@ -12,9 +12,9 @@ import pytest
 
 from cluster.agent.local_state import FILE_NAME, SavedState
 from cluster.errors import FatalStorageError
-from cluster.model.container import ContainerSpec
-from cluster.model.task import TaskStatus
-from cluster.model.task_state import TaskState
+from cluster.model.services.container import ContainerSpec
+from cluster.model.tasks.task import TaskStatus
+from cluster.model.tasks.task_state import TaskState
 from cluster.rpc.messages import TaskStatusUpdate
 from tests.unit.cluster.agent.tasks import a_task
 from tools.support.local_states import file_key, local_state

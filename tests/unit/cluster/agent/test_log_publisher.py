@@ -10,7 +10,7 @@ import pytest
 from cluster.agent.log_publisher import LogPublisher
 from cluster.errors import Unavailable
 from cluster.model.ids import TaskId
-from cluster.model.logs import LogLine, LogOptions
+from cluster.model.messages.logs import LogLine, LogOptions
 from cluster.model.units import Timestamp
 from cluster.rpc.messages import LogOrder, PublishLogsRequest, PublishLogsResponse
 from cluster.rpc.methods import Method

@@ -12,11 +12,11 @@ import pytest
 from cluster.dispatcher.node_requests import NodeRequests
 from cluster.errors import FailedPrecondition, NotFound
 from cluster.features.volumes.steps import Measure
-from cluster.model.container_request import FEATURE as CONTAINERS
 from cluster.model.ids import NodeId
-from cluster.model.node_step import NodeStep
+from cluster.model.messages.container_request import FEATURE as CONTAINERS
+from cluster.model.messages.node_step import NodeStep
 from cluster.model.units import SECOND_NS
-from cluster.model.volume import FEATURE
+from cluster.model.volumes.volume import FEATURE
 from cluster.rpc.channel import NodeChannel
 from cluster.rpc.messages import Empty, LineOrder, ResponsePart
 from cluster.runtime.clock import SystemClock

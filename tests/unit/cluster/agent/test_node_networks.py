@@ -12,11 +12,11 @@ from msgspec.structs import replace
 from cluster.agent import node_networks as module
 from cluster.agent.node_networks import Acknowledge, IsWanted, NodeNetworks
 from cluster.errors import Unavailable
-from cluster.model.endpoint import NetworkAttachment
 from cluster.model.ids import NetworkId, TaskId
-from cluster.model.network_view import NetworkView, NodeView, TaskEndpoint
-from cluster.model.network_view_change import difference
-from cluster.model.task import Task
+from cluster.model.networks.network_view import NetworkView, NodeView, TaskEndpoint
+from cluster.model.networks.network_view_change import difference
+from cluster.model.services.endpoint import NetworkAttachment
+from cluster.model.tasks.task import Task
 from cluster.rpc.messages import AssignmentsMessage
 from tests.support.virtual_time import in_virtual_time
 from tools.support.builders import make_service, make_task

@@ -6,9 +6,9 @@ import pytest
 from msgspec.structs import replace
 
 from cluster.locality.former_writers import common_storage
-from cluster.model.container import Mount
-from cluster.model.task import Task
-from cluster.model.task_state import TaskState
+from cluster.model.services.container import Mount
+from cluster.model.tasks.task import Task
+from cluster.model.tasks.task_state import TaskState
 from stack.engine_api.well_known import NAMESPACE_LABEL
 from tests.support.storage_cases import NFS, bind, mounting, shared, tmpfs, volume
 from tools.support.builders import make_task

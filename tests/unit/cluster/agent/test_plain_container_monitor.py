@@ -11,7 +11,7 @@ from cluster.agent.plain_containers import PlainContainerMonitor
 from cluster.engine.engine import Engine
 from cluster.executor.engine_networks import EngineNetworks
 from cluster.model.ids import ClusterId
-from cluster.model.network_view import ATTACHMENT_OPTION, DRIVER_NAME
+from cluster.model.networks.network_view import ATTACHMENT_OPTION, DRIVER_NAME
 from stack.engine_api.well_known import TASK_ID_LABEL
 from tests.support.virtual_time import in_virtual_time
 

@@ -9,9 +9,9 @@ from typing import Any, cast
 
 from cluster.agent.plain_containers import PlainContainers
 from cluster.agent.session import Session
-from cluster.model.attachment import PlainEndpoint
 from cluster.model.ids import TaskId
-from cluster.model.network_view import NetworkView
+from cluster.model.networks.attachment import PlainEndpoint
+from cluster.model.networks.network_view import NetworkView
 from cluster.rpc.messages import PlainContainersRequest, PlainContainersResponse
 from tests.support.virtual_time import in_virtual_time
 from tools.support.fake_networks import no_networks

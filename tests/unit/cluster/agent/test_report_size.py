@@ -6,7 +6,7 @@ import msgspec
 
 from cluster.agent.volume_reports import within_limit
 from cluster.executor.volumes.node_volumes import MAX_VOLUMES, fair_share
-from cluster.model.volume import NodeVolume, VolumeBackup
+from cluster.model.volumes.volume import NodeVolume, VolumeBackup
 from cluster.rpc.messages import VolumesReport
 from cluster.rpc.methods import REPORT_VOLUMES
 from stack.engine_api.well_known import NAMESPACE_LABEL

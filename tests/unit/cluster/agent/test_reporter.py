@@ -7,8 +7,8 @@ import pytest
 from cluster.agent.reporter import PASSING_S, Reporter
 from cluster.errors import Unavailable
 from cluster.model.ids import TaskId
-from cluster.model.task import TaskStatus
-from cluster.model.task_state import TaskState
+from cluster.model.tasks.task import TaskStatus
+from cluster.model.tasks.task_state import TaskState
 from cluster.rpc.messages import TaskStatusUpdate
 from tests.support.virtual_time import in_virtual_time
 

@@ -17,10 +17,10 @@ from cluster.agent.task_dependencies import TaskDependencies
 from cluster.agent.worker import Worker
 from cluster.errors import FailedPrecondition, NotFound, Unavailable
 from cluster.model.ids import NodeId, TaskId
-from cluster.model.logs import LogLine
+from cluster.model.messages.logs import LogLine
 from cluster.model.meta import Meta
-from cluster.model.node import Node
-from cluster.model.task_state import TaskState
+from cluster.model.nodes.node import Node
+from cluster.model.tasks.task_state import TaskState
 from cluster.model.units import MILLISECOND_NS, SECOND_NS, Timestamp
 from cluster.rpc import methods
 from cluster.rpc.error_status import DeadlineExceeded, LeaderRedirect, NotConnected

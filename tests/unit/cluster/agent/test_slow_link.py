@@ -15,13 +15,13 @@ from cluster.agent.task_dependencies import TaskDependencies
 from cluster.agent.worker import Worker
 from cluster.daemon.process import new_id
 from cluster.dispatcher.log_broker import LogBroker
-from cluster.model.container import ConfigReference, ContainerSpec
 from cluster.model.ids import ConfigId, NodeId, ServiceId, TaskId
 from cluster.model.meta import Meta
-from cluster.model.secrets_configs import Config, ConfigSpec
-from cluster.model.service import TaskSpec
-from cluster.model.task import Task, TaskStatus
-from cluster.model.task_state import TaskState
+from cluster.model.services.container import ConfigReference, ContainerSpec
+from cluster.model.services.secrets_configs import Config, ConfigSpec
+from cluster.model.services.service import TaskSpec
+from cluster.model.tasks.task import Task, TaskStatus
+from cluster.model.tasks.task_state import TaskState
 from cluster.rpc.channel import NodeChannel
 from cluster.rpc.messages import SessionMessage
 from cluster.rpc.multiplexer import open_multiplexer

@@ -5,9 +5,9 @@ import pytest
 from cluster.agent.task_dependencies import TaskDependencies
 from cluster.errors import NotFound, Unavailable
 from cluster.model.ids import ConfigId, SecretId, ServiceId
+from cluster.model.images.registry_login import RegistryAuth, RegistryLogin
 from cluster.model.meta import Meta
-from cluster.model.registry_login import RegistryAuth, RegistryLogin
-from cluster.model.secrets_configs import Config, ConfigSpec, Secret, SecretSpec
+from cluster.model.services.secrets_configs import Config, ConfigSpec, Secret, SecretSpec
 from cluster.rpc.messages import AssignmentsMessage
 
 SECRET = Secret(id=SecretId("s"), meta=Meta(), spec=SecretSpec(name="pass", data=b"x"))

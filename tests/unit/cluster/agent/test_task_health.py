@@ -3,8 +3,8 @@
 import pytest
 from msgspec.structs import replace
 
-from cluster.model.task import Checks
-from cluster.model.task_state import TaskState
+from cluster.model.tasks.task import Checks
+from cluster.model.tasks.task_state import TaskState
 from tests.unit.cluster.agent.running_worker import ONE, at_work, until
 from tests.unit.cluster.agent.tasks import a_task
 

@@ -9,9 +9,9 @@ from msgspec.structs import replace
 
 from cluster.errors import NotFound
 from cluster.model.ids import TaskId
-from cluster.model.service import TaskExtensions
-from cluster.model.task import Task, TaskStatus
-from cluster.model.task_state import TaskState
+from cluster.model.services.service import TaskExtensions
+from cluster.model.tasks.task import Task, TaskStatus
+from cluster.model.tasks.task_state import TaskState
 from stack.engine_api.extensions import Hook, PreStartStep
 from tests.support.fake_executor import FakeContainer, FakeExecutor
 from tests.unit.cluster.agent.running_worker import ONE, at_work, until

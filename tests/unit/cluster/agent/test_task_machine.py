@@ -16,7 +16,7 @@ from cluster.agent.task_machine import (
     report_of_success,
     reports_before,
 )
-from cluster.model.task_state import TaskState
+from cluster.model.tasks.task_state import TaskState
 from tests.support.fake_executor import FakeContainer
 
 S = TaskState

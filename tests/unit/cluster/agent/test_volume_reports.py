@@ -7,7 +7,7 @@ import pytest
 
 from cluster.agent.volume_reports import REPORT_EVERY_S, VolumeReports
 from cluster.errors import Unavailable, Unimplemented
-from cluster.model.volume import NodeVolume
+from cluster.model.volumes.volume import NodeVolume
 from cluster.rpc import methods
 from cluster.rpc.bounded_stream import BoundedStream
 from tests.support.virtual_time import in_virtual_time

@@ -7,11 +7,11 @@ import pytest
 from msgspec.structs import replace
 
 from cluster.errors import ClusterError, NotFound, Unavailable
-from cluster.model.container import ContainerSpec, Mount
 from cluster.model.ids import NodeId, TaskId
-from cluster.model.service import TaskSpec
-from cluster.model.task import OneOff
-from cluster.model.task_state import TaskState
+from cluster.model.services.container import ContainerSpec, Mount
+from cluster.model.services.service import TaskSpec
+from cluster.model.tasks.task import OneOff
+from cluster.model.tasks.task_state import TaskState
 from cluster.rpc.messages import ManagerAddress
 from tests.support.captured_logs import captured_logs
 from tests.support.fake_executor import FakeContainer, FakeExecutor

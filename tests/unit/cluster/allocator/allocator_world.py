@@ -7,10 +7,10 @@ from typing import Any
 from msgspec.structs import replace
 
 from cluster.allocator.allocate import Allocator
-from cluster.model.node import Node
-from cluster.model.service import Service
-from cluster.model.task import Task
-from cluster.model.task_state import TaskState
+from cluster.model.nodes.node import Node
+from cluster.model.services.service import Service
+from cluster.model.tasks.task import Task
+from cluster.model.tasks.task_state import TaskState
 from cluster.store.change import Change, StoredObject
 from cluster.store.transaction import Transaction
 from tools.support.builders import (

@@ -4,9 +4,9 @@ from msgspec.structs import replace
 
 from cluster.allocator.allocate import NEW_TASKS, Allocator
 from cluster.model.cluster import ClusterSpec, TaskDefaults
-from cluster.model.container import Driver
-from cluster.model.task import Task
-from cluster.model.task_state import TaskState
+from cluster.model.services.container import Driver
+from cluster.model.tasks.task import Task
+from cluster.model.tasks.task_state import TaskState
 from cluster.store.change import Created, Deleted
 from tools.support.builders import (
     counting_ids,

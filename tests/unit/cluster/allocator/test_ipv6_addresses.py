@@ -20,12 +20,12 @@ from cluster.dispatcher.network_views import NetworkViews
 from cluster.engine.api_version import ApiVersion
 from cluster.errors import FailedPrecondition, InvalidArgument
 from cluster.model.ids import NodeId, TaskId
-from cluster.model.ipv6 import Ipv6Subnet, ipv6_subnet
-from cluster.model.network import Ipam, IpamConfig, Network
-from cluster.model.network_view import as_ipv6
-from cluster.model.node import NETWORK_PLUGIN, Node
-from cluster.model.service import Service
-from cluster.model.task_state import TaskState
+from cluster.model.networks.ipv6 import Ipv6Subnet, ipv6_subnet
+from cluster.model.networks.network import Ipam, IpamConfig, Network
+from cluster.model.networks.network_view import as_ipv6
+from cluster.model.nodes.node import NETWORK_PLUGIN, Node
+from cluster.model.services.service import Service
+from cluster.model.tasks.task_state import TaskState
 from cluster.rpc.messages import AttachRequest
 from cluster.scheduler.filters import Pipeline
 from cluster.scheduler.node_load import NodeLoad

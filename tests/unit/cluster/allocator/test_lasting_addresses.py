@@ -9,7 +9,7 @@ from cluster.allocator.allocate import Allocator
 from cluster.dispatcher.network_endpoints import service_endpoint
 from cluster.dispatcher.network_views import NetworkViews
 from cluster.model.meta import Meta
-from cluster.model.service import ReplicatedMode, ServiceMode, UpdateConfig
+from cluster.model.services.service import ReplicatedMode, ServiceMode, UpdateConfig
 from cluster.model.stack import Stack, StackRevision
 from stack.engine_api.extensions import PreStartStep
 from stack.engine_api.well_known import NAMESPACE_LABEL

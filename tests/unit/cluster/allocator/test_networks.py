@@ -14,9 +14,9 @@ from cluster.allocator.ports import with_ports
 from cluster.allocator.subnets import address_pools, allocated
 from cluster.errors import FailedPrecondition, InvalidArgument
 from cluster.model.cluster import Cluster
-from cluster.model.network import Ipam, IpamConfig, Network
-from cluster.model.node import Node
-from cluster.model.service import Service, TaskExtensions
+from cluster.model.networks.network import Ipam, IpamConfig, Network
+from cluster.model.nodes.node import Node
+from cluster.model.services.service import Service, TaskExtensions
 from cluster.store.state import ClusterState
 from tests.unit.cluster.allocator.allocator_world import S, World, new
 from tools.support.builders import (

@@ -5,8 +5,8 @@ from msgspec.structs import replace
 
 from cluster.allocator.subnets import allocated, restored
 from cluster.features.doctor.findings.subnets import subnet_findings
-from cluster.model.network import Ipam, IpamConfig
-from cluster.model.node import Node
+from cluster.model.networks.network import Ipam, IpamConfig
+from cluster.model.nodes.node import Node
 from tools.support.builders import make_cluster, make_network, make_node, make_service, make_state
 
 WEB = make_service("web", networks=("front", "a", "b", "c"))

@@ -10,7 +10,7 @@ import pytest
 from aiohttp import web
 
 from cluster.api.serving.server import ApiServer
-from cluster.model.network_view import DRIVER_NAME, NETWORK_OPTION
+from cluster.model.networks.network_view import DRIVER_NAME, NETWORK_OPTION
 from tests.compat.memory_node import MANAGER_ID, MemoryNode, counting_ids
 from tests.support.manual_clock import ManualClock
 from tests.unit.cluster.api.api_client import Client, client_of

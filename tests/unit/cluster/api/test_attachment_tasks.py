@@ -7,9 +7,9 @@ from typing import Any
 
 import pytest
 
-from cluster.model.attachment import Attachment, PlainEndpoint
 from cluster.model.ids import NetworkId, TaskId
 from cluster.model.meta import Meta
+from cluster.model.networks.attachment import Attachment, PlainEndpoint
 from tests.compat.memory_node import MANAGER_ID, WORKER_ID, MemoryNode, node
 from tests.unit.cluster.api.api_client import Client
 from tools.support.builders import make_network, make_service, make_task

@@ -9,8 +9,8 @@ from typing import Any
 from msgspec.structs import replace
 
 from cluster.api.viewers import NOTHING_SEEN, Viewers
-from cluster.model.task import TaskStatus
-from cluster.model.task_state import TaskState
+from cluster.model.tasks.task import TaskStatus
+from cluster.model.tasks.task_state import TaskState
 from cluster.store.transaction import Transaction
 from stack.engine_api.well_known import EXTENSION_LABEL, NAMESPACE_LABEL
 from tests.compat.memory_node import MANAGER_ID, WORKER_ID, MemoryNode

@@ -13,7 +13,7 @@ from cluster.engine.client import EngineClient
 from cluster.errors import InvalidArgument, NotManager, Unavailable
 from cluster.model.ids import SecretId, TokenId
 from cluster.model.meta import Meta
-from cluster.model.secrets_configs import Secret, SecretSpec
+from cluster.model.services.secrets_configs import Secret, SecretSpec
 from cluster.model.token import DeployToken
 from stack.engine_api.well_known import NAMESPACE_LABEL
 from tests.compat.memory_node import MemoryNode, counting_ids

@@ -14,8 +14,8 @@ import pytest
 
 from cluster.api.serving.server import ApiServer
 from cluster.model.ids import NodeId, ServiceId, TaskId
-from cluster.model.logs import LogLine, LogOptions, LogSelection
-from cluster.model.task import Task
+from cluster.model.messages.logs import LogLine, LogOptions, LogSelection
+from cluster.model.tasks.task import Task
 from cluster.model.units import Timestamp
 from stack.engine_api.well_known import NAMESPACE_LABEL, PAGE_HEADER
 from tests.compat.memory_node import MemoryNode, counting_ids

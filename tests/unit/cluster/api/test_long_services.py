@@ -20,8 +20,8 @@ from cluster.commands.deployments.stacks import Deployment, deploy_stack
 from cluster.commands.services import create_service, update_service
 from cluster.dispatcher.network_views import NetworkViews
 from cluster.model.ids import NodeId
-from cluster.model.network import NetworkSpec
-from cluster.model.service import ServiceSpec
+from cluster.model.networks.network import NetworkSpec
+from cluster.model.services.service import ServiceSpec
 from stack.engine_api.redaction import without_values
 from stack.engine_api.well_known import EXTENSION_LABEL, NAMESPACE_LABEL
 from tests.compat.memory_node import counting_ids

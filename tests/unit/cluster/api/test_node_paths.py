@@ -14,7 +14,7 @@ import pytest
 from cluster.agent import path_lookup
 from cluster.agent.path_lookup import PathLookup
 from cluster.model.ids import NodeId
-from cluster.model.node_paths import FEATURE, MOST_PATHS, PathsOrder
+from cluster.model.messages.node_paths import FEATURE, MOST_PATHS, PathsOrder
 from stack.engine.client import EngineClient
 from stack.engine.endpoint import Endpoint
 from stack.engine.own_node import OwnNode, own_node

@@ -6,8 +6,8 @@ import pytest
 from msgspec.structs import replace
 
 from cluster.locality.homes import set_home
-from cluster.model import volume
-from cluster.model.volume import NodeVolume, VolumeBackup, VolumeHome
+from cluster.model.volumes import volume
+from cluster.model.volumes.volume import NodeVolume, VolumeBackup, VolumeHome
 from cluster.store.transaction import Transaction
 from tests.compat.memory_node import MANAGER_ID
 from tests.unit.cluster.api.preview_pipeline import DEPLOY, PREVIEW, Pipeline, ci

@@ -15,10 +15,10 @@ from cluster.commands.images.image_choice import Purpose
 from cluster.commands.images.image_scope import check_push, choice_for, is_open_to, preview_for_push
 from cluster.errors import PermissionDenied
 from cluster.features.run.leader import RunLeases
-from cluster.model.pushed_image import PushedImage
-from cluster.model.resources import Limits, ResourceRequirements
+from cluster.model.images.pushed_image import PushedImage
+from cluster.model.services.resources import Limits, ResourceRequirements
 from cluster.model.units import MIB_BYTES, SECOND_NS, Timestamp
-from cluster.model.volume import NodeVolume
+from cluster.model.volumes.volume import NodeVolume
 from cluster.store.added_members import additions_in
 from stack.engine_api.well_known import NAMESPACE_LABEL
 from tests.compat.memory_node import MANAGER_ID

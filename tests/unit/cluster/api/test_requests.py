@@ -13,7 +13,7 @@ import pytest
 
 from cluster.api.callers.authentication import NEWEST_VERSION
 from cluster.model.ids import NodeId
-from cluster.model.node import NodeStatus
+from cluster.model.nodes.node import NodeStatus
 from tests.compat.memory_node import MemoryNode, node
 from tests.unit.cluster.api.api_client import SERVICE, Client
 from tests.unit.cluster.api.golden_files import golden

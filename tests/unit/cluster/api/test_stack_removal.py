@@ -13,7 +13,7 @@ from cluster.api.routes import stacks
 from cluster.errors import InvalidArgument, NotFound
 from stack.deploy.lease import StackLease
 from stack.deploy.poller import Poller
-from stack.deploy.removal import remove_stack
+from stack.deploy.stopping.removal import remove_stack
 from stack.engine.client import EngineClient
 from stack.engine_api.well_known import LEASE_HEADER, NAMESPACE_LABEL
 from stack.errors import EngineError

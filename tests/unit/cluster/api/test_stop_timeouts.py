@@ -6,8 +6,8 @@ import pytest
 from msgspec.structs import replace
 
 from cluster.dispatcher.assignments import Assignments
-from cluster.model.task import STOP_TIMEOUTS, Task
-from cluster.model.task_state import TaskState
+from cluster.model.tasks.task import STOP_TIMEOUTS, Task
+from cluster.model.tasks.task_state import TaskState
 from cluster.model.units import SECOND_NS
 from cluster.orchestrator.slot_reconciler import stop_deadline
 from cluster.store.transaction import Transaction

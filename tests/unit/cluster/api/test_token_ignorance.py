@@ -20,7 +20,7 @@ from msgspec.structs import replace
 
 from cluster.api.serving.request_handler import TOKEN_ROUTES
 from cluster.dispatcher.node_requests import NodeRequests
-from cluster.model.volume import NodeVolume, VolumeBackup
+from cluster.model.volumes.volume import NodeVolume, VolumeBackup
 from cluster.store.transaction import Transaction
 from stack.engine_api.well_known import NAMESPACE_LABEL
 from tests.compat.memory_node import MANAGER_ID, counting_ids

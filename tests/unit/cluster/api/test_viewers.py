@@ -13,9 +13,9 @@ from msgspec.structs import replace
 
 from cluster.api.routing import Route
 from cluster.model.stack import Rollout
-from cluster.model.task_state import TaskState
+from cluster.model.tasks.task_state import TaskState
 from cluster.model.units import DurationNs, Timestamp
-from cluster.model.volume import NodeVolume
+from cluster.model.volumes.volume import NodeVolume
 from cluster.store.transaction import Transaction
 from stack.engine_api.well_known import EXTENSION_LABEL, NAMESPACE_LABEL, PAGE_HEADER
 from tests.compat.memory_node import MemoryNode

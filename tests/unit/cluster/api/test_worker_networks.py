@@ -7,7 +7,7 @@ import json
 import pytest
 
 from cluster.model.ids import NetworkId
-from cluster.model.network_view import IngressView, NetworkView, NodeView
+from cluster.model.networks.network_view import IngressView, NetworkView, NodeView
 from tests.compat.memory_node import MemoryNode
 from tests.unit.cluster.api.api_client import Client
 

@@ -8,7 +8,7 @@ from typing import Any
 import pytest
 from msgspec.structs import replace
 
-from cluster.model.port_guard import FEATURE as GUARDS
+from cluster.model.networks.port_guard import FEATURE as GUARDS
 from stack.engine_api.well_known import NAMESPACE_LABEL
 from tests.compat.memory_node import MANAGER_ID
 from tests.unit.cluster.rules.shop_project import Shop

@@ -19,7 +19,7 @@ from cluster.errors import PermissionDenied, Unauthenticated
 from cluster.model.cluster import RemovedNode
 from cluster.model.ids import NodeId
 from cluster.model.meta import Meta
-from cluster.model.node import ManagerStatus, Node, NodeDescription, NodeStatus
+from cluster.model.nodes.node import ManagerStatus, Node, NodeDescription, NodeStatus
 from cluster.model.units import SECOND_NS, Timestamp
 from cluster.runtime.clock import SystemClock
 from cluster.store.change import Created, Updated

@@ -9,10 +9,10 @@ from msgspec.structs import replace
 from cluster.commands.deployments.leases import take_lease
 from cluster.commands.deployments.rollbacks import roll_back_stack
 from cluster.commands.deployments.stacks import Deployment, WantedService, deploy_stack
-from cluster.model.container import FileTarget, SecretReference
-from cluster.model.endpoint import EndpointSpec, PortConfig
-from cluster.model.secrets_configs import SecretSpec
-from cluster.model.service import Service, ServiceSpec
+from cluster.model.services.container import FileTarget, SecretReference
+from cluster.model.services.endpoint import EndpointSpec, PortConfig
+from cluster.model.services.secrets_configs import SecretSpec
+from cluster.model.services.service import Service, ServiceSpec
 from cluster.store.state import ClusterState
 from cluster.store.transaction import Transaction
 from stack.engine_api.well_known import CONTENT_LABEL, NAMESPACE_LABEL

@@ -7,11 +7,11 @@ from typing import Any
 from msgspec.structs import replace
 
 from cluster.commands.deployments.stacks import WantedService
-from cluster.model.container import Mount, VolumeOptions
 from cluster.model.meta import Meta
-from cluster.model.service import ReplicatedMode, ServiceMode, ServiceSpec
-from cluster.model.task_state import TaskState
-from cluster.model.volume import NodeVolume
+from cluster.model.services.container import Mount, VolumeOptions
+from cluster.model.services.service import ReplicatedMode, ServiceMode, ServiceSpec
+from cluster.model.tasks.task_state import TaskState
+from cluster.model.volumes.volume import NodeVolume
 from stack.engine_api.well_known import VOLUME_LABEL
 from tests.unit.cluster.commands.stack_steps import LABELS, Cluster, service
 from tools.support.builders import make_node, make_task

@@ -7,9 +7,9 @@ import base64
 import pytest
 
 from cluster.commands.files import base_of, digest_of, is_name_of, with_digest
-from cluster.model.container import Driver
-from cluster.model.secrets_configs import SecretSpec
-from stack.deploy import file_versions as client
+from cluster.model.services.container import Driver
+from cluster.model.services.secrets_configs import SecretSpec
+from stack.deploy.planning import file_versions as client
 from stack.engine_api.well_known import CONTENT_LABEL, NAMESPACE_LABEL, VERSION_LABEL
 
 

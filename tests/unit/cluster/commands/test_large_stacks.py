@@ -23,11 +23,11 @@ from cluster.commands.deployments.stack_trial import try_deployment
 from cluster.commands.deployments.stacks import Deployment, WantedService, deploy_stack
 from cluster.daemon.feature_list import FEATURES
 from cluster.features.proxy.rules import proxy_files
-from cluster.model.container import ContainerSpec
 from cluster.model.meta import Meta
-from cluster.model.network import NetworkSpec
-from cluster.model.secrets_configs import SecretSpec
-from cluster.model.service import ServiceSpec, TaskSpec
+from cluster.model.networks.network import NetworkSpec
+from cluster.model.services.container import ContainerSpec
+from cluster.model.services.secrets_configs import SecretSpec
+from cluster.model.services.service import ServiceSpec, TaskSpec
 from cluster.model.stack import Stack
 from cluster.store.transaction import Transaction
 from stack.engine_api.proxy import FILES_LABEL, FILES_VERSION

@@ -7,9 +7,9 @@ from cluster.commands.lookup import find_node, find_service, find_task
 from cluster.errors import InvalidArgument, NotFound
 from cluster.model.ids import ServiceId, TaskId
 from cluster.model.meta import Meta
-from cluster.model.node import NodeDescription
-from cluster.model.service import Service, TaskSpec
-from cluster.model.task import Task
+from cluster.model.nodes.node import NodeDescription
+from cluster.model.services.service import Service, TaskSpec
+from cluster.model.tasks.task import Task
 from tests.support.memory_store import MemoryStore
 from tests.unit.cluster.commands.transactions import node, spec
 

@@ -8,8 +8,8 @@ from cluster.commands.networks import create_network, remove_network
 from cluster.commands.services import create_service
 from cluster.errors import AlreadyExists, FailedPrecondition, InvalidArgument, Unimplemented
 from cluster.model.ids import NetworkId
-from cluster.model.network import MTU_OPTION, Ipam, IpamConfig, NetworkSpec
-from cluster.model.service import NetworkAttachmentConfig, ServiceSpec, TaskSpec
+from cluster.model.networks.network import MTU_OPTION, Ipam, IpamConfig, NetworkSpec
+from cluster.model.services.service import NetworkAttachmentConfig, ServiceSpec, TaskSpec
 from tests.compat.memory_node import counting_ids
 from tests.support.memory_store import MemoryStore
 from tests.unit.cluster.commands.transactions import spec

@@ -7,10 +7,10 @@ from cluster.commands.nodes import remove_node, update_node
 from cluster.errors import FailedPrecondition, NotFound, OutOfSequence
 from cluster.model.ids import NodeId, ServiceId, TaskId
 from cluster.model.meta import Meta
-from cluster.model.node import NodeSpec
-from cluster.model.service import TaskSpec
-from cluster.model.task import Task, TaskStatus
-from cluster.model.task_state import TaskState
+from cluster.model.nodes.node import NodeSpec
+from cluster.model.services.service import TaskSpec
+from cluster.model.tasks.task import Task, TaskStatus
+from cluster.model.tasks.task_state import TaskState
 from tests.support.memory_store import MemoryStore
 from tests.unit.cluster.commands.transactions import node
 

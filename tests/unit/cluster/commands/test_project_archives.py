@@ -9,7 +9,7 @@ from cluster.commands.access.token_quota import Sizes, check_quota
 from cluster.commands.deployments.stacks import Deployment, WantedService, Watch, deploy_stack
 from cluster.commands.services import remove_service
 from cluster.errors import FailedPrecondition, InvalidArgument
-from cluster.model.container import Driver, FileTarget, Mount, SecretReference
+from cluster.model.services.container import Driver, FileTarget, Mount, SecretReference
 from cluster.store.transaction import Transaction
 from stack.engine_api.extensions import (
     ContainerExtensions,

@@ -13,11 +13,11 @@ from cluster.commands.files import digest_of, with_digest
 from cluster.commands.secrets_configs import create_file, update_file
 from cluster.commands.services import create_service, roll_back_service, update_service
 from cluster.errors import InvalidArgument, OutOfSequence
-from cluster.model.container import ConfigReference, Driver, FileTarget, SecretReference
 from cluster.model.ids import ConfigId, SecretId
 from cluster.model.meta import Meta
-from cluster.model.secrets_configs import Config, ConfigSpec, Secret, SecretSpec
-from cluster.model.service import Service, ServiceSpec
+from cluster.model.services.container import ConfigReference, Driver, FileTarget, SecretReference
+from cluster.model.services.secrets_configs import Config, ConfigSpec, Secret, SecretSpec
+from cluster.model.services.service import Service, ServiceSpec
 from cluster.store.change import StoredObject
 from cluster.store.state import ClusterState
 from cluster.store.transaction import Transaction

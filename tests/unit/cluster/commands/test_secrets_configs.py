@@ -11,7 +11,8 @@ from cluster.commands.secrets_configs import (
 )
 from cluster.commands.services import create_service, roll_back_service, update_service
 from cluster.errors import AlreadyExists, InvalidArgument, NotFound, OutOfSequence, Unimplemented
-from cluster.model.container import (
+from cluster.model.ids import ConfigId, SecretId
+from cluster.model.services.container import (
     ConfigReference,
     ContainerSpec,
     Driver,
@@ -19,9 +20,8 @@ from cluster.model.container import (
     RuntimeTarget,
     SecretReference,
 )
-from cluster.model.ids import ConfigId, SecretId
-from cluster.model.secrets_configs import ConfigSpec, SecretSpec
-from cluster.model.service import ServiceSpec, TaskSpec
+from cluster.model.services.secrets_configs import ConfigSpec, SecretSpec
+from cluster.model.services.service import ServiceSpec, TaskSpec
 from tests.compat.memory_node import counting_ids
 from tests.support.memory_store import MemoryStore
 

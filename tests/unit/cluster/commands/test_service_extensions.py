@@ -14,16 +14,16 @@ from cluster.api.convert.tasks import task_json
 from cluster.commands.service_validation import validate_service_spec
 from cluster.commands.services import create_service, update_service
 from cluster.errors import FailedPrecondition, InvalidArgument
-from cluster.model.endpoint import EndpointSpec, PortConfig
 from cluster.model.ids import NodeId
 from cluster.model.meta import Meta
-from cluster.model.service import (
+from cluster.model.services.endpoint import EndpointSpec, PortConfig
+from cluster.model.services.service import (
     NetworkAttachmentConfig,
     Service,
     ServiceSpec,
     TaskExtensions,
 )
-from cluster.model.task_state import TaskState
+from cluster.model.tasks.task_state import TaskState
 from cluster.model.units import Timestamp
 from cluster.orchestrator.outdated_tasks import OutdatedCheck
 from cluster.orchestrator.slot_reconciler import new_task

@@ -7,7 +7,7 @@ import pytest
 from cluster.api.payloads.decoding import convert_tree
 from cluster.commands.service_validation import validate_service_spec
 from cluster.errors import ClusterError, InvalidArgument, Unimplemented
-from cluster.model.service import ServiceSpec
+from cluster.model.services.service import ServiceSpec
 from cluster.store.state import ClusterState
 from stack.engine_api.well_known import EXTENSION_LABEL
 

@@ -8,10 +8,10 @@ from msgspec.structs import replace
 
 from cluster.commands.service_warnings import missing_volume_warnings
 from cluster.commands.services import create_service, update_service
-from cluster.model.container import ContainerSpec, HealthCheck, Mount, VolumeOptions
-from cluster.model.node import EngineDescription, Node
+from cluster.model.nodes.node import EngineDescription, Node
 from cluster.model.placement import Placement
-from cluster.model.service import (
+from cluster.model.services.container import ContainerSpec, HealthCheck, Mount, VolumeOptions
+from cluster.model.services.service import (
     GlobalMode,
     ReplicatedMode,
     ServiceMode,
@@ -19,7 +19,7 @@ from cluster.model.service import (
     TaskSpec,
     UpdateConfig,
 )
-from cluster.model.volume import NodeVolume
+from cluster.model.volumes.volume import NodeVolume
 from cluster.store.transaction import Transaction
 from stack.engine_api.backup_policy import BackupPolicy
 from stack.engine_api.well_known import EXTENSION_LABEL

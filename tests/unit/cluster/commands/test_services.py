@@ -18,10 +18,10 @@ from cluster.errors import (
     Unimplemented,
 )
 from cluster.model.ids import NetworkId, TaskId
+from cluster.model.images.registry_login import RegistryAuth
 from cluster.model.meta import Meta
-from cluster.model.network import Network, NetworkSpec
-from cluster.model.registry_login import RegistryAuth
-from cluster.model.service import (
+from cluster.model.networks.network import Network, NetworkSpec
+from cluster.model.services.service import (
     GlobalMode,
     NetworkAttachmentConfig,
     ReplicatedJobMode,
@@ -33,8 +33,8 @@ from cluster.model.service import (
     UpdateState,
     UpdateStatus,
 )
-from cluster.model.task import Task
-from cluster.model.task_state import TaskState
+from cluster.model.tasks.task import Task
+from cluster.model.tasks.task_state import TaskState
 from tests.compat.memory_node import counting_ids
 from tests.support.memory_store import MemoryStore
 from tests.unit.cluster.commands.transactions import spec

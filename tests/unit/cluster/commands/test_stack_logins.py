@@ -10,8 +10,8 @@ from msgspec.structs import replace
 from cluster.api.convert.stacks import full_revision_json
 from cluster.commands.deployments.stacks import WantedService
 from cluster.commands.services import remove_service, roll_back_service
-from cluster.model.registry_login import RegistryAuth
-from cluster.model.service import GlobalMode, ServiceMode
+from cluster.model.images.registry_login import RegistryAuth
+from cluster.model.services.service import GlobalMode, ServiceMode
 from cluster.store.codec import decode_snapshot, encode_snapshot
 from tests.unit.cluster.commands.stack_steps import Cluster, service
 

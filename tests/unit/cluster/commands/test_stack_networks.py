@@ -10,8 +10,8 @@ from cluster.commands.deployments.stacks import WantedService
 from cluster.commands.networks import create_network, remove_network
 from cluster.errors import AlreadyExists, FailedPrecondition, InvalidArgument, NotFound
 from cluster.model.ids import NetworkId
-from cluster.model.network import Ipam, IpamConfig, Network, NetworkAllocation, NetworkSpec
-from cluster.model.service import NetworkAttachmentConfig
+from cluster.model.networks.network import Ipam, IpamConfig, Network, NetworkAllocation, NetworkSpec
+from cluster.model.services.service import NetworkAttachmentConfig
 from stack.engine_api.well_known import EXTENSION_LABEL
 from tests.unit.cluster.commands.stack_steps import LABELS, Cluster, service
 from tools.support.builders import make_network, make_node

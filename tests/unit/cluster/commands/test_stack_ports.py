@@ -10,7 +10,7 @@ from cluster.commands.deployments.stacks import WantedService
 from cluster.commands.services import remove_service
 from cluster.errors import InvalidArgument
 from cluster.model.ids import ServiceId
-from cluster.model.service import GlobalMode, Service, ServiceMode, ServiceSpec
+from cluster.model.services.service import GlobalMode, Service, ServiceMode, ServiceSpec
 from cluster.model.units import Timestamp
 from cluster.store.change import Updated
 from tests.unit.cluster.commands.stack_steps import Cluster, publishing

@@ -8,11 +8,11 @@ from msgspec.structs import replace
 from cluster.commands.deployments.rollouts import Rollouts
 from cluster.commands.deployments.stacks import Watch
 from cluster.errors import ClusterError, InvalidArgument, NotFound
-from cluster.model.endpoint import NetworkAttachment
-from cluster.model.network import NetworkSpec
-from cluster.model.service import ReplicatedMode, ServiceMode
+from cluster.model.networks.network import NetworkSpec
+from cluster.model.services.endpoint import NetworkAttachment
+from cluster.model.services.service import ReplicatedMode, ServiceMode
 from cluster.model.stack import Rollout
-from cluster.model.task_state import TaskState
+from cluster.model.tasks.task_state import TaskState
 from tests.unit.cluster.commands.stack_steps import LABELS, Cluster, new, service
 from tools.support.builders import counting_ids, make_task, seconds
 

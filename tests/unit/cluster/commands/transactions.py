@@ -4,11 +4,11 @@ from __future__ import annotations
 
 from typing import TypeVar
 
-from cluster.model.container import ContainerSpec
 from cluster.model.ids import NodeId
 from cluster.model.meta import Meta
-from cluster.model.node import ManagerStatus, Node, NodeSpec, NodeState, NodeStatus
-from cluster.model.service import ServiceSpec, TaskSpec
+from cluster.model.nodes.node import ManagerStatus, Node, NodeSpec, NodeState, NodeStatus
+from cluster.model.services.container import ContainerSpec
+from cluster.model.services.service import ServiceSpec, TaskSpec
 
 T = TypeVar("T")
 

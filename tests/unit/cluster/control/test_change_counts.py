@@ -7,10 +7,10 @@ from msgspec.structs import replace
 from cluster.control.change_counts import ChangeCounts
 from cluster.model.ids import RevisionId, StackId
 from cluster.model.meta import Meta
-from cluster.model.service import UpdateStatus
+from cluster.model.services.service import UpdateStatus
 from cluster.model.stack import Rollout, Stack, StackRevision
-from cluster.model.task import TaskStatus
-from cluster.model.task_state import TaskState
+from cluster.model.tasks.task import TaskStatus
+from cluster.model.tasks.task_state import TaskState
 from cluster.model.units import Timestamp
 from cluster.store.change import Change, Created, Deleted, StoredObject, Updated
 from cluster.store.state import ClusterState

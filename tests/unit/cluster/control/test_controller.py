@@ -10,9 +10,15 @@ from cluster.control.controller import MAX_TURN_S, Controller
 from cluster.errors import NotLeader
 from cluster.model.ids import NewId, ServiceId, TaskId
 from cluster.model.meta import Meta
-from cluster.model.service import ReplicatedMode, Service, ServiceMode, ServiceSpec, TaskSpec
-from cluster.model.task import Task, TaskStatus
-from cluster.model.task_state import TaskState
+from cluster.model.services.service import (
+    ReplicatedMode,
+    Service,
+    ServiceMode,
+    ServiceSpec,
+    TaskSpec,
+)
+from cluster.model.tasks.task import Task, TaskStatus
+from cluster.model.tasks.task_state import TaskState
 from cluster.model.units import SECOND_NS, Timestamp
 from cluster.orchestrator.replicated_services import ReplicatedServices
 from cluster.store.change import NOTHING, Change, ChangePlan

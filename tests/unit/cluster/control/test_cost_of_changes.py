@@ -16,8 +16,8 @@ from cluster.daemon.feature_list import FEATURES
 from cluster.daemon.roles.leader_duties import all_reconcilers
 from cluster.dispatcher.network_views import NetworkViews
 from cluster.locality.claims import observe
-from cluster.model.service import GlobalJobMode, ReplicatedJobMode, UpdateStatus
-from cluster.model.task_state import TaskState
+from cluster.model.services.service import GlobalJobMode, ReplicatedJobMode, UpdateStatus
+from cluster.model.tasks.task_state import TaskState
 from cluster.raft.entry import ConfState
 from cluster.replication.role_changes import BecomeManager, RaftGroup, next_step
 from cluster.store.change import Deleted, Updated

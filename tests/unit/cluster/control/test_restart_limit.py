@@ -9,9 +9,9 @@ from msgspec.structs import replace
 
 from cluster.commands.access.token_quota import WRITES_OF_A_TASK
 from cluster.control.controller import Controller
-from cluster.model.service import RestartPolicy
-from cluster.model.task import TaskStatus
-from cluster.model.task_state import TaskState
+from cluster.model.services.service import RestartPolicy
+from cluster.model.tasks.task import TaskStatus
+from cluster.model.tasks.task_state import TaskState
 from cluster.orchestrator.replicated_services import ReplicatedServices
 from cluster.orchestrator.task_reaper import TaskReaper
 from cluster.rpc.write_limit import BURST_S, BYTES_PER_SECOND

@@ -25,10 +25,10 @@ from cluster.daemon.membership.cluster_init import restore_cluster
 from cluster.daemon.process import new_id
 from cluster.errors import InvalidArgument, PermissionDenied, Unauthenticated
 from cluster.model.audit import Author
-from cluster.model.generation import generation_of
 from cluster.model.ids import NodeId, ServiceId, TaskId
 from cluster.model.meta import Meta
-from cluster.model.node import (
+from cluster.model.nodes.generation import generation_of
+from cluster.model.nodes.node import (
     IssuedCertificate,
     ManagerStatus,
     Node,
@@ -36,8 +36,8 @@ from cluster.model.node import (
     NodeStatus,
     Role,
 )
-from cluster.model.task import Task, TaskStatus
-from cluster.model.task_state import TaskState
+from cluster.model.tasks.task import Task, TaskStatus
+from cluster.model.tasks.task_state import TaskState
 from cluster.model.token import RemoteKey
 from cluster.model.units import SECOND_NS, Timestamp
 from cluster.runtime.clock import SystemClock

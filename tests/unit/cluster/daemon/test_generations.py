@@ -31,11 +31,11 @@ from cluster.errors import (
     Superseded,
     Unavailable,
 )
-from cluster.model.generation import generation_of
 from cluster.model.ids import NetworkId
 from cluster.model.meta import Meta
-from cluster.model.network import Network, NetworkSpec
-from cluster.model.node import NodeDescription, NodeSpec, NodeStatus
+from cluster.model.networks.network import Network, NetworkSpec
+from cluster.model.nodes.generation import generation_of
+from cluster.model.nodes.node import NodeDescription, NodeSpec, NodeStatus
 from cluster.model.units import SECOND_NS, Timestamp
 from cluster.raft.messages import Heartbeat
 from cluster.rpc import methods

@@ -19,7 +19,7 @@ from cluster.daemon.process import NodeProcess
 from cluster.daemon.settings.config import DaemonConfig
 from cluster.model.ids import SecretId
 from cluster.model.meta import Meta
-from cluster.model.secrets_configs import Secret, SecretSpec
+from cluster.model.services.secrets_configs import Secret, SecretSpec
 from cluster.model.units import SECOND_NS
 from tests.unit.cluster.daemon.first_manager import initialize, is_current
 from tools.support.free_port import free_port

@@ -13,10 +13,15 @@ from cluster.daemon.node_metrics import NodeMetrics, add_networks
 from cluster.daemon.roles.member import Member
 from cluster.daemon.settings.config import DaemonConfig
 from cluster.metrics.page import MetricsPage
-from cluster.model.loop_times import Durations, LoopTimes
-from cluster.model.network_counters import NameCounts, NetworkCounters, NodeCounters, Traffic
-from cluster.model.task import TaskStatus
-from cluster.model.task_state import TaskState
+from cluster.model.messages.loop_times import Durations, LoopTimes
+from cluster.model.messages.network_counters import (
+    NameCounts,
+    NetworkCounters,
+    NodeCounters,
+    Traffic,
+)
+from cluster.model.tasks.task import TaskStatus
+from cluster.model.tasks.task_state import TaskState
 from cluster.runtime.clock import SystemClock
 from cluster.store.transaction import Transaction
 from tests.unit.cluster.daemon.roles.members import member

@@ -8,8 +8,8 @@ from msgspec.structs import replace
 
 from cluster.allocator.address_allocator import AddressCursors
 from cluster.dispatcher.attachments import attach, update_attachments
-from cluster.model.attachment import PlainEndpoint
 from cluster.model.ids import NodeId, TaskId
+from cluster.model.networks.attachment import PlainEndpoint
 from cluster.model.units import Timestamp
 from cluster.rpc.messages import AttachRequest, AttachResponse, PlainContainersRequest
 from cluster.store.state import ClusterState

@@ -6,11 +6,11 @@ from typing import Any
 
 from msgspec.structs import replace
 
-from cluster.model.endpoint import NetworkAttachment, ServiceEndpoint, VirtualIp
 from cluster.model.ids import NetworkId
-from cluster.model.node import Node
-from cluster.model.service import Service
-from cluster.model.task import Task
+from cluster.model.nodes.node import Node
+from cluster.model.services.endpoint import NetworkAttachment, ServiceEndpoint, VirtualIp
+from cluster.model.services.service import Service
+from cluster.model.tasks.task import Task
 from tools.support.builders import make_network, make_node, make_service, make_task
 
 FRONT = make_network("front", subnet="10.0.1.0/24")

@@ -14,10 +14,10 @@ from cluster.dispatcher.dispatcher import (
 from cluster.model.cluster import Cluster, ClusterSpec, RootCa
 from cluster.model.ids import ClusterId, NodeId, ServiceId, TaskId, id_from_int
 from cluster.model.meta import Meta
-from cluster.model.node import Node, NodeDescription, NodeStatus
-from cluster.model.service import TaskSpec
-from cluster.model.task import Task, TaskStatus
-from cluster.model.task_state import TaskState
+from cluster.model.nodes.node import Node, NodeDescription, NodeStatus
+from cluster.model.services.service import TaskSpec
+from cluster.model.tasks.task import Task, TaskStatus
+from cluster.model.tasks.task_state import TaskState
 from cluster.model.units import Timestamp
 from cluster.rpc.messages import (
     AcknowledgeViewRequest,

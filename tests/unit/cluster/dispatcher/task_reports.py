@@ -7,9 +7,9 @@ import asyncio
 from cluster.dispatcher.status_writer import StatusWriter
 from cluster.model.ids import NodeId, ServiceId, TaskId
 from cluster.model.meta import Meta
-from cluster.model.service import TaskSpec
-from cluster.model.task import Task, TaskStatus
-from cluster.model.task_state import TaskState
+from cluster.model.services.service import TaskSpec
+from cluster.model.tasks.task import Task, TaskStatus
+from cluster.model.tasks.task_state import TaskState
 from cluster.rpc.messages import TaskStatusUpdate
 from tests.support.memory_store import MemoryStore
 from tests.support.virtual_time import run_virtual

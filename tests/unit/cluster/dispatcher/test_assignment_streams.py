@@ -13,14 +13,14 @@ from cluster.dispatcher.dispatcher import (
     Dispatcher,
 )
 from cluster.errors import NotFound, PermissionDenied
-from cluster.model.container import ContainerSpec
-from cluster.model.endpoint import NetworkAttachment
 from cluster.model.ids import TaskId
-from cluster.model.network_view_change import merge
-from cluster.model.registry_login import RegistryAuth
-from cluster.model.service import TaskSpec
-from cluster.model.task import Task
-from cluster.model.task_state import TaskState
+from cluster.model.images.registry_login import RegistryAuth
+from cluster.model.networks.network_view_change import merge
+from cluster.model.services.container import ContainerSpec
+from cluster.model.services.endpoint import NetworkAttachment
+from cluster.model.services.service import TaskSpec
+from cluster.model.tasks.task import Task
+from cluster.model.tasks.task_state import TaskState
 from cluster.rpc.messages import (
     AssignmentsMessage,
 )

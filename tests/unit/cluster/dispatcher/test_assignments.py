@@ -10,15 +10,15 @@ from hypothesis import strategies as st
 from cluster.agent.task_dependencies import TaskDependencies
 from cluster.dispatcher.assignments import Assignments
 from cluster.errors import NotFound, Unavailable
-from cluster.model.container import ConfigReference, ContainerSpec, SecretReference
 from cluster.model.ids import ConfigId, NodeId, RevisionId, SecretId, ServiceId, TaskId
+from cluster.model.images.registry_login import RegistryAuth
 from cluster.model.meta import Meta
-from cluster.model.registry_login import RegistryAuth
-from cluster.model.secrets_configs import Config, ConfigSpec, Secret, SecretSpec
-from cluster.model.service import Service, ServiceSpec, TaskSpec
+from cluster.model.services.container import ConfigReference, ContainerSpec, SecretReference
+from cluster.model.services.secrets_configs import Config, ConfigSpec, Secret, SecretSpec
+from cluster.model.services.service import Service, ServiceSpec, TaskSpec
 from cluster.model.stack import StackRevision
-from cluster.model.task import Task, TaskStatus
-from cluster.model.task_state import TaskState
+from cluster.model.tasks.task import Task, TaskStatus
+from cluster.model.tasks.task_state import TaskState
 from cluster.model.units import Timestamp
 from stack.engine_api.anonymous_volumes import keeps_anonymous
 from stack.engine_api.project_files import ARCHIVE_LABEL, MOST_BYTES

@@ -12,7 +12,7 @@ from cluster.dispatcher.attachments import CREATION_TIMEOUT_NS
 from cluster.dispatcher.network_views import NetworkViews
 from cluster.errors import FailedPrecondition, InvalidArgument, NotFound, PermissionDenied
 from cluster.model.ids import NetworkId, NodeId, TaskId
-from cluster.model.network import Network
+from cluster.model.networks.network import Network
 from cluster.store.change import Updated
 from cluster.store.transaction import Transaction
 from tests.unit.cluster.dispatcher.attaching_manager import NOW, A, Manager, seen

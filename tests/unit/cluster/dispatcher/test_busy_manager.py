@@ -11,8 +11,8 @@ import pytest
 from cluster.dispatcher.dispatcher import Dispatcher
 from cluster.dispatcher.heartbeats import GRACE_FACTOR, SPARE_PERIODS
 from cluster.dispatcher.session import CROWDED_NODES
-from cluster.model.node import ManagerStatus, NodeDescription
-from cluster.model.task_state import TaskState
+from cluster.model.nodes.node import ManagerStatus, NodeDescription
+from cluster.model.tasks.task_state import TaskState
 from cluster.rpc.messages import RestartRequest
 from cluster.store.formats import FORMAT_FEATURES
 from tests.support.memory_store import MemoryStore

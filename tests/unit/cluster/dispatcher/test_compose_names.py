@@ -4,8 +4,8 @@ import pytest
 from msgspec.structs import replace
 
 from cluster.dispatcher.compose_names import as_under_compose
-from cluster.model.container import HealthCheck
-from cluster.model.network_view import TaskEndpoint
+from cluster.model.networks.network_view import TaskEndpoint
+from cluster.model.services.container import HealthCheck
 from tools.support.builders import make_endpoint, make_service, make_task
 
 

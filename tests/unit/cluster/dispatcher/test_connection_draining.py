@@ -8,12 +8,12 @@ from msgspec.structs import replace
 
 from cluster.dispatcher.connection_draining import ConnectionDraining
 from cluster.dispatcher.network_views import NetworkViews
-from cluster.model.attachment import Attachment
-from cluster.model.endpoint import NetworkAttachment
 from cluster.model.ids import NetworkId, NodeId, TaskId
 from cluster.model.meta import Meta
-from cluster.model.task import Task
-from cluster.model.task_state import TaskState
+from cluster.model.networks.attachment import Attachment
+from cluster.model.services.endpoint import NetworkAttachment
+from cluster.model.tasks.task import Task
+from cluster.model.tasks.task_state import TaskState
 from cluster.store.change import Change, Updated
 from cluster.store.state import ClusterState
 from tools.support.builders import make_network, make_node, make_service, make_state, make_task

@@ -15,15 +15,15 @@ from cluster.dispatcher.node_status import (
     UNKNOWN_MESSAGE,
 )
 from cluster.errors import InvalidArgument, NotFound, NotLeader, PermissionDenied, Unavailable
-from cluster.model.attachment import Attachment
 from cluster.model.cluster import ClusterSpec, DispatcherConfig
 from cluster.model.ids import NetworkId, NodeId, TaskId
 from cluster.model.meta import Meta
-from cluster.model.node import GOODBYE_MESSAGE, ManagerStatus, NodeDescription, NodeSpec
-from cluster.model.task import TaskStatus
-from cluster.model.task_state import TaskState
+from cluster.model.networks.attachment import Attachment
+from cluster.model.nodes.node import GOODBYE_MESSAGE, ManagerStatus, NodeDescription, NodeSpec
+from cluster.model.tasks.task import TaskStatus
+from cluster.model.tasks.task_state import TaskState
 from cluster.model.units import SECOND_NS
-from cluster.model.volume import VolumeHome
+from cluster.model.volumes.volume import VolumeHome
 from cluster.rpc import methods
 from cluster.rpc.channel import NodeChannel
 from cluster.rpc.messages import (

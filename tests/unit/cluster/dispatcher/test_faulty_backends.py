@@ -5,10 +5,10 @@ from msgspec.structs import replace
 
 from cluster.agent.task_health import with_failed_check
 from cluster.dispatcher.network_endpoints import task_endpoints
-from cluster.model.endpoint import NetworkAttachment
-from cluster.model.network_view import NetworkView, backends_in
-from cluster.model.task import FailedCheck, TaskStatus
-from cluster.model.task_state import TaskState
+from cluster.model.networks.network_view import NetworkView, backends_in
+from cluster.model.services.endpoint import NetworkAttachment
+from cluster.model.tasks.task import FailedCheck, TaskStatus
+from cluster.model.tasks.task_state import TaskState
 from tools.support.builders import make_node, make_service, make_state, make_task
 
 TASK = make_task("task", make_service("web"), node="a")

@@ -13,9 +13,9 @@ import pytest
 from cluster.ca.identity import NodeIdentity
 from cluster.dispatcher.log_broker import FULL_BYTES, FULL_LINES, LogBroker, LogReader
 from cluster.model.ids import ClusterId, NodeId, TaskId
-from cluster.model.logs import LogLine, LogOptions, LogSelection
-from cluster.model.task import ContainerStatus, Task, TaskStatus
-from cluster.model.task_state import TaskState
+from cluster.model.messages.logs import LogLine, LogOptions, LogSelection
+from cluster.model.tasks.task import ContainerStatus, Task, TaskStatus
+from cluster.model.tasks.task_state import TaskState
 from cluster.model.units import Timestamp
 from cluster.rpc.messages import Empty, LogOrder, PublishLogsRequest
 from stack.engine_api.well_known import NAMESPACE_LABEL

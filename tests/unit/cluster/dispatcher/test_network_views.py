@@ -9,12 +9,12 @@ import pytest
 from msgspec.structs import replace
 
 from cluster.dispatcher.network_views import NetworkViews
-from cluster.model.endpoint import EndpointSpec
 from cluster.model.ids import NodeId
-from cluster.model.network_view import NodeView, PublishedPort
-from cluster.model.service import Service
-from cluster.model.task import ContainerStatus, Task
-from cluster.model.task_state import TaskState
+from cluster.model.networks.network_view import NodeView, PublishedPort
+from cluster.model.services.endpoint import EndpointSpec
+from cluster.model.services.service import Service
+from cluster.model.tasks.task import ContainerStatus, Task
+from cluster.model.tasks.task_state import TaskState
 from cluster.store.change import Change, Created, Deleted, StoredObject, Updated
 from cluster.store.state import ClusterState
 from stack.engine_api.well_known import EXTENSION_LABEL, NAMESPACE_LABEL

@@ -10,9 +10,9 @@ from msgspec.structs import replace
 from cluster.dispatcher.network_views import NetworkViews
 from cluster.features.doctor.findings.cluster import orders_for
 from cluster.model.ids import NodeId
-from cluster.model.network_view_change import difference, merge
-from cluster.model.service import TaskExtensions
-from cluster.model.task import Task
+from cluster.model.networks.network_view_change import difference, merge
+from cluster.model.services.service import TaskExtensions
+from cluster.model.tasks.task import Task
 from cluster.store.change import Change, Created, Deleted, Updated
 from cluster.store.state import ClusterState
 from stack.engine_api.extensions import PortExtensions

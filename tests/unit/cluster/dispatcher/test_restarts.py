@@ -12,7 +12,7 @@ import pytest
 
 from cluster.dispatcher.dispatcher import Dispatcher
 from cluster.errors import NotFound
-from cluster.model.node import ANNOUNCES_RESTART, ManagerStatus
+from cluster.model.nodes.node import ANNOUNCES_RESTART, ManagerStatus
 from cluster.rpc.messages import RestartRequest
 from tests.support.memory_store import MemoryStore
 from tests.support.virtual_time import VirtualClock, run_virtual

@@ -5,8 +5,8 @@ from contextlib import aclosing
 
 import pytest
 
-from cluster.model.node import NodeDescription
-from cluster.model.reach import BadPath, Reach
+from cluster.model.networks.reach import BadPath, Reach
+from cluster.model.nodes.node import NodeDescription
 from cluster.model.units import SECOND_NS
 from cluster.rpc.messages import OutageRequest, SessionRequest
 from tests.unit.cluster.dispatcher.peers import Peer, leading, node

@@ -4,11 +4,11 @@ import pytest
 from msgspec.structs import replace
 
 from cluster.dispatcher.network_views import NetworkViews
-from cluster.model.container import ContainerSpec, Mount, VolumeOptions
-from cluster.model.node import GOODBYE_MESSAGE, NodeStatus
-from cluster.model.reach import WATCHES_PATHS
-from cluster.model.task_state import TaskState
-from cluster.model.volume_recovery import UNFENCED
+from cluster.model.networks.reach import WATCHES_PATHS
+from cluster.model.nodes.node import GOODBYE_MESSAGE, NodeStatus
+from cluster.model.services.container import ContainerSpec, Mount, VolumeOptions
+from cluster.model.tasks.task_state import TaskState
+from cluster.model.volumes.volume_recovery import UNFENCED
 from cluster.store.change import Created, Updated
 from stack.engine_api.backup_policy import BackupPolicy
 from tests.unit.cluster.dispatcher.network_objects import FRONT, WEB, node, service, task

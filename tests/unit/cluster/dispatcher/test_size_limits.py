@@ -8,13 +8,13 @@ from msgspec.structs import replace
 
 from cluster.dispatcher.attachments import update_attachments
 from cluster.errors import InvalidArgument
-from cluster.model.attachment import Attachment, PlainEndpoint
-from cluster.model.endpoint import EndpointSpec, PortConfig
 from cluster.model.ids import NetworkId, NodeId, TaskId
 from cluster.model.meta import Meta
-from cluster.model.node import EngineDescription, NodeDescription
-from cluster.model.task import ContainerStatus, TaskStatus
-from cluster.model.task_state import TaskState
+from cluster.model.networks.attachment import Attachment, PlainEndpoint
+from cluster.model.nodes.node import EngineDescription, NodeDescription
+from cluster.model.services.endpoint import EndpointSpec, PortConfig
+from cluster.model.tasks.task import ContainerStatus, TaskStatus
+from cluster.model.tasks.task_state import TaskState
 from cluster.model.units import Timestamp
 from cluster.rpc.messages import PlainContainersRequest, SessionRequest, TaskStatusUpdate
 from cluster.store.transaction import Transaction

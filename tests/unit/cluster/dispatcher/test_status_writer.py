@@ -10,8 +10,8 @@ from msgspec.structs import replace
 from cluster.dispatcher.status_writer import StatusWriter, in_leaders_time
 from cluster.errors import InvalidArgument, NotLeader
 from cluster.model.ids import TaskId
-from cluster.model.task import ContainerStatus, TaskStatus
-from cluster.model.task_state import TaskState
+from cluster.model.tasks.task import ContainerStatus, TaskStatus
+from cluster.model.tasks.task_state import TaskState
 from cluster.model.units import SECOND_NS, Timestamp
 from cluster.rpc.messages import TaskStatusUpdate
 from tests.support.manual_clock import ManualClock

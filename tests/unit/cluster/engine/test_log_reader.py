@@ -9,7 +9,7 @@ from hypothesis import strategies as st
 
 from cluster.engine.log_reader import MAX_LINE_BYTES, PART_BYTES, LogReader
 from cluster.model.ids import TaskId
-from cluster.model.logs import LogLine
+from cluster.model.messages.logs import LogLine
 from stack.engine_api.log_frames import encode_frame
 
 TASK = TaskId("task")

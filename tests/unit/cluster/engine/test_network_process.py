@@ -19,9 +19,9 @@ from cluster.engine.network_process import (
 )
 from cluster.errors import Unavailable
 from cluster.model.ids import NetworkId
-from cluster.model.ipv6 import unique_local
-from cluster.model.network_view import NetworkView, NodeView
-from cluster.model.port_guard import ContainerGuards
+from cluster.model.networks.ipv6 import unique_local
+from cluster.model.networks.network_view import NetworkView, NodeView
+from cluster.model.networks.port_guard import ContainerGuards
 from tests.support.open_file_limit import open_file_limit
 
 VIEW = NodeView(own_index=1, own_address="192.0.2.1", revision=5)

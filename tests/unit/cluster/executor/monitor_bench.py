@@ -10,7 +10,7 @@ from typing import Any
 from cluster.errors import ClusterError, NotFound, Unavailable
 from cluster.executor.container_monitor import ContainerMonitor
 from cluster.model.ids import ClusterId, TaskId
-from cluster.model.observed_container import ObservedContainer
+from cluster.model.tasks.observed_container import ObservedContainer
 
 T = TaskId("t")
 Json = dict[str, Any]

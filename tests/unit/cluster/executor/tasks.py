@@ -4,12 +4,12 @@ from __future__ import annotations
 
 from typing import Any
 
-from cluster.model.container import ContainerSpec
-from cluster.model.endpoint import EndpointSpec, PortConfig
 from cluster.model.ids import NodeId, ServiceId, TaskId
 from cluster.model.meta import Meta
-from cluster.model.service import TaskSpec
-from cluster.model.task import Task
+from cluster.model.services.container import ContainerSpec
+from cluster.model.services.endpoint import EndpointSpec, PortConfig
+from cluster.model.services.service import TaskSpec
+from cluster.model.tasks.task import Task
 
 
 def a_task(

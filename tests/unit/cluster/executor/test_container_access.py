@@ -12,7 +12,7 @@ from cluster.engine.client import EngineClient
 from cluster.errors import InvalidArgument, NotFound, PermissionDenied
 from cluster.executor.container_access import ContainerAccess
 from cluster.executor.payloads.create_payload import CLUSTER_LABEL
-from cluster.model.container_request import ContainerRequest
+from cluster.model.messages.container_request import ContainerRequest
 from cluster.network.kernel.namespaces import inside
 from stack.engine_api.well_known import TASK_ID_LABEL
 from tests.support.remote_engine import CONTAINER_ID, EXEC_ID, PLAIN_ID, SmallEngine

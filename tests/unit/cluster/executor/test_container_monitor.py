@@ -8,7 +8,7 @@ import pytest
 from cluster.engine.errors import EngineFailure
 from cluster.executor.container_monitor import STABLE_AFTER_S
 from cluster.executor.observed_container import inspected_container
-from cluster.model.observed_container import ObservedContainer
+from cluster.model.tasks.observed_container import ObservedContainer
 from tests.support.virtual_time import in_virtual_time, run_virtual
 from tests.unit.cluster.executor.monitor_bench import Bench, T, at_work
 

@@ -11,7 +11,7 @@ from msgspec.structs import replace
 from cluster.errors import FailedPrecondition, PermissionDenied, Unavailable
 from cluster.executor.engine_networks import EngineNetworks
 from cluster.model.ids import ClusterId, NetworkId
-from cluster.model.network_view import NetworkView
+from cluster.model.networks.network_view import NetworkView
 
 FORMER = NetworkView(
     id=NetworkId("former"), name="front", vni=1, subnet="10.0.1.0/24", gateway="10.0.1.1"

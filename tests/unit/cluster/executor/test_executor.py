@@ -14,12 +14,12 @@ from cluster.engine.api_version import ApiVersion
 from cluster.errors import NotFound
 from cluster.executor.engine_networks import EngineNetworks
 from cluster.executor.executor import DockerExecutor
-from cluster.model.container import ContainerSpec
 from cluster.model.ids import ClusterId, ServiceId, TaskId
-from cluster.model.logs import LogOptions
-from cluster.model.registry_login import RegistryAuth, RegistryLogin
-from cluster.model.service import TaskExtensions
-from cluster.model.task import Task
+from cluster.model.images.registry_login import RegistryAuth, RegistryLogin
+from cluster.model.messages.logs import LogOptions
+from cluster.model.services.container import ContainerSpec
+from cluster.model.services.service import TaskExtensions
+from cluster.model.tasks.task import Task
 from cluster.rpc.messages import AssignmentsMessage
 from stack.engine_api.extensions import PreStartStep
 from tests.unit.cluster.executor.tasks import a_task

@@ -9,9 +9,9 @@ from cluster.errors import PermissionDenied
 from cluster.executor.hooks import check_hooks, exec_payload, shown_lines
 from cluster.executor.images.task_images import image_user
 from cluster.executor.payloads.template_context import TemplateContext
-from cluster.model.hooks import step_task
-from cluster.model.node import NodeDescription
-from cluster.model.service import TaskExtensions
+from cluster.model.nodes.node import NodeDescription
+from cluster.model.services.service import TaskExtensions
+from cluster.model.tasks.hooks import step_task
 from stack.engine_api.extensions import Hook, PreStartStep
 from tools.support.builders import make_service, make_task
 

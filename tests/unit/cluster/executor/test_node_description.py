@@ -4,8 +4,8 @@ import pytest
 
 from cluster.errors import InvalidArgument
 from cluster.executor.node_description import node_description, parse_generic_resources
-from cluster.model.node import EnginePlugin, NodeDescription
-from cluster.model.resources import DiscreteResource, NamedResource
+from cluster.model.nodes.node import EnginePlugin, NodeDescription
+from cluster.model.services.resources import DiscreteResource, NamedResource
 
 INFO = {
     "Name": "h1",

@@ -5,7 +5,7 @@ from typing import Any
 import pytest
 
 from cluster.executor.observed_container import inspected_container, is_up_to_date, ports_of
-from cluster.model.network_view import GATEWAY_OPTION
+from cluster.model.networks.network_view import GATEWAY_OPTION
 
 
 def answer(status: str, **state: Any) -> dict[str, Any]:

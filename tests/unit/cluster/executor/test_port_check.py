@@ -13,8 +13,8 @@ from cluster.engine.freezes import Span, engine_time_s, freezes
 from cluster.executor.ports import port_check
 from cluster.executor.ports.domain_ports import DomainPorts
 from cluster.executor.ports.port_check import PortCheck, may_hide_listeners
-from cluster.model.observed_container import ObservedContainer
-from cluster.model.task import Checks
+from cluster.model.tasks.observed_container import ObservedContainer
+from cluster.model.tasks.task import Checks
 from tests.support.root_mark import needs_root
 
 pytestmark = needs_root

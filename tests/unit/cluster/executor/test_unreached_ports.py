@@ -6,7 +6,7 @@ import pytest
 from msgspec.structs import replace
 
 from cluster.executor import listening_sockets
-from cluster.model.endpoint import EndpointSpec, PortConfig
+from cluster.model.services.endpoint import EndpointSpec, PortConfig
 from tests.unit.cluster.executor.tasks import a_task
 
 

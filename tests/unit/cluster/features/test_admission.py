@@ -10,7 +10,7 @@ from msgspec.structs import replace
 from cluster.commands.deployments.rollbacks import roll_back_stack
 from cluster.commands.services import create_service, roll_back_service, update_service
 from cluster.errors import FailedPrecondition
-from cluster.model.service import UpdateConfig
+from cluster.model.services.service import UpdateConfig
 from cluster.store.state import Admission
 from cluster.store.transaction import Transaction
 from tests.compat.memory_node import MemoryNode

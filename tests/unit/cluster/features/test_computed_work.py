@@ -12,7 +12,7 @@ from cluster.features.backups.rules import plans
 from cluster.features.doctor.findings import cluster as diagnosis
 from cluster.features.doctor.leader.queries import Doctor
 from cluster.features.volumes import routes
-from cluster.model.diagnosis import finding
+from cluster.model.messages.diagnosis import finding
 from cluster.runtime.clock import SystemClock
 from tests.support.memory_store import MemoryStore
 from tools.support.builders import make_cluster

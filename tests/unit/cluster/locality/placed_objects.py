@@ -6,13 +6,13 @@ from typing import Any
 
 from msgspec.structs import replace
 
-from cluster.model.container import ContainerSpec, Mount, VolumeOptions
 from cluster.model.ids import NodeId
-from cluster.model.node import Node
-from cluster.model.service import Service
-from cluster.model.task import Task
-from cluster.model.task_state import TaskState
-from cluster.model.volume import NodeVolume, VolumeHome
+from cluster.model.nodes.node import Node
+from cluster.model.services.container import ContainerSpec, Mount, VolumeOptions
+from cluster.model.services.service import Service
+from cluster.model.tasks.task import Task
+from cluster.model.tasks.task_state import TaskState
+from cluster.model.volumes.volume import NodeVolume, VolumeHome
 from tools.support.builders import (
     make_node,
     make_service,

@@ -7,11 +7,11 @@ from typing import Any
 from msgspec.structs import replace
 
 from cluster.locality.homes import homes_of, report_volumes
-from cluster.model.container import Mount, VolumeOptions
-from cluster.model.node import Node
-from cluster.model.service import Service, TaskExtensions
-from cluster.model.task import ONE_OFF
-from cluster.model.volume import NodeVolume
+from cluster.model.nodes.node import Node
+from cluster.model.services.container import Mount, VolumeOptions
+from cluster.model.services.service import Service, TaskExtensions
+from cluster.model.tasks.task import ONE_OFF
+from cluster.model.volumes.volume import NodeVolume
 from cluster.store.transaction import Transaction
 from stack.engine_api.anonymous_volumes import anonymous_labels, anonymous_name
 from stack.engine_api.backup_policy import BackupPolicy

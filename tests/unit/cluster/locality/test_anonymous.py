@@ -15,8 +15,8 @@ from cluster.features.backups.rules.groups import desired_backups
 from cluster.locality.homes import homes_of, use_volume
 from cluster.locality.renewal import is_dispensable
 from cluster.locality.restored import doubt_about
-from cluster.model.container import VolumeOptions
-from cluster.model.task_state import TaskState
+from cluster.model.services.container import VolumeOptions
+from cluster.model.tasks.task_state import TaskState
 from cluster.orchestrator.restored_state import begin_restored
 from cluster.store.transaction import Transaction
 from stack.engine_api.backup_policy import BackupPolicy

@@ -20,13 +20,13 @@ from cluster.features.volumes.rules import plan_moves
 from cluster.locality.fronts.members import fronts_in
 from cluster.locality.fronts.warnings import drain_warnings, move_warnings, placement_warnings
 from cluster.locality.homes import use_volume
-from cluster.model.container import Mount
 from cluster.model.ids import TokenId
 from cluster.model.meta import Meta
-from cluster.model.node import NETWORK_PLUGIN
-from cluster.model.service import Service
+from cluster.model.nodes.node import NETWORK_PLUGIN
+from cluster.model.services.container import Mount
+from cluster.model.services.service import Service
 from cluster.model.token import DeployToken
-from cluster.model.volume import VolumeBackup
+from cluster.model.volumes.volume import VolumeBackup
 from cluster.store.transaction import Transaction
 from stack.engine_api.front_proxies import EXPOSE_LABEL
 from stack.engine_api.well_known import NAMESPACE_LABEL

@@ -10,11 +10,11 @@ from msgspec.structs import replace
 from cluster.commands.services import create_service, update_service
 from cluster.errors import FailedPrecondition
 from cluster.features.doctor.findings.storage import mount_findings
-from cluster.model.container import ContainerSpec, Driver, Mount, VolumeOptions
-from cluster.model.node import Node
+from cluster.model.nodes.node import Node
 from cluster.model.placement import Placement
-from cluster.model.service import ServiceSpec, TaskSpec
-from cluster.model.volume import NodeVolume
+from cluster.model.services.container import ContainerSpec, Driver, Mount, VolumeOptions
+from cluster.model.services.service import ServiceSpec, TaskSpec
+from cluster.model.volumes.volume import NodeVolume
 from stack.engine_api.well_known import NAMESPACE_LABEL
 from tests.support.memory_store import MemoryStore
 from tools.support.builders import counting_ids, make_node

@@ -21,14 +21,14 @@ from cluster.locality.homes import (
 )
 from cluster.locality.places import VolumePlaces
 from cluster.locality.storage import StorageMap
-from cluster.model.container import Driver, VolumeOptions
 from cluster.model.ids import NodeId, RevisionId
 from cluster.model.meta import Meta
-from cluster.model.service import RestartPolicy, Service, TaskExtensions
+from cluster.model.services.container import Driver, VolumeOptions
+from cluster.model.services.service import RestartPolicy, Service, TaskExtensions
 from cluster.model.stack import StackRevision
-from cluster.model.task import Task
-from cluster.model.volume import NodeVolume, VolumeHold, VolumeHome
-from cluster.model.volume_mounts import volumes_of
+from cluster.model.tasks.task import Task
+from cluster.model.tasks.volume_mounts import volumes_of
+from cluster.model.volumes.volume import NodeVolume, VolumeHold, VolumeHome
 from cluster.scheduler.schedule import PENDING_TASKS, Scheduler
 from cluster.store.change import StoredObject
 from cluster.store.transaction import Transaction
@@ -365,7 +365,7 @@ def test_an_update_may_start_first_if_the_volume_is_shared() -> None:
 
 
 def test_a_removal_is_recorded_while_a_manager_joins() -> None:
-    from cluster.model.node import ManagerStatus
+    from cluster.model.nodes.node import ManagerStatus
 
     new = replace(make_node("m", role="manager"), manager_status=ManagerStatus(raft_id=2, addr="m"))
     tx = transaction(node("a", "data"), new, cluster(data=home("a")))
@@ -375,7 +375,7 @@ def test_a_removal_is_recorded_while_a_manager_joins() -> None:
 
 def test_no_home_is_recorded_while_a_manager_of_an_older_release_would_drop_it() -> None:
     db = database()
-    from cluster.model.node import ManagerStatus
+    from cluster.model.nodes.node import ManagerStatus
 
     old = replace(make_node("m", role="manager"), manager_status=ManagerStatus(raft_id=2, addr="m"))
     tx = transaction(node("a"), old, cluster(), db, make_task("t", db, node="a"))

@@ -10,12 +10,12 @@ from msgspec.structs import replace
 from cluster.commands.node_needs import paths_to_find, record_paths
 from cluster.commands.storage.hidden_copies import hidden_copies
 from cluster.locality.homes import set_home
-from cluster.model.container import VolumeOptions
 from cluster.model.ids import NodeId
-from cluster.model.node_paths import PathsReport
-from cluster.model.service import Service
-from cluster.model.task_state import TaskState
-from cluster.model.volume import NodeVolume, VolumeHome
+from cluster.model.messages.node_paths import PathsReport
+from cluster.model.services.container import VolumeOptions
+from cluster.model.services.service import Service
+from cluster.model.tasks.task_state import TaskState
+from cluster.model.volumes.volume import NodeVolume, VolumeHome
 from cluster.store.transaction import Transaction
 from stack.engine_api.host_paths import PATH_LABEL, held_paths_labels
 from stack.engine_api.path_records import PathRecord

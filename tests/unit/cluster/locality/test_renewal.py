@@ -7,7 +7,7 @@ from msgspec.structs import replace
 
 from cluster.locality.homes import homes_of, use_volume
 from cluster.locality.renewal import is_renewable
-from cluster.model.task_state import TaskState
+from cluster.model.tasks.task_state import TaskState
 from cluster.orchestrator.node_removal import drop_node
 from cluster.orchestrator.restored_state import begin_restored
 from cluster.store.transaction import Transaction

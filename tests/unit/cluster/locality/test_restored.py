@@ -14,11 +14,11 @@ from cluster.features.volumes.convert import volumes_json
 from cluster.locality.homes import forget_home, homes_of, report_volumes, use_volume
 from cluster.locality.restored import await_reports, check_certain
 from cluster.model.ids import NodeId, TaskId
-from cluster.model.node import ManagerStatus, Node, NodeStatus
-from cluster.model.service import RestartPolicy
-from cluster.model.task import Task
-from cluster.model.task_state import TaskState
-from cluster.model.volume import NodeVolume, VolumeHome
+from cluster.model.nodes.node import ManagerStatus, Node, NodeStatus
+from cluster.model.services.service import RestartPolicy
+from cluster.model.tasks.task import Task
+from cluster.model.tasks.task_state import TaskState
+from cluster.model.volumes.volume import NodeVolume, VolumeHome
 from cluster.orchestrator.node_removal import drop_former_nodes
 from cluster.orchestrator.node_return import keep_tasks
 from cluster.orchestrator.restored_state import begin_restored

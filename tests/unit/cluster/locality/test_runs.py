@@ -11,10 +11,10 @@ from cluster.errors import FailedPrecondition
 from cluster.features.run.rules import RunOptions, create_run, end_runs, start_run
 from cluster.features.volumes.paths import use_path
 from cluster.locality.runs import contested
-from cluster.model.container import Mount
-from cluster.model.service import Service
-from cluster.model.task import Task
-from cluster.model.task_state import TaskState
+from cluster.model.services.container import Mount
+from cluster.model.services.service import Service
+from cluster.model.tasks.task import Task
+from cluster.model.tasks.task_state import TaskState
 from tests.simulation.storage_hosts import one_writer
 from tests.support.storage_cases import NFS, bind, mounting, volume
 from tests.unit.cluster.locality.reporting_hosts import ReportingHosts, anonymous, path

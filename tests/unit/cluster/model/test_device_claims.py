@@ -4,7 +4,7 @@ from __future__ import annotations
 
 import pytest
 
-from cluster.model.generic_resources import (
+from cluster.model.services.generic_resources import (
     NO_GENERIC,
     GenericAmounts,
     GenericPool,
@@ -14,8 +14,8 @@ from cluster.model.generic_resources import (
     shared_kinds_of,
     with_names,
 )
-from cluster.model.resources import DiscreteResource, GenericResource, NamedResource
-from cluster.model.service import TaskExtensions, TaskSpec
+from cluster.model.services.resources import DiscreteResource, GenericResource, NamedResource
+from cluster.model.services.service import TaskExtensions, TaskSpec
 from stack.engine_api.extensions import ContainerExtensions, DeviceRequest
 
 

@@ -2,7 +2,7 @@
 
 from __future__ import annotations
 
-from cluster.model.network_counters import Traffic, device_traffic
+from cluster.model.messages.network_counters import Traffic, device_traffic
 from cluster.network.kernel.nftables import parse_counters
 from cluster.network.kernel_counters import (
     parse_netstat,

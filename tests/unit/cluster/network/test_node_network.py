@@ -2,7 +2,7 @@
 
 from __future__ import annotations
 
-from cluster.model.network_view import NodeView
+from cluster.model.networks.network_view import NodeView
 from cluster.network.node_network import retain_used_networks
 from tests.unit.cluster.network.views import front
 

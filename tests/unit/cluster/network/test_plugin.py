@@ -10,7 +10,7 @@ from typing import Any
 import pytest
 
 from cluster.errors import NotFound
-from cluster.model.ipv6 import Ipv6Subnet
+from cluster.model.networks.ipv6 import Ipv6Subnet
 from cluster.network.engine_endpoint import EngineEndpoint, EnginePort
 from cluster.network.http_socket import Request, Response, serving
 from cluster.network.plugin import Plugin

@@ -2,7 +2,7 @@
 
 import random
 
-from cluster.model.diagnosis import PROBE_S
+from cluster.model.messages.diagnosis import PROBE_S
 from cluster.network.probe import SEND_INTERVAL_S, send_delays_s
 
 HANDSHAKE_S = 0.005

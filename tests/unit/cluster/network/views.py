@@ -3,7 +3,7 @@
 from __future__ import annotations
 
 from cluster.model.ids import NetworkId, NodeId, ServiceId, TaskId
-from cluster.model.network_view import (
+from cluster.model.networks.network_view import (
     EndpointState,
     IngressView,
     NetworkView,

@@ -2,7 +2,7 @@ from __future__ import annotations
 
 import pytest
 
-from cluster.model.task_state import TaskState
+from cluster.model.tasks.task_state import TaskState
 from cluster.orchestrator.global_services import GlobalServices
 from cluster.orchestrator.replicated_services import ReplicatedServices
 from cluster.store.change import Change, Created, Deleted, Updated

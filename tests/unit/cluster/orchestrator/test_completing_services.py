@@ -8,9 +8,9 @@ from msgspec.structs import replace
 from cluster.api.convert.services import service_status
 from cluster.features.doctor.findings.services import service_findings
 from cluster.locality.claims import observe
-from cluster.model.observed_container import ObservedContainer, completion_message
-from cluster.model.service import RestartPolicy
-from cluster.model.task_state import TaskState
+from cluster.model.services.service import RestartPolicy
+from cluster.model.tasks.observed_container import ObservedContainer, completion_message
+from cluster.model.tasks.task_state import TaskState
 from cluster.store.transaction import Transaction
 from stack.engine_api.rollout_rules import RESTART_LOOP, RESTART_LOOP_REMEDY
 from stack.engine_api.well_known import MAY_COMPLETE_LABEL

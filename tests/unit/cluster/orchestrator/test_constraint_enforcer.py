@@ -3,9 +3,9 @@ from __future__ import annotations
 import pytest
 from msgspec.structs import replace
 
-from cluster.model.resources import DiscreteResource, GenericResource, NamedResource
-from cluster.model.task import Task
-from cluster.model.task_state import TaskState
+from cluster.model.services.resources import DiscreteResource, GenericResource, NamedResource
+from cluster.model.tasks.task import Task
+from cluster.model.tasks.task_state import TaskState
 from cluster.orchestrator.constraint_enforcer import ConstraintEnforcer
 from cluster.store.change import Deleted, StoredObject, Updated
 from tools.support.builders import (

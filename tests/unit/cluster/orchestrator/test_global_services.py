@@ -3,8 +3,8 @@ from __future__ import annotations
 import pytest
 from msgspec.structs import replace
 
-from cluster.model.service import Service, UpdateStatus
-from cluster.model.task_state import TaskState
+from cluster.model.services.service import Service, UpdateStatus
+from cluster.model.tasks.task_state import TaskState
 from cluster.orchestrator.global_services import GlobalServices
 from cluster.store.change import ChangePlan, StoredObject
 from tools.support.builders import (

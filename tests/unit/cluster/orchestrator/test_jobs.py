@@ -4,9 +4,9 @@ from __future__ import annotations
 
 from msgspec.structs import replace
 
-from cluster.model.service import GlobalJobMode, ReplicatedJobMode, RestartPolicy, Service
-from cluster.model.task import Task
-from cluster.model.task_state import TaskState
+from cluster.model.services.service import GlobalJobMode, ReplicatedJobMode, RestartPolicy, Service
+from cluster.model.tasks.task import Task
+from cluster.model.tasks.task_state import TaskState
 from cluster.orchestrator.jobs import Jobs
 from cluster.orchestrator.replicated_services import MAX_NEW_SLOTS
 from cluster.store.change import ChangePlan, Created, Updated

@@ -5,7 +5,7 @@ from typing import Any
 import pytest
 from msgspec.structs import replace
 
-from cluster.model.service import UpdateConfig
+from cluster.model.services.service import UpdateConfig
 from cluster.model.units import SECOND_NS
 from tests.support.cluster_model import ClusterModel
 from tools.support.builders import make_node, make_service

@@ -5,11 +5,11 @@ from typing import Any
 import pytest
 from msgspec.structs import replace
 
-from cluster.model.container import SecretReference
-from cluster.model.endpoint import EndpointSpec
 from cluster.model.placement import Placement
-from cluster.model.resources import ResourceRequirements
-from cluster.model.service import RestartPolicy, Service
+from cluster.model.services.container import SecretReference
+from cluster.model.services.endpoint import EndpointSpec
+from cluster.model.services.resources import ResourceRequirements
+from cluster.model.services.service import RestartPolicy, Service
 from cluster.orchestrator.outdated_tasks import OutdatedCheck
 from tools.support.builders import make_node, make_service, make_state, make_task
 

@@ -11,7 +11,7 @@ from cluster.allocator.address_allocator import AddressAllocator
 from cluster.commands.services import drop_services
 from cluster.dispatcher.network_views import NetworkViews
 from cluster.model.ids import NetworkId, NodeId
-from cluster.model.service import Service
+from cluster.model.services.service import Service
 from cluster.model.units import SECOND_NS
 from cluster.store.transaction import Transaction
 from stack.engine_api.extensions import Dependency, Extensions, label_text

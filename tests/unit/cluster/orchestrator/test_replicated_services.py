@@ -3,8 +3,8 @@ from __future__ import annotations
 import msgspec
 
 from cluster.model.ids import TaskId
-from cluster.model.task import Task
-from cluster.model.task_state import TaskState
+from cluster.model.tasks.task import Task
+from cluster.model.tasks.task_state import TaskState
 from cluster.orchestrator.replicated_services import MAX_NEW_SLOTS, ReplicatedServices
 from cluster.store.change import ChangePlan, StoredObject
 from tools.support.builders import (

@@ -2,9 +2,9 @@ from __future__ import annotations
 
 import pytest
 
-from cluster.model.service import RestartPolicy
-from cluster.model.task import Task
-from cluster.model.task_state import TaskState
+from cluster.model.services.service import RestartPolicy
+from cluster.model.tasks.task import Task
+from cluster.model.tasks.task_state import TaskState
 from cluster.model.units import SECOND_NS
 from cluster.orchestrator.restart_policy import (
     RestartDecision,

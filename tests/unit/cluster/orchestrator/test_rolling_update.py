@@ -4,9 +4,15 @@ from __future__ import annotations
 
 from msgspec.structs import replace
 
-from cluster.model.service import FailedSlot, RestartPolicy, Service, UpdateConfig, UpdateStatus
-from cluster.model.task import Task
-from cluster.model.task_state import TaskState
+from cluster.model.services.service import (
+    FailedSlot,
+    RestartPolicy,
+    Service,
+    UpdateConfig,
+    UpdateStatus,
+)
+from cluster.model.tasks.task import Task
+from cluster.model.tasks.task_state import TaskState
 from cluster.model.units import SECOND_NS
 from cluster.orchestrator.rolling_update import RollingUpdate
 from cluster.orchestrator.slot_reconciler import SlotReconciler

@@ -4,8 +4,8 @@ import random
 
 from msgspec.structs import replace
 
-from cluster.model.task import Task
-from cluster.model.task_state import TaskState
+from cluster.model.tasks.task import Task
+from cluster.model.tasks.task_state import TaskState
 from cluster.model.units import Timestamp
 from cluster.orchestrator.slot_reconciler import SlotReconciler
 from cluster.orchestrator.slots import group

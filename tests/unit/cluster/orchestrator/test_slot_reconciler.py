@@ -4,11 +4,11 @@ from __future__ import annotations
 
 from msgspec.structs import replace
 
-from cluster.model.container import ContainerSpec
 from cluster.model.ids import NodeId
-from cluster.model.service import RestartPolicy, Service, UpdateConfig
-from cluster.model.task import Task
-from cluster.model.task_state import TaskState
+from cluster.model.services.container import ContainerSpec
+from cluster.model.services.service import RestartPolicy, Service, UpdateConfig
+from cluster.model.tasks.task import Task
+from cluster.model.tasks.task_state import TaskState
 from cluster.model.units import SECOND_NS
 from cluster.orchestrator.slot_reconciler import SlotReconciler, new_task
 from cluster.orchestrator.slots import Slot

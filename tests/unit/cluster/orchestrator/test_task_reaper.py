@@ -4,9 +4,9 @@ from msgspec.structs import replace
 
 from cluster.model.ids import NetworkId, TaskId
 from cluster.model.meta import Meta
-from cluster.model.network import Network, NetworkSpec
-from cluster.model.service import ReplicatedJobMode, RestartPolicy
-from cluster.model.task_state import TaskState
+from cluster.model.networks.network import Network, NetworkSpec
+from cluster.model.services.service import ReplicatedJobMode, RestartPolicy
+from cluster.model.tasks.task_state import TaskState
 from cluster.orchestrator.task_reaper import TaskReaper
 from cluster.store.change import ChangePlan, Created, Deleted, StoredObject, Updated
 from tools.support.builders import (

@@ -7,10 +7,10 @@ from cluster.dispatcher.assignments import Assignments
 from cluster.dispatcher.task_checks import checks_of
 from cluster.locality.claims import observe
 from cluster.model.meta import Meta
-from cluster.model.service import ReplicatedMode, RestartPolicy, ServiceMode, UpdateConfig
+from cluster.model.services.service import ReplicatedMode, RestartPolicy, ServiceMode, UpdateConfig
 from cluster.model.stack import Stack, StackRevision
-from cluster.model.task import Checks, FailedCheck
-from cluster.model.task_state import TaskState
+from cluster.model.tasks.task import Checks, FailedCheck
+from cluster.model.tasks.task_state import TaskState
 from cluster.model.units import SECOND_NS
 from cluster.store.transaction import Transaction
 from stack.engine_api.extensions import Dependency, Extensions, HttpRoute, label_text

@@ -6,13 +6,13 @@ import pytest
 from msgspec.structs import replace
 
 from cluster.features.proxy.feature import PROXY
-from cluster.model.container import ConfigReference, ContainerSpec, SecretReference
 from cluster.model.ids import ConfigId, NetworkId, SecretId
+from cluster.model.images.registry_login import RegistryAuth
 from cluster.model.meta import Meta
-from cluster.model.network import Network, NetworkSpec
-from cluster.model.registry_login import RegistryAuth
-from cluster.model.secrets_configs import Config, ConfigSpec, Secret, SecretSpec
-from cluster.model.service import (
+from cluster.model.networks.network import Network, NetworkSpec
+from cluster.model.services.container import ConfigReference, ContainerSpec, SecretReference
+from cluster.model.services.secrets_configs import Config, ConfigSpec, Secret, SecretSpec
+from cluster.model.services.service import (
     ONE_AT_A_TIME,
     FailedSlot,
     NetworkAttachmentConfig,
@@ -23,8 +23,8 @@ from cluster.model.service import (
     UpdateState,
     UpdateStatus,
 )
-from cluster.model.task import Task
-from cluster.model.task_state import TaskState
+from cluster.model.tasks.task import Task
+from cluster.model.tasks.task_state import TaskState
 from cluster.model.units import SECOND_NS
 from cluster.orchestrator.slots import group
 from cluster.orchestrator.update_failures import (

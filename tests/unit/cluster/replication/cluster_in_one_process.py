@@ -11,7 +11,7 @@ from typing import TypeVar
 
 from cluster.errors import NotLeader
 from cluster.model.meta import Meta
-from cluster.model.network import Network, NetworkSpec
+from cluster.model.networks.network import Network, NetworkSpec
 from cluster.raft.core import RaftCore
 from cluster.raft.entry import ConfState, Snapshot
 from cluster.raft.messages import InstallSnapshot, Message

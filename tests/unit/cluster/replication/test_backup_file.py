@@ -8,7 +8,7 @@ import pytest
 from cluster.errors import InvalidArgument, Unauthenticated
 from cluster.model.ids import SecretId
 from cluster.model.meta import Meta
-from cluster.model.secrets_configs import Secret, SecretSpec
+from cluster.model.services.secrets_configs import Secret, SecretSpec
 from cluster.model.units import Timestamp
 from cluster.replication.backup_file import decrypt_backup, encrypt_backup
 from cluster.store import codec

@@ -12,8 +12,8 @@ import pytest
 
 from cluster.ca.identity import NodeIdentity
 from cluster.errors import FailedPrecondition, PermissionDenied, Superseded, Unavailable
-from cluster.model.generation import first_id
 from cluster.model.ids import ClusterId, NodeId
+from cluster.model.nodes.generation import first_id
 from cluster.raft.entry import ConfState, Snapshot
 from cluster.raft.messages import (
     Heartbeat,

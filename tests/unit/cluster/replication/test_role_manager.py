@@ -8,7 +8,7 @@ import pytest
 from msgspec.structs import replace
 
 from cluster.errors import Unavailable
-from cluster.model.node import IssuedCertificate, ManagerStatus, Node
+from cluster.model.nodes.node import IssuedCertificate, ManagerStatus, Node
 from cluster.model.units import Timestamp
 from cluster.raft.entry import ConfState
 from cluster.replication import role_manager

@@ -8,7 +8,7 @@ from pathlib import Path
 import msgspec
 import pytest
 
-from cluster.model.network import NetworkSpec
+from cluster.model.networks.network import NetworkSpec
 from cluster.store.transaction import Transaction
 from tests.support.slow_link import SlowLink
 from tests.unit.cluster.replication.cluster_in_one_process import create, names, network

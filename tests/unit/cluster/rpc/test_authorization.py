@@ -23,7 +23,7 @@ from cluster.errors import (
 from cluster.model.cluster import RemovedNode, RetiredRoot
 from cluster.model.ids import ClusterId, NodeId
 from cluster.model.meta import Meta
-from cluster.model.node import Node, Role
+from cluster.model.nodes.node import Node, Role
 from cluster.model.units import SECOND_NS, Timestamp
 from cluster.rpc import methods
 from cluster.rpc.authorization import check_membership

@@ -19,7 +19,7 @@ from cluster.errors import (
     Unavailable,
 )
 from cluster.model.ids import NodeId, id_from_int
-from cluster.model.node import ManagerStatus
+from cluster.model.nodes.node import ManagerStatus
 from cluster.rpc import methods
 from cluster.rpc.attempt_limit import FAILURES
 from cluster.rpc.channel import NodeChannel

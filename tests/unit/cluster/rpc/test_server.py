@@ -22,7 +22,7 @@ from cluster.errors import (
 )
 from cluster.model.ids import ClusterId, TaskId
 from cluster.model.meta import Meta
-from cluster.model.node import Node, NodeDescription
+from cluster.model.nodes.node import Node, NodeDescription
 from cluster.model.spec_struct import ObjectStruct
 from cluster.rpc import methods
 from cluster.rpc.channel import NodeChannel

@@ -15,7 +15,7 @@ from stack.cli.main import run
 from stack.compose.loader import load
 from stack.compose.source import read_source
 from stack.deploy.apply import deployment_request
-from stack.deploy.plan import ObservedStack, make_plan
+from stack.deploy.planning.plan import ObservedStack, make_plan
 from stack.translate.stack_spec import StackSpec, stack_spec
 from tests.compat.memory_node import MemoryNode
 from tests.support.manual_clock import ManualClock

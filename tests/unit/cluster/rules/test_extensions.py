@@ -9,8 +9,8 @@ from hypothesis import given
 from hypothesis import strategies as st
 
 from cluster.errors import InvalidArgument
-from cluster.model.endpoint import PortConfig
-from cluster.model.service import TaskExtensions, task_extensions
+from cluster.model.services.endpoint import PortConfig
+from cluster.model.services.service import TaskExtensions, task_extensions
 from cluster.rules.extensions import MAX_LENGTH, decode_extensions
 from stack.engine_api.extensions import (
     ContainerExtensions,

@@ -23,12 +23,12 @@ import pytest
 from msgspec.structs import replace
 
 from cluster.commands.access.token_quota import MOST_TASKS
-from cluster.model.service import ServiceSpec
-from cluster.model.volume import NodeVolume
+from cluster.model.services.service import ServiceSpec
+from cluster.model.volumes.volume import NodeVolume
 from cluster.runtime import computation
 from cluster.store.transaction import Transaction
 from stack.check.refusals import refusal_of, refusals
-from stack.cli.anonymous_data import Renewal
+from stack.cli.stacks.anonymous_data import Renewal
 from stack.compose.loader import load
 from stack.compose.source import Source, SourceFile
 from stack.compose.types import Compose, Network, Service, ServiceNetwork

@@ -14,7 +14,10 @@ from cluster.commands.networks import create_network
 from cluster.commands.service_validation import validate_service_spec
 from cluster.commands.services import create_service, update_service
 from cluster.errors import InvalidArgument
-from cluster.model.container import (
+from cluster.model.ids import NetworkId, ServiceId
+from cluster.model.meta import Meta
+from cluster.model.networks.network import NetworkSpec
+from cluster.model.services.container import (
     ConfigReference,
     ContainerSpec,
     Driver,
@@ -22,11 +25,8 @@ from cluster.model.container import (
     SecretReference,
     VolumeOptions,
 )
-from cluster.model.endpoint import EndpointSpec, PortConfig
-from cluster.model.ids import NetworkId, ServiceId
-from cluster.model.meta import Meta
-from cluster.model.network import NetworkSpec
-from cluster.model.service import NetworkAttachmentConfig, Service, ServiceSpec, TaskSpec
+from cluster.model.services.endpoint import EndpointSpec, PortConfig
+from cluster.model.services.service import NetworkAttachmentConfig, Service, ServiceSpec, TaskSpec
 from cluster.rules.spec_forms import MAX_ENTRIES
 from cluster.store.state import ClusterState
 from cluster.store.transaction import Transaction

@@ -7,8 +7,8 @@ from cluster.api.payloads.decoding import convert_tree
 from cluster.api.payloads.swarm import decode_cluster_spec, decode_init
 from cluster.api.versions import NEWEST
 from cluster.errors import InvalidArgument
-from cluster.model.node import NodeSpec
-from cluster.model.service import ServiceSpec
+from cluster.model.nodes.node import NodeSpec
+from cluster.model.services.service import ServiceSpec
 from cluster.rules.extensions import decode_extensions
 from stack.engine_api.well_known import EXTENSION_LABEL
 

@@ -13,9 +13,9 @@ import pytest
 from cluster.api.filters import Filters
 from cluster.api.payloads.decoding import decode_body
 from cluster.errors import ClusterError, InvalidArgument, PermissionDenied
-from cluster.model import task_templates
 from cluster.model.abort_flag import abort_if_asked
-from cluster.model.secrets_configs import ConfigSpec, SecretSpec
+from cluster.model.services.secrets_configs import ConfigSpec, SecretSpec
+from cluster.model.tasks import task_templates
 from cluster.rules.secrets_configs import secret_or_config_problems
 from cluster.runtime import computation
 from cluster.runtime.computation import compute

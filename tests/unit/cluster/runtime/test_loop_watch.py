@@ -6,7 +6,7 @@ from collections.abc import Callable
 
 import pytest
 
-from cluster.model.loop_times import LoopTimes
+from cluster.model.messages.loop_times import LoopTimes
 from cluster.runtime import loop_watch
 from cluster.runtime.loop_watch import LoopWatch
 

@@ -4,8 +4,8 @@ from __future__ import annotations
 
 from typing import Any
 
-from cluster.model.task import Task
-from cluster.model.task_state import TaskState
+from cluster.model.tasks.task import Task
+from cluster.model.tasks.task_state import TaskState
 from cluster.scheduler.schedule import PENDING_TASKS, Scheduler
 from cluster.store.change import StoredObject
 from cluster.store.state import ClusterState

@@ -5,17 +5,17 @@ from typing import Any
 import pytest
 from msgspec.structs import replace
 
-from cluster.model.container import ContainerSpec, Driver, Mount, VolumeOptions
-from cluster.model.endpoint import NetworkAttachment
 from cluster.model.ids import NetworkId
 from cluster.model.meta import Meta
-from cluster.model.network import Network, NetworkSpec
-from cluster.model.node import EngineDescription, EnginePlugin
+from cluster.model.networks.network import Network, NetworkSpec
+from cluster.model.nodes.node import EngineDescription, EnginePlugin
 from cluster.model.placement import Platform
-from cluster.model.resources import DiscreteResource, GenericResource, NamedResource
-from cluster.model.service import NetworkAttachmentConfig, Service
-from cluster.model.task import Task
-from cluster.model.task_state import TaskState
+from cluster.model.services.container import ContainerSpec, Driver, Mount, VolumeOptions
+from cluster.model.services.endpoint import NetworkAttachment
+from cluster.model.services.resources import DiscreteResource, GenericResource, NamedResource
+from cluster.model.services.service import NetworkAttachmentConfig, Service
+from cluster.model.tasks.task import Task
+from cluster.model.tasks.task_state import TaskState
 from cluster.scheduler.filters import Allowance, Pipeline, allowance_on
 from cluster.scheduler.node_load import NodeLoad
 from cluster.scheduler.requirements import requirements_of

@@ -4,10 +4,10 @@ from __future__ import annotations
 
 from msgspec.structs import replace
 
-from cluster.model.container import ContainerSpec, Mount
-from cluster.model.node import Node
-from cluster.model.task_state import TaskState
-from cluster.model.volume import NodeVolume
+from cluster.model.nodes.node import Node
+from cluster.model.services.container import ContainerSpec, Mount
+from cluster.model.tasks.task_state import TaskState
+from cluster.model.volumes.volume import NodeVolume
 from tests.unit.cluster.scheduler.scheduling import pending, schedule, where
 from tools.support.builders import make_cluster, make_node, make_service, make_task, make_task_spec
 

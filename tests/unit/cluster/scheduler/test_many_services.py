@@ -7,9 +7,9 @@ from collections.abc import Callable
 import pytest
 from msgspec.structs import replace
 
-from cluster.model.container import Mount
-from cluster.model.task import Task
-from cluster.model.task_state import TaskState
+from cluster.model.services.container import Mount
+from cluster.model.tasks.task import Task
+from cluster.model.tasks.task_state import TaskState
 from cluster.scheduler.schedule import PENDING_TASKS, Scheduler
 from cluster.store.change import Updated
 from stack.engine_api.well_known import SCRATCH

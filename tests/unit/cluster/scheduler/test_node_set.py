@@ -2,9 +2,9 @@ from __future__ import annotations
 
 from msgspec.structs import replace
 
-from cluster.model.endpoint import EndpointSpec, PortConfig
-from cluster.model.task import Task
-from cluster.model.task_state import TaskState
+from cluster.model.services.endpoint import EndpointSpec, PortConfig
+from cluster.model.tasks.task import Task
+from cluster.model.tasks.task_state import TaskState
 from cluster.scheduler.node_set import NodeSet
 from cluster.scheduler.requirements import host_ports
 from tools.support.builders import CPU, make_node, make_service, make_state, make_task

@@ -7,8 +7,8 @@ from hypothesis import given, settings
 from hypothesis import strategies as st
 from msgspec.structs import replace
 
-from cluster.model.resources import DiscreteResource, GenericResource, NamedResource
-from cluster.model.task import Task
+from cluster.model.services.resources import DiscreteResource, GenericResource, NamedResource
+from cluster.model.tasks.task import Task
 from cluster.scheduler.filters import Pipeline
 from cluster.scheduler.node_set import NodeSet
 from cluster.scheduler.requirements import requirements_of

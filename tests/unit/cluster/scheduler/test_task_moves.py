@@ -9,9 +9,9 @@ from msgspec.structs import replace
 
 from cluster.locality.sites import RelationCache
 from cluster.model.placement import Placement
-from cluster.model.service import Service, UpdateConfig
-from cluster.model.task import Task
-from cluster.model.task_state import TaskState
+from cluster.model.services.service import Service, UpdateConfig
+from cluster.model.tasks.task import Task
+from cluster.model.tasks.task_state import TaskState
 from cluster.scheduler.node_set import LoadCache
 from cluster.scheduler.schedule import PENDING_TASKS, Scheduler
 from cluster.scheduler.task_moves import Moves, is_settled

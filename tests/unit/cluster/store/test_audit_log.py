@@ -18,9 +18,9 @@ from cluster.model.audit import (
 )
 from cluster.model.ids import SecretId, ServiceId, TaskId, TokenId
 from cluster.model.meta import Meta
-from cluster.model.secrets_configs import Secret, SecretSpec
-from cluster.model.service import ReplicatedMode, Service, ServiceMode
-from cluster.model.task import Task
+from cluster.model.services.secrets_configs import Secret, SecretSpec
+from cluster.model.services.service import ReplicatedMode, Service, ServiceMode
+from cluster.model.tasks.task import Task
 from cluster.model.token import DeployToken
 from cluster.store.audit_log import record, record_container, record_refusal
 from cluster.store.change import StoredObject

@@ -14,11 +14,11 @@ from cluster.commands.networks import create_network
 from cluster.commands.nodes import update_node
 from cluster.errors import FailedPrecondition, InvalidArgument
 from cluster.model.cluster import ClusterSpec
-from cluster.model.encryption import ENCRYPTED_VNI, FEATURE, WireGuardInfo
-from cluster.model.endpoint import EndpointSpec, PortConfig
 from cluster.model.ids import NetworkId
-from cluster.model.network import Network, NetworkSpec
-from cluster.model.node import NETWORK_PLUGIN, EngineDescription, Node, NodeDescription
+from cluster.model.networks.encryption import ENCRYPTED_VNI, FEATURE, WireGuardInfo
+from cluster.model.networks.network import Network, NetworkSpec
+from cluster.model.nodes.node import NETWORK_PLUGIN, EngineDescription, Node, NodeDescription
+from cluster.model.services.endpoint import EndpointSpec, PortConfig
 from cluster.runtime.clock import SystemClock
 from cluster.store.encryption import encryption_warnings, refuse_tunnel_ports, with_own_key
 from stack.engine_api.well_known import ENCRYPT_LABEL, ENCRYPTION_PORT_LABEL

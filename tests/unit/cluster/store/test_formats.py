@@ -12,9 +12,9 @@ from cluster.ca.issuer import CertificateIssuer
 from cluster.commands.cluster import the_cluster
 from cluster.commands.nodes import update_node
 from cluster.errors import FailedPrecondition, Unavailable
-from cluster.model.encryption import ENCRYPTED_VNI
-from cluster.model.node import Node
-from cluster.model.volume import AnonymousVolume, NodeVolume
+from cluster.model.networks.encryption import ENCRYPTED_VNI
+from cluster.model.nodes.node import Node
+from cluster.model.volumes.volume import AnonymousVolume, NodeVolume
 from cluster.runtime.clock import SystemClock
 from cluster.store import added_members
 from cluster.store.codec import decode_snapshot, encode_entry, encode_snapshot

@@ -4,7 +4,7 @@ import pytest
 
 from cluster.model.ids import SecretId
 from cluster.model.meta import Meta
-from cluster.model.secrets_configs import Secret, SecretSpec
+from cluster.model.services.secrets_configs import Secret, SecretSpec
 from cluster.store.added_members import additions_in
 from tools.support.builders import make_service
 

@@ -4,10 +4,10 @@ import pytest
 from cluster.errors import AlreadyExists, NotFound, OutOfSequence
 from cluster.model.ids import NodeId, ServiceId, TaskId
 from cluster.model.meta import Meta
-from cluster.model.node import Node, NodeSpec, NodeStatus
-from cluster.model.service import Service, ServiceSpec, TaskSpec
-from cluster.model.task import Task
-from cluster.model.task_state import TaskState
+from cluster.model.nodes.node import Node, NodeSpec, NodeStatus
+from cluster.model.services.service import Service, ServiceSpec, TaskSpec
+from cluster.model.tasks.task import Task
+from cluster.model.tasks.task_state import TaskState
 from cluster.model.units import Timestamp
 from cluster.store.change import Created, Updated
 from cluster.store.codec import decode_entry, decode_snapshot, encode_entry, encode_snapshot

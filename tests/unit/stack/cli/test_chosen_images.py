@@ -203,8 +203,8 @@ async def test_a_build_is_pushed_for_its_stack_or_says_why_not(
     warning: str,
 ) -> None:
     done: list[object] = []
-    monkeypatch.setattr("stack.cli.build._build_for", lambda *_, **__: done.append("built"))
-    monkeypatch.setattr("stack.cli.build.push_images", lambda *a: done.append((a[2], a[4])))
+    monkeypatch.setattr("stack.cli.builds.build._build_for", lambda *_, **__: done.append("built"))
+    monkeypatch.setattr("stack.cli.builds.build.push_images", lambda *a: done.append((a[2], a[4])))
     Path("compose.yml").write_text(f"name: shop\nservices: {{web: {{{web}}}}}")
     if options == "away":
         cluster.host += ".gone"

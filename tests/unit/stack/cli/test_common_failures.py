@@ -12,7 +12,7 @@ import pytest
 from cluster.api.local_node import NOT_IN_SWARM
 from cluster.features.proxy.certificates import DomainStatus
 from cluster.features.proxy.findings import _certificate_finding
-from cluster.model.task_state import TaskState
+from cluster.model.tasks.task_state import TaskState
 from stack.cli.main import run
 from stack.engine import connection
 from stack.engine_api.login_advice import login_advice

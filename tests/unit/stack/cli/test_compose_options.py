@@ -6,7 +6,7 @@ from typing import Any
 
 import pytest
 
-from stack.cli.container_states import tasks_in
+from stack.cli.stacks.container_states import tasks_in
 from stack.console.points_in_time import unix_time_of
 from tests.unit.stack.cli.command_line import Cli
 from tests.unit.stack.cli.compose_verbs import NOW, UP, replicas, specs

@@ -6,10 +6,10 @@ from pathlib import Path
 
 import pytest
 
-from stack.cli.diff import CHANGES_EXIT_CODE
+from stack.cli.deployments.diff import CHANGES_EXIT_CODE
 from stack.console.output.deploy_output import JsonLines, LiveView
 from stack.deploy.events import ServiceEvent
-from stack.deploy.hidden_values import hide_values, without_hidden
+from stack.deploy.secrets.hidden_values import hide_values, without_hidden
 from tests.support.growth import lines_of
 from tests.unit.stack.cli.command_line import DEPLOY, Cli
 

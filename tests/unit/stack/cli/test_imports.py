@@ -34,10 +34,10 @@ def imported_by(cli: Cli, line: str) -> set[str]:
         ("ls", NOT_IN_LISTINGS, 58),
         ("ps shop", NOT_IN_LISTINGS, 58),
         ("services shop", NOT_IN_LISTINGS, 58),
-        ("node ls", {*NOT_IN_LISTINGS, "stack.hosts"}, 54),
-        ("status shop", {"yaml", "hashlib", "stack.project_files"}, 72),
-        ("config", {"stack.project_files", "stack.engine_api.go_template"}, 145),
-        (DEPLOY, {"stack.project_files", "cluster.rules"}, 180),
+        ("node ls", {*NOT_IN_LISTINGS, "stack.hosts"}, 55),
+        ("status shop", {"yaml", "hashlib", "stack.project_files"}, 75),
+        ("config", {"stack.project_files", "stack.engine_api.go_template"}, 153),
+        (DEPLOY, {"stack.project_files", "cluster.rules"}, 185),
     ],
 )
 def test_a_short_command_imports_little(

@@ -9,9 +9,9 @@ from pathlib import Path
 import pytest
 from msgspec.structs import replace
 
-from cluster.model.node import NodeVolume
-from cluster.model.service import ServiceSpec
-from stack.cli import anonymous_data, lifecycle
+from cluster.model.nodes.node import NodeVolume
+from cluster.model.services.service import ServiceSpec
+from stack.cli.stacks import anonymous_data, lifecycle
 from stack.engine_api.anonymous_volumes import anonymous_labels, anonymous_name
 from stack.errors import StackError
 from tests.unit.stack.cli.released_shop import Shop, shop

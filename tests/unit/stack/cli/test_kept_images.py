@@ -10,9 +10,9 @@ from msgspec.structs import replace
 
 from cluster.features.registry.cleanup.leader import answer_node
 from cluster.features.registry.storage.image_store import UNUSED_FOR_NS
-from cluster.model.node_images import CleanupQuestion
+from cluster.model.messages.node_images import CleanupQuestion
 from cluster.model.units import SECOND_NS
-from cluster.model.volume import NodeVolume
+from cluster.model.volumes.volume import NodeVolume
 from tests.unit.cluster.features.registry.images import image
 from tests.unit.stack.cli.image_cluster import Cluster, cluster
 

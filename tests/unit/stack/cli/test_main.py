@@ -70,6 +70,6 @@ def test_the_message_of_an_interruption_has_its_own_line(
     def interrupted(**_: object) -> None:
         raise KeyboardInterrupt
 
-    monkeypatch.setattr("stack.cli.ls.ls.callback", interrupted)
+    monkeypatch.setattr("stack.cli.stacks.ls.ls.callback", interrupted)
     assert run(["ls"]) == 130
     assert capsys.readouterr().err == "\ninterrupted\n"

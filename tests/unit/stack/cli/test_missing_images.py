@@ -7,7 +7,7 @@ from typing import Any
 
 import pytest
 
-from stack.deploy.image_digests import Distribution
+from stack.deploy.images.image_digests import Distribution
 from tests.unit.stack.cli.command_line import DEPLOY, Cli
 from tests.unit.stack.engine_server import Failure
 
@@ -27,8 +27,8 @@ def done(cli: Cli, monkeypatch: pytest.MonkeyPatch) -> list[str]:
         done.extend(f"push {one}" for one in images)
         return dict.fromkeys(images, Distribution(DIGEST))
 
-    monkeypatch.setattr("stack.cli.build.build_images", build)
-    monkeypatch.setattr("stack.cli.build.push_images", push)
+    monkeypatch.setattr("stack.cli.builds.build.build_images", build)
+    monkeypatch.setattr("stack.cli.builds.build.push_images", push)
     monkeypatch.setenv("STACK_BUILD_HOST", cli.host)
     cli.engine.pushers[DIGEST] = "ann"
     cli.engine.digests["mine:latest"] = ""

@@ -17,7 +17,7 @@ import pytest
 from msgspec.structs import replace
 
 from cluster.features.previews.rules import expire_preview
-from cluster.model.volume import NodeVolume
+from cluster.model.volumes.volume import NodeVolume
 from stack.cli.main import run
 from stack.deploy.deployment import Deployment
 from stack.engine.client import EngineClient
@@ -138,9 +138,9 @@ async def test_an_unchanged_deployment_moves_the_expiry(cluster: Cluster) -> Non
 def during_the_build(monkeypatch: pytest.MonkeyPatch, act: Callable[[EngineClient], None]) -> None:
     """Give the project a build, which calls `act` in place of an engine and pushes nothing."""
     Path("compose.yml").write_text("services: {web: {build: .}}")
-    monkeypatch.setattr("stack.cli.build.check_server", lambda *_: None)
-    monkeypatch.setattr("stack.cli.build._build_for", lambda client, *_, **__: act(client))
-    monkeypatch.setattr("stack.cli.build.push_images", lambda *_: {})
+    monkeypatch.setattr("stack.cli.builds.build.check_server", lambda *_: None)
+    monkeypatch.setattr("stack.cli.builds.build._build_for", lambda client, *_, **__: act(client))
+    monkeypatch.setattr("stack.cli.builds.build.push_images", lambda *_: {})
 
 
 BUILDING = [(*PREVIEW, "--build"), ("build", "--push", "--preview")]

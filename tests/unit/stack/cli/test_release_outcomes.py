@@ -13,8 +13,8 @@ import pytest
 from msgspec.structs import replace
 
 from cluster.features.doctor.findings.rollbacks import rollback_findings
-from cluster.model.service import UpdateStatus
-from cluster.model.task_state import TaskState
+from cluster.model.services.service import UpdateStatus
+from cluster.model.tasks.task_state import TaskState
 from stack.deploy import lease
 from stack.engine.client import EngineClient
 from stack.engine_api.rollout_rules import COMPLETED_FOR_GOOD

@@ -11,7 +11,7 @@ import pytest
 
 from stack.cli.main import run
 from stack.console.remembered_manager import FollowingClient, follow_restore
-from stack.deploy.image_digests import registry_lookup
+from stack.deploy.images.image_digests import registry_lookup
 from stack.engine import endpoint
 from stack.engine.client import EngineClient
 from stack.errors import EngineUnreachable

@@ -94,7 +94,7 @@ def test_a_failed_command_ends_the_deployment_before_any_change(
     cli: Cli, monkeypatch: pytest.MonkeyPatch, command: str, problem: str
 ) -> None:
     if "sleep" in command:
-        monkeypatch.setattr("stack.deploy.secret_values.TIMEOUT_S", 0.1)
+        monkeypatch.setattr("stack.deploy.secrets.secret_values.TIMEOUT_S", 0.1)
     write(f"x-command: {command}")
     cli(*DEPLOY, code=2)
     assert "docker-compose.yml:5: secrets.key.x-command: " in cli.err

@@ -19,7 +19,7 @@ from cluster.errors import PermissionDenied
 from cluster.features.volumes import routes
 from cluster.model.stack import KEPT_REVISIONS
 from stack.cli.main import run
-from stack.deploy import file_versions
+from stack.deploy.planning import file_versions
 from stack.engine.client import EngineClient
 from tests.compat.memory_node import MemoryNode
 from tests.support.manual_clock import ManualClock

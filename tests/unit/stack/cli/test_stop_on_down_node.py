@@ -1,6 +1,6 @@
 """`stack stop` names the nodes on which it could not stop a service."""
 
-from cluster.model.task_state import TaskState
+from cluster.model.tasks.task_state import TaskState
 from tests.unit.cluster.rules.shop_project import DEPLOY, Shop, shop
 from tools.support.builders import make_node, make_task
 

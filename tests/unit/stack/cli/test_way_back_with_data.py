@@ -15,10 +15,10 @@ from msgspec.structs import replace
 from cluster.features.backups.leader.pinned_runs import PinnedRuns
 from cluster.features.backups.rules import data_rollbacks, pins
 from cluster.features.backups.rules.deployments import STEADY_NS
-from cluster.model.backup_pin import BackupPin, Occasion
-from cluster.model.task_state import TaskState
+from cluster.model.tasks.task_state import TaskState
 from cluster.model.units import Timestamp
-from cluster.model.volume import VolumeBackup
+from cluster.model.volumes.backup_pin import BackupPin, Occasion
+from cluster.model.volumes.volume import VolumeBackup
 from cluster.store.backup_pins import data_rollback_of, pins_in
 from tests.support.manual_clock import START, ManualClock
 from tests.unit.stack.cli.released_shop import DEPLOY, Shop, shop

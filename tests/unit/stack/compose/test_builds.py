@@ -6,9 +6,9 @@ from stack.check.check import check
 from stack.check.rule import Severity
 from stack.compose.loader import load
 from stack.compose.source import Source
-from stack.deploy.build import build_arguments, pin_images
-from stack.deploy.build_order import with_bases
-from stack.deploy.image_digests import Distribution
+from stack.deploy.building.build import build_arguments, pin_images
+from stack.deploy.building.build_order import with_bases
+from stack.deploy.images.image_digests import Distribution
 from stack.errors import ComposeError
 from stack.translate.stack_spec import stack_spec
 from tests.unit.stack.compose.build_sources import source

@@ -4,7 +4,7 @@ from __future__ import annotations
 
 import pytest
 
-from cluster.model.cron import schedule_problem
+from cluster.model.services.cron import schedule_problem
 from stack.compose.loader import Loaded
 from stack.errors import ComposeError
 from tests.unit.stack.project import load_texts

@@ -7,8 +7,8 @@ import pytest
 
 from stack.compose.loader import load
 from stack.compose.source import Source, SourceFile
-from stack.deploy.plan import updated_spec
-from stack.deploy.progress import progress_of
+from stack.deploy.planning.plan import updated_spec
+from stack.deploy.waiting.progress import progress_of
 from stack.engine_api.rollout_rules import STOPPED_FROM_OUTSIDE, ServiceFacts, TaskFacts
 from stack.engine_api.rollout_verdicts import find_restart_loop
 from stack.engine_api.well_known import MAY_COMPLETE_LABEL

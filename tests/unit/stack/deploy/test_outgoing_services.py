@@ -6,7 +6,7 @@ from typing import Any
 
 import pytest
 
-from stack.deploy.plan import Step, outgoing_services
+from stack.deploy.planning.plan import Step, outgoing_services
 from stack.engine_api.well_known import EXTENSION_LABEL
 
 

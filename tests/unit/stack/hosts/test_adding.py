@@ -7,7 +7,7 @@ from typing import Any
 
 import pytest
 
-from stack.cli.node_hosts import open_fleet
+from stack.cli.nodes.node_hosts import open_fleet
 from stack.errors import StackError
 from stack.hosts import adding
 from stack.hosts.destination import SSH_LABEL, Destination

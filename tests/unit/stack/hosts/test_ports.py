@@ -4,7 +4,7 @@ from __future__ import annotations
 
 import pytest
 
-from cluster.model.volume import LINK_PORT
+from cluster.model.volumes.volume import LINK_PORT
 from stack.engine_api.well_known import ENCRYPT_LABEL
 from stack.hosts.ports import CONTROL, VOLUMES, Arrivals, Peer, PortCheck, Ports
 

@@ -6,7 +6,7 @@ from typing import Any
 
 import pytest
 
-from stack.deploy.node_data import NodeData
+from stack.deploy.draining.node_data import NodeData
 from stack.engine_api.anonymous_volumes import anonymous_labels, anonymous_name
 from stack.engine_api.backup_policy import BackupPolicy
 from stack.errors import StackError

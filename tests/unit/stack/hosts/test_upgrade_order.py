@@ -9,7 +9,7 @@ import pytest
 from msgspec.structs import replace
 
 from cluster.api.convert.nodes import node_json
-from cluster.model.node import NETWORK_PLUGIN, EngineDescription, ManagerStatus
+from cluster.model.nodes.node import NETWORK_PLUGIN, EngineDescription, ManagerStatus
 from stack.hosts.upgrade_order import Member, is_older, member_of, obstacle, steps
 from tools.support.builders import make_node
 

@@ -8,7 +8,7 @@ from copy import deepcopy
 import pytest
 
 from stack.compose.yaml_output import write_yaml
-from stack.deploy.plan import comparable
+from stack.deploy.planning.plan import comparable
 from stack.translate.stack_spec import StackSpec, stack_spec
 from stack.translate.to_compose import Imported, to_compose
 from tests.unit.stack.project import load_texts

@@ -5,10 +5,10 @@ from typing import Any
 
 import pytest
 
-from cluster.model.task_templates import NAMES, fill, task_data
+from cluster.model.tasks.task_templates import NAMES, fill, task_data
 from stack.compose.loader import Loaded, load
 from stack.compose.source import Source, SourceFile
-from stack.deploy.plan import updated_spec
+from stack.deploy.planning.plan import updated_spec
 from stack.engine.payloads import Json
 from stack.engine_api.well_known import EXTENSION_LABEL
 from stack.translate.braces import as_sent, as_text, as_written, with_changed_values

@@ -11,10 +11,10 @@ from typing import Any
 import aiohttp
 import pytest
 
-from cluster.model.container import ContainerSpec
 from cluster.model.ids import ServiceId
 from cluster.model.meta import Meta
-from cluster.model.service import Service, ServiceSpec, TaskSpec
+from cluster.model.services.container import ContainerSpec
+from cluster.model.services.service import Service, ServiceSpec, TaskSpec
 from cluster.store.transaction import Transaction
 from stack.engine_api.well_known import CSRF_HEADER, NAMESPACE_LABEL
 from tests.unit.cluster.api.callers.dashboard_browser import OWN, Browser

@@ -9,10 +9,10 @@ from cluster.api.convert.events import FILTERS, ClusterEvent, event_of, leader_e
 from cluster.api.filters import Filters
 from cluster.model.ids import ConfigId, NetworkId, NodeId, SecretId
 from cluster.model.meta import Meta
-from cluster.model.network import Network, NetworkSpec
-from cluster.model.node import ManagerStatus, NodeSpec, NodeStatus
-from cluster.model.secrets_configs import Config, ConfigSpec, Secret, SecretSpec
-from cluster.model.service import ReplicatedMode, Service, ServiceMode, UpdateStatus
+from cluster.model.networks.network import Network, NetworkSpec
+from cluster.model.nodes.node import ManagerStatus, NodeSpec, NodeStatus
+from cluster.model.services.secrets_configs import Config, ConfigSpec, Secret, SecretSpec
+from cluster.model.services.service import ReplicatedMode, Service, ServiceMode, UpdateStatus
 from cluster.model.units import Timestamp
 from cluster.store.change import Change, Created, Deleted, Updated
 from tests.unit.cluster.api.golden_files import golden

@@ -7,10 +7,10 @@ from msgspec.structs import replace
 from cluster.api.convert.metrics import cluster_metrics
 from cluster.model.ids import NodeId, StackId
 from cluster.model.meta import Meta
-from cluster.model.service import ReplicatedJobMode, RestartPolicy, UpdateStatus
+from cluster.model.services.service import ReplicatedJobMode, RestartPolicy, UpdateStatus
 from cluster.model.stack import Stack, archived_name
-from cluster.model.task_state import TaskState
-from cluster.model.volume import NodeVolume, VolumeHome
+from cluster.model.tasks.task_state import TaskState
+from cluster.model.volumes.volume import NodeVolume, VolumeHome
 from cluster.store.state import ClusterState
 from stack.engine_api.well_known import NAMESPACE_LABEL
 from tools.support.builders import make_cluster, make_node, make_service, make_state, make_task

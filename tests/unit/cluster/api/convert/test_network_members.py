@@ -3,9 +3,9 @@ from __future__ import annotations
 from msgspec.structs import replace
 
 from cluster.api.convert.network_members import is_in, peers_json, verbose_network_json
-from cluster.model.endpoint import NetworkAttachment, ServiceEndpoint, VirtualIp
 from cluster.model.ids import NetworkId
-from cluster.model.task_state import TaskState
+from cluster.model.services.endpoint import NetworkAttachment, ServiceEndpoint, VirtualIp
+from cluster.model.tasks.task_state import TaskState
 from tools.support.builders import make_network, make_node, make_service, make_state, make_task
 
 

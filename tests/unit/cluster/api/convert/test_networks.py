@@ -8,7 +8,7 @@ from cluster.api.versions import NEWEST
 from cluster.engine.api_version import ApiVersion
 from cluster.model.ids import NetworkId
 from cluster.model.meta import Meta
-from cluster.model.network import Ipam, Network, NetworkAllocation, NetworkSpec
+from cluster.model.networks.network import Ipam, Network, NetworkAllocation, NetworkSpec
 from tests.unit.cluster.api.golden_files import as_json, golden, parse_timestamp
 
 

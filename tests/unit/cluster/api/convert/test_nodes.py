@@ -7,8 +7,8 @@ import msgspec
 from cluster.api.convert.nodes import node_json
 from cluster.api.payloads.decoding import convert_tree
 from cluster.model.ids import NodeId
-from cluster.model.manager_lag import ManagerLag
-from cluster.model.node import ManagerStatus, Node, NodeDescription, NodeSpec, NodeStatus
+from cluster.model.nodes.manager_lag import ManagerLag
+from cluster.model.nodes.node import ManagerStatus, Node, NodeDescription, NodeSpec, NodeStatus
 from tests.unit.cluster.api.golden_files import as_json, golden, meta
 
 

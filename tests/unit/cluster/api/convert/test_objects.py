@@ -7,7 +7,7 @@ from hypothesis import strategies as st
 
 from cluster.api.convert.objects import all_members, rfc3339
 from cluster.model.ids import NodeId
-from cluster.model.network_counters import NetworkCounters, Traffic
+from cluster.model.messages.network_counters import NetworkCounters, Traffic
 from cluster.model.units import Timestamp
 from cluster.rpc.messages import ManagerAddress
 

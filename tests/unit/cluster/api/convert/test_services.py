@@ -8,11 +8,11 @@ from msgspec.structs import replace
 
 from cluster.api.convert.services import service_json, service_spec_json, service_status
 from cluster.api.payloads.decoding import convert_tree
-from cluster.model.container import ContainerSpec
-from cluster.model.endpoint import EndpointSpec, PortConfig, ServiceEndpoint, VirtualIp
 from cluster.model.ids import NodeId, ServiceId, TaskId
 from cluster.model.meta import Meta
-from cluster.model.service import (
+from cluster.model.services.container import ContainerSpec
+from cluster.model.services.endpoint import EndpointSpec, PortConfig, ServiceEndpoint, VirtualIp
+from cluster.model.services.service import (
     GlobalJobMode,
     GlobalMode,
     ReplicatedJobMode,
@@ -25,8 +25,8 @@ from cluster.model.service import (
     UpdateConfig,
     UpdateStatus,
 )
-from cluster.model.task import Task, TaskStatus
-from cluster.model.task_state import TaskState
+from cluster.model.tasks.task import Task, TaskStatus
+from cluster.model.tasks.task_state import TaskState
 from cluster.model.units import Timestamp
 from tests.unit.cluster.api.golden_files import as_json, golden, meta, parse_timestamp
 from tools.support.builders import make_network, make_state

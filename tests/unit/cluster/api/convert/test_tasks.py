@@ -7,13 +7,13 @@ from msgspec.structs import replace
 
 from cluster.api.convert.tasks import task_json
 from cluster.api.payloads.decoding import convert_tree
-from cluster.model.endpoint import NetworkAttachment, PortConfig
 from cluster.model.ids import NetworkId, NodeId, ServiceId, TaskId
-from cluster.model.network import Ipam, Network, NetworkAllocation, NetworkSpec
-from cluster.model.resources import GenericResource, NamedResource
-from cluster.model.service import TaskSpec
-from cluster.model.task import ContainerStatus, Task, TaskStatus
-from cluster.model.task_state import TaskState
+from cluster.model.networks.network import Ipam, Network, NetworkAllocation, NetworkSpec
+from cluster.model.services.endpoint import NetworkAttachment, PortConfig
+from cluster.model.services.resources import GenericResource, NamedResource
+from cluster.model.services.service import TaskSpec
+from cluster.model.tasks.task import ContainerStatus, Task, TaskStatus
+from cluster.model.tasks.task_state import TaskState
 from tests.unit.cluster.api.golden_files import as_json, golden, meta, parse_timestamp
 from tools.support.builders import make_service, make_state, make_task
 

@@ -5,7 +5,7 @@ import pytest
 
 from cluster.api.payloads.decoding import decode_body
 from cluster.errors import InvalidArgument
-from cluster.model.service import GlobalMode, ServiceSpec
+from cluster.model.services.service import GlobalMode, ServiceSpec
 from tests.unit.cluster.api.golden_files import golden
 
 

@@ -4,9 +4,9 @@ import base64
 from typing import Any
 
 from cluster.api.routes.secrets_configs import file_json
-from cluster.model.container import Driver
 from cluster.model.ids import ConfigId, SecretId
-from cluster.model.secrets_configs import Config, ConfigSpec, Secret, SecretSpec
+from cluster.model.services.container import Driver
+from cluster.model.services.secrets_configs import Config, ConfigSpec, Secret, SecretSpec
 from tests.unit.cluster.api.golden_files import as_json, golden, meta
 
 

@@ -12,7 +12,7 @@ import aiohttp
 import pytest
 
 from cluster.api.transport.remote_relay import StreamNotices
-from cluster.model.container_request import exec_id_on
+from cluster.model.messages.container_request import exec_id_on
 from tests.compat.memory_node import WORKER_ID
 from tests.support.remote_engine import (
     CONTAINER_ID,

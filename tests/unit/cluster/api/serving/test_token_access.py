@@ -18,8 +18,8 @@ from cluster.api.callers.authentication import CALLER
 from cluster.api.routing import Route
 from cluster.commands.access.token_quota import MOST_TASKS
 from cluster.commands.access.tokens import disable_tokens
-from cluster.model.task import TaskStatus
-from cluster.model.task_state import TaskState
+from cluster.model.tasks.task import TaskStatus
+from cluster.model.tasks.task_state import TaskState
 from tests.compat.memory_node import MemoryNode
 from tests.support.all_routes import ROUTES
 from tests.support.manual_clock import ManualClock

@@ -20,7 +20,7 @@ from cluster.api.tokens import token_time
 from cluster.api.tokens.token_time import TokenTime
 from cluster.api.tokens.token_views import TokenViews
 from cluster.commands.access.token_scope import visible
-from cluster.model import task_templates
+from cluster.model.tasks import task_templates
 from cluster.rules import secrets_configs
 from stack.engine_api.project_files import ARCHIVE_LABEL, Entry, pack
 from tests.compat.memory_node import counting_ids

@@ -6,7 +6,7 @@ from msgspec.structs import replace
 
 from cluster.model.ids import TokenId
 from cluster.model.meta import Meta
-from cluster.model.service import (
+from cluster.model.services.service import (
     NetworkAttachmentConfig,
     ServiceSpec,
 )

@@ -13,7 +13,11 @@ from msgspec.structs import replace
 from cluster.commands.access.judged_members import JUDGED
 from cluster.commands.access.token_scope import check_service
 from cluster.errors import PermissionDenied
-from cluster.model.container import (
+from cluster.model.ids import NetworkId, TokenId
+from cluster.model.meta import Meta
+from cluster.model.networks.network import Network, NetworkSpec
+from cluster.model.placement import Placement
+from cluster.model.services.container import (
     AppArmorOptions,
     BindOptions,
     ContainerSpec,
@@ -26,12 +30,13 @@ from cluster.model.container import (
     TmpfsOptions,
     VolumeOptions,
 )
-from cluster.model.endpoint import EndpointSpec, PortConfig
-from cluster.model.ids import NetworkId, TokenId
-from cluster.model.meta import Meta
-from cluster.model.network import Network, NetworkSpec
-from cluster.model.placement import Placement
-from cluster.model.service import NetworkAttachmentConfig, ServiceSpec, TaskExtensions, TaskSpec
+from cluster.model.services.endpoint import EndpointSpec, PortConfig
+from cluster.model.services.service import (
+    NetworkAttachmentConfig,
+    ServiceSpec,
+    TaskExtensions,
+    TaskSpec,
+)
 from cluster.model.token import GRANTABLE, WORKERS_ONLY, DeployToken
 from stack.engine_api.extensions import (
     BlockIo,

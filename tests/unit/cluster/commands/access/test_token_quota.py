@@ -17,12 +17,12 @@ from cluster.commands.access.token_quota import (
     check_quota,
 )
 from cluster.errors import PermissionDenied
-from cluster.model.container import Mount
 from cluster.model.ids import ConfigId, ServiceId
 from cluster.model.meta import Meta
-from cluster.model.secrets_configs import Config, ConfigSpec
-from cluster.model.service import ReplicatedMode, Service, ServiceMode
-from cluster.model.volume import NodeVolume
+from cluster.model.services.container import Mount
+from cluster.model.services.secrets_configs import Config, ConfigSpec
+from cluster.model.services.service import ReplicatedMode, Service, ServiceMode
+from cluster.model.volumes.volume import NodeVolume
 from cluster.store.state import ClusterState
 from cluster.store.transaction import Transaction
 from stack.engine_api.extensions import EXTENSION_LABEL

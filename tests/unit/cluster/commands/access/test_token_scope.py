@@ -25,12 +25,12 @@ from cluster.commands.services import (
     update_service,
 )
 from cluster.errors import PermissionDenied
-from cluster.model.container import FileTarget, Mount, SecretReference
 from cluster.model.ids import NetworkId, NodeId, SecretId
-from cluster.model.network import NetworkSpec
-from cluster.model.registry_login import RegistryAuth
-from cluster.model.secrets_configs import SecretSpec
-from cluster.model.service import (
+from cluster.model.images.registry_login import RegistryAuth
+from cluster.model.networks.network import NetworkSpec
+from cluster.model.services.container import FileTarget, Mount, SecretReference
+from cluster.model.services.secrets_configs import SecretSpec
+from cluster.model.services.service import (
     NetworkAttachmentConfig,
     ReplicatedMode,
     Service,
@@ -39,7 +39,7 @@ from cluster.model.service import (
     UpdateStatus,
 )
 from cluster.model.token import DeployToken
-from cluster.model.volume import NodeVolume, PathHome
+from cluster.model.volumes.volume import NodeVolume, PathHome
 from cluster.store.state import ClusterState
 from cluster.store.transaction import Transaction
 from stack.engine_api.well_known import EXTENSION_LABEL

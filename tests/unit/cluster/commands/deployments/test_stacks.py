@@ -11,8 +11,8 @@ from cluster.commands.secrets_configs import remove_file
 from cluster.commands.services import create_service, remove_service, update_service
 from cluster.commands.stack_revisions import has_drifted
 from cluster.errors import AlreadyExists, InvalidArgument, NotFound, OutOfSequence
-from cluster.model.network import NetworkSpec
-from cluster.model.service import GlobalMode, NetworkAttachmentConfig, ServiceMode
+from cluster.model.networks.network import NetworkSpec
+from cluster.model.services.service import GlobalMode, NetworkAttachmentConfig, ServiceMode
 from cluster.model.stack import KEPT_REVISIONS
 from tests.unit.cluster.commands.stack_steps import LABELS, Cluster, new, secret, service
 from tests.unit.cluster.commands.transactions import spec

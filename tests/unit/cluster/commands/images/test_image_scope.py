@@ -17,11 +17,11 @@ from cluster.commands.images.image_scope import (
 )
 from cluster.errors import PermissionDenied
 from cluster.model.ids import TokenId
-from cluster.model.image_origin import tagged_name
+from cluster.model.images.image_origin import tagged_name
+from cluster.model.images.pushed_image import Named, PushedImage
 from cluster.model.meta import Meta
 from cluster.model.placement import Platform
-from cluster.model.pushed_image import Named, PushedImage
-from cluster.model.service import ReplicatedMode, ServiceMode, ServiceSpec, TaskExtensions
+from cluster.model.services.service import ReplicatedMode, ServiceMode, ServiceSpec, TaskExtensions
 from cluster.model.token import DeployToken
 from cluster.model.units import Timestamp
 from cluster.store.change import Created

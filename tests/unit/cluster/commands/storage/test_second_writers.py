@@ -9,9 +9,9 @@ import pytest
 from cluster.commands.deployments.stacks import Watch
 from cluster.commands.services import remove_service, roll_back_service
 from cluster.errors import ClusterError, FailedPrecondition
-from cluster.model.container import Driver, Mount
-from cluster.model.service import GlobalMode, ServiceMode
-from cluster.model.task_state import TaskState
+from cluster.model.services.container import Driver, Mount
+from cluster.model.services.service import GlobalMode, ServiceMode
+from cluster.model.tasks.task_state import TaskState
 from tests.unit.cluster.commands.storage_steps import Shop, bind, mounting, volume
 
 NFS = volume("nfs", driver=Driver(name="local", options={"type": "nfs", "device": ":/x"}))

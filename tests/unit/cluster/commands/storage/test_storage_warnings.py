@@ -6,9 +6,9 @@ import pytest
 from msgspec.structs import replace
 
 from cluster.commands.services import create_service, roll_back_service, update_service
-from cluster.model.container import Mount
 from cluster.model.placement import Placement
-from cluster.model.service import GlobalMode, ServiceMode, UpdateConfig
+from cluster.model.services.container import Mount
+from cluster.model.services.service import GlobalMode, ServiceMode, UpdateConfig
 from stack.engine_api.extensions import ContainerExtensions, Extensions, VolumeFill, label_text
 from stack.engine_api.well_known import EXTENSION_LABEL
 from tests.unit.cluster.commands.storage_steps import Shop, bind, mounting, volume

@@ -9,13 +9,13 @@ from msgspec.structs import replace
 
 from cluster.commands.deployments.stack_removal import Removal, remove_from_stack
 from cluster.locality.homes import set_home
-from cluster.model.container import Mount
 from cluster.model.ids import NodeId
 from cluster.model.meta import Meta
-from cluster.model.offsite import Destination, Offsite, Saved
-from cluster.model.service import ServiceSpec
+from cluster.model.services.container import Mount
+from cluster.model.services.service import ServiceSpec
 from cluster.model.units import Timestamp
-from cluster.model.volume import NodeVolume, VolumeBackup, VolumeHome
+from cluster.model.volumes.offsite import Destination, Offsite, Saved
+from cluster.model.volumes.volume import NodeVolume, VolumeBackup, VolumeHome
 from cluster.store.formats import FORMAT_FEATURES
 from stack.engine_api.anonymous_volumes import anonymous_labels, anonymous_name
 from stack.engine_api.extensions import ContainerExtensions, Extensions, VolumeFill, label_text

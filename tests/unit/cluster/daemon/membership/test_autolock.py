@@ -12,7 +12,7 @@ from cluster.ca.node_lock import NodeLock, new_unlock_key
 from cluster.daemon.membership.autolock import Autolock
 from cluster.model.ids import SecretId
 from cluster.model.meta import Meta
-from cluster.model.secrets_configs import Secret, SecretSpec
+from cluster.model.services.secrets_configs import Secret, SecretSpec
 from cluster.replication.bootstrap import create_cluster
 from cluster.replication.driver import DriverOptions
 from cluster.replication.replicated_store import ReplicatedStore

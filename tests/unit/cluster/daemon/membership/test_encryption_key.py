@@ -7,8 +7,8 @@ from msgspec.structs import replace
 
 from cluster.daemon.membership import encryption_key
 from cluster.daemon.membership.encryption_key import EncryptionKey
-from cluster.model.encryption import KeyStatus, NodeKey, WireGuardInfo
-from cluster.model.node import NodeDescription
+from cluster.model.networks.encryption import KeyStatus, NodeKey, WireGuardInfo
+from cluster.model.nodes.node import NodeDescription
 from stack.engine_api.well_known import RETIRED_KEY_LABEL
 from tools.support.builders import make_node
 

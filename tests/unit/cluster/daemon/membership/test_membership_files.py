@@ -20,8 +20,8 @@ from cluster.daemon.membership.membership_files import settled, write_alone, wri
 from cluster.daemon.membership.state_dir import Membership, StateDir
 from cluster.errors import FailedPrecondition
 from cluster.model.cluster import ClusterSpec, EncryptionConfig
-from cluster.model.generation import generation_of
 from cluster.model.ids import ClusterId, NodeId
+from cluster.model.nodes.generation import generation_of
 from cluster.replication.bootstrap import restart_alone
 from cluster.store.state import ClusterState
 from tests.support.manual_clock import ManualClock

@@ -7,7 +7,7 @@ from msgspec.structs import replace
 
 from cluster.daemon.roles.cut_off_nodes import MAX_PAUSE_S, CutOffNodes, HandOverPace
 from cluster.errors import Unavailable
-from cluster.model.node import ManagerStatus
+from cluster.model.nodes.node import ManagerStatus
 from cluster.rpc.messages import TakeOverRequest
 from tests.support.manual_clock import ManualClock
 from tools.support.builders import make_node, make_state

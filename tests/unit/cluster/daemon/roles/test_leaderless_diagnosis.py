@@ -12,7 +12,7 @@ from cluster.daemon.membership.state_dir import Membership
 from cluster.daemon.roles.leaderless_diagnosis import diagnose_locked, diagnose_managers
 from cluster.errors import NotLeader
 from cluster.model.ids import ClusterId, NodeId
-from cluster.model.node import IssuedCertificate, ManagerStatus, Node
+from cluster.model.nodes.node import IssuedCertificate, ManagerStatus, Node
 from cluster.model.units import Timestamp
 from cluster.rpc.error_status import NotConnected
 from tests.support.manual_clock import START

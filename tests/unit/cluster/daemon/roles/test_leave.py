@@ -13,7 +13,7 @@ from cluster.commands.nodes import remove_node
 from cluster.daemon.roles import leave
 from cluster.daemon.roles.leave import LeaveHandler, request_demotion
 from cluster.errors import FailedPrecondition, NotLeader, Unavailable
-from cluster.model.node import ManagerStatus, Node
+from cluster.model.nodes.node import ManagerStatus, Node
 from cluster.raft.entry import ConfState
 from cluster.replication.role_changes import quorum_refusal
 from cluster.replication.role_manager import RoleManager, group_of

@@ -13,8 +13,8 @@ from cluster.daemon.roles.remote_containers import HASTY_S, HASTY_TIMEOUT_S, Rem
 from cluster.dispatcher.dispatcher import Dispatcher
 from cluster.errors import ClusterError, FailedPrecondition
 from cluster.model.audit import AuditedChange, Author
-from cluster.model.container_request import ContainerRequest
-from cluster.model.node import ManagerStatus
+from cluster.model.messages.container_request import ContainerRequest
+from cluster.model.nodes.node import ManagerStatus
 from cluster.replication.replicated_store import ReplicatedStore
 from tests.support.memory_store import MemoryStore
 from tests.support.virtual_time import in_virtual_time

@@ -12,11 +12,11 @@ from cluster.executor.host_names.name_records import (
     choose_name,
     record_name,
 )
-from cluster.model.host_names import first_host_name
 from cluster.model.ids import ServiceId, TaskId
 from cluster.model.meta import Meta
-from cluster.model.service import TaskSpec
-from cluster.model.task import Naming, Task
+from cluster.model.services.service import TaskSpec
+from cluster.model.tasks.host_names import first_host_name
+from cluster.model.tasks.task import Naming, Task
 from stack.engine_api.host_names import is_generated
 from stack.engine_api.well_known import NAMESPACE_LABEL
 

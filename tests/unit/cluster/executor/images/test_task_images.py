@@ -10,8 +10,8 @@ from cluster.errors import NotFound, Unavailable
 from cluster.executor.images.image_pulls import NoRoom
 from cluster.executor.images.task_images import FILE_NAME, MAX_RECORDS, Images, PulledImages
 from cluster.model.ids import ServiceId
-from cluster.model.image_origin import ImageOrigin
-from cluster.model.registry_login import RegistryAuth
+from cluster.model.images.image_origin import ImageOrigin
+from cluster.model.images.registry_login import RegistryAuth
 from cluster.runtime.extension_point import ExtensionPoint
 
 

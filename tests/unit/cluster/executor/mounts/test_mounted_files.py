@@ -4,16 +4,16 @@ import pytest
 
 from cluster.errors import InvalidArgument, NotFound
 from cluster.executor.mounts.mounted_files import MountedFile, mounted_files
-from cluster.model.container import (
+from cluster.model.ids import ConfigId, SecretId
+from cluster.model.nodes.node import NodeDescription
+from cluster.model.services.container import (
     ConfigReference,
     ContainerSpec,
     Driver,
     FileTarget,
     SecretReference,
 )
-from cluster.model.ids import ConfigId, SecretId
-from cluster.model.node import NodeDescription
-from cluster.model.secrets_configs import ConfigSpec, SecretSpec
+from cluster.model.services.secrets_configs import ConfigSpec, SecretSpec
 from cluster.model.units import Timestamp
 from tests.unit.cluster.executor.tasks import a_task
 

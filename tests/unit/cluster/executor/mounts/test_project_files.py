@@ -10,10 +10,10 @@ from cluster.errors import InvalidArgument
 from cluster.executor.mounts.mounted_files import mounted_files
 from cluster.executor.mounts.project_files import mounted_trees
 from cluster.executor.mounts.task_archives import opened_archives
-from cluster.model.container import ContainerSpec, FileTarget, Mount, SecretReference
-from cluster.model.node import NodeDescription
-from cluster.model.secrets_configs import SecretSpec
-from cluster.model.service import TaskExtensions
+from cluster.model.nodes.node import NodeDescription
+from cluster.model.services.container import ContainerSpec, FileTarget, Mount, SecretReference
+from cluster.model.services.secrets_configs import SecretSpec
+from cluster.model.services.service import TaskExtensions
 from stack.engine_api.extensions import ContainerExtensions, ProjectFile
 from stack.engine_api.project_files import (
     DEEPEST,

@@ -3,10 +3,10 @@
 from cluster.executor.payloads.network_payload import (
     JoinedNetwork,
 )
-from cluster.model.dns_search import EngineResolver
-from cluster.model.endpoint import NetworkAttachment
 from cluster.model.ids import NetworkId
-from cluster.model.network_view import NetworkView
+from cluster.model.networks.dns_search import EngineResolver
+from cluster.model.networks.network_view import NetworkView
+from cluster.model.services.endpoint import NetworkAttachment
 
 
 def joined(name: str, address: str, gateway: str, *, is_ingress: bool = False) -> JoinedNetwork:

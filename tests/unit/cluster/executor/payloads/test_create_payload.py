@@ -8,7 +8,9 @@ from msgspec.structs import replace
 
 from cluster.errors import InvalidArgument, Unimplemented
 from cluster.executor.payloads.create_payload import create_payload, stop_grace_s
-from cluster.model.container import (
+from cluster.model.ids import ClusterId
+from cluster.model.nodes.node import NodeDescription
+from cluster.model.services.container import (
     AppArmorOptions,
     BindOptions,
     ContainerSpec,
@@ -24,10 +26,8 @@ from cluster.model.container import (
     Ulimit,
     VolumeOptions,
 )
-from cluster.model.endpoint import PortConfig
-from cluster.model.ids import ClusterId
-from cluster.model.node import NodeDescription
-from cluster.model.resources import (
+from cluster.model.services.endpoint import PortConfig
+from cluster.model.services.resources import (
     DiscreteResource,
     GenericResource,
     Limits,
@@ -35,8 +35,8 @@ from cluster.model.resources import (
     ResourceRequirements,
     Resources,
 )
-from cluster.model.service import NetworkAttachmentConfig
-from cluster.model.task import Task
+from cluster.model.services.service import NetworkAttachmentConfig
+from cluster.model.tasks.task import Task
 from cluster.model.units import SECOND_NS
 from tests.unit.cluster.executor.tasks import a_task
 

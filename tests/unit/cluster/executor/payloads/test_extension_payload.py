@@ -7,13 +7,13 @@ from msgspec.structs import replace
 
 from cluster.errors import Unimplemented
 from cluster.executor.payloads.create_payload import create_payload
-from cluster.model.container import ContainerSpec, Mount, TmpfsOptions
-from cluster.model.endpoint import PortConfig
 from cluster.model.ids import ClusterId
-from cluster.model.node import NodeDescription
-from cluster.model.resources import GenericResource, NamedResource
-from cluster.model.service import TaskExtensions
-from cluster.model.task import Task
+from cluster.model.nodes.node import NodeDescription
+from cluster.model.services.container import ContainerSpec, Mount, TmpfsOptions
+from cluster.model.services.endpoint import PortConfig
+from cluster.model.services.resources import GenericResource, NamedResource
+from cluster.model.services.service import TaskExtensions
+from cluster.model.tasks.task import Task
 from stack.engine_api.extensions import (
     BlockIo,
     ContainerExtensions,

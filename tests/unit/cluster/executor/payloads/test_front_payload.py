@@ -7,7 +7,7 @@ from msgspec.structs import replace
 
 from cluster.executor.payloads.front_payload import name_network, name_role, needs_ports, with_ports
 from cluster.executor.payloads.network_payload import JoinedNetwork
-from cluster.model.task import Task
+from cluster.model.tasks.task import Task
 from stack.engine_api.companions import ROLE_LABEL
 from stack.engine_api.front_proxies import EXPOSE_LABEL
 from stack.engine_api.previews import PREVIEW_LABEL

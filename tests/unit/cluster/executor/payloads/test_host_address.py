@@ -5,8 +5,8 @@ from msgspec.structs import replace
 
 from cluster.executor.payloads.host_address import with_host_address
 from cluster.executor.payloads.network_payload import further_endpoints, join_first, without_ingress
-from cluster.model.endpoint import EndpointSpec, PortConfig
-from cluster.model.service import NetworkAttachmentConfig
+from cluster.model.services.endpoint import EndpointSpec, PortConfig
+from cluster.model.services.service import NetworkAttachmentConfig
 from tests.unit.cluster.executor.payloads.joined_networks import FRONT, INGRESS, PLAIN, joined
 from tests.unit.cluster.executor.tasks import a_task
 

@@ -7,9 +7,9 @@ from cluster.executor.payloads.network_payload import (
     join_first,
     network_request,
 )
-from cluster.model.dns_search import EngineResolver
 from cluster.model.ids import ClusterId
-from cluster.model.service import NetworkAttachmentConfig
+from cluster.model.networks.dns_search import EngineResolver
+from cluster.model.services.service import NetworkAttachmentConfig
 from tests.unit.cluster.executor.payloads.joined_networks import FRONT, INGRESS, PLAIN
 from tests.unit.cluster.executor.tasks import a_task
 

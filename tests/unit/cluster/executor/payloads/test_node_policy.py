@@ -7,7 +7,9 @@ import pytest
 from cluster.errors import InvalidArgument, PermissionDenied
 from cluster.executor.payloads.create_payload import create_payload
 from cluster.executor.payloads.node_policy import FORBIDDABLE, check_policy, parse_forbidden
-from cluster.model.container import (
+from cluster.model.ids import ClusterId
+from cluster.model.nodes.node import NodeDescription
+from cluster.model.services.container import (
     AppArmorOptions,
     BindOptions,
     ContainerSpec,
@@ -18,10 +20,8 @@ from cluster.model.container import (
     SelinuxContext,
     VolumeOptions,
 )
-from cluster.model.ids import ClusterId
-from cluster.model.node import NodeDescription
-from cluster.model.service import NetworkAttachmentConfig, TaskExtensions
-from cluster.model.task import Task
+from cluster.model.services.service import NetworkAttachmentConfig, TaskExtensions
+from cluster.model.tasks.task import Task
 from stack.engine_api.extensions import ContainerExtensions, Device, DeviceRequest
 from tests.unit.cluster.executor.tasks import a_task
 

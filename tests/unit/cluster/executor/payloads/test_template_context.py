@@ -4,7 +4,7 @@ import pytest
 
 from cluster.errors import InvalidArgument
 from cluster.executor.payloads.template_context import TemplateContext
-from cluster.model.node import NodeDescription
+from cluster.model.nodes.node import NodeDescription
 from cluster.model.placement import Platform
 from tests.unit.cluster.executor.tasks import a_task
 

@@ -11,8 +11,8 @@ from cluster.features.alerts import leader
 from cluster.features.alerts.findings import receiver_findings
 from cluster.features.doctor.leader.queries import Doctor
 from cluster.model.cluster import AlertReceiver
-from cluster.model.diagnosis import NetworkDiagnosis, NodeDiagnosis
-from cluster.model.task_state import TaskState
+from cluster.model.messages.diagnosis import NetworkDiagnosis, NodeDiagnosis
+from cluster.model.tasks.task_state import TaskState
 from stack.engine_api.well_known import NAMESPACE_LABEL
 from tests.support.memory_store import MemoryStore
 from tests.support.virtual_time import VirtualClock

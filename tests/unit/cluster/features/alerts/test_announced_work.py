@@ -8,10 +8,10 @@ from msgspec.structs import replace
 from cluster.features.alerts.announced_work import OVERRUN_S, UNFINISHED_S, work_in
 from cluster.features.alerts.findings import reboot_findings
 from cluster.features.doctor.findings.services import service_findings
-from cluster.model.container import Mount
-from cluster.model.diagnosis import finding
-from cluster.model.task_state import TaskState
-from cluster.model.volume import VolumeHold, VolumeHome
+from cluster.model.messages.diagnosis import finding
+from cluster.model.services.container import Mount
+from cluster.model.tasks.task_state import TaskState
+from cluster.model.volumes.volume import VolumeHold, VolumeHome
 from stack.engine_api.well_known import EXTENSION_LABEL, NAMESPACE_LABEL, REBOOT_LABEL
 from tests.support.virtual_time import in_virtual_time
 from tests.unit.cluster.dispatcher.peers import CLUSTER

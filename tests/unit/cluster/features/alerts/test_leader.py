@@ -7,10 +7,10 @@ from msgspec.structs import replace
 from cluster.features.doctor.findings.cluster import findings
 from cluster.features.doctor.leader.queries import ASK_EVERY_S
 from cluster.model.cluster import AlertReceiver
-from cluster.model.diagnosis import finding
-from cluster.model.service import UpdateStatus
-from cluster.model.task_state import TaskState
-from cluster.model.volume import VolumeHold, VolumeHome
+from cluster.model.messages.diagnosis import finding
+from cluster.model.services.service import UpdateStatus
+from cluster.model.tasks.task_state import TaskState
+from cluster.model.volumes.volume import VolumeHold, VolumeHome
 from tests.support.growth import lines_of
 from tests.support.virtual_time import VirtualClock, in_virtual_time
 from tests.unit.cluster.dispatcher.peers import CLUSTER

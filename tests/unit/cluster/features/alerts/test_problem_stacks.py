@@ -6,9 +6,9 @@ import pytest
 from msgspec.structs import replace
 
 from cluster.features.alerts.problem_stacks import stack_of_problem, stacks_by_name
-from cluster.model.container import Mount
-from cluster.model.diagnosis import finding
+from cluster.model.messages.diagnosis import finding
 from cluster.model.meta import Meta
+from cluster.model.services.container import Mount
 from cluster.model.stack import Stack
 from stack.engine_api.well_known import EXTENSION_LABEL, NAMESPACE_LABEL
 from tools.support.builders import make_service, make_state

@@ -13,17 +13,17 @@ from cluster.features.backups.rules.groups import groups_of
 from cluster.features.backups.rules.lost_volumes import choose_backups
 from cluster.features.backups.rules.obstacles import lacking_with
 from cluster.locality.homes import homes_of, report_volumes
-from cluster.model.container import Mount, VolumeOptions
-from cluster.model.container_request import FEATURE as CONTAINERS
-from cluster.model.diagnosis import Finding
 from cluster.model.ids import NodeId
-from cluster.model.node import Node
-from cluster.model.service import Service, TaskExtensions
-from cluster.model.task_state import TaskState
-from cluster.model.volume import FEATURE as VOLUMES
-from cluster.model.volume import NodeVolume, VolumeBackup, VolumeHome
-from cluster.model.volume_mounts import volumes_of_service
-from cluster.model.volume_recovery import FEATURE
+from cluster.model.messages.container_request import FEATURE as CONTAINERS
+from cluster.model.messages.diagnosis import Finding
+from cluster.model.nodes.node import Node
+from cluster.model.services.container import Mount, VolumeOptions
+from cluster.model.services.service import Service, TaskExtensions
+from cluster.model.tasks.task_state import TaskState
+from cluster.model.tasks.volume_mounts import volumes_of_service
+from cluster.model.volumes.volume import FEATURE as VOLUMES
+from cluster.model.volumes.volume import NodeVolume, VolumeBackup, VolumeHome
+from cluster.model.volumes.volume_recovery import FEATURE
 from cluster.store.formats import FORMAT_FEATURES
 from stack.engine_api.anonymous_volumes import anonymous_labels, anonymous_name
 from stack.engine_api.backup_policy import BackupPolicy

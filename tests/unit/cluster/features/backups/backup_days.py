@@ -13,12 +13,12 @@ from cluster.features.backups.rules.groups import backup_sets
 from cluster.features.backups.rules.shrinking import SHRUNK_FROM_BYTES
 from cluster.features.backups.rules.thinning import DAY_NS, HOUR_NS
 from cluster.locality.homes import homes_of, set_home
-from cluster.model.container_request import FEATURE as CONTAINERS
 from cluster.model.ids import NodeId
+from cluster.model.messages.container_request import FEATURE as CONTAINERS
 from cluster.model.units import Timestamp
-from cluster.model.volume import STACK_BACKUPS_FEATURE, RestoreTest
-from cluster.model.volume_exchange import EXCHANGES
-from cluster.model.volume_recovery import FEATURE as RECOVERY
+from cluster.model.volumes.volume import STACK_BACKUPS_FEATURE, RestoreTest
+from cluster.model.volumes.volume_exchange import EXCHANGES
+from cluster.model.volumes.volume_recovery import FEATURE as RECOVERY
 from cluster.runtime.clock import SystemClock
 from cluster.store.formats import FORMAT_FEATURES
 from tests.unit.cluster.features.backups.backup_lab import NAMES, Lab

@@ -14,7 +14,7 @@ from cluster.features.backups.rules.thinning import DAY_NS, HOUR_NS
 from cluster.locality.homes import homes_of
 from cluster.locality.replaced_data import note_replaced
 from cluster.model.ids import NodeId
-from cluster.model.volume import EXTRAS_FEATURE, VolumeBackup, VolumeHome
+from cluster.model.volumes.volume import EXTRAS_FEATURE, VolumeBackup, VolumeHome
 from cluster.store.state import ClusterState
 from cluster.store.transaction import Transaction
 from tests.support.memory_store import MemoryStore

@@ -30,11 +30,11 @@ from cluster.features.backups.rules.own_backups import WantedBackup, plan_volume
 from cluster.features.backups.rules.restore_plan import RestoreOptions, RestorePlan
 from cluster.features.volumes.leader.control import VolumeControl
 from cluster.features.volumes.node.direct_links import DirectLinks
-from cluster.model.container import ContainerSpec, Mount, VolumeOptions
-from cluster.model.container_request import FEATURE as CONTAINERS
 from cluster.model.ids import NodeId
+from cluster.model.messages.container_request import FEATURE as CONTAINERS
+from cluster.model.services.container import ContainerSpec, Mount, VolumeOptions
 from cluster.model.units import SECOND_NS, Timestamp
-from cluster.model.volume import (
+from cluster.model.volumes.volume import (
     BACKUPS_FEATURE,
     BLOCKS_FEATURE,
     FEATURE,
@@ -43,7 +43,7 @@ from cluster.model.volume import (
     VolumeBackup,
     VolumeHome,
 )
-from cluster.model.volume_exchange import EXCHANGES
+from cluster.model.volumes.volume_exchange import EXCHANGES
 from cluster.rpc.channel import NodeChannel
 from cluster.rpc.messages import LineOrder
 from cluster.rpc.settings import SESSION_OPTIONS

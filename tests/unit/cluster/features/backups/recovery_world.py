@@ -16,18 +16,18 @@ from cluster.features.backups.rules.own_backups import WantedBackup, plan_volume
 from cluster.features.backups.rules.restore_plan import RestorePlan
 from cluster.features.volumes.leader.control import VolumeControl
 from cluster.locality.homes import homes_of
-from cluster.model.container import ContainerSpec, Mount, VolumeOptions
 from cluster.model.ids import NodeId
-from cluster.model.node import Node
-from cluster.model.node_step import NodeStep
-from cluster.model.service import Service
-from cluster.model.task import Task
-from cluster.model.task_state import TaskState
+from cluster.model.messages.node_step import NodeStep
+from cluster.model.nodes.node import Node
+from cluster.model.services.container import ContainerSpec, Mount, VolumeOptions
+from cluster.model.services.service import Service
+from cluster.model.tasks.task import Task
+from cluster.model.tasks.task_state import TaskState
 from cluster.model.units import SECOND_NS, Timestamp
-from cluster.model.volume import FEATURE as VOLUMES
-from cluster.model.volume import NodeVolume, VolumeBackup, VolumeHome
-from cluster.model.volume_exchange import EXCHANGES
-from cluster.model.volume_recovery import FEATURE
+from cluster.model.volumes.volume import FEATURE as VOLUMES
+from cluster.model.volumes.volume import NodeVolume, VolumeBackup, VolumeHome
+from cluster.model.volumes.volume_exchange import EXCHANGES
+from cluster.model.volumes.volume_recovery import FEATURE
 from cluster.scheduler.schedule import PENDING_TASKS, Scheduler
 from cluster.store.change import ChangePlan
 from cluster.store.formats import FORMAT_FEATURES

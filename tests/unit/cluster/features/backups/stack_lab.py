@@ -7,10 +7,10 @@ from typing import Any
 from msgspec.structs import replace
 
 from cluster.locality.homes import homes_of, set_home
-from cluster.model.container import ContainerSpec, Mount, VolumeOptions
 from cluster.model.ids import NodeId
-from cluster.model.service import Service
-from cluster.model.volume import NodeVolume, VolumeHome
+from cluster.model.services.container import ContainerSpec, Mount, VolumeOptions
+from cluster.model.services.service import Service
+from cluster.model.volumes.volume import NodeVolume, VolumeHome
 from stack.engine_api.backup_policy import BackupPolicy
 from stack.engine_api.well_known import NAMESPACE_LABEL
 from tests.unit.cluster.features.backups.backup_lab import NAMES, Lab

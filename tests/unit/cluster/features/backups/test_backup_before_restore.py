@@ -12,7 +12,7 @@ from cluster.errors import FailedPrecondition
 from cluster.features.backups.leader import restores
 from cluster.features.backups.rules.groups import is_current
 from cluster.locality.homes import homes_of
-from cluster.model.volume_recovery import FEATURE as RECOVERY
+from cluster.model.volumes.volume_recovery import FEATURE as RECOVERY
 from cluster.store.backup_pins import pins_in
 from cluster.store.formats import FORMAT_FEATURES
 from tests.support.root_mark import needs_root

@@ -46,11 +46,11 @@ from cluster.features.backups.rules.restore_plan import (
 from cluster.features.backups.steps import RestoreBackup, VerifyChecksums
 from cluster.features.volumes.node.files import disk_usage
 from cluster.features.volumes.node.mirror import Mirror
-from cluster.model.backup_pin import BackupPin
 from cluster.model.ids import NodeId
-from cluster.model.node_step import NodeStep
-from cluster.model.volume import BLOCKS_FEATURE, LINK_PORT, VolumeBackup
-from cluster.model.volume_recovery import FEATURE as RECOVERY
+from cluster.model.messages.node_step import NodeStep
+from cluster.model.volumes.backup_pin import BackupPin
+from cluster.model.volumes.volume import BLOCKS_FEATURE, LINK_PORT, VolumeBackup
+from cluster.model.volumes.volume_recovery import FEATURE as RECOVERY
 from cluster.store.formats import FORMAT_FEATURES
 from tests.support.root_mark import needs_root
 from tests.support.volume_trees import MIB, access_list, digest, fill

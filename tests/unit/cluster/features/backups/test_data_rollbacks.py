@@ -18,15 +18,15 @@ from cluster.commands.stack_revisions import archive_if_empty, record_revision
 from cluster.errors import FailedPrecondition, NotFound
 from cluster.features.backups.rules import data_rollbacks, deployments, pins
 from cluster.features.backups.rules.retention import DAY_NS
-from cluster.model.backup_pin import RESTING_PREFIX, BackupPin, Occasion
-from cluster.model.container import FileTarget, SecretReference
 from cluster.model.ids import NodeId
-from cluster.model.secrets_configs import SecretSpec
+from cluster.model.services.container import FileTarget, SecretReference
+from cluster.model.services.secrets_configs import SecretSpec
+from cluster.model.services.timetable import Timetable
 from cluster.model.stack import KEPT_REVISIONS
-from cluster.model.task_state import TaskState
-from cluster.model.timetable import Timetable
+from cluster.model.tasks.task_state import TaskState
 from cluster.model.units import SECOND_NS, Timestamp
-from cluster.model.volume import VolumeBackup
+from cluster.model.volumes.backup_pin import RESTING_PREFIX, BackupPin, Occasion
+from cluster.model.volumes.volume import VolumeBackup
 from cluster.store.backup_pins import data_rollback_of, pins_in
 from cluster.store.transaction import Transaction
 from stack.engine_api.well_known import INTERIM_STOP_LABEL, NAMESPACE_LABEL

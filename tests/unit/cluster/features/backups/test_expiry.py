@@ -12,9 +12,9 @@ from cluster.features.backups.rules.thinning import DAY_NS, HOUR_NS
 from cluster.features.backups.stale_findings import stale_findings
 from cluster.locality.homes import homes_of
 from cluster.locality.replaced_data import MAX_RECORDS, note_copy
-from cluster.model.backup_pin import BackupPin
-from cluster.model.offsite import Destination, Offsite, OffsiteSnapshot, Saved
-from cluster.model.volume import BackupSize, RestoreTest
+from cluster.model.volumes.backup_pin import BackupPin
+from cluster.model.volumes.offsite import Destination, Offsite, OffsiteSnapshot, Saved
+from cluster.model.volumes.volume import BackupSize, RestoreTest
 from cluster.store.transaction import Transaction
 from tests.unit.cluster.features.backups.backup_history import MINUTE_NS, History
 

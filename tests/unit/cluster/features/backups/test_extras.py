@@ -19,7 +19,7 @@ from cluster.features.backups.rules.groups import BackupSet, groups_of
 from cluster.features.backups.rules.retention import expendable
 from cluster.features.backups.rules.thinning import DAY_NS, HOUR_NS
 from cluster.features.volumes.node.files import room_at
-from cluster.model.volume import EXTRAS_FEATURE, RestoreTest, VolumeBackup
+from cluster.model.volumes.volume import EXTRAS_FEATURE, RestoreTest, VolumeBackup
 from stack.engine_api.well_known import NAMESPACE_LABEL
 from tests.support.root_mark import needs_root
 from tests.support.volume_trees import MIB

@@ -28,11 +28,11 @@ from cluster.features.volumes.node.handlers import plain
 from cluster.features.volumes.steps import Create
 from cluster.locality.exchanges import exchanges_in, unfinished_volumes
 from cluster.locality.homes import homes_of, set_home
-from cluster.model.backup_pin import BackupPin
-from cluster.model.node_step import NodeStep
-from cluster.model.offsite import Destination, OffsiteSnapshot
+from cluster.model.messages.node_step import NodeStep
 from cluster.model.units import Timestamp
-from cluster.model.volume import SaveOptions, VolumeHome
+from cluster.model.volumes.backup_pin import BackupPin
+from cluster.model.volumes.offsite import Destination, OffsiteSnapshot
+from cluster.model.volumes.volume import SaveOptions, VolumeHome
 from tests.support.root_mark import needs_root
 from tests.unit.cluster.features.backups.backup_days import days, size_bytes
 from tests.unit.cluster.features.backups.backup_lab import NAMES, Lab

@@ -15,8 +15,8 @@ from cluster.features.backups.steps import Describe, NoteRun, SumBackup
 from cluster.features.volumes.node.handlers import plain
 from cluster.features.volumes.steps import Freeze
 from cluster.locality.homes import forget_home, homes_of, set_home
-from cluster.model.task_state import TaskState
-from cluster.model.volume import NodeVolume, VolumeHome
+from cluster.model.tasks.task_state import TaskState
+from cluster.model.volumes.volume import NodeVolume, VolumeHome
 from stack.engine_api.backup_policy import BackupPolicy
 from tests.support.root_mark import needs_root
 from tests.unit.cluster.features.backups.backup_days import HOUR_NS, days, size_bytes

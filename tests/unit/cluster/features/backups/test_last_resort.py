@@ -12,10 +12,10 @@ from cluster.features.backups.loss_findings import left_findings
 from cluster.features.backups.restore_steps import FETCH_FEATURE, FetchImage
 from cluster.features.backups.rules.members import membership_of
 from cluster.locality.homes import homes_of, left_volumes
-from cluster.model.cron import exact_time
-from cluster.model.node import ManagerStatus
-from cluster.model.volume import NodeVolume
-from cluster.model.volume_recovery import ASIDE_LABEL, SPARES_LEASES, UNFENCED, Lease
+from cluster.model.nodes.node import ManagerStatus
+from cluster.model.services.cron import exact_time
+from cluster.model.volumes.volume import NodeVolume
+from cluster.model.volumes.volume_recovery import ASIDE_LABEL, SPARES_LEASES, UNFENCED, Lease
 from stack.engine_api.well_known import NAMESPACE_LABEL
 from tests.unit.cluster.features.backups.recovery_world import World, database
 from tools.support.builders import make_state

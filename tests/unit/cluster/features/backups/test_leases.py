@@ -10,10 +10,10 @@ import pytest
 from msgspec.structs import replace
 
 from cluster.features.backups.node.fences import VolumeFences
-from cluster.model.container import ContainerSpec, Mount, VolumeOptions
-from cluster.model.observed_container import ObservedContainer
-from cluster.model.task import Task
-from cluster.model.volume_recovery import LEASE_VOLUMES, Lease
+from cluster.model.services.container import ContainerSpec, Mount, VolumeOptions
+from cluster.model.tasks.observed_container import ObservedContainer
+from cluster.model.tasks.task import Task
+from cluster.model.volumes.volume_recovery import LEASE_VOLUMES, Lease
 from stack.engine_api.backup_policy import BackupPolicy
 from tools.support.builders import make_service, make_task
 

@@ -18,7 +18,7 @@ from cluster.features.volumes.node.handlers import plain
 from cluster.features.volumes.steps import Freeze
 from cluster.model.ids import NodeId
 from cluster.model.units import SECOND_NS
-from cluster.model.volume import MAX_PAUSE_HINT
+from cluster.model.volumes.volume import MAX_PAUSE_HINT
 from tests.support.root_mark import needs_root
 from tests.unit.cluster.features.backups.stack_lab import deploy_stack
 

@@ -7,10 +7,10 @@ from cluster.features.backups.rules.groups import group_of
 from cluster.features.backups.rules.keepers import targets
 from cluster.features.backups.rules.lost_volumes import choose_backups
 from cluster.features.backups.rules.node_loss import LossForecast
-from cluster.model.node import ManagerStatus
-from cluster.model.resources import Limits, ResourceRequirements
-from cluster.model.usage import NodeUsage, TaskUsage, UsageSample
-from cluster.model.volume import BACKUPS_FEATURE, VolumeBackup
+from cluster.model.messages.usage import NodeUsage, TaskUsage, UsageSample
+from cluster.model.nodes.node import ManagerStatus
+from cluster.model.services.resources import Limits, ResourceRequirements
+from cluster.model.volumes.volume import BACKUPS_FEATURE, VolumeBackup
 from tests.unit.cluster.features.backups.backed_up_site import DATA, Site, service, volume
 from tools.support.builders import GIB
 

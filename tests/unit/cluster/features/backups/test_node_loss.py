@@ -12,12 +12,12 @@ from msgspec.structs import replace
 from cluster.features.backups.dependences import KEPT_S_A_TASK, RecentDependences
 from cluster.features.backups.rules.node_loss import Effect, LossForecast
 from cluster.model.ids import NodeId
-from cluster.model.node import ManagerStatus
-from cluster.model.offsite import Destination, Offsite, Saved
-from cluster.model.service import ReplicatedJobMode, RestartPolicy, Service
-from cluster.model.task_state import TaskState
-from cluster.model.timetable import Timetable
-from cluster.model.volume import NodeVolume
+from cluster.model.nodes.node import ManagerStatus
+from cluster.model.services.service import ReplicatedJobMode, RestartPolicy, Service
+from cluster.model.services.timetable import Timetable
+from cluster.model.tasks.task_state import TaskState
+from cluster.model.volumes.offsite import Destination, Offsite, Saved
+from cluster.model.volumes.volume import NodeVolume
 from stack.engine_api.proxy import FILES_FEATURE, SERVICE, STACK
 from stack.engine_api.well_known import EXTENSION_LABEL, NAMESPACE_LABEL, PAGE_HEADER
 from tests.compat.memory_node import MANAGER_ID

@@ -17,8 +17,8 @@ from cluster.features.backups.rules.restore_tests import unreached_data
 from cluster.locality.homes import homes_of, set_home
 from cluster.locality.left_volumes import with_left
 from cluster.model.ids import NodeId
-from cluster.model.volume import NodeVolume, RestoreTest
-from cluster.model.volume_recovery import ASIDE_LABEL
+from cluster.model.volumes.volume import NodeVolume, RestoreTest
+from cluster.model.volumes.volume_recovery import ASIDE_LABEL
 from stack.engine_api.anonymous_volumes import UNADOPTED_LABEL, anonymous_name
 from stack.engine_api.host_paths import held_paths_labels
 from stack.engine_api.path_records import PathRecord

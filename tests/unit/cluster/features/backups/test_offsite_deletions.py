@@ -6,7 +6,7 @@ import pytest
 
 from cluster.errors import FailedPrecondition
 from cluster.features.backups.rules.offsite_retention import choose_to_delete
-from cluster.model.offsite import CLUSTER, OffsiteSnapshot
+from cluster.model.volumes.offsite import CLUSTER, OffsiteSnapshot
 from tests.unit.cluster.features.backups.backup_lab import Lab
 
 FOUND = [OffsiteSnapshot(id="older"), OffsiteSnapshot(id="newest")]

@@ -12,9 +12,12 @@ from cluster.features.backups.rules import offsite_choice, offsite_jobs
 from cluster.features.backups.rules.groups import desired_backups
 from cluster.features.backups.rules.health import offsite_statuses
 from cluster.locality.homes import homes_of, report_volumes, set_home, use_volume
-from cluster.model.container import ContainerSpec, Mount, VolumeOptions
-from cluster.model.node import Node, NodeDescription
-from cluster.model.offsite import (
+from cluster.model.nodes.node import Node, NodeDescription
+from cluster.model.services.container import ContainerSpec, Mount, VolumeOptions
+from cluster.model.services.timetable import Timetable
+from cluster.model.tasks.task_state import TaskState
+from cluster.model.units import Timestamp
+from cluster.model.volumes.offsite import (
     CLUSTER,
     FEATURE,
     RELAY_FEATURE,
@@ -23,10 +26,7 @@ from cluster.model.offsite import (
     OffsiteSnapshot,
     Saved,
 )
-from cluster.model.task_state import TaskState
-from cluster.model.timetable import Timetable
-from cluster.model.units import Timestamp
-from cluster.model.volume import BackupPause, NodeVolume, VolumeBackup, VolumeHome
+from cluster.model.volumes.volume import BackupPause, NodeVolume, VolumeBackup, VolumeHome
 from cluster.orchestrator.restored_state import begin_restored
 from cluster.rules.storage import backup_problems
 from cluster.store.transaction import Transaction

@@ -12,7 +12,7 @@ from cluster.features.backups.leader import offsite, repositories
 from cluster.features.backups.rules.offsite import write_offsite
 from cluster.features.backups.steps import SaveOffsite
 from cluster.features.volumes.node.handlers import plain
-from cluster.model.offsite import FEATURE, RELAY_FEATURE, Destination, Offsite
+from cluster.model.volumes.offsite import FEATURE, RELAY_FEATURE, Destination, Offsite
 from cluster.runtime.clock import SystemClock
 from tests.support.root_mark import needs_root
 from tests.unit.cluster.features.backups.backup_lab import Lab

@@ -20,12 +20,12 @@ from cluster.features.backups.rules.other_volume import (
 from cluster.features.volumes.leader import transfers
 from cluster.features.volumes.paused_updates import end_paused_updates
 from cluster.locality.homes import homes_of, set_home
-from cluster.model.container import ContainerSpec, Mount, VolumeOptions
 from cluster.model.ids import NodeId
-from cluster.model.service import Service, UpdateStatus
-from cluster.model.task_state import TaskState
+from cluster.model.services.container import ContainerSpec, Mount, VolumeOptions
+from cluster.model.services.service import Service, UpdateStatus
+from cluster.model.tasks.task_state import TaskState
 from cluster.model.units import Timestamp
-from cluster.model.volume import VolumeHome
+from cluster.model.volumes.volume import VolumeHome
 from stack.engine_api.well_known import NAMESPACE_LABEL, SCRATCH, VOLUME_LABEL
 from tests.support.root_mark import needs_root
 from tests.support.volume_trees import digest

@@ -12,7 +12,7 @@ from cluster.features.backups.leader.turns import silent
 from cluster.features.backups.rules import keepers, plans
 from cluster.features.backups.rules.health import healths
 from cluster.features.backups.rules.lost_volumes import choose_backups, offer_for
-from cluster.model.offsite import Destination, Offsite, Saved
+from cluster.model.volumes.offsite import Destination, Offsite, Saved
 from cluster.runtime.clock import SystemClock
 from stack.features.backups.output import backups_text
 from tests.support.root_mark import needs_root

@@ -15,13 +15,13 @@ from cluster.features.backups.rules.groups import group_of
 from cluster.features.backups.rules.plans import note_error
 from cluster.features.doctor.findings.services import service_findings
 from cluster.locality.homes import forget_home, homes_of, set_home
-from cluster.model.container import Mount
 from cluster.model.ids import NodeId
-from cluster.model.node_step import NodeStep
-from cluster.model.task_state import TaskState
+from cluster.model.messages.node_step import NodeStep
+from cluster.model.services.container import Mount
+from cluster.model.tasks.task_state import TaskState
 from cluster.model.units import SECOND_NS
-from cluster.model.volume import NodeVolume
-from cluster.model.volume_recovery import Lease
+from cluster.model.volumes.volume import NodeVolume
+from cluster.model.volumes.volume_recovery import Lease
 from cluster.orchestrator.outdated_tasks import OutdatedCheck
 from tests.unit.cluster.features.backups.recovery_world import World, database
 from tools.support.builders import make_node

@@ -20,10 +20,10 @@ from cluster.features.backups.node.steps import BackupSteps
 from cluster.features.backups.node.stored_backup import CHECKSUMS, FILES
 from cluster.features.backups.steps import DiscardUnwritten, RestoreBackup
 from cluster.features.volumes.node.steps import VolumeSteps
-from cluster.model.container import VolumeOptions
-from cluster.model.task import OneOff
-from cluster.model.volume import PENDING_DUMP, VolumeBackup
-from cluster.model.volume_recovery import ASIDE_LABEL
+from cluster.model.services.container import VolumeOptions
+from cluster.model.tasks.task import OneOff
+from cluster.model.volumes.volume import PENDING_DUMP, VolumeBackup
+from cluster.model.volumes.volume_recovery import ASIDE_LABEL
 from stack.engine_api.anonymous_volumes import anonymous_labels, anonymous_name
 from stack.engine_api.backup_policy import BackupPolicy
 from stack.engine_api.host_paths import PATH_LABEL

@@ -19,7 +19,7 @@ from cluster.errors import InvalidArgument
 from cluster.features.backups.node.restore_tests import RestoreTests
 from cluster.features.backups.node.steps import BackupSteps
 from cluster.features.volumes.node.steps import VolumeSteps
-from cluster.model.node_step import NodeStep, decode_step
+from cluster.model.messages.node_step import NodeStep, decode_step
 from cluster.rpc.messages import RequestPart
 
 RECORDED = Path(__file__).with_name("released_steps.jsonl").read_text().splitlines()

@@ -12,11 +12,11 @@ from cluster.features.backups.rules.restore_tests import (
     note_restore_test,
 )
 from cluster.locality.homes import homes_of, set_home
-from cluster.model.container import ContainerSpec, Mount, VolumeOptions
 from cluster.model.ids import NodeId
-from cluster.model.service import ServiceSpec, TaskSpec
+from cluster.model.services.container import ContainerSpec, Mount, VolumeOptions
+from cluster.model.services.service import ServiceSpec, TaskSpec
 from cluster.model.units import SECOND_NS, Timestamp
-from cluster.model.volume import RestoreTest, VolumeBackup, VolumeHome
+from cluster.model.volumes.volume import RestoreTest, VolumeBackup, VolumeHome
 from cluster.store.state import ClusterState
 from cluster.store.transaction import Transaction
 from stack.engine_api.backup_policy import BackupPolicy

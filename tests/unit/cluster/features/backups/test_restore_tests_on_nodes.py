@@ -10,8 +10,8 @@ from msgspec.structs import replace
 
 from cluster.errors import FailedPrecondition
 from cluster.features.backups.node.restore_tests import _isolated, _within
-from cluster.model.container import ContainerSpec, Driver, Mount, VolumeOptions
-from cluster.model.service import NetworkAttachmentConfig, TaskExtensions, TaskSpec
+from cluster.model.services.container import ContainerSpec, Driver, Mount, VolumeOptions
+from cluster.model.services.service import NetworkAttachmentConfig, TaskExtensions, TaskSpec
 from stack.engine_api.extensions import ContainerExtensions, Device, Hook
 from tools.support.builders import make_service, make_task
 

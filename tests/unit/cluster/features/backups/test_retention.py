@@ -27,13 +27,13 @@ from cluster.features.backups.steps import ReceiveBackup, VerifyChecksums
 from cluster.features.volumes.node.handlers import Action, plain
 from cluster.features.volumes.steps import Measure
 from cluster.locality.homes import homes_of, set_home
-from cluster.model.container import ContainerSpec, Mount, VolumeOptions
 from cluster.model.ids import NodeId
-from cluster.model.service import TaskExtensions
-from cluster.model.task import TaskStatus
-from cluster.model.task_state import TaskState
+from cluster.model.services.container import ContainerSpec, Mount, VolumeOptions
+from cluster.model.services.service import TaskExtensions
+from cluster.model.tasks.task import TaskStatus
+from cluster.model.tasks.task_state import TaskState
 from cluster.model.units import Timestamp
-from cluster.model.volume import Measures, VolumeBackup
+from cluster.model.volumes.volume import Measures, VolumeBackup
 from stack.engine_api.backup_policy import BACKUPS_LABEL, KEEP_LABEL, BackupPolicy, policy_in
 from stack.engine_api.extensions import ContainerExtensions, VolumeFill
 from stack.engine_api.project_files import FEATURE as FILES

@@ -31,11 +31,11 @@ from cluster.features.volumes.leader.cancellation import Cancellation, of_job
 from cluster.features.volumes.node.files import room_at
 from cluster.features.volumes.node.handlers import plain
 from cluster.model.audit import CLUSTER_ITSELF
-from cluster.model.backup_pin import BackupPin
-from cluster.model.room import MIN_RESERVE_BYTES
-from cluster.model.service import Service, UpdateConfig
-from cluster.model.task_state import TaskState
+from cluster.model.services.service import Service, UpdateConfig
+from cluster.model.tasks.task_state import TaskState
 from cluster.model.units import Timestamp
+from cluster.model.volumes.backup_pin import BackupPin
+from cluster.model.volumes.room import MIN_RESERVE_BYTES
 from cluster.store.backup_pins import data_rollback_of, pins_in
 from cluster.store.formats import FORMAT_FEATURES
 from cluster.store.transaction import Transaction

@@ -40,11 +40,11 @@ from cluster.features.volumes.node.handlers import plain
 from cluster.features.volumes.steps import Create, Freeze, Push
 from cluster.locality.homes import forget_home, homes_of, set_home
 from cluster.model.ids import NodeId
-from cluster.model.node_step import NodeStep
-from cluster.model.offsite import Destination, Offsite, OffsiteSnapshot
-from cluster.model.task_state import TaskState
+from cluster.model.messages.node_step import NodeStep
+from cluster.model.tasks.task_state import TaskState
 from cluster.model.units import SECOND_NS, Timestamp
-from cluster.model.volume import (
+from cluster.model.volumes.offsite import Destination, Offsite, OffsiteSnapshot
+from cluster.model.volumes.volume import (
     LINK_PORT,
     LINKED,
     LISTEN,

@@ -23,8 +23,8 @@ from cluster.features.volumes.node.handlers import plain
 from cluster.features.volumes.steps import Freeze
 from cluster.locality.homes import homes_of, set_home
 from cluster.model.ids import NodeId
-from cluster.model.node_step import NodeStep
-from cluster.model.volume import (
+from cluster.model.messages.node_step import NodeStep
+from cluster.model.volumes.volume import (
     VolumeHold,
 )
 from cluster.runtime.clock import SystemClock

@@ -19,11 +19,11 @@ from cluster.features.backups.rules.restore_tests import due_offsite_tests, note
 from cluster.features.backups.rules.retention import DAY_NS
 from cluster.features.volumes.steps import Freeze
 from cluster.locality.homes import homes_of
-from cluster.model.backup_pin import BackupPin
-from cluster.model.offsite import Destination, Offsite, Saved
-from cluster.model.restore_test import RestoreTestResult
+from cluster.model.messages.restore_test import RestoreTestResult
 from cluster.model.units import SECOND_NS, Timestamp
-from cluster.model.volume import RestoreTest
+from cluster.model.volumes.backup_pin import BackupPin
+from cluster.model.volumes.offsite import Destination, Offsite, Saved
+from cluster.model.volumes.volume import RestoreTest
 from tests.support.root_mark import needs_root
 from tests.unit.cluster.features.backups.backup_days import HOUR_NS, Days, days, size_bytes
 from tests.unit.cluster.features.backups.backup_lab import NAMES, Lab

@@ -12,8 +12,8 @@ from cluster.features.backups.rules.groups import BackupSet, group_of, is_starti
 from cluster.features.backups.rules.plans import dumping_task
 from cluster.features.backups.rules.restore_test_orders import order_for
 from cluster.locality.paths import has_run
-from cluster.model.task import FailedCheck, Task
-from cluster.model.task_state import TaskState
+from cluster.model.tasks.task import FailedCheck, Task
+from cluster.model.tasks.task_state import TaskState
 from tests.unit.cluster.features.backups.backup_lab import Lab
 from tests.unit.cluster.features.backups.stack_lab import stack_service
 from tools.support.builders import make_task

@@ -8,8 +8,8 @@ from msgspec.structs import replace
 from cluster.errors import NotLeader
 from cluster.features.backups.rules.node_loss import Effect, LossForecast
 from cluster.locality.takeover import takeover_steps
-from cluster.model.node import ManagerStatus
-from cluster.model.offsite import Destination, Offsite
+from cluster.model.nodes.node import ManagerStatus
+from cluster.model.volumes.offsite import Destination, Offsite
 from stack.engine_api.well_known import LOGIN_LABEL
 from tests.compat.memory_node import MemoryNode
 from tests.unit.cluster.api.api_client import Client

@@ -25,12 +25,12 @@ from cluster.features.volumes.node import local_volumes
 from cluster.features.volumes.node.handlers import plain, streaming
 from cluster.features.volumes.steps import Clean
 from cluster.locality.homes import homes_of
-from cluster.model.container import ContainerSpec, Mount, VolumeOptions
-from cluster.model.node_step import NodeStep
-from cluster.model.offsite import Destination, Offsite
-from cluster.model.restore_test import RestoreTestResult
+from cluster.model.messages.node_step import NodeStep
+from cluster.model.messages.restore_test import RestoreTestResult
+from cluster.model.services.container import ContainerSpec, Mount, VolumeOptions
 from cluster.model.token import READ_ONLY, DeployToken
 from cluster.model.units import SECOND_NS, Timestamp
+from cluster.model.volumes.offsite import Destination, Offsite
 from cluster.runtime.clock import SystemClock
 from stack.engine_api.backup_policy import BackupPolicy
 from stack.engine_api.well_known import NAMESPACE_LABEL

@@ -7,8 +7,8 @@ from typing import Any
 from msgspec.structs import replace
 
 from cluster.dispatcher.node_queries import Response
-from cluster.model.diagnosis import NetworkDiagnosis, NodeDiagnosis, PeerReach
-from cluster.model.node import Node
+from cluster.model.messages.diagnosis import NetworkDiagnosis, NodeDiagnosis, PeerReach
+from cluster.model.nodes.node import Node
 from cluster.model.units import SECOND_NS, Timestamp
 from tools.support.builders import make_node
 

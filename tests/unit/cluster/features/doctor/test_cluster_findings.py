@@ -10,13 +10,13 @@ from msgspec.structs import replace
 from cluster.dispatcher.node_queries import Response
 from cluster.features.doctor.findings.cluster import clock_offset_s, findings, orders_for
 from cluster.model.cluster import ClusterSpec, EncryptionConfig
-from cluster.model.diagnosis import NodeDiagnosis, PeerReach
 from cluster.model.ids import NodeId
-from cluster.model.manager_lag import ManagerLag
-from cluster.model.node import EngineDescription, IssuedCertificate, ManagerStatus, Node
-from cluster.model.offsite import Destination, Offsite
+from cluster.model.messages.diagnosis import NodeDiagnosis, PeerReach
+from cluster.model.nodes.manager_lag import ManagerLag
+from cluster.model.nodes.node import EngineDescription, IssuedCertificate, ManagerStatus, Node
 from cluster.model.units import SECOND_NS, Timestamp
-from cluster.model.volume import VolumeBackup
+from cluster.model.volumes.offsite import Destination, Offsite
+from cluster.model.volumes.volume import VolumeBackup
 from stack.engine_api.well_known import LOGIN_LABEL
 from tests.support.growth import lines_of
 from tests.unit.cluster.features.doctor.node_responses import NOW, A, B, node, response

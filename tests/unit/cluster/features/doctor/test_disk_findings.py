@@ -13,11 +13,11 @@ from cluster.features.doctor.findings.disks import aside_findings, disk_findings
 from cluster.features.doctor.node.disk_survey import is_filling, split_layers
 from cluster.features.doctor.node.file_counts import count_files
 from cluster.locality.left_volumes import aside_name
-from cluster.model.diagnosis import Amount, DiskPart, FillingDisk, Finding, headline
+from cluster.model.messages.diagnosis import Amount, DiskPart, FillingDisk, Finding, headline
 from cluster.model.units import SECOND_NS, Timestamp
-from cluster.model.volume import NodeVolume
-from cluster.model.volume_exchange import KEPT_UNTIL_LABEL
-from cluster.model.volume_recovery import ASIDE_LABEL
+from cluster.model.volumes.volume import NodeVolume
+from cluster.model.volumes.volume_exchange import KEPT_UNTIL_LABEL
+from cluster.model.volumes.volume_recovery import ASIDE_LABEL
 from stack.engine_api.well_known import FREE_SPACE
 from tests.unit.cluster.features.doctor.node_responses import NOW, A, response
 

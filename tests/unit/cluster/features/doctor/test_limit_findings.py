@@ -3,7 +3,7 @@
 from msgspec.structs import replace
 
 from cluster.features.doctor.findings.cluster import findings
-from cluster.model.diagnosis import TaskLimits
+from cluster.model.messages.diagnosis import TaskLimits
 from tests.unit.cluster.features.doctor.node_responses import NOW, A, B, response
 from tools.support.builders import make_service, make_state
 from tools.support.identities import cluster_object

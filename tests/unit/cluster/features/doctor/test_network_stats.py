@@ -10,19 +10,19 @@ import pytest
 
 from cluster.errors import NotFound
 from cluster.features.doctor.leader.network_stats import TIMEOUT_S
-from cluster.model.attachment import Attachment
-from cluster.model.endpoint import NetworkAttachment
 from cluster.model.ids import NetworkId, NodeId, TaskId
-from cluster.model.meta import Meta
-from cluster.model.network import Network, NetworkSpec
-from cluster.model.network_counters import (
+from cluster.model.messages.network_counters import (
     CountersOrder,
     CountersReport,
     NetworkCounters,
     NodeCounters,
     Traffic,
 )
-from cluster.model.task_state import TaskState
+from cluster.model.meta import Meta
+from cluster.model.networks.attachment import Attachment
+from cluster.model.networks.network import Network, NetworkSpec
+from cluster.model.services.endpoint import NetworkAttachment
+from cluster.model.tasks.task_state import TaskState
 from cluster.rpc.messages import ReportRequest
 from tests.unit.cluster.dispatcher.peers import Peer, leading, node, task
 from tests.unit.cluster.features.leader_parts import doctor_of

@@ -18,7 +18,7 @@ from cluster.engine.engine import Engine
 from cluster.features.doctor.findings.cluster import findings
 from cluster.features.doctor.node.checks import NodeChecks
 from cluster.features.doctor.node.disk_survey import DiskSurvey, split_layers
-from cluster.model.diagnosis import Amount
+from cluster.model.messages.diagnosis import Amount
 from cluster.runtime.clock import SystemClock
 from tests.unit.cluster.features.doctor.node_responses import NOW, A, response
 from tools.support.builders import make_state

@@ -21,17 +21,17 @@ from cluster.features.doctor.node.checks import (
     diagnose,
     read_counters,
 )
-from cluster.model.diagnosis import DiagnosisOrder, NetworkDiagnosis
 from cluster.model.ids import NetworkId
-from cluster.model.network_counters import (
+from cluster.model.messages.diagnosis import DiagnosisOrder, NetworkDiagnosis
+from cluster.model.messages.network_counters import (
     CountersOrder,
     CountersReport,
     NetworkCounters,
     NodeCounters,
     Traffic,
 )
-from cluster.model.node_images import ImagesOrder, ImagesReport
-from cluster.model.usage import UsageOrder, UsageReport
+from cluster.model.messages.node_images import ImagesOrder, ImagesReport
+from cluster.model.messages.usage import UsageOrder, UsageReport
 from cluster.network.http_socket import Request, Response, serving
 from cluster.rpc import methods
 from cluster.rpc.messages import (

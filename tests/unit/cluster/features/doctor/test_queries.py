@@ -10,7 +10,7 @@ import pytest
 from cluster.errors import NotFound, Unavailable
 from cluster.features.doctor.findings.cluster import TIMEOUT_S
 from cluster.features.doctor.leader.queries import HANG_S
-from cluster.model.diagnosis import DiagnosisOrder, NodeDiagnosis
+from cluster.model.messages.diagnosis import DiagnosisOrder, NodeDiagnosis
 from cluster.rpc.messages import DiagnosisRequest
 from tests.support.virtual_time import VirtualClock
 from tests.unit.cluster.dispatcher.peers import Peer, leading, node

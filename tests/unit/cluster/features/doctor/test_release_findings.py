@@ -13,8 +13,14 @@ from cluster.commands.deployments.rollbacks import roll_back_stack
 from cluster.commands.deployments.stacks import Deployment, WantedService, Watch, deploy_stack
 from cluster.features.doctor.findings.rollbacks import rollback_findings
 from cluster.features.doctor.findings.services import MINUTES, service_findings
-from cluster.model.diagnosis import headline
-from cluster.model.service import GlobalMode, RestartPolicy, ServiceMode, ServiceSpec, UpdateConfig
+from cluster.model.messages.diagnosis import headline
+from cluster.model.services.service import (
+    GlobalMode,
+    RestartPolicy,
+    ServiceMode,
+    ServiceSpec,
+    UpdateConfig,
+)
 from cluster.model.units import SECOND_NS
 from cluster.store.transaction import Transaction
 from stack.engine_api.rollout_rules import AS_ROLLED_BACK, PRUNED

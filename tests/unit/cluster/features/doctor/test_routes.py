@@ -2,7 +2,7 @@
 
 from __future__ import annotations
 
-from cluster.model.diagnosis import Finding
+from cluster.model.messages.diagnosis import Finding
 from tests.compat.memory_node import MANAGER_ID, WORKER_ID, MemoryNode
 from tests.unit.cluster.api.api_client import Client
 

@@ -7,8 +7,8 @@ from typing import Any
 from msgspec.structs import replace
 
 from cluster.features.doctor.findings.services import service_findings
-from cluster.model.service import Service, UpdateStatus
-from cluster.model.task_state import TaskState
+from cluster.model.services.service import Service, UpdateStatus
+from cluster.model.tasks.task_state import TaskState
 from tools.support.builders import make_node, make_service, make_state, make_task, seconds
 
 WEB = make_service("web")

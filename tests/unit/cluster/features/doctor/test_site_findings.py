@@ -13,12 +13,12 @@ from cluster.features.doctor.findings.services import service_findings
 from cluster.features.proxy.feature import PROXY
 from cluster.features.proxy.outages import outage_findings
 from cluster.model.cluster import AlertReceiver
-from cluster.model.diagnosis import Finding
+from cluster.model.messages.diagnosis import Finding
 from cluster.model.meta import Meta
-from cluster.model.service import RestartPolicy, Service, UpdateStatus
+from cluster.model.services.service import RestartPolicy, Service, UpdateStatus
 from cluster.model.stack import Stack
-from cluster.model.task import FailedCheck, Task
-from cluster.model.task_state import TaskState
+from cluster.model.tasks.task import FailedCheck, Task
+from cluster.model.tasks.task_state import TaskState
 from cluster.store.change import StoredObject
 from cluster.store.state import ClusterState
 from stack.engine_api.well_known import EXTENSION_LABEL, NAMESPACE_LABEL

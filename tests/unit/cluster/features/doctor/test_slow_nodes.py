@@ -10,7 +10,7 @@ from msgspec.structs import replace
 from cluster.dispatcher import host_check
 from cluster.dispatcher.node_queries import Response
 from cluster.features.doctor.findings.cluster import findings, orders_for
-from cluster.model.diagnosis import Finding, NodeDiagnosis, PeerReach, ProbeDelays
+from cluster.model.messages.diagnosis import Finding, NodeDiagnosis, PeerReach, ProbeDelays
 from cluster.model.units import SECOND_NS, Timestamp
 from tests.unit.cluster.features.doctor.node_responses import NOW, A, B, response
 from tools.support.builders import make_state

@@ -9,10 +9,10 @@ from msgspec.structs import replace
 
 from cluster.features.doctor.findings.cluster import findings
 from cluster.features.doctor.findings.storage import storage_findings
-from cluster.model.container import ContainerSpec, Driver, Mount, VolumeOptions
 from cluster.model.ids import NodeId
-from cluster.model.service import Service
-from cluster.model.volume import NodeVolume, VolumeHome
+from cluster.model.services.container import ContainerSpec, Driver, Mount, VolumeOptions
+from cluster.model.services.service import Service
+from cluster.model.volumes.volume import NodeVolume, VolumeHome
 from stack.engine_api.host_paths import PATH_LABEL, same_paths_labels
 from stack.engine_api.well_known import NAMESPACE_LABEL, SCRATCH, VOLUME_LABEL
 from tools.support.builders import (

@@ -3,8 +3,8 @@ from __future__ import annotations
 import pytest
 
 from cluster.features.doctor.findings.tokens import token_findings
-from cluster.model.diagnosis import Finding
 from cluster.model.ids import TokenId
+from cluster.model.messages.diagnosis import Finding
 from cluster.model.meta import Meta
 from cluster.model.token import DeployToken
 from cluster.model.units import SECOND_NS, Timestamp

@@ -5,7 +5,7 @@ from msgspec.structs import replace
 
 from cluster.features.doctor.findings.services import service_findings
 from cluster.features.doctor.findings.unsteady import bad_path_findings, silence_findings
-from cluster.model.reach import BadPath, Reach, Silence
+from cluster.model.networks.reach import BadPath, Reach, Silence
 from cluster.orchestrator.service_problems import service_problem
 from tests.unit.cluster.dispatcher.network_objects import FRONT, WEB, node, task
 from tools.support.builders import make_cluster, make_state, seconds

@@ -12,13 +12,13 @@ from cluster.commands.deployments.stacks import Deployment, WantedService, deplo
 from cluster.features.previews import rules
 from cluster.features.previews.admission import ADMISSION
 from cluster.locality.homes import report_volumes
-from cluster.model.container import ContainerSpec, Mount, VolumeOptions
-from cluster.model.hooks import FEATURE as HOOKS
-from cluster.model.service import ServiceSpec, TaskSpec
+from cluster.model.services.container import ContainerSpec, Mount, VolumeOptions
+from cluster.model.services.service import ServiceSpec, TaskSpec
 from cluster.model.stack import Stack
+from cluster.model.tasks.hooks import FEATURE as HOOKS
 from cluster.model.units import SECOND_NS, Timestamp
-from cluster.model.volume import FEATURE as VOLUMES
-from cluster.model.volume import NodeVolume
+from cluster.model.volumes.volume import FEATURE as VOLUMES
+from cluster.model.volumes.volume import NodeVolume
 from cluster.store.formats import FORMAT_FEATURES
 from cluster.store.transaction import Transaction
 from stack.engine_api.previews import FEATURE, YIELDS_DOMAINS

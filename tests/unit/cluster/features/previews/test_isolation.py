@@ -11,17 +11,17 @@ from cluster.commands.deployments.previews import WantedPreview, keep_preview
 from cluster.commands.networks import create_network
 from cluster.commands.services import create_service, remove_service, update_service
 from cluster.errors import FailedPrecondition, InvalidArgument
-from cluster.model.container import Driver, Mount
-from cluster.model.endpoint import EndpointSpec, PortConfig
-from cluster.model.network import NetworkSpec
-from cluster.model.resources import (
+from cluster.model.networks.network import NetworkSpec
+from cluster.model.services.container import Driver, Mount
+from cluster.model.services.endpoint import EndpointSpec, PortConfig
+from cluster.model.services.resources import (
     DiscreteResource,
     GenericResource,
     Limits,
     ResourceRequirements,
     Resources,
 )
-from cluster.model.service import NetworkAttachmentConfig, ServiceSpec
+from cluster.model.services.service import NetworkAttachmentConfig, ServiceSpec
 from stack.engine_api.backup_policy import BackupPolicy
 from stack.engine_api.extensions import (
     ContainerExtensions,

@@ -16,8 +16,8 @@ from cluster.features.previews import rules
 from cluster.features.proxy import admission, previews, storage
 from cluster.features.proxy.attempts import WEEK_S
 from cluster.model.audit import AuditedChange, Author
-from cluster.model.diagnosis import finding
-from cluster.model.service import ServiceSpec
+from cluster.model.messages.diagnosis import finding
+from cluster.model.services.service import ServiceSpec
 from cluster.store import audit_log
 from cluster.store.proxy import claimed_routes
 from cluster.store.state import Admission

@@ -9,9 +9,9 @@ from cluster.commands.deployments.leases import release_lease, take_lease
 from cluster.commands.services import remove_service
 from cluster.errors import FailedPrecondition
 from cluster.features.previews import rules
-from cluster.model.network import NetworkSpec
-from cluster.model.pushed_image import ImageBuild, PushedImage, stored_name
-from cluster.model.secrets_configs import SecretSpec
+from cluster.model.images.pushed_image import ImageBuild, PushedImage, stored_name
+from cluster.model.networks.network import NetworkSpec
+from cluster.model.services.secrets_configs import SecretSpec
 from cluster.model.units import SECOND_NS
 from stack.engine_api.packs import repository_of
 from tests.unit.cluster.features.previews.previews import (

@@ -4,7 +4,7 @@ import json
 
 from cluster.features.proxy.feature import PROXY
 from cluster.features.proxy.outages import outage_findings
-from cluster.model.diagnosis import Finding
+from cluster.model.messages.diagnosis import Finding
 from cluster.model.units import Timestamp
 from cluster.store.state import ClusterState
 from stack.engine_api.proxy import SERVICE, STACK

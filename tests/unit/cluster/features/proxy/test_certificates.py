@@ -6,7 +6,7 @@ import msgspec
 import pytest
 
 from cluster.model.meta import Meta
-from cluster.model.secrets_configs import Secret, SecretSpec
+from cluster.model.services.secrets_configs import Secret, SecretSpec
 from cluster.model.units import SECOND_NS
 from cluster.store.proxy import SECRET_PREFIX
 from tests.unit.cluster.features.proxy.proxy_objects import CADDY, WEB, setup_findings

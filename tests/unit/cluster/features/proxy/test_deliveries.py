@@ -10,7 +10,7 @@ import pytest
 from msgspec.structs import replace
 
 from cluster.features.proxy.deliveries import OVERDUE_NS
-from cluster.model.task_state import TaskState
+from cluster.model.tasks.task_state import TaskState
 from cluster.runtime.log import log
 from cluster.store.transaction import Transaction
 from stack.engine_api.proxy import MAX_PATH_PARTS
@@ -103,7 +103,7 @@ async def test_no_command_succeeds_while_the_files_cannot_be_written(
     obstacle.mkdir()
 
     with monkeypatch.context() as patch:
-        patch.setattr("stack.deploy.proxy_delivery.LONGEST_WAIT_S", 0.3)
+        patch.setattr("stack.deploy.waiting.proxy_delivery.LONGEST_WAIT_S", 0.3)
         said = await shop(*WAITING, code=TIMED_OUT, file=PROTECTED)
         assert OUTDATED in said
         assert "Is a directory" in said

@@ -10,7 +10,7 @@ import pytest
 from cluster.allocator.allocate import Allocator
 from cluster.features.proxy import attempts
 from cluster.features.proxy.findings import proxy_findings
-from cluster.model.service import Service
+from cluster.model.services.service import Service
 from cluster.model.units import Timestamp
 from cluster.store.change import Updated
 from cluster.store.formats import format_of

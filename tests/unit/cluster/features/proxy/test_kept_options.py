@@ -5,7 +5,7 @@ from pathlib import Path
 import pytest
 
 from cluster.features.proxy import storage
-from cluster.model.service import Service
+from cluster.model.services.service import Service
 from cluster.store.proxy import mounted_secrets
 from stack.engine_api.proxy import SERVICE
 from stack.features.proxy.rules import IMAGE, LETS_ENCRYPT, keeps_silent_streams

@@ -8,10 +8,10 @@ import pytest
 
 from cluster.features.proxy import memory
 from cluster.model.meta import Meta
-from cluster.model.observed_container import RunningContainer
-from cluster.model.service import TaskSpec
-from cluster.model.task import Task, TaskStatus
-from cluster.model.task_state import TaskState
+from cluster.model.services.service import TaskSpec
+from cluster.model.tasks.observed_container import RunningContainer
+from cluster.model.tasks.task import Task, TaskStatus
+from cluster.model.tasks.task_state import TaskState
 from stack.engine_api.proxy import SERVICE, STACK
 from stack.engine_api.well_known import NAMESPACE_LABEL
 from tests.support.control_groups import CAN_FREEZE, GroupedProcess

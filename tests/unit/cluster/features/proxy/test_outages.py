@@ -9,11 +9,11 @@ from cluster.features.alerts.rules import FIRING_AFTER_S, ReceiverState, decide
 from cluster.features.proxy.findings import proxy_findings
 from cluster.features.proxy.outages import outage_findings
 from cluster.model.cluster import AlertReceiver
-from cluster.model.diagnosis import Finding
+from cluster.model.messages.diagnosis import Finding
 from cluster.model.meta import Meta
-from cluster.model.service import Service
+from cluster.model.services.service import Service
 from cluster.model.stack import Preview, Stack
-from cluster.model.task_state import TaskState
+from cluster.model.tasks.task_state import TaskState
 from cluster.store.change import StoredObject
 from stack.engine_api.well_known import EXTENSION_LABEL, NAMESPACE_LABEL
 from tests.unit.cluster.features.proxy.proxy_objects import CADDY, WEB

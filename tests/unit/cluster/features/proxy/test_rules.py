@@ -3,9 +3,9 @@
 from msgspec.structs import replace
 
 from cluster.features.proxy.rules import can_answer, supplied_tasks
-from cluster.model.container import ConfigReference
-from cluster.model.task import ContainerStatus
-from cluster.model.task_state import TaskState
+from cluster.model.services.container import ConfigReference
+from cluster.model.tasks.task import ContainerStatus
+from cluster.model.tasks.task_state import TaskState
 from tests.unit.cluster.features.proxy.proxy_objects import CADDY
 from tools.support.builders import make_state, make_task
 

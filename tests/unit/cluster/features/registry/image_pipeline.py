@@ -14,7 +14,7 @@ from msgspec.structs import replace
 
 from cluster.dispatcher.node_requests import NodeRequests
 from cluster.model.ids import NodeId
-from stack.deploy.plan import Step
+from stack.deploy.planning.plan import Step
 from stack.engine.client import EngineClient
 from stack.engine.endpoint import find_endpoint
 from stack.engine_api.well_known import EXTENSION_LABEL

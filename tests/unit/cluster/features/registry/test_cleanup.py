@@ -15,10 +15,10 @@ from cluster.features.registry.storage.blob_files import BlobFiles, NoSpace
 from cluster.features.registry.storage.image_store import ImageStore
 from cluster.features.registry.storage.replication import ImageReplication
 from cluster.model.cluster import ClusterSpec
-from cluster.model.local_image import LocalImage
-from cluster.model.node_images import BroughtImage, BuildPeriod, CleanupQuestion
-from cluster.model.pushed_image import ImageDeployment
-from cluster.model.task_state import TaskState
+from cluster.model.images.local_image import LocalImage
+from cluster.model.images.pushed_image import ImageDeployment
+from cluster.model.messages.node_images import BroughtImage, BuildPeriod, CleanupQuestion
+from cluster.model.tasks.task_state import TaskState
 from stack.engine_api.well_known import CLEANUP_LABEL
 from tests.support.manual_clock import ManualClock
 from tests.support.memory_store import MemoryStore

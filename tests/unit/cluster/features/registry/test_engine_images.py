@@ -10,7 +10,7 @@ from cluster.features.registry.cleanup.engine_images import EngineImages
 from cluster.features.registry.cleanup.records import BroughtRecords
 from cluster.features.registry.cleanup.rules import PULLS_SPARED_NS, Pressure
 from cluster.model.ids import ClusterId
-from cluster.model.node_images import BroughtImage, CleanupAnswer, CleanupQuestion
+from cluster.model.messages.node_images import BroughtImage, CleanupAnswer, CleanupQuestion
 from cluster.model.units import Timestamp
 
 IMAGES = ("unneeded", "needed", "pullable", "running", "pulled-again")

@@ -11,7 +11,7 @@ from cluster.errors import InvalidArgument
 from cluster.features.registry.manifest import MAX_MANIFEST_BYTES
 from cluster.features.registry.storage.blob_files import BlobFiles
 from cluster.features.registry.storage.image_blobs import blobs_of, survey
-from cluster.model.pushed_image import PushedImage
+from cluster.model.images.pushed_image import PushedImage
 from cluster.model.units import Timestamp
 from tests.unit.cluster.features.registry.images import digest_of, image, named
 

@@ -15,7 +15,7 @@ from msgspec.structs import replace
 from cluster.errors import FailedPrecondition, InvalidArgument, NotFound, PermissionDenied
 from cluster.features.registry.storage.blob_files import BlobFiles
 from cluster.features.registry.storage.image_store import RECORDS_FILE, UNUSED_FOR_NS, ImageStore
-from cluster.model.pushed_image import PushedImage
+from cluster.model.images.pushed_image import PushedImage
 from tests.support.manual_clock import ManualClock
 from tests.unit.cluster.features.registry.images import digest_of, fill, image
 from tools.support.random_cases import seeds

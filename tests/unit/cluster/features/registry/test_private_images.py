@@ -14,7 +14,7 @@ from msgspec.structs import replace
 
 from cluster.dispatcher.node_requests import NodeRequests
 from cluster.errors import NotFound
-from cluster.model import hooks
+from cluster.model.tasks import hooks
 from cluster.rpc.messages import BlobRequest
 from cluster.store.transaction import Transaction
 from stack.engine_api.well_known import EXTENSION_LABEL, NAMESPACE_LABEL

@@ -11,7 +11,7 @@ from cluster.features.registry.storage.push_quota import (
     PushQuota,
     check_images,
 )
-from cluster.model.pushed_image import PushedImage
+from cluster.model.images.pushed_image import PushedImage
 from cluster.model.units import Timestamp
 
 

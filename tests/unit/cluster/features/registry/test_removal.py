@@ -4,10 +4,10 @@ from msgspec.structs import replace
 
 from cluster.features.registry.removal import plan_removal
 from cluster.model.ids import RevisionId
-from cluster.model.image_origin import tagged_name
+from cluster.model.images.image_origin import tagged_name
+from cluster.model.images.pushed_image import ImageBuild, PushedImage
 from cluster.model.meta import Meta
-from cluster.model.pushed_image import ImageBuild, PushedImage
-from cluster.model.service import ServiceSpec
+from cluster.model.services.service import ServiceSpec
 from cluster.model.stack import StackRevision
 from stack.engine_api.built_images import run_name
 from tests.support.memory_store import MemoryStore

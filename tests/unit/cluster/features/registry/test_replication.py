@@ -19,9 +19,9 @@ from cluster.features.registry.storage import replication
 from cluster.features.registry.storage.image_store import UNUSED_FOR_NS, ImageStore
 from cluster.features.registry.storage.replication import CHUNK_BYTES, ImageReplication
 from cluster.model.ids import TokenId
+from cluster.model.images.pushed_image import ImageCopies, stored_name
 from cluster.model.meta import Meta
 from cluster.model.placement import Platform
-from cluster.model.pushed_image import ImageCopies, stored_name
 from cluster.model.token import DeployToken
 from cluster.rpc.channel import NodeChannel
 from cluster.rpc.messages import BlobChunk

@@ -9,8 +9,8 @@ from msgspec.structs import replace
 from cluster.commands.access.token_quota import MOST_TASKS
 from cluster.features.run.leader import RunLeases
 from cluster.features.run.rules import LEASE_S
-from cluster.model.endpoint import PortConfig, ServiceEndpoint
-from cluster.model.task import ONE_OFF, RUN_OPTIONS
+from cluster.model.services.endpoint import PortConfig, ServiceEndpoint
+from cluster.model.tasks.task import ONE_OFF, RUN_OPTIONS
 from cluster.store.transaction import Transaction
 from stack.engine_api.well_known import NAMESPACE_LABEL
 from tests.compat.memory_node import MemoryNode

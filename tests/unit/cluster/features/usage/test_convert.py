@@ -12,7 +12,7 @@ from cluster.features.usage.convert import add_usage
 from cluster.features.usage.node.reader import RunningContainer, UsageReader
 from cluster.metrics.page import MetricsPage
 from cluster.model.ids import TaskId
-from cluster.model.usage import HostCounters, TaskCounters, UsageCounters
+from cluster.model.messages.usage import HostCounters, TaskCounters, UsageCounters
 from stack.engine_api.well_known import NAMESPACE_LABEL
 from tests.unit.cluster.features.usage.recorded_hosts import (
     CONTAINER,

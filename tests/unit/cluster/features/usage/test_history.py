@@ -8,7 +8,7 @@ import pytest
 
 from cluster.features.usage.node.history import MAX_SERIES, UsageHistory
 from cluster.model.ids import ServiceId, TaskId
-from cluster.model.usage import NodeUsage, TaskUsage, UsageSample, UsageTimes
+from cluster.model.messages.usage import NodeUsage, TaskUsage, UsageSample, UsageTimes
 
 START = 1_700_000_040  # a multiple of two minutes
 

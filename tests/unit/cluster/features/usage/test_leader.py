@@ -16,8 +16,7 @@ from cluster.features.usage.leader import (
     times_of,
 )
 from cluster.model.ids import NodeId
-from cluster.model.node import NodeDescription
-from cluster.model.usage import (
+from cluster.model.messages.usage import (
     FEATURE,
     LONG_STEP_S,
     STEP_S,
@@ -27,6 +26,7 @@ from cluster.model.usage import (
     UsageSample,
     UsageSeries,
 )
+from cluster.model.nodes.node import NodeDescription
 from cluster.rpc.messages import ReportRequest, SessionRequest
 from tests.unit.cluster.dispatcher.peers import Peer, leading, node
 from tests.unit.cluster.features.leader_parts import usage_of

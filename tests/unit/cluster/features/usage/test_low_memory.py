@@ -5,8 +5,8 @@ from types import SimpleNamespace
 
 from cluster.features.usage.low_memory import after_sample, memory_findings
 from cluster.features.usage.memory_watch import PERIOD_S, MemoryWatch
-from cluster.model.diagnosis import headline
-from cluster.model.usage import NodeUsage, TaskUsage, UsageReport, UsageSample
+from cluster.model.messages.diagnosis import headline
+from cluster.model.messages.usage import NodeUsage, TaskUsage, UsageReport, UsageSample
 from tests.support.virtual_time import VirtualClock, in_virtual_time
 from tools.support.builders import make_node, make_service, make_state
 

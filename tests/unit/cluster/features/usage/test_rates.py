@@ -4,7 +4,7 @@ from __future__ import annotations
 
 from cluster.features.usage.node.sampler import usage
 from cluster.model.ids import TaskId
-from cluster.model.usage import HostCounters, TaskCounters, UsageCounters
+from cluster.model.messages.usage import HostCounters, TaskCounters, UsageCounters
 from tools.support.builders import make_service, make_task
 
 TASKS = {TaskId("t"): make_task("t", make_service("web"), node="n1")}

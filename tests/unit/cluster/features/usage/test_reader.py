@@ -16,7 +16,7 @@ from cluster.features.usage.node.control_groups import (
 )
 from cluster.features.usage.node.reader import RunningContainer, UsageReader, uptime_s
 from cluster.model.ids import TaskId
-from cluster.model.usage import TaskCounters
+from cluster.model.messages.usage import TaskCounters
 from cluster.system.control_groups import GroupMount, group_directories, group_mounts
 from tests.unit.cluster.features.usage.recorded_hosts import (
     CONTAINER,

@@ -9,7 +9,7 @@ from typing import Any
 import pytest
 
 from cluster.model.ids import NodeId, ServiceId, TaskId
-from cluster.model.usage import (
+from cluster.model.messages.usage import (
     NodeUsage,
     TaskUsage,
     UsageReport,

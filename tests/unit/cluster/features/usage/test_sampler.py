@@ -12,7 +12,7 @@ from cluster.features.usage.node.history_file import FILE_NAME, HistoryFile
 from cluster.features.usage.node.reader import RunningContainer
 from cluster.features.usage.node.sampler import SAVE_EVERY_S, UsageSampler
 from cluster.model.ids import NodeId, TaskId
-from cluster.model.usage import (
+from cluster.model.messages.usage import (
     HostCounters,
     TaskCounters,
     UsageCounters,

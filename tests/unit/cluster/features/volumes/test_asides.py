@@ -3,10 +3,10 @@
 from msgspec.structs import replace
 
 from cluster.features.volumes.asides import ASIDE_NS, aside_labels, expired_asides
-from cluster.model.container import ContainerSpec, Mount
-from cluster.model.service import TaskSpec
+from cluster.model.services.container import ContainerSpec, Mount
+from cluster.model.services.service import TaskSpec
 from cluster.model.units import after
-from cluster.model.volume import NodeVolume
+from cluster.model.volumes.volume import NodeVolume
 from tools.support.builders import make_node, make_service, make_state, seconds
 
 ASIDE = "data-aside-20260131-140200"

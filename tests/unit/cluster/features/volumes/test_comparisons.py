@@ -12,7 +12,7 @@ from msgspec.structs import replace
 from cluster.errors import FailedPrecondition
 from cluster.features.volumes.node.comparisons import MOST_MIB, Comparisons
 from cluster.features.volumes.steps import COMPARES
-from cluster.model.volume import NodeVolume
+from cluster.model.volumes.volume import NodeVolume
 from cluster.store.transaction import Transaction
 from stack.engine_api.project_files import Entry, Stored, pack
 from stack.engine_api.well_known import NAMESPACE_LABEL

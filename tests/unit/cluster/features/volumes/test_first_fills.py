@@ -33,8 +33,8 @@ from cluster.model.ids import TokenId
 from cluster.model.meta import Meta
 from cluster.model.token import DeployToken
 from cluster.model.units import Timestamp
-from cluster.model.volume import NodeVolume
-from stack.deploy.volume_upload import archive_chunks, local_files
+from cluster.model.volumes.volume import NodeVolume
+from stack.deploy.data.volume_upload import archive_chunks, local_files
 from stack.engine_api.volume_archive import FIRST_FILL_LABEL
 from stack.engine_api.well_known import NAMESPACE_LABEL
 from tests.support.root_mark import needs_root

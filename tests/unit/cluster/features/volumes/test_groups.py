@@ -17,18 +17,18 @@ from cluster.features.volumes.leader.transfers import _begin_move, _check_whole,
 from cluster.features.volumes.paths import forget_path, use_path
 from cluster.features.volumes.rules import no_way, plan_moves, source_of, unmoved_paths
 from cluster.locality.homes import close_hold, report_volumes, use_volume
-from cluster.model.container import ContainerSpec, Mount, VolumeOptions
 from cluster.model.placement import Placement
-from cluster.model.service import (
+from cluster.model.services.container import ContainerSpec, Mount, VolumeOptions
+from cluster.model.services.service import (
     ReplicatedJobMode,
     ReplicatedMode,
     RestartPolicy,
     Service,
     ServiceMode,
 )
-from cluster.model.task_state import TaskState
-from cluster.model.volume import FEATURE, HomeDoubt, NodeVolume, VolumeHome
-from cluster.model.volume_mounts import volumes_of
+from cluster.model.tasks.task_state import TaskState
+from cluster.model.tasks.volume_mounts import volumes_of
+from cluster.model.volumes.volume import FEATURE, HomeDoubt, NodeVolume, VolumeHome
 from cluster.store.formats import FORMAT_FEATURES
 from cluster.store.transaction import Transaction
 from stack.engine_api.spare_volumes import unused_volumes

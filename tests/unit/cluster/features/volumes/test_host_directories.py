@@ -33,7 +33,7 @@ from cluster.features.volumes.node.directories import Directories
 from cluster.features.volumes.node.host_directories import HostDirectories
 from cluster.features.volumes.node.pending_dumps import staged_dump
 from cluster.features.volumes.node.steps import VolumeSteps
-from cluster.model.volume import PENDING_DUMP, NodeVolume, VolumeHome
+from cluster.model.volumes.volume import PENDING_DUMP, NodeVolume, VolumeHome
 from cluster.runtime.clock import SystemClock
 from stack.engine_api.host_paths import OUTDATED_FILES, OUTDATED_NOTE, PATH_LABEL
 from stack.engine_api.path_records import PathRecord

@@ -15,7 +15,7 @@ from cluster.features.volumes.node.file_contents import SYNC_BYTES
 from cluster.features.volumes.node.mirror import Mirror
 from cluster.features.volumes.steps import ApplyPatches, SendPatches
 from cluster.model.ids import NodeId
-from cluster.model.volume import LINK_PORT
+from cluster.model.volumes.volume import LINK_PORT
 from cluster.rpc.running_request import RunningRequest
 from tests.support.root_mark import needs_root
 from tests.support.volume_trees import MIB, digest

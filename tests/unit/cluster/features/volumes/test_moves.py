@@ -18,14 +18,14 @@ from cluster.features.volumes.node.handlers import streaming
 from cluster.features.volumes.node.local_volumes import STAGED_PREFIX
 from cluster.features.volumes.steps import Freeze, Measure, Push, PutInPlace
 from cluster.locality.homes import homes_of
-from cluster.model.container import ContainerSpec, Mount
-from cluster.model.container_request import FEATURE as CONTAINERS
 from cluster.model.ids import NodeId, TaskId
-from cluster.model.node import NodeDescription
-from cluster.model.node_step import NodeStep
-from cluster.model.resources import ResourceRequirements, Resources
-from cluster.model.service import RestartPolicy
-from cluster.model.volume import (
+from cluster.model.messages.container_request import FEATURE as CONTAINERS
+from cluster.model.messages.node_step import NodeStep
+from cluster.model.nodes.node import NodeDescription
+from cluster.model.services.container import ContainerSpec, Mount
+from cluster.model.services.resources import ResourceRequirements, Resources
+from cluster.model.services.service import RestartPolicy
+from cluster.model.volumes.volume import (
     FEATURE,
     NodeVolume,
     VolumeHome,

@@ -10,8 +10,8 @@ from cluster.features.volumes.convert import volumes_json
 from cluster.features.volumes.leader.transfers import _begin_move, _check_whole, _end_move
 from cluster.features.volumes.rules import Move, plan_moves
 from cluster.locality.homes import close_hold
-from cluster.model.container import Mount
-from cluster.model.volume import NodeVolume
+from cluster.model.services.container import Mount
+from cluster.model.volumes.volume import NodeVolume
 from stack.engine_api.anonymous_volumes import UNADOPTED_LABEL
 from tests.support.storage_cases import mounting, volume
 from tests.unit.cluster.locality.reporting_hosts import (

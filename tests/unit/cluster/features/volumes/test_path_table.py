@@ -12,7 +12,7 @@ from cluster.features.volumes.leader.left_directories import LeftDirectories
 from cluster.features.volumes.path_table import store_records, table_of
 from cluster.model.ids import NodeId
 from cluster.model.units import Timestamp
-from cluster.model.volume import NodeVolume, VolumeHome
+from cluster.model.volumes.volume import NodeVolume, VolumeHome
 from cluster.store.formats import FORMAT_FEATURES
 from cluster.store.transaction import Transaction
 from stack.engine_api.path_records import MOST_RECORDS, PathRecord

@@ -21,8 +21,8 @@ from cluster.engine.freezes import freezes
 from cluster.errors import ClusterError, FailedPrecondition
 from cluster.features.volumes.node import mirror
 from cluster.features.volumes.node.container_pauses import _run_frozen
-from cluster.model.node_step import NodeStep
-from cluster.model.volume import (
+from cluster.model.messages.node_step import NodeStep
+from cluster.model.volumes.volume import (
     SaveOptions,
 )
 from cluster.runtime.task_group import results_of

@@ -5,7 +5,7 @@ from __future__ import annotations
 import pytest
 from msgspec.structs import replace
 
-from cluster.model.volume import NodeVolume
+from cluster.model.volumes.volume import NodeVolume
 from cluster.store.formats import FORMAT_FEATURES
 from cluster.store.transaction import Transaction
 from stack.engine_api.anonymous_volumes import anonymous_labels, anonymous_name

@@ -21,7 +21,7 @@ from cluster.features.volumes.path_table import table_of
 from cluster.features.volumes.steps import COMPARES, TAKES_OVER
 from cluster.features.volumes.take_overs import TakeOver
 from cluster.locality.homes import homes_of, left_volumes
-from cluster.model.volume import DUMP_FILE, PENDING_DUMP, PathHome
+from cluster.model.volumes.volume import DUMP_FILE, PENDING_DUMP, PathHome
 from cluster.store.formats import NEWEST_FORMAT
 from stack.engine_api.host_paths import DIRECTORY_LABEL
 from stack.engine_api.path_records import PathRecord

@@ -20,10 +20,10 @@ from cluster.errors import FailedPrecondition, Unavailable
 from cluster.features.volumes.leader import transfers
 from cluster.features.volumes.node.local_volumes import STAGED_PREFIX
 from cluster.features.volumes.steps import Digest, Freeze
-from cluster.model.container_request import FEATURE as CONTAINERS
 from cluster.model.ids import NodeId
-from cluster.model.node_step import NodeStep
-from cluster.model.volume import (
+from cluster.model.messages.container_request import FEATURE as CONTAINERS
+from cluster.model.messages.node_step import NodeStep
+from cluster.model.volumes.volume import (
     SaveOptions,
     VolumeHold,
 )

@@ -16,18 +16,18 @@ from cluster.dispatcher.node_requests import NodeRequests
 from cluster.features.volumes.leader import transfers
 from cluster.features.volumes.leader.control import VolumeControl
 from cluster.locality.homes import homes_of
-from cluster.model.container import ContainerSpec, Mount
-from cluster.model.container_request import FEATURE as CONTAINERS
 from cluster.model.ids import NodeId
-from cluster.model.node import Node
-from cluster.model.volume import (
+from cluster.model.messages.container_request import FEATURE as CONTAINERS
+from cluster.model.nodes.node import Node
+from cluster.model.services.container import ContainerSpec, Mount
+from cluster.model.volumes.volume import (
     FEATURE,
     NodeVolume,
     SaveOptions,
     VolumeHome,
     VolumeJob,
 )
-from cluster.model.volume_exchange import EXCHANGES
+from cluster.model.volumes.volume_exchange import EXCHANGES
 from cluster.rpc.messages import LineOrder
 from cluster.runtime.clock import SystemClock
 from tests.support.memory_store import MemoryStore

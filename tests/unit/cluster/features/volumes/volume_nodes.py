@@ -21,7 +21,7 @@ from cluster.features.backups.node.steps import BackupSteps
 from cluster.features.volumes.node.exchanges import Exchanges
 from cluster.features.volumes.node.steps import VolumeSteps
 from cluster.model.ids import NodeId
-from cluster.model.node_step import NodeStep
+from cluster.model.messages.node_step import NodeStep
 from cluster.rpc.channel import NodeChannel
 from cluster.rpc.multiplexer import open_multiplexer
 from cluster.rpc.server import RpcServer

@@ -5,7 +5,7 @@ from __future__ import annotations
 import pytest
 
 from cluster.model.ids import TaskId
-from cluster.model.network_view import EndpointState, TaskEndpoint
+from cluster.model.networks.network_view import EndpointState, TaskEndpoint
 from cluster.network.balancing.half_open_connections import (
     POLL_INTERVAL_S,
     TIMEOUT_S,

@@ -2,9 +2,9 @@ from __future__ import annotations
 
 from msgspec.structs import replace
 
-from cluster.model.encryption import ENCRYPTED_VNI, key_text
 from cluster.model.ids import NodeId
-from cluster.model.network_view import NetworkView, NodeView, PeerNode, TaskEndpoint
+from cluster.model.networks.encryption import ENCRYPTED_VNI, key_text
+from cluster.model.networks.network_view import NetworkView, NodeView, PeerNode, TaskEndpoint
 from cluster.network.encryption.underlay_plan import (
     KEEPALIVE_S,
     inner_view,

@@ -7,8 +7,8 @@ import pytest
 from msgspec.structs import replace
 
 from cluster.model.ids import NetworkId, ServiceId, TaskId
-from cluster.model.ipv6 import Ipv6Subnet
-from cluster.model.network_view import NetworkView, ServiceEndpoint
+from cluster.model.networks.ipv6 import Ipv6Subnet
+from cluster.model.networks.network_view import NetworkView, ServiceEndpoint
 from cluster.network.names.dns_records import Lookup, build_directory, look_up, stack_of
 from tests.unit.cluster.network.views import back, front, task, view
 

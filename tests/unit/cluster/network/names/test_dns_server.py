@@ -16,8 +16,8 @@ from dnslib import RCODE, DNSRecord
 from msgspec.structs import replace
 
 from cluster.model.ids import ServiceId, TaskId
-from cluster.model.network_counters import NameCounts
-from cluster.model.network_view import ServiceEndpoint, TaskEndpoint
+from cluster.model.messages.network_counters import NameCounts
+from cluster.model.networks.network_view import ServiceEndpoint, TaskEndpoint
 from cluster.network.names import dns_forwarder, dns_message, dns_server
 from cluster.network.names.dns_forwarder import MAX_PENDING, Forwarder
 from cluster.network.names.dns_message import Query, parse_query

@@ -3,8 +3,8 @@
 import pytest
 from msgspec.structs import replace
 
-from cluster.model.network_view import PeerNode
-from cluster.model.reach import BadPath, Reach
+from cluster.model.networks.network_view import PeerNode
+from cluster.model.networks.reach import BadPath, Reach
 from cluster.network import held_tasks
 from cluster.network.paths.node_check import why_to_avoid
 from cluster.network.paths.quality import NodePath

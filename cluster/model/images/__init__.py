@@ -1,0 +1,1 @@
+"""Images: their origins, those that users have pushed, and the logins of registries."""

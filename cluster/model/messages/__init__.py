@@ -1,0 +1,1 @@
+"""The requests that managers send to nodes, and the answers and measurements that return."""

@@ -1,0 +1,1 @@
+"""Networks: their specs, addresses and encryption, and the view that each node gets of them."""

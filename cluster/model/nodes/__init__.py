@@ -1,0 +1,1 @@
+"""Nodes: their specs and status, and the constraints that select them."""

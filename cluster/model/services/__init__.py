@@ -1,0 +1,1 @@
+"""Services: their specs, containers, ports, resources, secrets and schedules."""

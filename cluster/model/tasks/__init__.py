@@ -1,0 +1,1 @@
+"""Tasks: their states, hooks, templates and host names, and the volumes that they need."""

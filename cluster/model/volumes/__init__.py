@@ -1,0 +1,1 @@
+"""Volumes: their homes, and the records of their backups, restores and failovers."""

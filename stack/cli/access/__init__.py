@@ -1,0 +1,1 @@
+"""The commands that give access to the cluster, and show who has used it."""

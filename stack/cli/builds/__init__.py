@@ -1,0 +1,1 @@
+"""``stack build``, and the option --build of other commands."""

@@ -1,0 +1,1 @@
+"""The commands that deploy compose files, or show what that would change."""

@@ -1,0 +1,1 @@
+"""``stack node`` and ``stack cluster``: the commands that manage the servers."""

@@ -1,0 +1,1 @@
+"""The commands for single services, networks, secrets and configs."""

@@ -1,0 +1,184 @@
+"""Translates a loaded project for a deployment, and fails if the managers would refuse part of it.
+
+That happens before anything is built or created. `stack.check.refusals` applies the rules.
+"""
+
+import contextlib
+import os
+import re
+from collections.abc import Callable
+from typing import Final
+
+from msgspec.structs import replace
+
+from stack.check.refusals import Refusal, refusals, translated
+from stack.compose.loader import Loaded
+from stack.compose.path_choices import PathChoices
+from stack.console.project import report
+from stack.console.terminal import show_progress
+from stack.deploy.planning.plan import in_order
+from stack.deploy.preview_memory import with_memory_limits
+from stack.deploy.previews import check_kind
+from stack.deploy.secrets.secret_values import with_secret_values
+from stack.engine.client import EngineClient
+from stack.errors import ComposeError, EngineUnreachable, StackError
+from stack.translate.object_names import full_name, scoped, stack_label
+from stack.translate.stack_spec import PathTable, StackSpec
+
+_FORMER_SERVICE_NAME_LENGTH: Final = 63
+_FORMER_FILE_NAME_LENGTH: Final = 64
+"""The longest names of services, and of secrets and configs, that Docker Swarm accepts."""
+
+_NEWER_NAME = (
+    "with the stack's prefix, Docker Swarm and managers of earlier releases allow a service 63 "
+    "characters without dots, and a secret or config 64: rename it, or run `stack cluster upgrade`"
+)
+
+
+def deployable(loaded: Loaded, connect: Callable[[], EngineClient], *, strict: bool) -> StackSpec:
+    """Return the stack of a project, and warn of the settings that are not applied.
+
+    Raises:
+        ComposeError: settings would be refused, or with `strict` not applied. Each gets a line.
+    """
+    wanted = stack_with_secrets(loaded, connect, strict=strict)
+    if strict:
+        report([*wanted.notes, *map(str, refusals(wanted))], strict=True)
+    else:
+        report(wanted.notes, strict=False)
+        apply_rules(wanted, connect)
+    return wanted
+
+
+def stack_with_secrets(
+    loaded: Loaded, connect: Callable[[], EngineClient], *, strict: bool
+) -> StackSpec:
+    """Translate a project, and run the commands that print the values of its secrets."""
+    return with_secret_values(stack_of(loaded, connect, strict=strict), loaded, show_progress)
+
+
+def stack_of(loaded: Loaded, connect: Callable[[], EngineClient], *, strict: bool) -> StackSpec:
+    """Translate a project; the cluster is asked about paths only if the project mounts some.
+
+    The result must pass `with_secret_values` before it is deployed.
+
+    Raises:
+        ComposeError: the API cannot express a setting, or a mounted path cannot be deployed.
+        StackError: the stack is a preview and the project is not, or the server has no previews.
+    """
+    check_kind(loaded.compose, connect)
+    _refuse_newer_names(loaded, connect)
+    if any(os.path.realpath(file.path) != file.path for file in loaded.named_files):
+        from stack.cli.projects.project_paths import (
+            check_linked_files,  # other projects do not need it
+        )
+
+        check_linked_files(loaded, connect())
+    if not loaded.compose.mounts_own_paths and loaded.choices == PathChoices():
+        whole = translated(loaded)
+    else:
+        from stack.cli.projects.project_paths import (
+            stack_with_paths,  # other projects do not need it
+        )
+
+        whole = stack_with_paths(loaded, connect(), strict=strict)
+    if loaded.compose.is_preview:
+        whole = with_memory_limits(connect(), whole, show_progress)
+    return _selected(whole, loaded)
+
+
+def _selected(whole: StackSpec, loaded: Loaded) -> StackSpec:
+    """Reduce a stack to the services that the user has named, and to the objects that they need.
+
+    Their specs are the same as in a deployment of the whole stack.
+    """
+    names = [scoped(whole.name, service) for service in loaded.services]
+    if not names:
+        return whole
+    candidates = list(whole.services)
+    if loaded.no_deps:
+        candidates = [spec for spec in candidates if spec["Name"] in names]
+    specs = in_order(candidates, names)  # these services and their dependencies among `candidates`
+    # Every word of the specs counts as used, as pre_start steps name objects inside a label.
+    used = set(re.findall(r"[\w.-]+", str(specs)))
+    return replace(
+        whole,
+        services=tuple(specs),
+        disabled=(*whole.disabled, *(one["Name"] for one in whole.services if one not in specs)),
+        secrets=tuple(one for one in whole.secrets if one["Name"] in used),
+        configs=tuple(one for one in whole.configs if one["Name"] in used),
+        first_fills=tuple(one for one in whole.first_fills if one.volume in used),
+        take_overs=tuple(one for one in whole.take_overs if one.volume in used),
+        withheld={name: paths for name, paths in whole.withheld.items() if name in used},
+        path_table=_table_of_selected(whole, used),
+    )
+
+
+def _table_of_selected(whole: StackSpec, used: set[str]) -> PathTable | None:
+    """Return the table of mounted paths for a deployment of some services only.
+
+    A directory whose volume is not among the `used` names is not taken over now, so its path keeps
+    the record that it had before.
+
+    To take a directory over is to turn an earlier release's bind mount into a volume.
+    """
+    table = whole.path_table
+    if table is None:
+        return None
+    postponed = {one.path for one in whole.take_overs if one.volume not in used}
+    after = [one for one in table.after if one.path not in postponed]
+    after += (one for one in table.before if one.path in postponed)
+    return replace(table, after=tuple(sorted(after, key=lambda one: one.path)))
+
+
+def apply_rules(wanted: StackSpec, connect: Callable[[], EngineClient]) -> None:
+    """Raise a `ComposeError` with all that the server would refuse; warn of what it lets pass."""
+    found = refusals(wanted)
+    refused = found
+    if found:
+        with contextlib.suppress(StackError):  # the files have to be fixed all the same
+            refused = _refused_there(connect(), wanted, found)
+    fatal = set(refused)
+    report((str(one) for one in found if one not in fatal), strict=False)
+    if refused:
+        raise ComposeError("\n".join(map(str, refused)))
+
+
+def _refused_there(client: EngineClient, wanted: StackSpec, found: list[Refusal]) -> list[Refusal]:
+    """Return those of the `found` refusals that hold for this server.
+
+    Docker Swarm may accept what only stackd refuses. stackd tolerates settings that running
+    services have from an earlier release.
+    """
+    components = {one["Name"] for one in client.version().get("Components") or ()}
+    if "stackd" not in components and not client.is_stackd():
+        return [one for one in found if not one.is_of_stackd]
+    present = client.services({"label": stack_label(wanted.name)})
+    return refusals(wanted, (one["Spec"] for one in present))
+
+
+def _refuse_newer_names(loaded: Loaded, connect: Callable[[], EngineClient]) -> None:
+    """Refuse names that only upgraded managers accept, unless the server is one of them."""
+    keys = _keys_with_newer_names(loaded)
+    with contextlib.suppress(EngineUnreachable):  # that is reported after mistakes in the files
+        # The longer names came in the same release as the support for project files.
+        if keys and not connect().has_project_files(loaded.compose.name):
+            from stack.check.compose_keys import place_of_key
+
+            lines = (f"{place_of_key(loaded.root, key).mark}: {key}: {_NEWER_NAME}" for key in keys)
+            raise ComposeError("\n".join(lines))
+
+
+def _keys_with_newer_names(loaded: Loaded) -> list[str]:
+    """Return the keys, such as "services.web.v2", whose names older servers refuse."""
+    compose = loaded.compose
+    keys = []
+    for service in compose.services:
+        is_too_long = len(scoped(compose.name, service.name)) > _FORMER_SERVICE_NAME_LENGTH
+        if "." in service.name or is_too_long:
+            keys.append(f"services.{service.name}")
+    for section, files in (("secrets", compose.secrets), ("configs", compose.configs)):
+        for key, file in files.items():
+            if len(full_name(compose.name, file)) > _FORMER_FILE_NAME_LENGTH:
+                keys.append(f"{section}.{key}")
+    return keys

@@ -1,0 +1,1 @@
+"""The commands that list, stop, roll back and remove deployed stacks."""

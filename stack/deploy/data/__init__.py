@@ -1,0 +1,1 @@
+"""Fills, backs up and rolls back the data of a stack."""

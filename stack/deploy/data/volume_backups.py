@@ -1,0 +1,227 @@
+"""Backs up the volumes with ``before_deploy`` before a deployment that may change their data.
+
+The managers keep such a backup for the revision that the deployment leaves, and `data_rollback`
+returns to both.
+"""
+
+import contextlib
+import json
+from collections.abc import Callable, Iterable, Iterator, Sequence
+from datetime import UTC, datetime
+from typing import NamedTuple
+from urllib.parse import quote
+
+import msgspec
+
+from stack.deploy.events import AnyEvent, BackupEvent, WarningEvent
+from stack.deploy.planning.plan import ObservedStack, Step, task_settings
+from stack.deploy.poller import INTERVAL_S, Poller
+from stack.engine.client import EngineClient
+from stack.engine.payloads import Json
+from stack.engine_api.backup_policy import (
+    BACKUPS_LABEL,
+    BEFORE_DEPLOY_LABEL,
+    data_rollback_command,
+    defaults_in,
+    policy_in,
+)
+from stack.engine_api.extensions import schedule_in
+from stack.engine_api.rollout_rules import AS_ROLLED_BACK, BACK_AFTER_FAILURE, PRUNED
+from stack.engine_api.well_known import EXTENSION_LABEL
+from stack.errors import NotConverged, StackError
+from stack.translate.stack_spec import StackSpec
+
+_NOT_DEPLOYED = "nothing was deployed for lack of a backup; --no-backup deploys without one"
+
+
+class AtRisk(NamedTuple):
+    """The volumes to back up before a deployment.
+
+    Only a deployed policy makes backups. So the managers pass over the `optional` volumes, with a
+    warning, if this deployment is the first to ask for theirs.
+    """
+
+    required: list[str]
+    optional: list[str]
+
+    def __str__(self) -> str:
+        """Name the volumes for users."""
+        return ", ".join(sorted((*self.required, *self.optional))) or "anonymous volumes"
+
+
+def volumes_at_risk(
+    wanted: StackSpec, observed: ObservedStack, steps: Sequence[Step]
+) -> AtRisk | None:
+    """Return the volumes with ``before_deploy``, if the steps may change data for good.
+
+    Any new image and any job may do that: a database is changed over the network, by services that
+    do not mount its volume.
+    """
+    deployed = {name: service["Spec"] for name, service in observed.services.items()}
+    specs = [*(deployed | {spec["Name"]: spec for spec in wanted.services}).values()]
+    protected = _sources_with(BEFORE_DEPLOY_LABEL, specs)
+    has_defaults = any(defaults_in(spec.get("Labels")).before_deploy for spec in specs)
+    if not protected and not has_defaults:
+        return None
+    changes = [
+        step for step in steps if step.kind == "service" and step.action in ("create", "update")
+    ]
+    renewed = [step.request for step in changes if _has_new_image(step)]
+    has_pre_deploy = any(step.name in wanted.pre_deploy for step in changes)
+    if not (renewed or has_pre_deploy or any(_runs_again(step, observed) for step in changes)):
+        return None
+    required = protected & _sources_with(BACKUPS_LABEL, deployed.values())
+    if not has_defaults:  # the user may have added the volume's own key for this very release
+        required |= protected if has_pre_deploy else _sources_with(BEFORE_DEPLOY_LABEL, renewed)
+    return AtRisk(sorted(required), sorted(protected - required))
+
+
+def back_up(
+    client: EngineClient,
+    stack: str,
+    volumes: AtRisk,
+    lease: str,
+    notify: Callable[[AnyEvent], None],
+    poller: Poller,
+) -> bool:
+    """Back up volumes under a stack's lease; return False if none has data yet.
+
+    Raises:
+        StackError: there is no backup, and so nothing may be deployed.
+    """
+    path = f"/stacks/{quote(stack, safe='')}/backups"
+    try:
+        body = {"Volumes": volumes.required, "Optional": volumes.optional, "Lease": lease}
+        answer = client.request("POST", path, body=body)
+        job_id = answer["ID"]
+        if passed_over := answer.get("PassedOver"):
+            message = (
+                f"{', '.join(passed_over)}: no backup yet, as backups begin with this deployment"
+            )
+            notify(WarningEvent(message=message))
+        if job_id:
+            made = AtRisk(answer.get("Volumes", volumes.required), [])
+            notify(BackupEvent(message=f"Backing up {made} before the deployment"))
+            follow_backup_job(client, job_id, notify, poller)
+    except StackError as error:
+        error.add_note(_NOT_DEPLOYED)
+        raise
+    return bool(job_id)
+
+
+def follow_backup_job(
+    client: EngineClient, job_id: str, notify: Callable[[AnyEvent], None], poller: Poller
+) -> None:
+    """Notify of the steps of a job that makes or restores backups, until it is done.
+
+    Raises:
+        StackError: it failed.
+    """
+    shown = 0
+    while True:
+        job = client.volume_job(job_id)
+        for step in job["Steps"][shown:]:
+            notify(BackupEvent(message=step))
+        shown = len(job["Steps"])
+        if job["Error"]:
+            raise StackError(job["Error"])
+        if job["IsDone"]:
+            return
+        poller.sleep(INTERVAL_S)
+
+
+@contextlib.contextmanager
+def noting_way_back_with_data(client: EngineClient, stack: str) -> Iterator[None]:
+    """Add to the error of a wait the commands that restore the backup from before the deployment.
+
+    Any command may have sent that deployment. After a retry, the backup from before the first
+    attempt is named too.
+    """
+    try:
+        yield
+    except NotConverged as error:
+        with contextlib.suppress(StackError):  # the error of the deployment matters more
+            history = client.stack_history(stack)
+            for number, backup in _since_first_attempt(history):
+                when = _deployment_text(history, number, backup)
+                error.add_note(
+                    f"`{data_rollback_command(stack, number)}` brings back revision {number} with"
+                    f" its data from before {when}; no other rollback restores data"
+                )
+        raise
+
+
+def _since_first_attempt(history: Sequence[Json]) -> list[tuple[int, Json]]:
+    """Return the backup from before the first attempt, and the newest one if that is another.
+
+    There are none if the last deployment that began with a backup has succeeded since.
+    """
+    backups = [(one["Number"], backup) for one in history for backup in one.get("Backups", ())]
+    if not backups:
+        return []
+    backups.sort(key=lambda found: datetime.fromisoformat(found[1]["TakenAt"]), reverse=True)
+    _, newest = backups[0]
+    if newest["Occasion"] == "rollback" or newest.get("HasSucceeded"):
+        return []
+    first = [found for found in backups if found[1]["Occasion"] == "deploy"][:1]
+    return list(dict((*backups[:1], *first)).items())[::-1]
+
+
+def _deployment_text(history: Sequence[Json], number: int, backup: Json) -> str:
+    """Name the deployment that began with the backup of a revision, by its time if it is older."""
+    if _deployments_after(history, number) > 1:
+        taken_at = datetime.fromisoformat(backup["TakenAt"]).astimezone(UTC)
+        return f"the earlier deployment of {taken_at:%Y-%m-%d %H:%M} UTC"
+    return "this retry" if backup["Occasion"] == "retry" else "the deployment"
+
+
+def _deployments_after(history: Iterable[Json], number: int) -> int:
+    """Count the revisions after one, except those that only record how a deployment has ended.
+
+    A revision without an author records what a deployment has found, and does not count either.
+    """
+    later = (one for one in history if one["Number"] > number and one["Author"])
+    endings = (AS_ROLLED_BACK, PRUNED, BACK_AFTER_FAILURE.partition("{}")[0])
+    return sum(not revision["Message"].startswith(endings) for revision in later)
+
+
+def _sources_with(label: str, specs: Iterable[Json]) -> set[str]:
+    """Return the volumes that get backups on nodes, and whose mounts have a label."""
+    found = set()
+    for mount in (mount for spec in specs for mount in _mounts(spec)):
+        labels = (mount.get("VolumeOptions") or {}).get("Labels") or {}
+        with contextlib.suppress(msgspec.DecodeError):  # Docker Swarm stores any label
+            if label in labels and policy_in(labels).backups:
+                found.add(mount["Source"])
+    return found
+
+
+def _runs_again(step: Step, observed: ObservedStack) -> bool:
+    """Whether the update of a service repeats a job, a one-shot program or `pre_start`."""
+    spec = step.request
+    if schedule_in(spec.get("Labels") or {}):
+        return False
+    if any(mode.endswith("Job") for mode in spec["Mode"]):
+        return True
+    settings = (spec.get("Labels") or {}).get(EXTENSION_LABEL, "{}")
+    former = step.current["Spec"]
+    has_steps = "pre_start" in json.loads(settings)
+    runs_once = (spec["TaskTemplate"].get("RestartPolicy") or {}).get("Condition") == "none"
+    if not (has_steps or runs_once or step.object_id in observed.completed):
+        return False
+    if settings != (former.get("Labels") or {}).get(EXTENSION_LABEL, "{}"):
+        return True
+    return task_settings(former, observed.names) != task_settings(spec, observed.names)
+
+
+def _has_new_image(step: Step) -> bool:
+    """Whether a service is new, or gets another image."""
+    return not step.current or _image(step.request) != _image(step.current["Spec"])
+
+
+def _image(spec: Json) -> str:
+    return str(spec["TaskTemplate"]["ContainerSpec"].get("Image", ""))
+
+
+def _mounts(spec: Json) -> list[Json]:
+    return (spec["TaskTemplate"].get("ContainerSpec") or {}).get("Mounts") or []

@@ -1,0 +1,1 @@
+"""Pins the images of services to digests, and has the nodes pull them."""

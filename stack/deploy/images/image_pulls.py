@@ -1,0 +1,85 @@
+"""Asks the nodes to pull images before their tasks need them. `deployment` calls it."""
+
+import time
+from collections.abc import Iterable, Mapping
+from concurrent.futures import ThreadPoolExecutor
+from itertools import compress
+
+from stack.deploy.events import WarningEvent
+from stack.deploy.images.image_digests import image_of
+from stack.deploy.options import WaitOptions
+from stack.deploy.planning.plan import Step
+from stack.deploy.poller import INTERVAL_S
+from stack.deploy.waiting.converge import Notify
+from stack.deploy.waiting.schedule_status import is_scheduled
+from stack.engine.client import EngineClient
+from stack.engine.payloads import Service
+from stack.engine_api.well_known import REGISTRY_AUTH_HEADER
+from stack.errors import StackError
+from stack.translate.object_names import stack_label
+
+_LONGEST_WAIT_S = 60.0  # a node that is slower must not hold up the others; its pull goes on
+_PARALLEL_REQUESTS = 8  # each takes a connection of its own
+
+
+def pull_new_images(
+    client: EngineClient, steps: Iterable[Step], logins: Mapping[str, str], timeout_s: float
+) -> None:
+    """Have all nodes pull the new images now, instead of one by one during the rolling update.
+
+    Waits for a limited time. Errors are ignored, as the tasks report them later.
+    """
+
+    def is_pending(step: Step) -> bool:
+        """Start or poll the pull of a service's new image; return whether to wait for it."""
+        path = f"/stackyard/services/{step.object_id}/pull"
+        image = image_of(step.request)
+        if "@" not in image or image == image_of(step.current["Spec"]):
+            return False
+        headers = {REGISTRY_AUTH_HEADER: logins.get(step.name, "")}
+        try:
+            with client.another() as own:
+                answer = own.request("POST", path, {"image": image}, headers=headers)
+        except StackError:
+            return False
+        return bool(answer["Pending"]) and not answer["Errors"]
+
+    left = [step for step in steps if (step.kind, step.action) == ("service", "update")]
+    until_s = time.monotonic() + min(timeout_s, _LONGEST_WAIT_S)
+    with ThreadPoolExecutor(_PARALLEL_REQUESTS) as pool:
+        while left and time.monotonic() < until_s:
+            left = list(compress(left, pool.map(is_pending, left)))
+            if left:
+                time.sleep(INTERVAL_S)
+
+
+def pull_job_images(client: EngineClient, stack: str, waiting: WaitOptions, notify: Notify) -> None:
+    """Have the images of cron jobs pulled now: their login may expire before the first run."""
+    until_s = time.monotonic() + (0 if waiting.is_detached else waiting.timeout_s)
+    for job in filter(is_scheduled, client.services({"label": stack_label(stack)})):
+        _pull_job_image(client, job, until_s, notify)
+
+
+def pull_job_image(client: EngineClient, job: Service, wait_s: float, notify: Notify) -> None:
+    """Like `pull_job_images`, for one cron job that was changed outside of a deployment."""
+    _pull_job_image(client, job, time.monotonic() + wait_s, notify)
+
+
+def _pull_job_image(client: EngineClient, job: Service, until_s: float, notify: Notify) -> None:
+    name = job["Spec"]["Name"]
+    for node, why in _pull_and_wait(client, job["ID"], until_s).items():
+        notify(WarningEvent(message=f"{name}: its image may be missing on {node}: {why}"))
+
+
+def _pull_and_wait(client: EngineClient, service_id: str, until_s: float) -> dict[str, str]:
+    """Have a service's image pulled; return, by node, why it may still be missing."""
+    path = f"/stackyard/services/{service_id}/pull"
+    try:
+        answer = client.request("POST", path)
+        while answer["Pending"] and time.monotonic() < until_s:
+            time.sleep(INTERVAL_S)
+            answer = client.request("POST", path)
+    except StackError as error:
+        return {"the nodes": str(error)}
+    errors: dict[str, str] = answer["Errors"]
+    return dict.fromkeys(answer["Pending"], "the pull has not ended") | errors

@@ -1,0 +1,165 @@
+"""Applies ``--pull`` and the ``pull_policy`` of services to the lookups of `image_digests`.
+
+Compose pulls to one engine. Here a deployment chooses one digest for all nodes, so to pull means to
+ask the registry for a newer digest. A node that lacks the chosen image fetches it in any case.
+"""
+
+import re
+from collections.abc import Callable, Collection, Iterable, Mapping
+from functools import cache
+from http import HTTPStatus
+from typing import Final, Literal, NamedTuple
+
+from stack.deploy.images.image_digests import (
+    Distribution,
+    Local,
+    Lookup,
+    LookupResult,
+    image_of,
+    platforms_of,
+    short_name,
+)
+from stack.deploy.planning.plan import ObservedStack
+from stack.deploy.planning.step_images import step_specs
+from stack.engine.client import EngineClient
+from stack.engine.payloads import Json, Service
+from stack.engine_api.durations import duration_s
+from stack.engine_api.timestamps import unix_time
+from stack.errors import EngineError, StackError
+from stack.translate.object_names import full_image
+from stack.translate.stack_spec import StackSpec
+
+Pull = Literal["always", "missing", "never", "policy"]
+
+SPARING: Final[tuple[Pull, ...]] = ("missing", "never")
+"""The policies that prefer an image that the cluster has to the newest one of the registry."""
+
+_NAMED_PERIODS: Final = {"daily": "every_1d", "weekly": "every_1w"}
+
+
+OfData = Callable[[str, str], Distribution | None]
+"""Returns the digest with which a removed service has left its data, by image and service name."""
+
+
+class SparingLookup(NamedTuple):
+    """A lookup that asks a registry only for missing images, or with "never" not at all."""
+
+    pull: Pull
+    pushed: Lookup  # asks no registry, unless the manager is of an older release
+    anywhere: Lookup
+    observed: ObservedStack
+    local: Local
+    of_data: OfData
+
+    def find(self, image: str, login: str) -> LookupResult:
+        """Return the pushed image, else that of a service or its data, else the manager's own."""
+        if found := self._of_cluster(image):
+            return found
+        if known := self._known(image, ""):
+            return known
+        if self.pull == "missing" and not self._is_loaded(image):
+            return self.anywhere(image, login)
+        return StackError(f"it was not asked because of --pull {self.pull}")
+
+    def by_policy(
+        self, specs: Iterable[Json], policies: Mapping[str, str], now_s: Callable[[], float]
+    ) -> dict[str, LookupResult | None]:
+        """Return `spared` for `resolve_images`: the services whose policy asks no registry now."""
+        spared: dict[str, LookupResult | None] = {}
+        for spec in specs:
+            name = spec["Name"]
+            image = image_of(spec)
+            policy = policies.get(name, "")
+            current = self.observed.services.get(name)
+            is_running = current is not None and _runs(current, image)
+            if policy not in SPARING and not (is_running and _is_fresh(current, policy, now_s)):
+                continue
+            found = self._of_cluster(image)
+            if found is None and not is_running:
+                found = self._known(image, name)
+            if found is not None or is_running or policy == "never":
+                spared[name] = found
+        return spared
+
+    def _of_cluster(self, image: str) -> LookupResult | None:
+        """Return the image that was pushed under a name, or the refusal to use it."""
+        found = self.pushed(image, "")
+        is_denied = isinstance(found, EngineError) and found.status == HTTPStatus.FORBIDDEN
+        return found if is_denied or (isinstance(found, Distribution) and found.is_pushed) else None
+
+    def _known(self, image: str, service: str) -> Distribution | None:
+        """Return the digest that a service has had, else that of another service or the engine."""
+        own = self.of_data(image, service) if service else None
+        return own or self._running(image) or self.of_data(image, "") or self._of_engine(image)
+
+    def _running(self, image: str) -> Distribution | None:
+        for service in self.observed.services.values():
+            name, _, digest = image_of(service["Spec"]).partition("@")
+            if digest and full_image(name) == full_image(image):
+                return Distribution(digest, platforms_of(service["Spec"]), keeps_running=True)
+        return None
+
+    def _of_engine(self, image: str) -> Distribution | None:
+        for pinned in self.local(image) or ():
+            if short_name(pinned) == short_name(image):
+                return Distribution(pinned.partition("@")[2], keeps_running=True)
+        return None
+
+    def _is_loaded(self, image: str) -> bool:
+        """Whether a service runs the image without a digest, or the manager's engine has it so."""
+        running = (image_of(service["Spec"]) for service in self.observed.services.values())
+        return full_image(image) in map(full_image, running) or self.local(image) is not None
+
+
+def data_lookup(client: EngineClient, stack: str, built: Collection[str]) -> OfData:
+    """Return a lookup that asks the manager once; the name "" stands for any of the services.
+
+    It passes over the images that are `built`, as a new build takes the place of a missing one.
+    """
+
+    @cache
+    def records() -> list[Json]:
+        return list(client.stack_images(stack).get("DataImages") or ())
+
+    def of_data(image: str, service: str) -> Distribution | None:
+        if full_image(image) in built:
+            return None
+        for record in reversed(records()):
+            name, _, digest = record["Image"].partition("@")
+            is_of_service = service in {"", record["Service"]}
+            if digest and is_of_service and full_image(name) == full_image(image):
+                return Distribution(digest, tuple(record["Platforms"]), keeps_running=True)
+        return None
+
+    return of_data
+
+
+def policies_in(wanted: StackSpec) -> dict[str, str]:
+    """Return the ``pull_policy`` of the services that have one, and of their steps, by name.
+
+    With a ``build``, ``never`` is left to `image_digests`, which has a missing image built.
+    """
+    services = wanted.tree.map_at("services") if wanted.tree is not None else None
+    policies: dict[str, str] = {}
+    for spec in wanted.services:
+        key = spec["Name"].removeprefix(f"{wanted.name}_")
+        service = services.map_at(key) if services is not None else None
+        policy = service.text_at("pull_policy") if service is not None else ""
+        if service is None or not policy or (policy == "never" and service.map_at("build")):
+            continue
+        policies |= {one["Name"]: policy for one in (spec, *step_specs(spec))}
+    return policies
+
+
+def _runs(service: Service, image: str) -> bool:
+    return full_image(image_of(service["Spec"]).partition("@")[0]) == full_image(image)
+
+
+def _is_fresh(service: Service | None, policy: str, now_s: Callable[[], float]) -> bool:
+    """Whether a policy such as ``daily`` has a period, and the service was updated in this one."""
+    # Compose's pattern for the key lets other text stand beside the parts of the period.
+    parts = re.findall("[0-9]{1,9}[wdhms]", _NAMED_PERIODS.get(policy, policy))
+    period_s = sum(int(duration_s(part)) for part in parts)
+    if service is None or not period_s:
+        return False
+    return unix_time(service["UpdatedAt"]) // period_s >= now_s() // period_s

@@ -1,0 +1,404 @@
+"""Reads the objects of a stack from the cluster, and the external ones that it uses."""
+
+import contextlib
+from collections.abc import Collection, Iterable, Iterator
+from typing import NamedTuple
+
+import msgspec
+
+from stack.check.refusals import refusal_of
+from stack.deploy.planning import file_versions
+from stack.deploy.planning.fixed_settings import (
+    other_modes,
+    other_networks,
+    other_volumes,
+    volume_mounts,
+)
+from stack.deploy.planning.legacy_stack import (
+    other_mounts,
+    refuse_other_storage,
+    refuse_second_stack,
+)
+from stack.deploy.planning.plan import ObservedStack, Step
+from stack.deploy.planning.running_compose import project_of
+from stack.deploy.waiting.progress import is_given_up, may_resume
+from stack.engine.client import EngineClient
+from stack.engine.payloads import FileKind, Json, Named, Network, Service, Task
+from stack.engine_api.backup_policy import BACKUPS_LABEL, BEFORE_DEPLOY_LABEL, CAN_KEEP, KEEP_LABEL
+from stack.engine_api.docker_phrases import ONLY_LABELS
+from stack.engine_api.project_files import archived_paths
+from stack.engine_api.volume_archive import BEING_FILLED, FIRST_FILL_LABEL
+from stack.engine_api.well_known import (
+    CONTENT_LABEL,
+    NAMESPACE_LABEL,
+    SHARED_BY_LABEL,
+    taken_by_local_network,
+)
+from stack.errors import EngineError, NotConverged, NotFound, StackError
+from stack.translate.object_names import is_predefined, stack_label
+from stack.translate.stack_spec import StackSpec
+
+_FORBIDDEN = 403
+
+
+class _BackupFeature(NamedTuple):
+    """A feature of backups that older leaders lack."""
+
+    label: str  # of a mount that asks for it
+    member: str  # of the list of volumes, if the leader has the feature
+    complaint: str  # follows the name of the volume in the error
+
+
+_BACKUP_FEATURES = (
+    _BackupFeature(
+        label=BACKUPS_LABEL,
+        member="Copies",
+        complaint="asks for backups, which this cluster does not make",
+    ),
+    _BackupFeature(
+        label=KEEP_LABEL,
+        member="KeepDays",
+        complaint="has keep_days, which this cluster does not know",
+    ),
+    _BackupFeature(
+        label=BEFORE_DEPLOY_LABEL,
+        member=CAN_KEEP,
+        complaint="has before_deploy, which this cluster does not know",
+    ),
+)
+
+
+class _Unusable(NamedTuple):
+    """An object that the stack needs and cannot use."""
+
+    kind: str
+    name: str
+    error: StackError
+
+
+class _TakenName(NamedTuple):
+    """The name of a new network that another network has already."""
+
+    name: str
+    message: str
+    is_local: bool  # the other network exists on one node only
+    is_of_compose: bool
+
+
+class MissingObject(StackError):
+    """An external network, secret or config does not exist, or the network is one node's."""
+
+
+def read_stack(
+    client: EngineClient,
+    wanted: StackSpec,
+    *,
+    is_dry: bool = False,
+    beside_compose: bool = False,
+) -> ObservedStack:
+    """Read the networks, secrets, configs and services of a stack, and its external objects.
+
+    An error names all objects that cannot be used, at their lines. With `is_dry`, a local
+    network that has the name of a wanted one is only a warning. With `beside_compose`, such a
+    network is passed over if Compose has made it.
+
+    Raises:
+        MissingObject: an external network that a service joins cannot be used, or an external
+            secret or config does not exist.
+        UsageError: the project exists under the name that earlier releases gave it.
+        EngineError: the API refused, for example because the node is not a manager.
+    """
+    label = stack_label(wanted.name)
+    services = client.services({"label": label}, status=True)
+    refuse_other_storage(wanted, services)
+    volumes = _volumes(client, wanted)
+    _check_backups(client, wanted)
+    moved: tuple[str, ...] = ()
+    if wanted.former is not None:
+        if not services:
+            refuse_second_stack(client, wanted, wanted.former, volumes)
+        moved = tuple(other_mounts(wanted, wanted.former, services))
+    own = {request["Name"] for request in wanted.networks}
+    networks = [  # a node's local network cannot serve as a wanted one, despite its label
+        network
+        for network in client.networks({"label": label})
+        if network.get("Scope") == "swarm" or network["Name"] not in own
+    ]
+    ids = {network["Name"]: network["Id"] for network in networks}
+    unusable: list[_Unusable] = []
+    for name in _used_among(wanted.external_networks, "network", wanted):
+        with _collecting_unusable(unusable, "network", name):
+            ids[name] = _external_network(client, name)
+    local: list[str] = []
+    existing = client.networks() if own - set(ids) else []
+    ids |= _shared_networks(wanted.name, own, existing)
+    for taken in _taken_names(own - set(ids), existing):
+        if taken.is_of_compose and beside_compose:
+            continue
+        if taken.is_local and is_dry:
+            local.append(taken.message)
+        else:
+            unusable.append(_Unusable("network", taken.name, NotConverged(taken.message)))
+    secrets = _files("secret", client, wanted, unusable)
+    configs = _files("config", client, wanted, unusable)
+    if unusable:
+        raise _combined_error(wanted, unusable)
+    for name in _predefined(wanted):
+        known = client.network(name, scope="swarm")  # the cluster's own "host" has another ID
+        if known is not None:
+            ids[name] = known["Id"]
+    tasks = _present_tasks(client, label, services)
+    return ObservedStack(
+        services={service["Spec"]["Name"]: service for service in services},
+        network_ids=ids,
+        secrets=secrets,
+        configs=configs,
+        given_up=frozenset(one["ID"] for one in services if is_given_up(one, tasks[one["ID"]])),
+        resumable=frozenset(one["ID"] for one in services if may_resume(one, tasks[one["ID"]])),
+        completed=frozenset(service_id for service_id, own in tasks.items() if _has_completed(own)),
+        own_networks=frozenset(network["Name"] for network in networks),
+        unchangeable=(
+            *local,
+            *other_networks(wanted.networks, networks, client.is_stackd),
+            *other_modes(wanted.services, services),
+        ),
+        other_volumes=(*other_volumes(wanted.services, volumes), *moved),
+        unfilled=tuple(
+            fill
+            for fill in wanted.first_fills
+            if not any(_has_data(one) for one in volumes if one["Name"] == fill.volume)
+        ),
+    )
+
+
+def _combined_error(wanted: StackSpec, unusable: list[_Unusable]) -> StackError:
+    """Return the first error, with a message that names every object at its line in the files."""
+    lines = [refusal_of(wanted, item.kind, item.name, "", str(item.error)) for item in unusable]
+    first = unusable[0].error
+    first.args = ("\n".join(lines),)
+    return first
+
+
+def _has_data(volume: Json) -> bool:
+    """Whether a listed volume counts as existing, so that it needs no first copy of its path.
+
+    It does not if it is an old copy that a move has left, if only its node has been chosen so far,
+    or if its first copy is unfinished.
+    """
+    if volume.get("Hold") == BEING_FILLED or volume["Use"] == "copy":
+        return False
+    if "Labels" not in volume:  # its node does not report it
+        return bool(volume["IsMissing"] or volume.get("NodeState"))
+    is_home = volume["Use"] == "data" or "IsHome" in volume
+    return is_home or FIRST_FILL_LABEL not in volume["Labels"]
+
+
+@contextlib.contextmanager
+def _collecting_unusable(unusable: list[_Unusable], kind: str, name: str) -> Iterator[None]:
+    """Add a missing object, or one forbidden to the token, to `unusable` instead of raising."""
+    try:
+        yield
+    except (MissingObject, EngineError) as error:
+        if isinstance(error, EngineError) and error.status != _FORBIDDEN:
+            raise
+        unusable.append(_Unusable(kind, name, error))
+
+
+def _volumes(client: EngineClient, wanted: StackSpec) -> list[Json]:
+    """Return the volumes of all nodes, if the stack has any and the server knows them."""
+    if wanted.first_fills:  # an error must not pass for their volumes being missing
+        return list(client.volumes()["Volumes"])
+    if any(volume_mounts(wanted.services)):
+        with contextlib.suppress(EngineError):
+            return list(client.volumes()["Volumes"])
+    return []
+
+
+def _check_backups(client: EngineClient, wanted: StackSpec) -> None:
+    """Refuse to deploy where the keys for backups would be stored, but no backup made."""
+    containers = (spec["TaskTemplate"]["ContainerSpec"] for spec in wanted.services)
+    mounts = [one for container in containers for one in container.get("Mounts") or ()]
+    for feature in _BACKUP_FEATURES:
+        asking = [mount for mount in mounts if _has_label(mount, feature.label)]
+        if not asking:
+            continue
+        with contextlib.suppress(NotFound):
+            if feature.member in client.volumes():
+                continue
+        raise StackError(
+            f"volume {asking[0]['Source']} {feature.complaint}: install this release of stackd on "
+            f"{_leader_name(client)}, or leave the key out"
+        )
+
+
+def _has_label(mount: Json, label: str) -> bool:
+    return label in (mount.get("VolumeOptions") or {}).get("Labels", ())
+
+
+def _leader_name(client: EngineClient) -> str:
+    for node in client.nodes():
+        if (node.get("ManagerStatus") or {}).get("Leader"):
+            return str(node["Description"]["Hostname"])
+    return "the managers"
+
+
+def _present_tasks(
+    client: EngineClient, label: str, services: Iterable[Service]
+) -> dict[str, list[Task]]:
+    """Return the tasks of each service's present spec, by the ID of the service."""
+    current: dict[str, list[Task]] = {one["ID"]: [] for one in services}
+    if current:
+        for task in client.tasks({"label": label, "_up-to-date": "true"}):
+            current.get(task.get("ServiceID", ""), []).append(task)
+    return current
+
+
+def _has_completed(tasks: Iterable[Task]) -> bool:
+    states = {task.get("Status", {}).get("State") for task in tasks}
+    return "complete" in states and "running" not in states
+
+
+def adopt(client: EngineClient, wanted: StackSpec, observed: ObservedStack) -> ObservedStack:
+    """Label secrets that other clients created, if they have the same content as the file.
+
+    The content cannot be read, but the cluster rejects an update that would change it.
+
+    Returns `observed` with the new labels. A secret with other content gets the digest "other"
+    there, but not in the cluster, so that the plan makes a new version of it.
+
+    Raises:
+        EngineError: the API refused for another reason.
+    """
+    known = dict(observed.secrets)
+    for request in wanted.secrets:
+        item = known.get(request["Name"])
+        if item is None or file_versions.has_known_content(item) or "Data" not in request:
+            continue
+        labels = {**request["Labels"], CONTENT_LABEL: file_versions.digest_of(request)}
+        body = {**request, "Labels": labels}
+        try:
+            client.update_file("secret", item["ID"], item["Version"]["Index"], body)
+            known[request["Name"]] = client.file("secret", item["ID"])
+        except EngineError as error:
+            if ONLY_LABELS not in str(error):
+                raise
+            spec = {**item["Spec"], "Labels": {**labels, CONTENT_LABEL: "other"}}
+            known[request["Name"]] = {**item, "Spec": spec}
+    return msgspec.structs.replace(observed, secrets=known)
+
+
+def superseded_files(
+    client: EngineClient, wanted: StackSpec, observed: ObservedStack
+) -> list[Step]:
+    """Return old versions of the stack's secrets and configs that no service refers to.
+
+    `observed` is the stack before it was deployed; its services are read again.
+    """
+    wanted = file_versions.with_versions(wanted, observed.secrets, observed.configs)
+    secrets = file_versions.superseded(wanted.secrets, observed.secrets)
+    configs = file_versions.superseded(wanted.configs, observed.configs)
+    steps = [
+        *(Step("remove", "secret", item["Spec"]["Name"], current=item) for item in secrets),
+        *(Step("remove", "config", item["Spec"]["Name"], current=item) for item in configs),
+    ]
+    if not steps:
+        return []
+    services = client.services({"label": stack_label(wanted.name)})
+    used = {file_id for service in services for file_id in file_versions.used_files(service)}
+    return [step for step in steps if step.object_id not in used]
+
+
+def _files(
+    kind: FileKind, client: EngineClient, wanted: StackSpec, unusable: list[_Unusable]
+) -> dict[str, Named]:
+    """Read secrets or configs: the stack's, others with a name that it wants, and external ones."""
+    label = stack_label(wanted.name)
+    if kind == "secret" and any(archived_paths(one["Labels"]) for one in wanted.secrets):
+        query = {"filters": {"label": {label: True}}, "checksums": 1}
+        listed: list[Named] = client.request("GET", "/secrets", query)
+    else:
+        listed = client.files(kind, {"label": label})
+    found = {item["Spec"]["Name"]: item for item in listed}
+    external = wanted.external_secrets if kind == "secret" else wanted.external_configs
+    for name in _used_among(external, kind, wanted):
+        with _collecting_unusable(unusable, kind, name):
+            try:
+                found[name] = client.file(kind, name)
+            except NotFound:
+                raise MissingObject(
+                    f"{kind} {name} is declared external and does not exist: create it"
+                ) from None
+    for request in wanted.secrets if kind == "secret" else wanted.configs:
+        if request["Name"] in found:
+            continue
+        with _collecting_unusable(unusable, kind, request["Name"]), contextlib.suppress(NotFound):
+            current = client.file(kind, request["Name"])
+            if current["Spec"]["Name"] == request["Name"]:  # not found by a prefix of its ID
+                found[request["Name"]] = current
+    return found
+
+
+def _used_among(names: Iterable[str], kind: str, wanted: StackSpec) -> list[str]:
+    """Return the networks, secrets or configs that are needed, as not all services may be named."""
+    used: set[str] = set()
+    for task in (service["TaskTemplate"] for service in wanted.services):
+        if kind == "network":
+            used.update(attachment["Target"] for attachment in task["Networks"])
+        else:
+            references = task["ContainerSpec"].get(f"{kind.title()}s") or ()
+            used.update(reference[f"{kind.title()}Name"] for reference in references)
+    return [name for name in names if name in used]
+
+
+def _external_network(client: EngineClient, name: str) -> str:
+    found = client.network(name)
+    if found is None:
+        raise MissingObject(f"network {name} is declared external and does not exist: create it")
+    if found.get("Scope") != "swarm":
+        raise MissingObject(
+            f"network {name} has scope {found.get('Scope')!r}: services need scope 'swarm': remove "
+            f"it, then run 'stack network create --attachable {name}'"
+        )
+    return found["Id"]
+
+
+def _shared_networks(
+    stack: str, names: Collection[str], existing: Iterable[Network]
+) -> dict[str, str]:
+    """Return by name the IDs of those declared networks that a migration has made the cluster's."""
+    shared = {}
+    for network in existing:
+        labels = network.get("Labels") or {}
+        # A deploy token can label the networks of its own stack, so those do not count.
+        is_of_cluster = network.get("Scope") == "swarm" and NAMESPACE_LABEL not in labels
+        is_for_stack = stack in labels.get(SHARED_BY_LABEL, "").split()
+        if network["Name"] in names and is_of_cluster and is_for_stack:
+            shared[network["Name"]] = network["Id"]
+    return shared
+
+
+def _taken_names(missing: Collection[str], existing: Iterable[Network]) -> Iterator[_TakenName]:
+    """Yield those names of the stack's `missing` networks that other networks have."""
+    for found in existing:
+        name = found["Name"]
+        if name not in missing or is_predefined(name):
+            continue
+        text = (
+            f"network {name} exists and belongs to no stack or another one: "
+            "declare it external or give this one another name"
+        )
+        is_local = found.get("Scope") != "swarm"
+        if is_local:
+            text = taken_by_local_network(name, "the node that was asked")
+        yield _TakenName(name, text, is_local, is_of_compose=bool(project_of(found)))
+
+
+def _predefined(wanted: StackSpec) -> set[str]:
+    """Return the networks that services join and the file does not declare, such as ``host``."""
+    targets = {
+        attachment["Target"]
+        for service in wanted.services
+        for attachment in service["TaskTemplate"]["Networks"]
+    }
+    own = {request["Name"] for request in wanted.networks}
+    return targets - own - set(wanted.external_networks)

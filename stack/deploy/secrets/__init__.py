@@ -1,0 +1,1 @@
+"""Gets the values of secrets, and keeps them out of the output."""
