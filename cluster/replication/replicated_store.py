@@ -111,7 +111,12 @@ class Feed:
         return Committed(changes=changes, state=self._place.committed.state)
 
     def close(self) -> None:
-        """End the iteration."""
+        """End the iteration, and leave the list.
+
+        A closed feed can live on, for example in the traceback of a cancelled task. From its place
+        in the list, it would keep every later state in memory.
+        """
+        self._place = _Step(self._place.committed)
         self._is_closed = True
         self.woken.set()
 

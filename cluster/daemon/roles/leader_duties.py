@@ -39,11 +39,7 @@ async def run_duties(store: ReplicatedStore, duties: Callable[[], Sequence[Duty]
         await store.wait_leader()
         log.info("became leader")
         try:
-            async with TaskGroup() as group:
-                running = [group.create_task(duty()) for duty in duties()]
-                await store.wait_not_leader()
-                for task in running:
-                    task.cancel()
+            await _run_term(store, duties())
         except* NotLeader:
             pass  # a duty noticed it first
         log.info("no longer leader")
@@ -67,3 +63,15 @@ def all_reconcilers(features: Sequence[Feature] = ()) -> tuple[Reconciler, ...]:
         TaskReaper(),
         RootRotations(),
     )
+
+
+async def _run_term(store: ReplicatedStore, duties: Sequence[Duty]) -> None:
+    """Run the duties until this manager does not lead.
+
+    The tasks must not outlive the term: a cancelled task keeps its duty's variables in memory.
+    """
+    async with TaskGroup() as group:
+        running = [group.create_task(duty()) for duty in duties]
+        await store.wait_not_leader()
+        for task in running:
+            task.cancel()

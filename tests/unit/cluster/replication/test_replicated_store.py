@@ -2,6 +2,7 @@ from __future__ import annotations
 
 import asyncio
 import contextlib
+import gc
 import threading
 from collections.abc import Callable
 from pathlib import Path
@@ -17,7 +18,7 @@ from cluster.store.change import Change, Created
 from cluster.store.codec import encode_entry
 from cluster.store.formats import NEWEST_FORMAT
 from cluster.store.state import ClusterState
-from cluster.store.transaction import Transaction
+from cluster.store.transaction import Committed, Transaction
 from tests.unit.cluster.replication.cluster_in_one_process import (
     SEGMENT_BYTES,
     STEADY,
@@ -154,6 +155,22 @@ async def test_a_feed_delivers_each_change_once(tmp_path: Path) -> None:
         assert len(seen) == 60 - feed.start.revision > 0
         assert all(isinstance(change, Created) for change in seen)
         assert [committed async for committed in feed] == []  # it is closed
+
+
+async def test_a_closed_feed_keeps_no_later_state_in_memory(tmp_path: Path) -> None:
+    def kept_states() -> int:
+        gc.collect()
+        return sum(type(item) is Committed for item in gc.get_objects())
+
+    async with running_group(tmp_path, 1) as group:
+        store = await group.leader()
+        async with store.subscribe() as feed:
+            pass
+        before = kept_states()
+        for number in range(20):
+            await store.update(create(f"n{number}"))
+        assert kept_states() <= before + 1  # the store has the newest
+        assert [committed async for committed in feed] == []
 
 
 async def test_a_stopped_store_rejects_updates(tmp_path: Path) -> None:

@@ -1,8 +1,10 @@
-"""The duties of a leader end with its process."""
+"""The duties of a leader end with its term, and with its process."""
 
 from __future__ import annotations
 
 import asyncio
+import gc
+import weakref
 from typing import Any
 
 import pytest
@@ -42,3 +44,25 @@ async def test_duties_end_if_cancelled_while_one_notices_the_end_of_leadership(t
     for _ in range(50):
         await asyncio.sleep(0)
     assert task.cancelled()
+
+
+async def test_a_former_leader_keeps_nothing_of_its_duties_in_memory() -> None:
+    store: Any = Leadership()
+    held: weakref.WeakSet[asyncio.Event] = weakref.WeakSet()
+
+    async def duty() -> None:
+        never = asyncio.Event()
+        held.add(never)
+        await never.wait()
+
+    task = asyncio.ensure_future(run_duties(store, lambda: [duty, duty]))
+    await asyncio.sleep(0.001)
+    assert len(held) == 2
+    store.leads.clear()
+    store.has_ended.set()
+    for _ in range(50):
+        await asyncio.sleep(0)
+    gc.collect()
+    assert len(held) == 0
+    assert not task.done()
+    task.cancel()
