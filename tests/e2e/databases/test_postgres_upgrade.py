@@ -60,13 +60,22 @@ def project(cluster: Cluster, tmp_path: Path) -> Iterator[Project]:
     cluster.stack("backup", "rm", "shop_data", code=None)
 
 
+def assert_serves_all_rows(cluster: Cluster, project: Project, version: str) -> None:
+    assert cluster.rows("status", "shop")[0]["phase"] == "running"
+    doctor = cluster.stack("cluster", "doctor", code=None).stdout
+    shown = project.type("stack status shop") + project.type("stack wait shop --stable 0")
+    assert not re.search("paused|roll ?back", shown + doctor)
+    assert project.query("show server_version").startswith(version)
+    assert project.query("select count(*) from items") == "1000"
+
+
 @pytest.mark.variant(of="test_all_rows_come_back_and_nothing_damaged_counts_as_a_backup")
 def test_all_rows_reach_the_new_version_and_no_command_advises_a_rollback(
     cluster: Cluster, project: Project
 ) -> None:
     recipe = PAGE.partition("### Upgrade")[2].partition("\n## ")[0]
     blocks = re.findall(r"```sh\n(.*?)```", recipe, re.DOTALL)
-    backing_up, [deploying], [restoring, starting] = (block.splitlines() for block in blocks)
+    backing_up, [deploying], [restoring, reading, starting] = map(str.splitlines, blocks)
     project.use(OLD_POSTGRES)
     project.type(starting)
     project.query(ROWS)
@@ -77,16 +86,16 @@ def test_all_rows_reach_the_new_version_and_no_command_advises_a_rollback(
 
     for image, version in ((NEW_POSTGRES, "17."), (OLD_POSTGRES, "15.")):
         project.use(image)
-        assert "database files are incompatible" in project.type(deploying, code=1)
-        wait_for("the pause", lambda: "paused" in str(cluster.service("shop_db")["UpdateStatus"]))
-        project.type(restoring)
+        for line in (deploying, restoring, reading):
+            project.type(line)
+        assert_serves_all_rows(cluster, project, version)
 
-        assert cluster.rows("status", "shop")[0]["phase"] == "running"
-        doctor = cluster.stack("cluster", "doctor", code=None).stdout
-        shown = project.type("stack status shop") + project.type("stack wait shop --stable 0")
-        assert not re.search("paused|roll ?back", shown + doctor)
-        assert project.query("show server_version").startswith(version)
-        assert project.query("select count(*) from items") == "1000"
+    # A restore also repairs a deployment that has started the new version on the old files.
+    project.use(NEW_POSTGRES)
+    assert "database files are incompatible" in project.type(reading, code=1)
+    wait_for("the pause", lambda: "paused" in str(cluster.service("shop_db")["UpdateStatus"]))
+    project.type(restoring)
+    assert_serves_all_rows(cluster, project, "17.")
 
     project.type(starting)
     cluster.wait_running("shop_web", 1)
