@@ -86,7 +86,14 @@ NOT_TYPED: Final = {
         ),
         "tests/e2e/managers/test_team.py does; it logs in with --plain-file",
     ),
-    "stack -H ssh://root@ADDRESS cluster init --force-new-cluster": "tests/e2e/hosts/test_two_servers.py does",
+    **dict.fromkeys(
+        (
+            "stack -H ssh://root@ADDRESS cluster init --force-new-cluster",
+            "stack --context default node add root@ADDRESS",
+            "stack -H ssh://root@ADDRESS cluster leave --force",
+        ),
+        "tests/e2e/hosts/test_two_servers.py does",
+    ),
     "stack node add --replace h2 root@h4": "tests/e2e/hosts/test_node_replace.py does",
     **dict.fromkeys(
         ("stack node reboot --all --update", "stack node reboot --all --update --dry-run"),
@@ -136,8 +143,8 @@ NOT_TYPED: Final = {
         (
             "stack backup offsite set s3:https://s3.example.com/BUCKET/shop --keep daily=7,weekly=4",
             "stack backup offsite ls",
-            "stack backup cluster restore --from s3:https://s3.example.com/BUCKET/shop --all-lost --advertise-addr ADDRESS",
-            "stack backup cluster restore --from s3:https://s3.example.com/BUCKET/shop --rehearse",
+            "stack -H ssh://root@ADDRESS backup cluster restore --from s3:https://s3.example.com/BUCKET/shop --all-lost --advertise-addr ADDRESS",
+            "stack -H ssh://root@ADDRESS backup cluster restore --from s3:https://s3.example.com/BUCKET/shop --rehearse",
             "stack backup offsite set s3:https://s3.example.com/BUCKET/shop",
             "stack backup offsite run",
         ),

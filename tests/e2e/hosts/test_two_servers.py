@@ -32,7 +32,7 @@ pytestmark = [
 LIMIT_S = 600
 SHARE = "/share"
 """The off-site destination. The new host gets a copy of it, in place of a mounted network share."""
-PASSPHRASE = "STACK_BACKUP_PASSPHRASE='only for this test of a lost server'"
+PASSPHRASE = "only for this test of a lost server"
 
 
 @pytest.fixture(scope="module")
@@ -127,11 +127,10 @@ def test_a_new_cluster_restores_the_backups_that_a_worker_has_kept(shop: Shop) -
     assert shop.rows("h2") == backed_up
 
 
-def test_a_single_server_comes_back_on_a_new_one_from_its_off_site_backup(
-    shop: Shop, archive: Path
-) -> None:
+def test_a_single_server_comes_back_on_a_new_one_from_its_off_site_backup(shop: Shop) -> None:
     shop.open_on_first_host({"offsite": True})
-    shop.hosts.run("h1", f"mkdir {SHARE}; {PASSPHRASE} stack backup offsite set {SHARE}")
+    variable = f"STACK_BACKUP_PASSPHRASE='{PASSPHRASE}'"
+    shop.hosts.run("h1", f"mkdir {SHARE}; {variable} stack backup offsite set {SHARE}")
     backed_up = shop.add_rows("h1")
     shop.stack("backup", "offsite", "run")
     shop.add_rows("h1")
@@ -139,16 +138,21 @@ def test_a_single_server_comes_back_on_a_new_one_from_its_off_site_backup(
     shop.hosts.lab.poweroff("h1")
 
     began_at_s = time.monotonic()
-    shop.hosts.install("h2", "restic")
-    shutil.copy(archive, shop.hosts.path_in("h2", "/root/stackyard.tar.gz"))
-    shop.hosts.run(
-        "h2", "tar -xf /root/stackyard.tar.gz -C /opt; /opt/stackyard-*/bin/stackd install"
-    )
-    options = f"--from {SHARE} --all-lost --advertise-addr {shop.hosts.lab.host('h2').address}"
-    print(shop.hosts.run("h2", f"{PASSPHRASE} stack backup cluster restore {options}"))
+    on_new_host = ("-H", "ssh://root@h2")
+    shop.stack("--context", "default", "node", "add", shop.package, "root@h2")
+    shop.stack(*on_new_host, "cluster", "leave", "--force")
+    passphrase_file = shop.hosts.home / "passphrase"
+    passphrase_file.write_text(PASSPHRASE)
+    restore = (*on_new_host, "backup", "cluster", "restore", "--from", SHARE)
+    restore += ("--passphrase-file", str(passphrase_file))
+    rehearsing_at_s = time.monotonic()
+    assert "shop_data" in shop.stack(*restore, "--rehearse")
+    began_at_s += time.monotonic() - rehearsing_at_s  # a real recovery has no rehearsal
+    shop.stack(*restore, "--all-lost", "--advertise-addr", str(shop.hosts.lab.host("h2").address))
     shop.wait_for_page("h2")
     assert shop.rows("h2") == backed_up
     report("h2 serves, counted from the installation,", began_at_s)
+    assert "shop_db" in shop.stack("services", "shop"), "the laptop follows the restored cluster"
 
 
 def accept_second_manager(shop: Shop, name: str) -> None:
