@@ -221,7 +221,7 @@ class DataCluster:
             (preview_leader, "_PERIOD_S", POLL_S),
             (recovery, "LOOK_S", 2 * POLL_S),
             (runs, "LOOK_EVERY_S", 2 * POLL_S),
-            (transfers, "_POLL_S", POLL_S / 4),
+            (transfers, "_PAUSE_S", POLL_S / 4),
             (log, "level", LEVELS["error"]),
             (log, "sink", self._note_logged),
         )

@@ -1,6 +1,5 @@
 """Handles requests for nodes."""
 
-import asyncio
 import contextlib
 from collections.abc import Callable, Mapping
 from functools import partial
@@ -27,12 +26,13 @@ from cluster.model.nodes.certificate_expiry import RENEW, recorded_expiry
 from cluster.model.nodes.node import Node
 from cluster.model.spec_struct import SpecStruct
 from cluster.model.units import QUOTED_CHARACTERS
+from cluster.runtime.state_waits import wait_for_state
+from cluster.store.state import ClusterState
 
 ROUTES = Routes()
 
 _FILTERS = ("id", "name", "label", "node.label", "role", "membership")
 _DEMOTION_S = 5.0
-_POLL_INTERVAL_S = 0.05
 
 
 @ROUTES.add("GET", "/nodes", tokens="stack", dashboard="look", is_plain=True)
@@ -105,13 +105,14 @@ async def delete_node(api: RequestContext, request: ApiRequest) -> web.StreamRes
     """Remove a node; a manager that was demoted just now gets some seconds to become a worker."""
     node_text = request.parameter("id")
     force = lenient_flag(request.query, "force")
-    with contextlib.suppress(TimeoutError, NotFound):  # the transaction decides on both
-        async with asyncio.timeout(_DEMOTION_S):
-            while True:
-                node = find_node(api.store.view(), node_text)
-                if node.spec.role == "manager" or node.manager_status is None:
-                    break
-                await asyncio.sleep(_POLL_INTERVAL_S)
+
+    def is_not_being_demoted(state: ClusterState) -> bool:
+        api.node.store()  # raises once another manager leads, which then gets the request
+        node = find_node(state, node_text)
+        return node.spec.role == "manager" or node.manager_status is None
+
+    with contextlib.suppress(NotFound):  # the transaction decides, also after the limit
+        await wait_for_state(api.node.store(), is_not_being_demoted, limit_s=_DEMOTION_S)
     await api.store.update(lambda tx: remove_node(tx, node_text, force=force))
     return empty_response()
 

@@ -22,6 +22,7 @@ from cluster.orchestrator.node_removal import drop_node
 from cluster.raft.quorum import LOSS_OF_QUORUM
 from cluster.rpc.messages import Empty
 from cluster.runtime.log import log
+from cluster.runtime.state_waits import wait_for_state
 from cluster.runtime.task_group import unavailable_after
 from cluster.store.audit_log import record
 from cluster.store.transaction import Transaction
@@ -78,11 +79,10 @@ class LeaveHandler:
     async def _demote(self, node: Node) -> None:
         await self._check_demotion(node)
         await self._store.update(lambda tx: _request_worker(tx, node.id))
-        late = f"node {node.id} is not demoted yet: {LOSS_OF_QUORUM}?"
-        async with self._store.subscribe() as feed, unavailable_after(DEMOTION_TIMEOUT_S, late):
-            changes = aiter(feed)
-            while not _is_released(self._store.view().node(node.id)):
-                await anext(changes)
+        if not await wait_for_state(
+            self._store, lambda state: _is_released(state.node(node.id)), limit_s=DEMOTION_TIMEOUT_S
+        ):
+            raise Unavailable(f"node {node.id} is not demoted yet: {LOSS_OF_QUORUM}?")
 
 
 async def request_demotion(

@@ -1,6 +1,5 @@
 """Handles requests for previews, an extension of the API."""
 
-import asyncio
 from http import HTTPStatus
 from typing import Final
 
@@ -16,14 +15,14 @@ from cluster.commands.deployments.leases import check_lease
 from cluster.commands.deployments.previews import WantedPreview, keep_preview
 from cluster.errors import NotFound
 from cluster.features.previews.rules import end_preview
-from cluster.runtime.task_group import wait_at_most
+from cluster.runtime.state_waits import wait_for_state
 from cluster.store.state import ClusterState
 from cluster.store.transaction import Transaction
 
 ROUTES = Routes()
 
 _REMOVAL_WAIT_S: Final = 30.0  # for a preview of the same name that has just ended
-_POLL_S: Final = 0.25
+_PAUSE_S: Final = 0.25
 
 
 @ROUTES.add("POST", "/stacks/{name}/preview", audit="preview begin", tokens="stack")
@@ -33,11 +32,11 @@ async def begin_preview(api: RequestContext, request: ApiRequest) -> web.StreamR
     name = request.parameter("name")
     wanted = await request.decoded(decode_body, WantedPreview)
 
-    async def wait_for_predecessor() -> None:
-        while _is_about_to_go(api.node.store().view(), name):  # noqa: ASYNC110
-            await asyncio.sleep(_POLL_S)
+    def is_free(state: ClusterState) -> bool:
+        api.node.store()  # raises once another manager leads, which then gets the request
+        return not _is_about_to_go(state, name)
 
-    await wait_at_most(_REMOVAL_WAIT_S, wait_for_predecessor())
+    await wait_for_state(api.node.store(), is_free, limit_s=_REMOVAL_WAIT_S, pause_s=_PAUSE_S)
 
     def begin(tx: Transaction) -> object:
         keep_preview(tx, name, wanted, api.new_id, lease=request.lease)

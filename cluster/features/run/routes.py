@@ -22,7 +22,8 @@ from cluster.features.run.leader import RunLeases
 from cluster.features.run.rules import RunOptions, create_run, end_runs, start_run
 from cluster.model.tasks.task import Task
 from cluster.model.tasks.task_state import TaskState
-from cluster.runtime.task_group import wait_at_most
+from cluster.runtime.state_waits import wait_for_state
+from cluster.store.state import ClusterState
 
 ROUTES = Routes()
 
@@ -74,16 +75,12 @@ async def renew_run(api: RequestContext, request: ApiRequest) -> web.StreamRespo
     if until is TaskState.RUNNING:
         await store.update(lambda tx: start_run(tx, task_id))
 
-    async def wait() -> None:
-        async with store.subscribe() as feed:
-            changes = aiter(feed)
-            while True:
-                task = store.view().task(task_id)
-                if task is None or task.status.state >= until:
-                    return
-                await anext(changes)
+    def has_arrived(state: ClusterState) -> bool:
+        task = state.task(task_id)
+        return task is None or task.status.state >= until
 
-    await wait_at_most(_WAIT_S, wait())
+    # The condition is cheap, and each pause would delay `stack run`.
+    await wait_for_state(store, has_arrived, limit_s=_WAIT_S, pause_s=0)
     return json_response(task_json(_find(api, request), api.state))
 
 

@@ -1,6 +1,5 @@
 """Waits until a service has read the dump that a restore has put beside its volume."""
 
-import asyncio
 from collections.abc import Set
 from typing import Final
 
@@ -11,11 +10,12 @@ from cluster.features.volumes.leader.transfers import Report
 from cluster.model.nodes.node import Node
 from cluster.model.tasks.task import Task
 from cluster.model.tasks.volume_mounts import volumes_of
+from cluster.runtime.state_waits import wait_for_state
 from cluster.store.state import ClusterState
 from cluster.store.transaction import ClusterStore
 
-_LOOK_S: Final = 0.2
-_IDLE_LOOKS: Final = 100  # after so many polls that find no task, the wait ends
+_PAUSE_S: Final = 0.2
+_MAX_IDLE_S: Final = 20.0  # after so long without a task, the wait ends
 
 
 async def until_read(store: ClusterStore, name: str, home: Node, report: Report) -> None:
@@ -26,14 +26,19 @@ async def until_read(store: ClusterStore, name: str, home: Node, report: Report)
     """
     report(f"waiting until the service has read the dump of {name}")
     earlier = {task.id for task in users_of(store.view(), home, [name]) if not task.is_wanted}
-    idle_looks = 0
-    while idle_looks < _IDLE_LOOKS:
-        readers = _readers(store.view(), name, home, earlier)
-        if _is_read(name, readers):
+
+    def has_begun(state: ClusterState) -> bool:
+        readers = _readers(state, name, home, earlier)
+        return _is_read(name, readers) or any(task.is_wanted for task in readers)
+
+    def has_ended(state: ClusterState) -> bool:
+        readers = _readers(state, name, home, earlier)
+        return _is_read(name, readers) or not any(task.is_wanted for task in readers)
+
+    while await wait_for_state(store, has_begun, limit_s=_MAX_IDLE_S, pause_s=_PAUSE_S):
+        await wait_for_state(store, has_ended, limit_s=None, pause_s=_PAUSE_S)
+        if _is_read(name, _readers(store.view(), name, home, earlier)):
             return
-        if not any(task.is_wanted for task in readers):
-            idle_looks += 1
-        await asyncio.sleep(_LOOK_S)
     _check_is_stopped(store.view(), name)
     report(f"no task starts with volume {name}: the first one that does reads the dump")
 

@@ -7,7 +7,6 @@ nodes of databases before those of their applications. A volume that fails is le
 of its group goes on (`rules.partial_runs`).
 """
 
-import asyncio
 from collections.abc import (
     AsyncIterator,
     Awaitable,
@@ -46,11 +45,12 @@ from cluster.model.volumes.volume import (
 from cluster.runtime.clock import Clock
 from cluster.runtime.computation import compute
 from cluster.runtime.log import log
+from cluster.runtime.state_waits import wait_for_state
 from cluster.runtime.task_group import run_beside
 from cluster.store.state import ClusterState
 from cluster.store.transaction import ClusterStore, Transaction
 
-LOOK_EVERY_S: Final = 1.0
+_WATCH_PAUSE_S: Final = 1.0  # a command may run for hours
 _MIRROR_INTERVALS: Final = 2  # a lasting mirror outlives a missed run
 
 
@@ -134,12 +134,14 @@ async def watch_command(store: ClusterStore, name: str, command: tuple[str, ...]
 
     It runs beside the command, so that deploying another one ends a command that hangs.
     """
-    while True:
-        await asyncio.sleep(LOOK_EVERY_S)
-        group = group_of(store.view(), name)
+
+    def has_changed(state: ClusterState) -> bool:
+        group = group_of(state, name)
         policy = group.members[name].policy if group else None
-        if policy is None or command not in (policy.dump, policy.restore):
-            raise Unavailable(f"the commands of volume {name} have changed meanwhile", RUN_AGAIN)
+        return policy is None or command not in (policy.dump, policy.restore)
+
+    await wait_for_state(store, has_changed, limit_s=None, pause_s=_WATCH_PAUSE_S)
+    raise Unavailable(f"the commands of volume {name} have changed meanwhile", RUN_AGAIN)
 
 
 class Freezer:

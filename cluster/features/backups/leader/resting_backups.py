@@ -11,14 +11,14 @@ data, and after any other restore if it takes the room that backups need.
 """
 
 import asyncio
-from collections.abc import Callable, Collection, Sequence
+from collections.abc import Collection, Sequence
 from functools import partial
 from typing import Final
 
 from msgspec.structs import replace
 
 from cluster.dispatcher.node_requests import NodeRequests
-from cluster.errors import ClusterError, FailedPrecondition
+from cluster.errors import ClusterError, FailedPrecondition, Unavailable
 from cluster.features.backups.leader.deliveries import SPARE_TARGETS
 from cluster.features.backups.leader.restore_room import RestoreRoom
 from cluster.features.backups.leader.runs import BackupRuns
@@ -41,14 +41,13 @@ from cluster.model.volumes.backup_pin import RESTING_PREFIX, BackupPin
 from cluster.model.volumes.volume import VolumeBackup
 from cluster.runtime.clock import Clock
 from cluster.runtime.log import log
-from cluster.runtime.task_group import TaskGroup, unavailable_after
+from cluster.runtime.state_waits import wait_for_state
+from cluster.runtime.task_group import TaskGroup
 from cluster.store.backup_pins import pinned_backups
-from cluster.store.state import ClusterState
 from cluster.store.transaction import ClusterStore
 from stack.engine_api.backup_policy import ID_CHARACTERS
 
 LOOK_EVERY_S: Final = 5.0
-_POLL_S: Final = 0.1  # a user waits
 
 _RETRY_S: Final = 900.0
 """Each attempt reads all of an aside, whose data is safe meanwhile."""
@@ -174,8 +173,10 @@ class RestingBackups:
             raise FailedPrecondition("its stack is removed, and not all nodes are upgraded")
         if resting.is_mounted(state, name):
             raise FailedPrecondition("its stack is removed, and another service uses it")
-        async with unavailable_after(STOP_TIMEOUT_S, "its former task does not stop"):
-            await self._until(lambda state: not users_on(state, name, node.id))
+        if not await wait_for_state(
+            self._store, lambda state: not users_on(state, name, node.id), limit_s=STOP_TIMEOUT_S
+        ):
+            raise Unavailable("its former task does not stop")
         return node
 
     async def _pin_crowding(self, names: Collection[str]) -> list[Aside]:
@@ -239,8 +240,9 @@ class RestingBackups:
             note = partial(note_copy, is_of_replaced=source != name)
             await self._store.update(lambda tx: note(tx, record))  # so that it expires
             await self._deliver(record, node, keepers, report)
-        async with unavailable_after(_REPORT_TIMEOUT_S, "no node has reported the backup"):
-            await self._until(lambda state: resting.is_backed_up(state, pin, name))
+        is_reported = partial(resting.is_backed_up, pin=pin, name=name)
+        if not await wait_for_state(self._store, is_reported, limit_s=_REPORT_TIMEOUT_S):
+            raise Unavailable("no node has reported the backup")
 
     async def _deliver(
         self, record: VolumeBackup, source: Node, keepers: resting.Keepers, report: Report
@@ -260,7 +262,3 @@ class RestingBackups:
                 return
         if not count:
             raise errors[0]
-
-    async def _until(self, holds: Callable[[ClusterState], bool]) -> None:
-        while not holds(self._store.view()):  # noqa: ASYNC110
-            await asyncio.sleep(_POLL_S)

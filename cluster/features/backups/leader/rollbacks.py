@@ -30,11 +30,12 @@ from cluster.model.token import DeployToken
 from cluster.model.units import SECOND_NS, Timestamp
 from cluster.runtime.clock import Clock
 from cluster.runtime.log import log
+from cluster.runtime.state_waits import wait_for_state
+from cluster.store.state import ClusterState
 from cluster.store.transaction import ClusterStore, Transaction
 from stack.engine_api.backup_policy import data_rollback_command
 
 _LOOK_EVERY_S: Final = 1.0  # the site is down meanwhile
-_POLL_S: Final = 0.05
 
 Change = Callable[[Transaction], object]
 
@@ -147,6 +148,12 @@ class Rollbacks:
             data_rollbacks.begin_on_leader(tx, order.left, order.target, self._new_id)
             rollback_stops.stop_next(tx, stack)
 
+        def active_names(state: ClusterState) -> set[str]:
+            return {service.spec.name for service in rollback_stops.active_services(state, stack)}
+
+        def has_changed(state: ClusterState) -> bool:
+            return active_names(state) != waiting
+
         await order.caller.rehearse(order.switch)
         cancellation.check()
         active = rollback_stops.active_services(self._store.view(), stack)
@@ -155,14 +162,12 @@ class Rollbacks:
         waiting = {service.spec.name for service in active}
         await order.caller.update(stop_next)
         while waiting:
-            if self._clock.monotonic_s() > deadline_s:
-                raise Unavailable(f"{min(waiting)} does not stop", "see `stack ps`")
-            await asyncio.sleep(_POLL_S)
-            cancellation.check()
-            active = rollback_stops.active_services(self._store.view(), stack)
-            left = {service.spec.name for service in active}
-            if left != waiting:
-                await order.caller.update(stop_next)
+            left_s = deadline_s - self._clock.monotonic_s()
+            async with cancellation.cancellable():
+                if not await wait_for_state(self._store, has_changed, limit_s=left_s):
+                    raise Unavailable(f"{min(waiting)} does not stop", "see `stack ps`")
+            left = active_names(self._store.view())
+            await order.caller.update(stop_next)
             for name in sorted(waiting - left):
                 report(f"{name} stopped")
             waiting = left

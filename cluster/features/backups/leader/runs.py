@@ -44,11 +44,12 @@ from cluster.model.units import Timestamp
 from cluster.runtime.clock import Clock
 from cluster.runtime.computation import compute
 from cluster.runtime.log import log
+from cluster.runtime.state_waits import wait_for_state
 from cluster.runtime.task_group import TaskGroup
+from cluster.store.state import ClusterState
 from cluster.store.transaction import ClusterStore
 
 LOOK_EVERY_S: Final = 1.0
-_REPORT_POLL_S: Final = 0.1  # a user waits for the nodes' reports
 
 Pin = Callable[[Sequence[str], Timestamp], Awaitable[None]]
 """Stores that the backups of these volumes at this moment must be kept."""
@@ -211,10 +212,13 @@ class BackupRuns:
             yield [*asked, *peers]
 
     async def _until_reported(self, groups: Sequence[BackupGroup]) -> None:
-        for group in groups:
-            last = self._last.get(group.names)
-            while plans.is_settling(self._store.view(), group, last, self._clock.monotonic_s()):  # noqa: ASYNC110
-                await asyncio.sleep(_REPORT_POLL_S)
+        last_runs = [(group, self._last.get(group.names)) for group in groups]
+
+        def has_settled(state: ClusterState) -> bool:
+            now_s = self._clock.monotonic_s()
+            return not any(plans.is_settling(state, one, last, now_s) for one, last in last_runs)
+
+        await wait_for_state(self._store, has_settled, limit_s=plans.SETTLE_S)
 
     async def _run_and_record(
         self,

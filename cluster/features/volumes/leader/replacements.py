@@ -54,6 +54,7 @@ from cluster.model.volumes.volume_exchange import VolumeExchange
 from cluster.orchestrator.slots import with_desired_state
 from cluster.runtime.clock import Clock
 from cluster.runtime.log import log
+from cluster.runtime.state_waits import wait_for_state
 from cluster.runtime.task_group import TaskGroup, run_beside
 from cluster.store.formats import can_use_format
 from cluster.store.state import ClusterState
@@ -207,17 +208,20 @@ class VolumeReplacements:
 
     async def _until_set_aside(self, wanted: Replacement, report: Report) -> None:
         """Wait for nodes to set their outdated volumes aside, which would take new data along."""
-        deadline_s = self._clock.monotonic_s() + _MAX_ASIDE_WAIT_S
         if part := _yet_to_be_set_aside(self._store.view(), wanted):
             report(f"waiting until {part.node.shown_name} has set its outdated volume aside")
-        while part := _yet_to_be_set_aside(self._store.view(), wanted):
-            if self._clock.monotonic_s() > deadline_s:
-                raise Unavailable(
-                    f"{part.node.shown_name} has not set its outdated volume {part.volume} aside",
-                    "remove the containers that use it there, and run the command again",
+            async with cancellation.cancellable():
+                await wait_for_state(
+                    self._store,
+                    lambda state: _yet_to_be_set_aside(state, wanted) is None,
+                    limit_s=_MAX_ASIDE_WAIT_S,
+                    pause_s=LOOK_S,
                 )
-            cancellation.check()
-            await asyncio.sleep(LOOK_S)
+        if part := _yet_to_be_set_aside(self._store.view(), wanted):
+            raise Unavailable(
+                f"{part.node.shown_name} has not set its outdated volume {part.volume} aside",
+                "remove the containers that use it there, and run the command again",
+            )
 
     async def _keep_directory(self, part: NewData, transfer_id: str, report: Report) -> None:
         step = KeepDirectory(volume=part.volume, transfer_id=transfer_id, source=part.aside)

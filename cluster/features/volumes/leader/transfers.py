@@ -46,6 +46,7 @@ from cluster.model.volumes.volume import Measures, SaveOptions, VolumeHold
 from cluster.orchestrator.slots import with_desired_state
 from cluster.runtime.clock import Clock
 from cluster.runtime.log import log
+from cluster.runtime.state_waits import wait_for_state
 from cluster.store.previews import preview_of, preview_owning
 from cluster.store.state import ClusterState
 from cluster.store.transaction import ClusterStore, Transaction
@@ -76,7 +77,7 @@ LIVE_PASSES: Final = 4
 MOVE_ATTEMPTS: Final = 2
 """A second attempt has the volumes to which the services write when they stop."""
 
-_POLL_S: Final = 0.02
+_PAUSE_S: Final = 0.02  # services may be stopped meanwhile
 _CHANGED: Final = "the volumes of the services have changed meanwhile"
 
 Report = Callable[[str], None]
@@ -239,11 +240,11 @@ class VolumeTransfers:
 
     async def _until_nodes_are_known(self) -> None:
         """Wait a moment for the nodes that have not registered with a new leader yet."""
-        deadline_s = self._clock.monotonic_s() + REGISTERING_S
-        while self._clock.monotonic_s() < deadline_s:
-            if all(node.status.state != "unknown" for node in self._store.view().nodes):
-                return
-            await asyncio.sleep(_POLL_S)
+
+        def are_known(state: ClusterState) -> bool:
+            return all(node.status.state != "unknown" for node in state.nodes)
+
+        await wait_for_state(self._store, are_known, limit_s=REGISTERING_S)
 
     async def _try_move(
         self, name: str, move: rules.Move, report: Report, *, is_mirrored: bool
@@ -424,12 +425,12 @@ class VolumeTransfers:
 
         The volume must have taken over `directory`, unless that is None.
         """
-        deadline_s = self._clock.monotonic_s() + REPORTING_S
-        while self._clock.monotonic_s() < deadline_s:
-            volumes = (self._store.view().node(node.id) or node).volumes or ()
-            if any(one.name == name and directory in (None, one.directory) for one in volumes):
-                return
-            await asyncio.sleep(_POLL_S)
+
+        def is_reported(state: ClusterState) -> bool:
+            volumes = (state.node(node.id) or node).volumes or ()
+            return any(one.name == name and directory in (None, one.directory) for one in volumes)
+
+        await wait_for_state(self._store, is_reported, limit_s=REPORTING_S, pause_s=_PAUSE_S)
 
     async def _freeze(self, node: Node, step: steps.Freeze) -> float:
         """Have a node update its mirrors; return for how many seconds it paused containers."""
@@ -475,12 +476,17 @@ class VolumeTransfers:
             await self._release(names, hold.id)
 
     async def _until_unused(self, name: str, node: Node) -> None:
+        def have_changed(state: ClusterState) -> bool:
+            return rules.users_on(state, name, node.id) != users
+
         deadline_s = self._clock.monotonic_s() + STOP_TIMEOUT_S
         while users := rules.users_on(self._store.view(), name, node.id):
             grace_s = max(user.grace_s for user in users)
-            if self._clock.monotonic_s() > deadline_s + grace_s:
+            left_s = deadline_s + grace_s - self._clock.monotonic_s()
+            if not await wait_for_state(
+                self._store, have_changed, limit_s=left_s, pause_s=_PAUSE_S
+            ):
                 raise Unavailable(f"{users[0].name} does not stop")
-            await asyncio.sleep(_POLL_S)
 
     async def _release(self, names: Sequence[str], hold_id: str) -> None:
         """End a hold, and retry while the store is unavailable.
@@ -494,7 +500,7 @@ class VolumeTransfers:
             except NotLeader:
                 return
             except Unavailable:
-                await asyncio.sleep(_POLL_S)
+                await asyncio.sleep(_PAUSE_S)
             else:
                 return
 
