@@ -1,4 +1,4 @@
-"""Decides when `cluster.daemon.roles.member` renews the node's certificate, and when it retries."""
+"""Decides when `cluster.daemon.roles.node_certificate` renews, and when it retries."""
 
 from random import Random
 from typing import Final

@@ -42,6 +42,7 @@ from cluster.daemon.roles.leaderless_diagnosis import (
     diagnose_managers,
 )
 from cluster.daemon.roles.member import Member, end_of, until_ready
+from cluster.daemon.roles.node_certificate import NodeCertificate
 from cluster.daemon.roles.worker_role import RoleContext, WorkerRole
 from cluster.daemon.settings.config import DEFAULT_LISTEN_ADDR, DaemonConfig
 from cluster.engine.directory_trees import remove_tree
@@ -247,7 +248,7 @@ class NodeProcess:
             local_state=state,
             control_available=member.manager is not None,
             error=self._error or member.note,
-            expiry=member.expiry,
+            expiry=member.certificate.expiry,
             is_connected=member.worker.session.is_open,
             remote_managers=tuple(member.worker.agent.managers),
         )
@@ -263,10 +264,10 @@ class NodeProcess:
             raise local_node.not_manager(self.info())
         return self._manager
 
-    def certificate(self) -> Member:
+    def certificate(self) -> NodeCertificate:
         if self._member is None:
             raise local_node.not_manager(self.info())
-        return self._member
+        return self._member.certificate
 
     def _leader(self) -> ManagerRole:
         if not self.manager().store.is_leader:

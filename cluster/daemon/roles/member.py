@@ -1,7 +1,7 @@
-"""Runs the roles of a node in its cluster, and renews its certificate.
+"""Runs the roles of a node in its cluster.
 
 `worker_role` runs on every node, `manager_role` on managers. `Member` follows the role that the
-managers give the node, and adopts new root CAs.
+managers give the node. `node_certificate` keeps the certificate for that role valid.
 
 A generation is a period in the cluster's history. A new one begins when the cluster is restored or
 re-created with `--force-new-cluster`. The lock (`NodeLock`) encrypts a manager's keys on disk while
@@ -14,55 +14,41 @@ import asyncio
 import contextlib
 import errno
 import os
-from asyncio.subprocess import DEVNULL, PIPE
-from typing import TYPE_CHECKING, TypeVar
+from typing import TYPE_CHECKING
 
 import msgspec
 
-from cluster.ca.authority import new_key_and_request, request_for
-from cluster.ca.chain import is_signed_by
-from cluster.ca.credentials import Issued, NodeCredentials, belong_together
 from cluster.ca.credentials_file import CredentialsFile
 from cluster.ca.file_key import FileKey
-from cluster.ca.readmission import Application, check_successor
-from cluster.ca.renewal import has_clock_jumped, longest_delay_s, renewal_time, retry_delay_s
 from cluster.daemon.membership.state_archive import StateArchiver
 from cluster.daemon.membership.state_dir import Membership
 from cluster.daemon.roles.leave import DEMOTION_TIMEOUT_S, LEADER_TIMEOUT_S, request_demotion
+from cluster.daemon.roles.machine_shutdown import machine_is_stopping
+from cluster.daemon.roles.manager_calls import ManagerCalls
+from cluster.daemon.roles.node_certificate import NodeCertificate
 from cluster.daemon.roles.sudo_rule import switch_sudo_rule
 from cluster.daemon.roles.worker_role import RoleContext, WorkerRole
 from cluster.errors import ClusterError, FatalStorageError, NotLeader, Unavailable, lacks_files
-from cluster.model.nodes.certificate_expiry import RENEW_OR_SET_CLOCK, own_expiry
+from cluster.model.nodes.certificate_expiry import RENEW_OR_SET_CLOCK
 from cluster.model.nodes.generation import FIRST_RAFT_ID, generation_of
 from cluster.model.nodes.node import Node
 from cluster.rpc import methods
-from cluster.rpc.error_status import LeaderRedirect
-from cluster.rpc.messages import Empty, RenewCertificateRequest
-from cluster.rpc.methods import Method
+from cluster.rpc.messages import Empty
 from cluster.runtime.log import log
+from cluster.runtime.state_waits import wait_for_state
 from cluster.runtime.task_group import TaskGroup, errors_in
-from cluster.system.durable_files import lacks_room
 
 if TYPE_CHECKING:
     from cluster.daemon.roles.manager_role import ManagerRole
 
-Request = TypeVar("Request")
-Response = TypeVar("Response")
-
 FILE_KEY = "key"
-SYSTEMD_TIMEOUT_S = 40.0
-"""systemd is at its busiest during a shutdown. The node keeps working while it waits."""
-
 GOODBYE_TIMEOUT_S = 10.0
-"""For a machine that shuts down. Both waits must fit into `ending.STOP_LIMIT_S`."""
+"""For a machine that shuts down. With the wait for systemd, it must fit into
+`ending.STOP_LIMIT_S`."""
 
-RENEW_TIMEOUT_S = 10.0
+
 ROLE_RETRY_S = 1.0
 WORKER_RELEASE_S = 2.0  # how long a worker that leaves waits for the leader
-ROTATION_SPREAD_S = 0.5
-LOOK_AT_CLOCK_S = 1.0  # the clock may jump at any time, as when a suspended machine resumes
-FOLLOW_FASTER = 10.0  # a renewal for a new root CA is retried this many times faster
-POLL_INTERVAL_S = 0.05  # polling interval for the replicated state
 GIVES_WAY = "was a manager until the cluster was recreated without it, and looks for its managers"
 
 
@@ -79,28 +65,24 @@ class Member:
         self._context = context
         self._state_dir = state_dir = context.state_dir
         self._lock = lock = context.lock
-        self._clock = context.clock
-        self._rng = context.rng
         self._group: TaskGroup | None = None
         self._managing: asyncio.Task[None] | None = None
-        self._renewing = asyncio.Lock()  # one certificate at a time, each on top of the last
         self._is_superseded = asyncio.Event()
-        self._key_files = CredentialsFile(state_dir.certificates, lock)
-        credentials = self._key_files.load()
+        credentials = CredentialsFile(state_dir.certificates, lock).load()
         if credentials is None:
             raise FatalStorageError(
                 f"{state_dir.certificates}: the node's certificate is missing; restore only this"
                 f" file from a backup, or remove {state_dir.root} and join again"
             )
-        self._credentials: NodeCredentials = credentials
-        self._identity = credentials.identity  # parsing it for each request would be slow
         state_dir.tasks.mkdir(mode=0o700, parents=True, exist_ok=True)
-        self._file_key = FileKey(state_dir.tasks / FILE_KEY, lock)
-        self.worker = WorkerRole(
-            context, membership, credentials, self._file_key, self._beat_without_rpc
-        )
+        file_key = FileKey(state_dir.tasks / FILE_KEY, lock)
+        self.worker = WorkerRole(context, membership, credentials, file_key, self._beat_without_rpc)
         self.worker.session.is_bound = self._votes
-        self._archiver = StateArchiver(state_dir, self._clock)
+        self._calls = ManagerCalls(self.worker, membership.managers, context.rng)
+        self.certificate = NodeCertificate(
+            context, credentials, file_key, self.worker, self._calls, lambda: self.manager
+        )
+        self._archiver = StateArchiver(state_dir, context.clock)
         # last, as it locks the log on disk
         self.manager: ManagerRole | None = None
         if membership.role == "manager":
@@ -116,14 +98,14 @@ class Member:
         async with TaskGroup(is_vital=True) as group:
             self._group = group
             if self.manager is None and self._lock.exists:
-                await self._save_credentials()  # an interrupted demotion
+                await self.certificate.save()  # an interrupted demotion
                 await asyncio.to_thread(self._lock.complete)
             if self.manager is not None:
                 self._managing = group.create_task(self.manager.run(), name="manager")
             group.create_task(self.worker.run(), name="worker")
-            group.create_task(self._renew_certificates(), name="renewal")
+            group.create_task(self.certificate.renew_when_due(), name="renewal")
             group.create_task(self._follow_role(), name="role")
-            group.create_task(self._follow_roots(), name="roots")
+            group.create_task(self.certificate.follow_roots(), name="roots")
             group.create_task(self._step_down_when_superseded(), name="generation")
             group.create_task(
                 self._archiver.run(self._set_former_manager_note, lambda: self.membership),
@@ -155,8 +137,9 @@ class Member:
         if self.manager is not None:
             await self.manager.listening.wait()
             own_id = self.membership.node_id
-            while self.manager.store.view().node(own_id) is None:  # noqa: ASYNC110
-                await asyncio.sleep(POLL_INTERVAL_S)
+            await wait_for_state(
+                self.manager.store, lambda state: state.node(own_id) is not None, limit_s=None
+            )
             await self.manager.wait_leader()
             await self.manager.autolock.settled.wait()
         await self.worker.registered.wait()
@@ -174,7 +157,7 @@ class Member:
         timeout_s = DEMOTION_TIMEOUT_S if is_manager else WORKER_RELEASE_S
 
         async def ask(addr: str) -> None:
-            await self._ask(addr, methods.LEAVE, Empty(), timeout_s)
+            await self._calls.ask(addr, methods.LEAVE, Empty(), timeout_s)
 
         await request_demotion(self._leader_addr, ask, leader_timeout_s=leader_timeout_s)
 
@@ -184,7 +167,7 @@ class Member:
         if mine.managers == (mine.manager_addr,):
             return  # it has made the cluster itself
         with log.warning_on(ClusterError, event="the managers did not release this node"):
-            await self._ask_managers(methods.LEAVE, Empty(), timeout_s=DEMOTION_TIMEOUT_S)
+            await self._calls.ask_leader(methods.LEAVE, Empty(), timeout_s=DEMOTION_TIMEOUT_S)
 
     def _leader_addr(self) -> str:
         """The leader's host:port, "" if unknown; a new manager learns it from its session."""
@@ -198,8 +181,8 @@ class Member:
         manager = ManagerRole(
             self._context,
             self.membership,
-            self._credentials,
-            save_credentials=self._save_credentials,
+            self.certificate.credentials,
+            save_credentials=self.certificate.save,
             on_superseded=self._is_superseded.set,
         )
         for connect in manager.features.on_node:
@@ -211,14 +194,14 @@ class Member:
     @property
     def note(self) -> str:
         """What users should know about this node; it is shown after its name."""
-        if expiry := self.expiry:
+        if expiry := self.certificate.expiry:
             return f"{expiry}: {RENEW_OR_SET_CLOCK}"
         split = self.manager.rivals.note if self.manager is not None else ""
         return split or self.worker.session.note or self.worker.session.problem
 
     def _votes(self) -> bool:
         """Whether this node is a manager that will hear from Raft if it has to step down."""
-        if self.manager is None or self._identity.role != "manager":
+        if self.manager is None or self.certificate.role != "manager":
             return False
         voters = self.manager.raft.conf.voters
         return len(voters) > 1 and self.manager.raft.raft_id in voters
@@ -272,7 +255,7 @@ class Member:
     def _has_role(self, node: Node | None) -> bool:
         if node is None:
             return True
-        if node.role != self._identity.role:
+        if node.role != self.certificate.role:
             return False
         if node.role == "worker" or node.manager_status is None:
             return self.manager is None
@@ -289,9 +272,9 @@ class Member:
         if was_manager and self.worker.session.generation > generation_of(self.membership.raft_id):
             await self._stop_managing()
             await self._archiver.keep()
-        if node.role != self._identity.role or (was_manager and node.role == "manager"):
-            await self._renew()  # certificates from before a demotion are revoked
-        if node.role != self._identity.role:
+        if node.role != self.certificate.role or (was_manager and node.role == "manager"):
+            await self.certificate.renew()  # certificates from before a demotion are revoked
+        if node.role != self.certificate.role:
             raise Unavailable(
                 "the node's role changed again while its certificate was being renewed"
             )
@@ -322,15 +305,10 @@ class Member:
         if self._lock.exists:
             # The keys are unwrapped before the role changes, as nobody can unlock a worker.
             await asyncio.to_thread(self._lock.begin_disabling)
-            await self._save_credentials()
+            await self.certificate.save()
         await asyncio.to_thread(self._write_worker)
         if self._lock.exists:
             await asyncio.to_thread(self._lock.complete)
-
-    async def _save_credentials(self) -> None:
-        async with self._renewing:
-            await asyncio.to_thread(self._key_files.save, self._credentials)
-            await asyncio.to_thread(self._file_key.save)
 
     def _write_worker(self) -> None:
         """Store the role "worker", then archive or delete the manager's log and snapshots.
@@ -355,185 +333,6 @@ class Member:
         self.membership = msgspec.structs.replace(self.membership, role="manager", raft_id=raft_id)
         self._state_dir.save(self.membership)
 
-    # -- roots -------------------------------------------------------------------------------
-
-    async def _follow_roots(self) -> None:
-        """Trust the current root CA, and get a certificate from the CA that signs."""
-        failures = 0
-        while True:
-            await self.worker.roots_changed.wait()
-            self.worker.roots_changed.clear()
-            while not await self._adopt_wanted_roots():
-                if not failures:
-                    # spread the load: all nodes renew at the same time
-                    await asyncio.sleep(self._rng.uniform(0.0, ROTATION_SPREAD_S))
-                try:
-                    await self._renew()
-                    failures = 0
-                except ClusterError as error:
-                    failures += 1
-                    log.warning(
-                        "certificate renewal for the new root CA failed, retrying", error=str(error)
-                    )
-                    await asyncio.sleep(retry_delay_s(failures, self._rng) / FOLLOW_FASTER)
-
-    async def _adopt_wanted_roots(self) -> bool:
-        """Trust the root CA that the managers name; return False if a renewal is needed first."""
-        assert self.worker.wanted_roots is not None
-        root_pem, issuer_pem = self.worker.wanted_roots
-        async with self._renewing:
-            mine = self._credentials
-            wanted = msgspec.structs.replace(mine, root_ca_pem=root_pem)
-            if not is_signed_by(mine.certificate_pem, issuer_pem):
-                return False
-            if wanted != mine and belong_together(wanted):
-                await self._adopt(wanted)
-                log.info("root CA replaced", node=self.membership.node_id)
-            return True
-
-    # -- certificate -------------------------------------------------------------------------
-
-    async def _renew_certificates(self) -> None:
-        """Renew the certificate when it is due, or if a wrong clock has dated it ahead.
-
-        With a wrong clock, even a new certificate is due at once. So consecutive attempts are
-        spaced by a growing pause, whether they succeed or not.
-        """
-        attempts = 0
-        retry_s = 0.0
-        tried_at = self._clock.now()
-        mine = self._identity
-        due = renewal_time(mine, self._rng)
-        while True:
-            if mine != self._identity:
-                mine = self._identity
-                due = renewal_time(mine, self._rng)
-            now = self._clock.now()
-            if mine.not_before <= now < due:
-                attempts = 0
-                retry_s = 0.0
-                await asyncio.sleep(LOOK_AT_CLOCK_S)
-            elif self._clock.monotonic_s() < retry_s and not has_clock_jumped(tried_at, now):
-                await asyncio.sleep(LOOK_AT_CLOCK_S)
-            else:
-                attempts = 1 if has_clock_jumped(tried_at, now) else attempts + 1
-                tried_at = now
-                retry_s = self._clock.monotonic_s() + min(
-                    retry_delay_s(attempts, self._rng), longest_delay_s(mine)
-                )
-                try:
-                    await self._renew()
-                except ClusterError as error:
-                    log.warning(
-                        "certificate renewal failed, retrying", error=str(error), failures=attempts
-                    )
-                    self._tell_if_expired()
-
-    def _tell_if_expired(self) -> None:
-        if expiry := self.expiry:
-            log.error("the certificate has expired", problem=expiry, remedy=RENEW_OR_SET_CLOCK)
-
-    @property
-    def expiry(self) -> str:
-        """The words of `own_expiry` if the node's stored certificate has expired."""
-        return own_expiry(self._identity.not_after, self._clock.now())
-
-    def application(self) -> Application:
-        """Return what a manager needs to replace the expired certificate."""
-        return Application(
-            node=self.membership.node_id,
-            certificate=self._credentials.certificate_pem,
-            request=request_for(self._credentials.key_pem),
-        )
-
-    def use_provisional(self, certificate_pem: str) -> None:
-        """Let the manager take part in elections; the worker waits for a recorded certificate."""
-        fresh = msgspec.structs.replace(self._credentials, certificate_pem=certificate_pem)
-        check_successor(fresh, self._credentials, self._clock.now())
-        if self.manager is not None and self.expiry:
-            self.manager.clock.expect_renewals()
-            self.manager.replace_credentials(fresh)
-
-    async def replace_expired(self, certificate_pem: str, root_pem: str) -> None:
-        """Adopt a certificate that an administrator has brought, unless one has come meanwhile."""
-        async with self._renewing:
-            if not self.expiry:
-                return
-            fresh = msgspec.structs.replace(
-                self._credentials, certificate_pem=certificate_pem, root_ca_pem=root_pem
-            )
-            check_successor(fresh, self._credentials, self._clock.now())
-            await self._adopt(fresh)
-            log.info("expired certificate replaced", node=self.membership.node_id)
-
-    async def _renew(self) -> None:
-        async with self._renewing:
-            await self._check_room_for_certificate()
-            key_pem, csr_pem = new_key_and_request()
-            fresh = (await self._ask_for_certificate(csr_pem)).with_key(key_pem)
-            await self._adopt(fresh)
-            log.info("certificate renewed", node=self.membership.node_id, role=fresh.identity.role)
-
-    async def _check_room_for_certificate(self) -> None:
-        """Store the present certificate again, so that a full disk only postpones a renewal.
-
-        Certificates that are issued and never stored would push this one off the managers' list.
-        """
-        try:
-            await asyncio.to_thread(self._key_files.save, self._credentials)
-        except FatalStorageError as error:
-            if lacks_room(error):
-                raise Unavailable("the disk has no room for a new certificate") from error
-            raise
-
-    async def _adopt(self, fresh: NodeCredentials) -> None:
-        await asyncio.to_thread(self._key_files.save, fresh)
-        self._credentials = fresh
-        self._identity = fresh.identity
-        self.worker.replace_credentials(fresh)
-        if self.manager is not None:
-            self.manager.replace_credentials(fresh)
-
-    async def _ask_for_certificate(self, csr_pem: str) -> Issued:
-        """Ask the leader for a new certificate.
-
-        The leader itself calls its issuer directly. It could not connect to itself with an expired
-        certificate, as after the whole cluster was off for months.
-        """
-        if self.manager is not None and self.manager.store.is_leader:
-            return await self.manager.issuer.renew(self._identity, csr_pem)
-        request = RenewCertificateRequest(csr_pem=csr_pem)
-        return await self._ask_managers(
-            methods.RENEW_CERTIFICATE, request, timeout_s=RENEW_TIMEOUT_S
-        )
-
-    async def _ask_managers(
-        self, method: Method[Request, Response], request: Request, *, timeout_s: float
-    ) -> Response:
-        """Call one manager after the other; one that does not lead returns the leader's address."""
-        known = [manager.addr for manager in self.worker.agent.managers]
-        asked: list[str] = []
-        failure: ClusterError = Unavailable("no manager is known")
-        waiting = [*self._rng.sample(known, len(known)), *self.membership.managers]
-        while waiting:
-            addr = waiting.pop(0)
-            if addr in asked:
-                continue
-            asked.append(addr)
-            try:
-                return await self._ask(addr, method, request, timeout_s)
-            except Unavailable as error:
-                failure = error
-                if isinstance(error, LeaderRedirect) and error.leader_addr:
-                    waiting.insert(0, error.leader_addr)
-        raise failure
-
-    async def _ask(
-        self, addr: str, method: Method[Request, Response], request: Request, timeout_s: float
-    ) -> Response:
-        async with self.worker.connect(addr) as channel:
-            return await channel.call(method, request, timeout_s=timeout_s)
-
 
 async def until_ready(member: Member) -> None:
     """Wait until a member is ready, also while there is no leader.
@@ -557,29 +356,3 @@ async def end_of(member: Member) -> ClusterError:
             raise
         errors.append(Unavailable(f"{os.strerror(errno.EMFILE)}: allow more (LimitNOFILE=)"))
     return errors[0]
-
-
-async def machine_is_stopping() -> bool:
-    """Ask systemd whether the machine shuts down; False without systemd or a response.
-
-    Containers outlive a stackd that is stopped or upgraded, but not the machine. The signal is the
-    same for both.
-    """
-    try:
-        process = await asyncio.create_subprocess_exec(
-            "systemctl", "is-system-running", stdout=PIPE, stderr=DEVNULL
-        )
-    except OSError:
-        return False
-    try:
-        async with asyncio.timeout(SYSTEMD_TIMEOUT_S):
-            state, _ = await process.communicate()
-    except TimeoutError:
-        log.warning(
-            "systemd has not said whether the machine shuts down; assuming a restart of stackd",
-            waited_s=SYSTEMD_TIMEOUT_S,
-        )
-        process.kill()
-        await process.wait()
-        return False
-    return state.strip() == b"stopping"

@@ -5,8 +5,8 @@ from pathlib import Path
 import pytest
 
 from cluster.daemon.interpreter import ending
-from cluster.daemon.roles import member
-from cluster.daemon.roles.member import machine_is_stopping
+from cluster.daemon.roles import machine_shutdown, member
+from cluster.daemon.roles.machine_shutdown import machine_is_stopping
 from tests.support.captured_logs import captured_logs
 
 
@@ -38,7 +38,7 @@ async def test_a_hanging_systemd_is_not_awaited(
     tmp_path: Path, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     install_systemctl("exec sleep 600", tmp_path, monkeypatch)
-    monkeypatch.setattr(member, "SYSTEMD_TIMEOUT_S", 0.1)
+    monkeypatch.setattr(machine_shutdown, "SYSTEMD_TIMEOUT_S", 0.1)
     with captured_logs() as logs:
         assert not await machine_is_stopping()
     assert any("systemd has not said" in entry["event"] for entry in logs)
@@ -46,7 +46,7 @@ async def test_a_hanging_systemd_is_not_awaited(
 
 def test_the_waits_of_a_shutdown_end_before_the_process_is_killed() -> None:
     systemd_kills_after_s = 90
-    needed_s = member.SYSTEMD_TIMEOUT_S + member.GOODBYE_TIMEOUT_S + ending.LIMIT_S
+    needed_s = machine_shutdown.SYSTEMD_TIMEOUT_S + member.GOODBYE_TIMEOUT_S + ending.LIMIT_S
     assert needed_s <= ending.STOP_LIMIT_S < systemd_kills_after_s
 
 

@@ -51,7 +51,7 @@ class FailingMember:
             agent=SimpleNamespace(managers=()), session=SimpleNamespace(is_open=False)
         )
         self.note = ""
-        self.expiry = ""
+        self.certificate = SimpleNamespace(expiry="")
 
     async def run(self) -> None:
         if self.number == 1:
