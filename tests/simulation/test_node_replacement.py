@@ -14,7 +14,7 @@ import pytest
 from msgspec.structs import replace
 
 from cluster.model.nodes.node import Node
-from stack.cli.nodes import node_hosts
+from stack.cli.nodes import node_add
 from stack.console.command_context import api_client
 from stack.engine.client import EngineClient
 from stack.hosts.adding import Addition
@@ -113,8 +113,8 @@ def site(monkeypatch: pytest.MonkeyPatch) -> Iterator[Site]:
     cluster = DataCluster(dict.fromkeys(("h1", "h2", "h4", "h3"), 0.3))
     with cluster.running():
         made = Site(cluster)
-        monkeypatch.setattr(node_hosts, "Addition", partial(SimulatedAddition, made))
-        monkeypatch.setattr(node_hosts, "connect_to_cluster", api_client)
+        monkeypatch.setattr(node_add, "Addition", partial(SimulatedAddition, made))
+        monkeypatch.setattr(node_add, "connect_to_cluster", api_client)
         yield made
         assert not cluster.errors
 

@@ -1,6 +1,6 @@
 """``stack cluster``: initialize, join, leave and inspect a cluster.
 
-`stack.cli.nodes.cluster_keys`, `cluster_renew`, `node_hosts`, `stack.features.doctor` and
+`stack.cli.nodes.cluster_keys`, `cluster_renew`, `cluster_upgrade`, `stack.features.doctor` and
 `stack.features.logs` have the other commands.
 """
 
@@ -21,7 +21,7 @@ from stack.cli.nodes.cluster_keys import (
     unlock_key,
 )
 from stack.cli.nodes.cluster_renew import renew
-from stack.cli.nodes.node_hosts import upgrade
+from stack.cli.nodes.cluster_upgrade import upgrade
 from stack.console.command_context import api_client, context_of, given_host, pass_client
 from stack.console.confirmation import confirm, yes_option
 from stack.console.files import read_text

@@ -48,10 +48,10 @@ _COLUMNS = {
 
 
 _OVER_SSH: Final = {
-    "add": "cli.nodes.node_hosts:add",
-    "close-ports": "cli.nodes.node_hosts:close_ports",
+    "add": "cli.nodes.node_add:add",
+    "close-ports": "cli.nodes.node_uninstall:close_ports",
     "reboot": "cli.nodes.node_reboot:reboot",
-    "uninstall": "cli.nodes.node_hosts:uninstall",
+    "uninstall": "cli.nodes.node_uninstall:uninstall",
 }
 
 

@@ -9,7 +9,7 @@ from typing import Any
 
 import pytest
 
-from stack.cli.nodes.node_hosts import _check_release
+from stack.cli.nodes.cluster_upgrade import _check_release
 from stack.errors import StackError
 from stack.hosts import restarts, upgrade
 from stack.hosts.fleet import Fleet
