@@ -112,11 +112,6 @@ class MessageScanner:
         """Whether the last message is complete; bytes of a next one may have arrived."""
         return self._state is _State.HEAD
 
-    @property
-    def held_bytes(self) -> int:
-        """Length of what has arrived of an incomplete head or line."""
-        return len(self._buffer)
-
     def feed(self, data: bytes) -> Iterator[Head | bytes]:
         """Add bytes, and iterate over the heads and the chunks of bodies that are complete.
 
