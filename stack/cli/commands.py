@@ -56,6 +56,10 @@ SECTIONS = {
         "backup": Entry(
             "features.backups.commands:backup", "Back up and restore volumes and the cluster."
         ),
+        "cluster": Entry(
+            "cli.nodes.cluster:cluster",
+            "Check ('cluster doctor'), upgrade and configure the cluster.",
+        ),
         "node": Entry("cli.nodes.node:node", "Add, list, reboot and remove servers."),
         "dashboard": Entry("cli.access.ui:ui", "Open the dashboard in a browser."),
     },
@@ -94,7 +98,6 @@ SECTIONS = {
         ),
     },
     "Cluster": {
-        "cluster": Entry("cli.nodes.cluster:cluster", "Check, upgrade and configure the cluster."),
         "proxy": Entry("features.proxy.commands:proxy", "Manage the built-in HTTPS reverse proxy."),
         "volume": Entry("features.volumes.commands:volume", "List, move, save and remove volumes."),
         "secret": Entry("cli.objects.secrets_and_configs:secret", "Manage secrets."),
@@ -124,8 +127,8 @@ SECTIONS = {
 }
 """The commands as ``stack --help`` groups them, by the titles of the sections.
 
-The first section has the dozen commands of a normal week. Programs that read the help look for its
-title.
+The first section has the commands of a normal week. Programs that read the help look for its title,
+and take the first word of each row as a command.
 """
 
 SECOND_SPELLINGS = {

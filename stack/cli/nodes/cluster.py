@@ -55,7 +55,7 @@ _FORCE_QUESTION = (
 
 @click.group(commands=[ca, doctor, encryption, lock, unlock, unlock_key, renew, upgrade])
 def cluster() -> None:
-    """Check, upgrade and configure the cluster.
+    """Check ('cluster doctor'), upgrade and configure the cluster.
 
     'stack node add' creates a cluster over SSH. Without SSH, run 'stackd install' as root on each
     host, then 'stack cluster init' on the first, and the command that it prints on the others.

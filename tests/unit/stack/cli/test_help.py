@@ -11,6 +11,7 @@ from tests.support.command_reference import all_commands
 
 COMMANDS = {context.command_path: context for context in all_commands()}
 COLUMNS = 80
+MAX_FIRST_COMMANDS = 13
 MAX_UNGROUPED_OPTIONS = 10
 MAX_FIRST_OPTIONS = 8
 
@@ -33,13 +34,19 @@ def option_rows(path: str) -> list[list[str]]:
     return [rows for rows in rows_of(path).values() if rows[0].startswith("-")]
 
 
-def test_the_help_of_stack_begins_with_a_dozen_commands() -> None:
+def test_the_help_of_stack_begins_with_few_commands() -> None:
     sections = list(rows_of("stack").values())
     assert sections[0][0] == "deploy"
-    assert len(sections[0]) == 12
+    assert len(sections[0]) <= MAX_FIRST_COMMANDS
     root = COMMANDS["stack"]
     names = root.command.list_commands(root)
     assert [row for rows in sections for row in rows][: len(names)] == names
+
+
+def test_the_first_dozen_commands_lead_to_the_doctor() -> None:
+    dozen = help_of("stack").partition("\nCommands:\n")[2].splitlines()[:12]
+    assert [row.split()[0] for row in dozen if "'cluster doctor'" in row] == ["cluster"]
+    assert "doctor" in rows_of("stack cluster")["Commands"]
 
 
 def test_many_options_are_grouped_and_few_come_first() -> None:
