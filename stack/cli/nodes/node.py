@@ -197,15 +197,23 @@ def update(
     added: tuple[str, ...],
     removed: tuple[str, ...],
 ) -> None:
-    """Change a node's availability and labels."""
+    """Change a node's availability and labels.
+
+    Unlike 'stack node drain', --availability drain moves no data.
+    """
     if not (availability or added or removed):
         raise UsageError("nothing to change: use --availability, --label-add or --label-rm")
 
+    warnings: list[str] = []
     if availability == "drain":
-        print_warnings(front_warnings(client, _find(client, name)["ID"]))
+        drained = _find(client, name)
+        print_warnings(front_warnings(client, drained["ID"]))
+        # The warnings are collected first, because a drain gives up some volumes at once.
+        warnings = list(_drain_warnings(data_on(client, [drained])))
     members = {"Availability": availability} if availability else {}
     _update_node(client, name, pairs("--label-add", added), removed, **members)
     say(name)
+    print_warnings(warnings)
 
 
 @node.command("promote")

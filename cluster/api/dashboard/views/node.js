@@ -133,7 +133,7 @@ function Actions({ node, running }) {
 const drain = (node, running) =>
   change({
     title: `Drain ${node.name}?`,
-    text: `${running ? `Its ${count(running, "task")} stop here and start on other nodes.` : "It gets no tasks until it is activated."} Volumes stay: services whose data is here wait. 'stack node drain --move-volumes' moves them too.`,
+    text: `${running ? `Its ${count(running, "task")} stop here and start on other nodes.` : "It gets no tasks until it is activated."} Volumes stay: services whose data is here wait, or may start empty if it is only in anonymous volumes. 'stack node drain --move-volumes' moves them too.`,
     button: "Drain",
     isDangerous: true,
     run: () => updateSpec(node, { Availability: "drain" }),

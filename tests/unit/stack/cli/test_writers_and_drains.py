@@ -4,11 +4,16 @@ from __future__ import annotations
 
 from typing import Any
 
+import pytest
+
 from tests.unit.stack.cli.command_line import Cli
 from tests.unit.stack.cli.volume_api import Volumes, volume
 
 
-def test_a_drain_names_the_anonymous_data_that_stays_and_not_what_is_made_anew(cli: Cli) -> None:
+@pytest.mark.parametrize("command", ["node drain", "node update --availability drain"])
+def test_a_drain_names_the_anonymous_data_that_stays_and_not_what_is_made_anew(
+    cli: Cli, command: str
+) -> None:
     here = {"NodeID": cli.engine.nodes[0]["ID"]}
     volumes = Volumes(cli)
     volumes.listed = [
@@ -22,7 +27,7 @@ def test_a_drain_names_the_anonymous_data_that_stays_and_not_what_is_made_anew(c
         return volumes.answer(method, path, query, body)
 
     cli.engine.answer = answer  # type: ignore[method-assign]
-    cli("node", "drain", "alpha")
+    assert cli(*command.split(), "alpha") == "alpha\n"
     (warning,) = cli.err.splitlines()
     assert "db starts on another node without the data in its anonymous volume db.1-data" in warning
 
