@@ -8,6 +8,12 @@ export const bytes = (count) => scaled(count, 1000, ["B", "kB", "MB", "GB", "TB"
 // The load of nodes and tasks, in units of 1024 as `stack top` shows memory and disks: "39.4 MiB".
 export const binaryBytes = (count) => scaled(count, 1024, ["B", "KiB", "MiB", "GiB", "TiB"]);
 
+// A size that stands before its total needs no unit if both have the same: "8.31" of "70.6 GiB".
+export function binaryBytesOf(part, whole) {
+  const [number, unit] = binaryBytes(part).split(" ");
+  return binaryBytes(whole).endsWith(` ${unit}`) ? number : binaryBytes(part);
+}
+
 function scaled(count, base, [unit, ...larger]) {
   if (count === null || count === undefined) return "–";
   if (count >= 999.5 && larger.length) return scaled(count / base, base, larger);

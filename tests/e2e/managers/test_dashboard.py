@@ -220,6 +220,22 @@ def test_nothing_is_clipped_on_a_phone(shop: Shop) -> None:
         assert view.watched.clipped()
 
 
+def test_a_long_task_name_wraps_beside_its_dot(view: View) -> None:
+    view.go("", "shop_web.1")
+    indents_of_lines = """cell => {
+      cell.style.width = "50px";
+      const name = document.createRange();
+      name.selectNode(cell.lastChild);
+      const dotEnd = cell.firstChild.getBoundingClientRect().right;
+      const indents = [...name.getClientRects()].map((line) => line.left - dotEnd);
+      cell.style.width = "";
+      return indents;
+    }"""
+    indents = view.watched.page.locator(".named .cell").first.evaluate(indents_of_lines)
+    assert len(indents) > 1
+    assert min(indents) > 0
+
+
 def visit_all(shop: Shop, view: View) -> None:
     group, web = shop.group, shop.service("shop_web")
     view.go("", "Overview", "shop_broken", MARKUP)
@@ -287,7 +303,7 @@ def test_a_failed_update_shows_its_reason_and_the_way_back(shop: Shop) -> None:
             assert ["Roll back to this" in one for one in heads] == [False, True, False, True]
             assert "rolled back" in heads[1]
 
-            view.see("Last error")
+            view.see("Last error: its program exited with code 3 · ")
             view.watched.page.clock.set_system_time(
                 view.watched.page.evaluate("Date.now()") / 1000 + 900
             )

@@ -18,7 +18,7 @@ import {
   useState,
   Waiting,
 } from "../components.js";
-import { binaryBytes, cores, count, percent, since } from "../format.js";
+import { binaryBytes, binaryBytesOf, cores, count, percent, since } from "../format.js";
 import { conditionOf, findProblems } from "../problems.js";
 import { taskName } from "../shape.js";
 import { useLive } from "../store.js";
@@ -79,7 +79,7 @@ function Vitals({ nodes, services, tasks, usage }) {
       samples.length > 0 &&
       html`
       <${Vital} title="CPU" value=${sum("CpuCores").toFixed(1)} of=${`${sum("Cores")} cores`} part=${sum("CpuCores")} whole=${sum("Cores")} />
-      <${Vital} title="Memory" value=${binaryBytes(sum("MemoryBytes"))} of=${binaryBytes(sum("MemoryTotalBytes"))} part=${sum("MemoryBytes")} whole=${sum("MemoryTotalBytes")} />
+      <${Vital} title="Memory" value=${binaryBytesOf(sum("MemoryBytes"), sum("MemoryTotalBytes"))} of=${binaryBytes(sum("MemoryTotalBytes"))} part=${sum("MemoryBytes")} whole=${sum("MemoryTotalBytes")} />
       <${Vital} title="Fullest disk" value=${`${Math.round(share(fullest) * 100)} %`} note=${fullest.Hostname} part=${fullest.DiskBytes} whole=${fullest.DiskTotalBytes} />
     `
     }

@@ -145,7 +145,7 @@ export function LastError({ task, nodes, isDown }) {
       ${isDown && html`<b>The service is down. </b>`}
       <span class="muted">${isStarting ? "Starting: " : hasFailed(task) ? "Last error: " : "Waiting: "}</span>
       <span class=${isStarting ? "" : "error-text"}>${task.error || task.message}</span>
-      <span class="muted small"> ${hasFailed(task) ? "" : "for "}<${Ago} time=${task.at} suffix=${hasFailed(task) ? " ago" : ""} />${node && ` on ${node}`}</span>
+      <span class="muted small"> · ${hasFailed(task) ? "" : "for "}<${Ago} time=${task.at} suffix=${hasFailed(task) ? " ago" : ""} />${node && ` on ${node}`}</span>
     </p>
     <${NextStep} text=${task.next} />
     <${LastLines} task=${task} nodes=${nodes} />`;

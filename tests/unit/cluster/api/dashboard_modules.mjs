@@ -14,7 +14,7 @@ const { differencesOf, revisionChanges, revisionOutcomes, revisionToReturnTo } =
 const { KEPT, partsOf, readLog, withLines } = await load("log_lines");
 const { linkOf } = await load("links");
 const { conditionOf, findProblems, volumesWithoutBackups } = await load("problems");
-const { binaryBytes, bytes, since, userName } = await load("format");
+const { binaryBytes, binaryBytesOf, bytes, since, userName } = await load("format");
 const { findRoute } = await load("routes");
 const { domainsOf, makeList, nodeOf, presentTasks, serviceOf, taskName, taskOf, usageOf, withNames } = await load("shape");
 
@@ -317,6 +317,12 @@ test("the history knows the revisions that have failed or were rolled back", () 
 test("sizes are those of the command line", () => {
   assert.deepEqual([0, 999_600, 41_300_000].map(bytes), ["0 B", "1 MB", "41.3 MB"]);
   assert.equal(binaryBytes(512 << 20), "512 MiB");
+});
+
+test("a size before its total has a unit only if that differs", () => {
+  assert.equal(binaryBytesOf(1536 << 20, 2 ** 32), "1.5");
+  assert.equal(binaryBytesOf(512 << 20, 2 ** 32), "512 MiB");
+  assert.equal(binaryBytesOf(512, 2 ** 32), "512 B");
 });
 
 test("a domain without a good certificate or without the proxy needs attention", () => {
