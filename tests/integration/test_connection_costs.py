@@ -1,7 +1,7 @@
 """An unauthenticated client costs little memory on every port, whatever it sends.
 
 The servers run in a process of their own (`tests.support.open_ports`). With ``-s`` the test prints
-the measurements that docs/reference/security.md rounds.
+the measurements that docs/design/api.md rounds.
 """
 
 from __future__ import annotations
