@@ -1,9 +1,10 @@
 """`scripts/soak upgrade`: a site of the last release is upgraded as the manual says, while in use.
 
 The client of that release sets up three hosts with systemd, the reverse proxy, PostgreSQL with
-backups, and a service that mounts a SQLite file. This checkout's client then takes the steps of
-docs/reference/upgrade.md, which must replace no container of the site. All the while, a laptop
-requests the domain over HTTPS through each node, and writes rows over one connection. Needs root.
+backups, a service that mounts a SQLite file, and a preview of all that. This checkout's client then
+takes the steps of docs/reference/upgrade.md, which must restart no container of the site. After
+that, a pipeline deploys with the earlier client and token. All the while, a laptop requests both
+domains over HTTPS through each node, and writes rows over one connection. Needs root.
 """
 
 from __future__ import annotations
@@ -19,7 +20,7 @@ from collections import Counter
 from collections.abc import Callable, Iterator
 from concurrent.futures import ThreadPoolExecutor
 from contextlib import contextmanager
-from itertools import cycle
+from itertools import cycle, product
 from pathlib import Path
 
 from tools.lab.cluster import wait_for
@@ -38,6 +39,8 @@ HOSTS = (1, 2, 3)
 NOTES_HOST = 1
 NOTE = "first"
 DOMAIN = "shop.test"
+PREVIEW = "shop-pr-1"
+DOMAINS = (DOMAIN, f"{PREVIEW}.{DOMAIN}")
 PAUSE_S = 0.1
 """Between two requests, and between two rows."""
 NO_REGISTRY = "--resolve-image never"
@@ -64,6 +67,8 @@ PROJECT = {
     "volumes": {"data": {"x-stack": {"backups": 1, "every": "1m"}}},
 }
 CONTAINERS = "docker ps -q --no-trunc --filter name=shop_"
+OF_ALL_SERVICES = "label=com.docker.swarm.service.name"
+OF_SITE_AND_PREVIEW = "name=^shop"
 
 
 class Site:
@@ -73,6 +78,8 @@ class Site:
         self.hosts = hosts
         self.directory = hosts.home / "shop"
         self.addresses = [hosts.lab.host(host).address for host in HOSTS]
+        self.old_client = f"{tool(f'stackyard-{LAST_RELEASE}')}/.venv/bin/stack"
+        self.token_file = hosts.home / "token"
 
     def set_up(self) -> None:
         """Install the last release with its own client, and deploy the site."""
@@ -89,16 +96,20 @@ class Site:
             self.hosts.run(host, f"docker load -qi {ROOT}/.lab/images/guestbook.tar")
         made = run(
             "openssl", "req", "-x509", "-newkey", "rsa:2048", "-nodes", "-days", "90",
-            "-subj", "/CN=shop", "-addext", f"subjectAltName=DNS:{DOMAIN}", "-keyout", "-",
+            "-subj", "/CN=shop", "-addext", f"subjectAltName=DNS:{DOMAIN},DNS:*.{DOMAIN}",
+            "-keyout", "-",
         )  # fmt: skip
         (self.directory / "site.pem").write_text(made.stdout)
-        old = f"{tool(f'stackyard-{LAST_RELEASE}')}/.venv/bin/stack"
+        old = self.old_client
         self.type(
             f"{old} node add --package {release_archive(LAST_RELEASE)} root@h1 root@h2 root@h3"
         )
         self.type(f"{old} proxy up --image {IMAGE} {NO_REGISTRY} --certificate site.pem")
         self.type(f"{old} deploy {NO_REGISTRY}")
-        wait_for("the domain", lambda: all(self.get(one) == "hello" for one in self.addresses))
+        self.type(f"{old} deploy {NO_REGISTRY} --preview {PREVIEW}")
+        create_token = f"{old} token create ci --stack shop --remote -c compose.yaml"
+        self.type(f"({create_token} >{self.token_file})")
+        wait_for("the domains", lambda: all(self.get(*way) == "hello" for way in self.ways()))
         wait_for("PostgreSQL", lambda: self.sql("create table items (id int primary key)"))
         wait_for("the note", lambda: self.notes(added=NOTE))
         self.type(f"{old} backup run shop_data")
@@ -114,11 +125,15 @@ class Site:
             raise LabError(f"{command} ended with exit code {done.returncode}")
         return done.stdout
 
-    def get(self, address: str) -> str:
-        """Return the domain's page through a node, or curl's error."""
+    def ways(self) -> list[tuple[str, str]]:
+        """Return each node's address with each domain."""
+        return list(product(self.addresses, DOMAINS))
+
+    def get(self, address: str, domain: str, page: str = "") -> str:
+        """Return a domain's page through a node, or curl's error."""
         done = self.hosts.on_laptop(
             "curl", "-sS", "-m", "30", "--noproxy", "*", "--cacert", str(self.directory / "site.pem"),
-            "--connect-to", f"::{address}:", f"https://{DOMAIN}/",
+            "--connect-to", f"::{address}:", f"https://{domain}/{page}",
         )  # fmt: skip
         return done.stdout + done.stderr
 
@@ -143,9 +158,13 @@ class Site:
             request = f"wget -qO- --post-data= {sqlite_notes.ADDRESS}/{added}"
         return self.hosts.run(NOTES_HOST, f"docker exec $({CONTAINERS}notes) {request}").split()
 
-    def containers(self) -> list[list[str]]:
-        """Return the IDs of the site's containers on each host."""
-        return [sorted(self.hosts.run(host, CONTAINERS).split()) for host in HOSTS]
+    def containers(self, selection: str) -> list[str]:
+        """Return the name and the start time of each container that a filter of Docker selects."""
+        command = (
+            f"docker ps -q --filter {selection}"
+            " | xargs -r docker inspect -f '{{.Name}}@{{.State.StartedAt}}'"
+        )
+        return sorted(line for host in HOSTS for line in self.hosts.run(host, command).split())
 
     def address_beside_database(self) -> str:
         """Return a node from which the way to the database leads over the cluster's network."""
@@ -154,11 +173,11 @@ class Site:
 
 
 def visit(site: Site, is_over: Callable[[], bool]) -> Counter[str]:
-    """Request the domain through the nodes in turn, and count the answers."""
+    """Request the domains through the nodes in turn, and count the answers."""
     answers: Counter[str] = Counter()
-    addresses = cycle(site.addresses)
+    ways = cycle(site.ways())
     while not is_over():
-        answers[site.get(next(addresses))] += 1
+        answers[site.get(*next(ways))] += 1
     return answers
 
 
@@ -199,12 +218,26 @@ def in_use(site: Site) -> Iterator[None]:
 
 
 @contextmanager
-def same_containers(site: Site) -> Iterator[None]:
-    """Fail if a container of the site is replaced while the context lasts."""
-    containers = site.containers()
+def same_containers(site: Site, selection: str) -> Iterator[None]:
+    """Fail if a selected container is restarted or replaced while the context lasts."""
+    before = site.containers(selection)
     yield
-    if site.containers() != containers:
-        raise LabError(f"containers were replaced: {containers} are now {site.containers()}")
+    after = site.containers(selection)
+    if not before or after != before:
+        raise LabError(f"containers were restarted: {before} are now {after}")
+    print(f"all {len(before)} containers have kept running")
+
+
+def deploy_from_pipeline(site: Site) -> None:
+    """Release a new page as a pipeline does that has pinned the last release's client."""
+    (site.directory / "site/news.html").write_text("news")
+    home = site.hosts.home / "pipeline"  # without the administrator's saved cluster and SSH key
+    home.mkdir()
+    client = f'HOME={home} STACK_TOKEN="$(cat {site.token_file})" {site.old_client}'
+    site.type(f"{client} deploy {NO_REGISTRY} --atomic --protect-data shop")
+    pages = {site.get(address, DOMAIN, "news.html") for address in site.addresses}
+    if pages != {"news"}:
+        raise LabError(f"the pipeline's release is not served: {pages}")
 
 
 def upgrade(site: Site) -> None:
@@ -212,16 +245,17 @@ def upgrade(site: Site) -> None:
     new = Path(sys.executable).with_name("stack")
     package = release_archive()
     with in_use(site):
-        with same_containers(site):
+        with same_containers(site, OF_ALL_SERVICES):
             began = time.monotonic()
             site.type(f"{new} cluster upgrade --package {package}")
             print(f"the upgrade took {time.monotonic() - began:.0f} s")
+        with same_containers(site, OF_SITE_AND_PREVIEW):
             site.type(f"{new} proxy up {NO_REGISTRY}")
-        with same_containers(site):
             site.type(f"{new} image prune --yes")
             site.type(f"{new} diff {NO_REGISTRY}")
             site.type(f"{new} deploy {NO_REGISTRY}")
             site.type(f"{new} cluster doctor")
+        deploy_from_pipeline(site)
     if site.notes() != [NOTE]:
         raise LabError("the SQLite file has lost its note")
     nodes = json.loads(site.type(f"{new} node ls --format json"))
