@@ -39,6 +39,14 @@ services:
   agent: {<<: *app, network_mode: host, deploy: {mode: global}}
 volumes: {files: }
 """
+ARCHIVE = """
+name: archive
+x-app: &app {image: "office-app:1", init: true, command: sleep 100000}
+services:
+  agent: {<<: *app, volumes: [seen:/rows], deploy: {mode: global}}
+  report: {<<: *app, volumes: [reports:/rows], x-stack: {schedule: "0 3 29 2 *"}}
+volumes: {seen: , reports: }
+"""
 PLACES = {
     "db": "/data/rows /uploads/rows /cache/rows /notes.txt",
     "shard": "/shard/rows",
@@ -169,6 +177,30 @@ def test_the_printed_ways_out_of_data_that_cannot_move_work(office: Office) -> N
     assert annex.running_under_compose() == {"web", "agent"}
     assert annex.run("docker compose exec -T web cat /files/first").strip() == "written"
     annex.run("docker compose up -d ledger; docker compose --profile manual down")
+
+
+def test_no_prune_takes_the_volumes_of_a_project_without_containers(office: Office) -> None:
+    """Each node had its own volume `seen`, and Compose creates `reports` only later."""
+    servers = office.servers
+    archive = ComposeProject(servers, "archive", "/srv/compose/archive")
+    file = servers.hosts.home / "archive.yaml"
+    file.write_text(ARCHIVE)
+    servers.stack("deploy", "--stable", "0", "-c", str(file))
+    archive.migrate("--to-compose")
+    for service in ("agent", "report"):
+        archive.run(f"docker compose run --rm -T {service} sh -c 'echo kept >/rows/first'")
+    archive.run("docker compose --profile manual down; docker volume create spare")
+
+    # A rollback could use the volumes for a day, or until the stack's name is deployed again.
+    file.write_text('{name: archive, services: {idle: {image: "office-app:1", scale: 0}}}')
+    servers.stack("deploy", "--detach", "-c", str(file))
+    wait_for("the node's report", lambda: "spare" in servers.stack("volume", "ls", "-q").split())
+    assert "spare on h1" in servers.type("stack volume prune --all --yes").splitlines()
+    servers.stack("rm", "archive")
+
+    for service in ("agent", "report"):
+        assert archive.run(f"docker compose run --rm -T {service} cat /rows/first") == "kept\n"
+    archive.run("docker compose --profile manual down")
 
 
 def test_compose_gets_the_data_secrets_and_host_names_and_needs_no_stackyard(

@@ -7,6 +7,7 @@ from collections.abc import Iterable, Sequence
 from pathlib import Path
 from typing import Final
 
+import yaml
 from msgspec.structs import replace
 
 from stack.compose.yaml_output import write_yaml
@@ -38,6 +39,16 @@ def write_project(plan: StackPlan, project: Project) -> None:
     for name, content in {COMPOSE_FILE: text, **project.files}.items():
         write_private(str(directory / name), content.encode())
     add_mount_points(plan, project.compose)
+
+
+def volume_names(directory: str) -> set[str]:
+    """Return the volumes that a written project declares; none if a user has taken it away."""
+    try:
+        text = (Path(directory) / COMPOSE_FILE).read_text()
+    except FileNotFoundError:
+        return set()
+    declared = yaml.safe_load(text).get("volumes") or {}
+    return {volume["name"] for volume in declared.values() if volume and "name" in volume}
 
 
 def create_network(engine: Connection, plans: Sequence[StackPlan], network: Network) -> None:

@@ -316,4 +316,20 @@ def _leave(server: Server, clients: Clients, departure: Departure) -> None:
     shared_networks.remove_networks(server.client, departure.networks)
     for stack, client in clients.items():
         remove_returned(client, server.engine, stack, departure.returned.get(stack, ()))
+    _keep_volumes(server, departure)
     record.remove(departure)
+
+
+def _keep_volumes(server: Server, departure: Departure) -> None:
+    """Record the server as the home of the projects' volumes, so that no prune takes them.
+
+    No service of the cluster uses them any more. A volume that each node had for itself, or that
+    Compose creates, has no home yet. The others must keep theirs, which knows of their backups.
+    """
+    node_id = server.node_id()
+    listed = server.client.volumes()["Volumes"]
+    homes = (one for one in listed if one["Use"] == "data" or "IsHome" in one)
+    at_home = {one["Name"] for one in homes if one["NodeID"] == node_id}
+    for directory in departure.directories.values():
+        for name in sorted(compose_project.volume_names(directory) - at_home):
+            server.client.use_volume(name, node_id)
