@@ -56,7 +56,8 @@ def ended_backups(
         stack = stack_of(old[0].service.spec.labels)
         own = [mounted for mounted in new if stack_of(mounted.service.spec.labels) == stack]
         missing = []
-        if own and not (ends_on_nodes and any(_says_none(one, declined) for one in own)):
+        is_declined = any(_says_none(one, old, declined) for one in own)
+        if own and not (ends_on_nodes and is_declined):
             if ends_on_nodes:
                 missing.append("backups: 0")
             if ends_offsite and not any(mounted.policy.offsite is False for mounted in own):
@@ -97,14 +98,17 @@ def _follows_dump(mounted: _Mounted) -> bool:
     return any(policy.is_wanted and policy.dump for policy in policies)
 
 
-def _says_none(mounted: _Mounted, declined: Declined) -> bool:
+def _says_none(mounted: _Mounted, former: Sequence[_Mounted], declined: Declined) -> bool:
     """Whether the files say ``backups: 0`` for a volume; an anonymous one follows the named ones.
 
-    Clients before 0.7.0 do not tell. But if they send the stack's block, or the volume's other
-    keys, they have read the place where backups are asked for.
+    Clients before 0.7.0 do not tell, and their ``backups: 0`` must keep working. So they are
+    believed, unless the stack's block has gone and the volume has no keys of its own: that is what
+    a client sends which has not read the block.
     """
     spec = mounted.service.spec
     if declined is None:
-        return DEFAULTS_LABEL in spec.labels or mounted.policy.offsite is not None
+        had_block = any(DEFAULTS_LABEL in one.service.spec.labels for one in former)
+        has_lost_block = had_block and DEFAULTS_LABEL not in spec.labels
+        return not has_lost_block or mounted.policy.offsite is not None
     mounts = mounts_of(spec.task_template) if mounted.use.is_anonymous else (mounted.use.mount,)
     return ALL_VOLUMES in declined or any(mount.source in declined for mount in mounts)

@@ -43,6 +43,18 @@ def test_the_managers_name_what_an_earlier_client_removes(cluster: Cluster) -> N
         project.describe(services, volumes={"data": {"x-stack": {"backups": 0}}})
         assert NO_BACKUPS in deploy(LAST_RELEASE, CAREFUL)
 
+        project.describe(services, volumes={"data": {}})
+        project.deploy()
+        without_block = "--protect-data -c compose.yaml"
+        assert "write `backups: 0, offsite: false`" in deploy(LAST_RELEASE, without_block, code=1)
+        project.describe(services, volumes={"data": {"x-stack": {"backups": 0, "offsite": False}}})
+        assert NO_BACKUPS in deploy(LAST_RELEASE, without_block)
+
+        project.describe(services, volumes={"data": {"x-stack": {"backups": 1}}})
+        deploy(LAST_RELEASE, without_block)
+        project.describe(services, volumes={"data": {"x-stack": {"backups": 0}}})
+        assert NO_BACKUPS in deploy(LAST_RELEASE, without_block)
+
 
 def test_the_mount_of_a_path_can_end_its_backups(cluster: Cluster) -> None:
     def describe(**keys: int) -> None:

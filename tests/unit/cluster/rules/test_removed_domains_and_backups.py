@@ -112,6 +112,27 @@ async def test_only_the_files_own_words_end_backups(shop, volume, block, kind, m
     assert (f"write `{missing}`" in said) == bool(missing)
 
 
+@pytest.mark.parametrize(
+    ("former_file", "file", "is_refused"),
+    [
+        (project("backups: 1"), project("backups: 0"), False),
+        (project(BOTH), project("backups: 0"), False),
+        (project(block="backups: 1"), project("backups: 0", "backups: 1"), False),
+        (project(block="backups: 1"), project(block="backups: 0, offsite: false"), False),
+        (project(block="backups: 1"), project(), True),
+    ],
+)
+async def test_an_earlier_client_is_refused_only_if_it_drops_the_block(
+    shop, former_file, file, is_refused
+) -> None:
+    await shop(*DEPLOY, file=former_file)
+    former = list(shop.state.services)
+    await shop(*DEPLOY, file=file)
+    warnings = removals_of_deployment(former, shop.state, (), declined=None)
+    assert NO_BACKUPS in warnings.texts[0]
+    assert bool(warnings.about_data) == is_refused
+
+
 async def test_a_volume_with_only_offsite_backups_keeps_them(shop: Shop) -> None:
     await shop(*CAREFUL, file=project("backups: 0", BOTH))
     assert "write `offsite: false`" in await shop(*CAREFUL, file=project("backups: 0"), code=1)
