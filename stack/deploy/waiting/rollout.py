@@ -6,13 +6,13 @@ while it is rolled back.
 
 from collections.abc import Callable, Collection
 
-from stack.deploy.events import AnyEvent, WarningEvent
+from stack.deploy.events import AnyEvent, FailureEvent, WarningEvent
 from stack.deploy.poller import INTERVAL_S, Poller
 from stack.deploy.waiting.converge import Notified, notify_changes, read_progress
 from stack.deploy.waiting.deployment_status import consequence
-from stack.deploy.waiting.failure_details import failure_events
+from stack.deploy.waiting.failure_details import failure_events, removed_task_events
 from stack.deploy.waiting.new_domains import new_domain_warnings
-from stack.deploy.waiting.progress import FailedTask, failed_task
+from stack.deploy.waiting.progress import failed_task
 from stack.deploy.waiting.unawaited_jobs import unawaited_job_warnings
 from stack.engine.client import EngineClient
 from stack.engine.payloads import Json
@@ -129,23 +129,23 @@ class RolloutWatch:
 def _notify_failure(
     client: EngineClient, rollout: Json, notify: Callable[[AnyEvent], None]
 ) -> None:
-    for event in failure_events(client, _culprits(client, rollout)):
+    for event in _failure_details(client, rollout):
         notify(event)
     notify(WarningEvent(message=f"{rollout['Reason']}: {consequence(rollout['Former'])}"))
 
 
-def _culprits(client: EngineClient, rollout: Json) -> tuple[FailedTask, ...]:
+def _failure_details(client: EngineClient, rollout: Json) -> list[FailureEvent]:
     if not (task_id := rollout.get("Task")):
-        return ()
+        return []
     try:
         task = client.task(task_id)
         name = client.service(task["ServiceID"])["Spec"]["Name"]
-    except NotFound:
-        return ()
+    except NotFound:  # the managers have already removed what a first deployment had created
+        return removed_task_events(client, task_id, rollout["Reason"])
     failed = failed_task(name, task)
     if not task["Status"].get("Err"):  # it found no node, and lost that error when it was shut down
         failed = failed._replace(reason=rollout["Reason"].removeprefix(f"{name}: "))
-    return (failed,)
+    return list(failure_events(client, [failed]))
 
 
 def _error_of(rollout: Json) -> NotConverged:

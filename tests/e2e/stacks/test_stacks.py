@@ -106,6 +106,30 @@ def test_a_failed_first_deployment_leaves_nothing(cluster: Cluster) -> None:
     cluster.stack("rm", "shop")
 
 
+@pytest.mark.variant(of="test_a_failed_first_deployment_leaves_nothing")
+def test_a_client_that_looks_after_the_removal_still_shows_the_last_lines(cluster: Cluster) -> None:
+    broken = {**idle(**QUICK), "command": ["sh", "-c", "echo no database; exit 3"]}
+    file = cluster.compose_file({"services": {"db": broken}})
+    socket = f"unix://{cluster.lab.host(MANAGER).stackd_socket}"
+    deploy = ("deploy", "--atomic", "--stable", "5", "--resolve-image", "never", "-c", file, "shop")
+    deploying = subprocess.Popen(
+        [str(ROOT / ".venv/bin/stack"), "-H", socket, *deploy],
+        env=environment(), stdout=subprocess.DEVNULL, stderr=subprocess.PIPE, text=True,
+    )  # fmt: skip
+    try:
+        wait_for("a task", lambda: cluster.api("GET", "/tasks"))
+        deploying.send_signal(signal.SIGSTOP)
+        wait_for("the removal of the tasks", lambda: not cluster.api("GET", "/tasks"))
+        deploying.send_signal(signal.SIGCONT)
+        _, said = deploying.communicate(timeout=120)
+    finally:
+        deploying.kill()
+        deploying.wait()
+    assert deploying.returncode == 1
+    assert "(exit code 3)" in said
+    assert "| no database" in said, said
+
+
 def test_a_removed_stack_is_restored_with_its_secret(cluster: Cluster) -> None:
     web = {**lean(**QUICK), "secrets": ["pass"]}
     path = cluster.compose_file(

@@ -37,7 +37,7 @@ def imported_by(cli: Cli, line: str) -> set[str]:
         ("node ls", {*NOT_IN_LISTINGS, "stack.hosts"}, 55),
         ("status shop", {"yaml", "hashlib", "stack.project_files"}, 75),
         ("config", {"stack.project_files", "stack.engine_api.go_template"}, 153),
-        (DEPLOY, {"stack.project_files", "cluster.rules"}, 185),
+        (DEPLOY, {"stack.project_files", "cluster.rules"}, 186),
     ],
 )
 def test_a_short_command_imports_little(
