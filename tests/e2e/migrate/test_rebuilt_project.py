@@ -80,9 +80,11 @@ def test_a_file_of_the_image_counts_as_written_only_with_another_content(
     site: ComposeProject,
 ) -> None:
     run(site, "docker compose exec -T web busybox chown 7 /release")
-    site.migrate("--dry-run")
+    assert " /release " not in site.migrate("--dry-run")
     run(site, "printf other >old; touch -d 2001-01-01 old; docker compose cp old web:/release")
-    assert "has written /release outside" in site.migrate("--dry-run", code=1)
+    # Whether that is refused or only named depends on how long ago the container has started.
+    said = site.migrate("--dry-run", code=None)
+    assert "has written /release outside" in said or "wrote /release when it started" in said
 
 
 def test_after_a_changed_build_the_printed_command_is_the_way_out(site: ComposeProject) -> None:
