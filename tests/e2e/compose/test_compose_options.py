@@ -122,13 +122,14 @@ services:
 
 
 @pytest.mark.variant(of="test_a_test_run_ends_with_the_exit_code_of_its_service")
-def test_a_service_that_the_abort_stops_gives_its_exit_code(either: Shell) -> None:
-    either.write(f"""
+def test_a_service_that_the_abort_stops_gives_its_exit_code(stack: Shell) -> None:
+    """Compose usually does the same, but on a busy machine it has ended with 0."""
+    stack.write(f"""
 services:
   db: {{{LEAN}, command: [sh, -c, "sleep 4; exit 7"], restart: "no"}}
   tests: {{{LEAN}, command: [sh, -c, "trap 'exit 143' TERM; sleep 9999 & wait"]}}
 """)
-    either("up --menu=false --exit-code-from tests", 143)
+    stack("up --menu=false --exit-code-from tests", 143)
 
 
 @pytest.mark.variant(of="test_a_test_run_ends_with_the_exit_code_of_its_service")
