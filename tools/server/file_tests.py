@@ -17,6 +17,7 @@ from tools.server.site import Site, expect
 
 _PYTHON: Final = "3.13"
 _TEST_TOOLS: Final = ("pytest", "pytest-asyncio", "pytest-timeout", "hypothesis", "dnslib")
+_PROGRAMS: Final = ("git", "rsync", "xfsprogs")
 _SOURCES: Final = ("cluster", "stack", "tests", "tools", "pyproject.toml")
 # Debian 13 keeps /tmp in memory, but volumes are on a disk.
 _PYTEST: Final = (
@@ -34,7 +35,7 @@ def boot_with_tests(site: Site) -> None:
         run("cp", "-r", *(str(ROOT / name) for name in _SOURCES), str(files / "checkout"))
         _install_libraries(files / f"usr/local/lib/python{_PYTHON}/dist-packages")
         compiling = f"{_PYTEST} --collect-only -qq"
-        site.server.create(Extras(packages=["rsync", "xfsprogs"], files=files, script=compiling))
+        site.server.create(Extras(packages=_PROGRAMS, files=files, script=compiling))
     site.server.boot()
 
 
