@@ -43,8 +43,14 @@ def start_traefik(cluster: Cluster) -> None:
         "stop_signal": "SIGKILL",
         "ports": ["80:80", "8080:8080"],
         "volumes": [f"{tool('traefik')}:/tools:ro", engine],
+        "labels": {
+            "traefik.http.routers.ready.rule": "Host(`traefik.test`)",
+            "traefik.http.routers.ready.service": "noop@internal",
+        },
     }
     deploy(cluster, "edge", {"traefik": traefik})
+    # Traefik lists the containers before it follows their events, and misses a start in between.
+    wait_for("Traefik's own route", partial(answers, cluster, "traefik", "418"))
 
 
 def answers(cluster: Cluster, name: str, status: str = "200") -> bool:
