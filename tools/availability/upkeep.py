@@ -15,6 +15,7 @@ PAGE = ROOT / "docs/reference/high-availability.md"
 DEAD_HOST = 2
 REPLICATED_SERVICES = 3
 _COUNT_PAUSE_S = 2
+_BACKUP_IDS = {"DUMP_ID": "site_db-backup", "UPLOADS_ID": "site_uploads-backup"}
 
 
 def commands_under(heading: str) -> list[str]:
@@ -27,9 +28,10 @@ def restore_and_import(site: Site, traffic: Traffic) -> None:
     """Delete all pictures twice, and bring them back from a backup and from the laptop."""
     site.type(*commands_under("Back it up"))
     (restore,) = commands_under("Go back to a backup")
-    site.type("stack backup ls --format json site_db-backup >backups.json")
-    newest = json.loads((site.directory / "backups.json").read_text())[0]
-    restore = restore.replace("--id ID", f"--id {newest['ID']} --yes")
+    for placeholder, volume in _BACKUP_IDS.items():
+        site.type(f"stack backup ls --format json {volume} >backups.json")
+        newest = json.loads((site.directory / "backups.json").read_text())[0]
+        restore = restore.replace(placeholder, f"{newest['ID']} --yes")
     _delete_pictures(site)
     site.type("stack service run site_db-backup; stack service run site_uploads-backup")
     site.type(restore)

@@ -36,7 +36,7 @@ from cluster.locality.renewal import is_renewable
 from cluster.locality.restored import check_certain
 from cluster.locality.storage import Storage, storage_map
 from cluster.model.nodes.node import Node
-from cluster.model.services.cron import exact_time
+from cluster.model.services.cron import exact_time, time_text
 from cluster.model.tasks.volume_mounts import volumes_of_service
 from cluster.model.units import Timestamp
 from cluster.model.volumes.volume import BLOCKS_FEATURE, VolumeBackup
@@ -91,6 +91,8 @@ def plan_stack(
             f"stack {stack} has no backup of its current data on a node",
             "choose one of `stack backup ls` with --id, or add --offsite",
         )
+    if named:
+        plans.append(RestorePlan((), _about_later_runs(state, own, wanted.backup_id, named)))
     return with_unchanged(state, joined(plans), stack)
 
 
@@ -206,10 +208,7 @@ def _moment_of(
     state: ClusterState, stack: str, own: Sequence[groups.BackupGroup], backup_id: str
 ) -> Timestamp:
     """Return the moment of a run. A backup keeps its ID for as long as its volume is unchanged."""
-    found = []
-    for name in groups.volumes_in(own):
-        with contextlib.suppress(NotFound):
-            found += [backup for _, backup in groups.backups_with_id(state, name, backup_id)]
+    found = _backups_with_id(state, own, backup_id)
     if len({backup.id for backup in found}) != 1:
         raise NotFound(f"stack {stack} has no single backup {backup_id}: see `stack backup ls`")
     last = min(backup.taken_at for backup in found)
@@ -221,6 +220,39 @@ def _moment_of(
         return len({backup.volume for backup in every if backup.shows(at)}), at
 
     return max(moments, key=merit, default=last)
+
+
+def _backups_with_id(
+    state: ClusterState, own: Sequence[groups.BackupGroup], backup_id: str
+) -> list[VolumeBackup]:
+    found = []
+    for name in groups.volumes_in(own):
+        with contextlib.suppress(NotFound):
+            found += [backup for _, backup in groups.backups_with_id(state, name, backup_id)]
+    return found
+
+
+def _about_later_runs(
+    state: ClusterState, own: Sequence[groups.BackupGroup], backup_id: str, chosen: Timestamp
+) -> list[str]:
+    """Name the newer data that a user expects who took the ID from an unchanged volume's row.
+
+    That row has the time of a later run. No ID need stand for that whole run, so the advice is for
+    single volumes.
+    """
+    every = [one for name in groups.volumes_in(own) for one in groups.backups_of(state, name)]
+    sentences = []
+    for listed in _backups_with_id(state, own, backup_id):
+        newer = (one for one in every if one.shows(listed.taken_at) and one.same_since > chosen)
+        ids = {one.volume: one.id[:ID_CHARACTERS] for one in newer}
+        commands = [f"`stack backup restore {name} --id {ids[name]}`" for name in sorted(ids)]
+        if commands:
+            sentences.append(
+                f"This ID is also listed with {time_text(listed.taken_at)}, as {listed.volume} had"
+                f" not changed by then. For the other volumes' data of that time, run"
+                f" {' and '.join(commands)} afterwards."
+            )
+    return sentences
 
 
 def _last_sets(

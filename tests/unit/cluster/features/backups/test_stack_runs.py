@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import re
 from functools import partial
 from unittest.mock import Mock
 
@@ -14,6 +15,7 @@ from cluster.features.backups.rules.data_rollbacks import Target, check_is_whole
 from cluster.features.backups.rules.groups import BackupSet, backup_sets, volumes_in
 from cluster.features.backups.rules.offsite import write_offsite
 from cluster.features.backups.rules.own_backups import WantedBackup, plan_stack
+from cluster.features.backups.rules.restore_plan import RestorePlan
 from cluster.features.backups.rules.restore_test_orders import judge_start
 from cluster.features.backups.rules.restore_tests import due_offsite_tests, note_offsite_test
 from cluster.features.backups.rules.retention import DAY_NS
@@ -98,6 +100,38 @@ async def test_different_moments_are_said(lab: Lab, days: Days) -> None:
     assert "come from different moments" in " ".join(lab.control.restores.consequences(plan))
     deploy_stack(lab)
     assert "logs stays at a different moment" in lab.plan(lab.backups()[0][1].id).notes[-1]
+
+
+@needs_root
+async def test_an_id_that_is_listed_with_two_times_names_the_newer_data(
+    lab: Lab, days: Days
+) -> None:
+    def plan_with(backup_id: str) -> RestorePlan:
+        return plan_stack(lab.store.view(), "shop", WantedBackup(backup_id), days.now())
+
+    def advice_in(plan: RestorePlan) -> list[tuple[str, str]]:
+        return re.findall(r"`stack backup restore (\S+) --id (\S+)`", " ".join(plan.notes))
+
+    deploy_stack(lab)
+    write_texts(lab, "first")
+    await lab.run_now("data")
+    ((_, first),) = lab.backups("data")
+    assert advice_in(plan_with(first.id)) == []
+    days.at += DAY_NS
+    added = lab.a.data("logs") / "added"
+    added.write_text("later")
+    await lab.run_now("data")
+    ((_, listed),) = lab.backups("data")
+    assert listed.id == first.id
+    assert listed.taken_at > first.taken_at
+
+    plan = plan_with(listed.id)
+    ((name, later_id),) = advice_in(plan)
+    assert advice_in(plan_with(later_id)) == []
+    await lab.restore(plan)
+    assert not added.exists()
+    await lab.restore(lab.plan(later_id, name=name))
+    assert added.read_text() == "later"
 
 
 async def test_a_rollback_that_would_leave_a_volume_is_refused(lab: Lab) -> None:
