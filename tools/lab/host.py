@@ -257,12 +257,16 @@ def kill(pid: int, sig: int) -> None:
 
 def remove_namespace(name: str) -> None:
     """Remove a network namespace of a lab with its processes, which nobody could find later."""
-    if not (NETNS / name).exists():
-        return
+    if (NETNS / name).exists():
+        end_processes_in(name)
+        run("ip", "netns", "delete", name)
+
+
+def end_processes_in(name: str) -> None:
+    """Kill the other processes in a network namespace of a lab."""
     for pid in map(int, run("ip", "netns", "pids", name).stdout.split()):
         if pid != os.getpid():
             kill(pid, signal.SIGKILL)
-    run("ip", "netns", "delete", name)
 
 
 def environment() -> dict[str, str]:

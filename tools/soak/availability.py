@@ -11,7 +11,7 @@ from tools.availability import faults, pushes, upkeep
 from tools.availability.servers import Site
 from tools.availability.traffic import Traffic
 from tools.lab.ending import until_signal
-from tools.lab.host import LabError
+from tools.lab.host import LabError, end_processes_in
 from tools.lab.lab import Lab
 
 EVENTS = (
@@ -63,6 +63,9 @@ def main() -> int:
             site.type("stack ps --no-trunc site; stack logs --tail 20 site", code=None)
             print(f"FAILED: {error}")
             return 1
+        finally:
+            if lab.switch.exists:
+                end_processes_in(lab.switch.name)  # the name server and the mirror
     late = [one for one in figures if one.limit_s is not None and one.seconds > one.limit_s]
     for figure in late:
         print(f"FAILED: {figure.event}: {figure.seconds:.1f} s is over {figure.limit_s} s")
