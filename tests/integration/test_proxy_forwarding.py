@@ -136,7 +136,8 @@ async def test_in_a_lasting_outage_and_after_a_stop_browsers_get_the_page_at_onc
     browser = ("https://a.test/", "-m20", "-HAccept: text/html")
     said = await site.get(*browser)
     assert all(text in said for text in (" 502", "connection_refused", "refresh", "no-store"))
-    assert "content-length: 0" in await site.get(*browser, "-dform")
+    # With HTTP/2, curl 7.88 reports an error if the response comes before it has sent its body.
+    assert "Content-Length: 0" in await site.get(*browser, "--http1.1", "-dform")
     await app.start()
     assert " 200" in await site.get(*browser)
     await site.shop("stop", "shop_web")

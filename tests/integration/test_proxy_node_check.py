@@ -34,7 +34,7 @@ async def test_the_node_answers_and_gets_only_the_host(site, monkeypatch):
     refused = await site.get(f"http://{URL}")
     async with await asyncio.start_server(answer, HERE, port):
         current = await site.get(f"http://{URL}?secret", *CLAIMS)
-        stale = await site.get(f"https://{URL}?secret", *CLAIMS)
+        stale = await site.get(f"https://{URL}?secret", "--http1.1", *CLAIMS)
         hanging = await site.get(f"https://{URL}")
 
     responses = (refused, current, stale, hanging)
