@@ -201,7 +201,8 @@ class DataPlane:
         return self._ingress.firewall if self._ingress is not None else None
 
     def close(self) -> None:
-        """Close all sockets and leave the data plane in place."""
+        """Close all sockets and leave the data plane in place, except for a diagnosis's probes."""
+        self._remove_probes()
         for overlay in self._overlays.values():
             overlay.close()
         for link in self._links.values():
@@ -301,8 +302,7 @@ class DataPlane:
 
     def close_probe(self) -> None:
         """Remove the probe networks, and WireGuard if only they have used it."""
-        while self._probes:
-            self._probes.pop().remove()
+        self._remove_probes()
         if self._probes_encryption:
             self._probes_encryption = False
             self.reconcile()
@@ -466,6 +466,10 @@ class DataPlane:
         if network_id in self._links:
             self._links.pop(network_id).remove()
         overlay.remove()
+
+    def _remove_probes(self) -> None:
+        while self._probes:
+            self._probes.pop().remove()
 
     def _balancers_of(self, network_id: str) -> dict[tuple[str, str], Balancer]:
         return {key: one for key, one in self._balancers.items() if key[0] == network_id}

@@ -67,6 +67,7 @@ class NodeNetwork:
         old = self.state.view
         retained: tuple[str, ...] = ()
         if not view.own_index:  # the node leaves its cluster
+            self.plane.close_probe()  # the probes of a diagnosis need the node's index and key
             self.plane.underlay.set_key(None)
         if old is not None:
             view, retained = retain_used_networks(view, old, self._used_networks())

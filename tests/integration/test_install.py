@@ -111,7 +111,9 @@ def test_installing_makes_a_node_and_uninstalling_restores_the_host(host: System
     host.run("systemctl", "daemon-reload")
     host.run("docker", "network", "create", "docker_gwbridge", check=False)  # if no task needed it
     host.run("iptables", "-N", "STACKYARD", check=False)  # as after a reboot
+    host.run("ip", "netns", "add", "stknet-doctor00")  # as after stack-netd was killed
     host.run("stackd", "uninstall", "--purge", "--yes")
+    assert host.run("ip", "netns", "list").stdout == ""
     assert "docker_gwbridge" not in host.run("docker", "network", "ls").stdout
     assert "STACKYARD" not in host.run("iptables-save").stdout
     assert host.run("sh", "-c", FILES).stdout == before

@@ -14,7 +14,11 @@ from cluster.daemon.install import services
 from cluster.daemon.install.host_check import Problem, host_problems
 from cluster.daemon.install.host_files import HostFiles
 from cluster.daemon.install.legacy_leader import time_to_restart
-from cluster.daemon.install.network_leftovers import remove_gateway_bridge, remove_iptables_rules
+from cluster.daemon.install.network_leftovers import (
+    remove_gateway_bridge,
+    remove_iptables_rules,
+    remove_networks,
+)
 from cluster.daemon.install.package_files import (
     drop_in_files,
     network_settings,
@@ -171,7 +175,8 @@ class Installation:
         click.echo(f"{PACKAGE_STAYS} in {package}")
 
     def _remove_network_leftovers(self, *, purge: bool) -> None:
-        if warning := remove_iptables_rules():
+        warnings = remove_networks(self.state_dir / "netd"), remove_iptables_rules()
+        for warning in filter(None, warnings):
             click.echo(f"warning: {warning}", err=True)
         if purge:
             options = self._files.record.options

@@ -105,7 +105,8 @@ def remove_device(host: Netlink, inside: Netlink) -> None:
     host.delete_link(DEVICE)  # of a process that ended before it had moved it
     for _ in _attempts(f"{USER_SPACE} did not end"):
         if not _is_program_running():
-            return
+            break
+    CONTROL_SOCKET.unlink(missing_ok=True)  # a program that was killed leaves it behind
 
 
 def open_device(namespace: str) -> KernelDevice | ProgramDevice:

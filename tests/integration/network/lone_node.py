@@ -57,8 +57,9 @@ def in_own_world(directory: Path, act: Callable[[NodeNetwork], None]) -> None:
             raise OSError(ctypes.get_errno(), "unshare")
         for command in (
             "mount --make-rprivate /",
-            "mkdir -p /run/netns",
+            "mkdir -p /run/netns /run/wireguard",
             "mount -t tmpfs none /run/netns",
+            "mount -t tmpfs none /run/wireguard",
             "ip link set lo up",
         ):
             subprocess.run(command.split(), check=True, timeout=60)

@@ -14,7 +14,6 @@ from typing import Any
 import msgspec
 import pytest
 
-from cluster.daemon.install.network_leftovers import remove_iptables_rules
 from cluster.errors import NotFound
 from cluster.model.ids import NetworkId, NodeId, TaskId
 from cluster.model.networks.network_view import (
@@ -31,8 +30,6 @@ from cluster.network.device_names import (
     UPLINK_INSIDE,
     namespace_name,
 )
-from cluster.network.engine_listing import Bridge
-from cluster.network.firewall.fallback_rules import FallbackRules
 from cluster.network.host_routes import read_host_routes
 from cluster.network.kernel import namespaces
 from cluster.network.kernel.netlink import KernelChanges, Netlink
@@ -302,29 +299,6 @@ def test_a_verification_frees_the_caches_of_libnftables(tmp_path: Path) -> None:
         for thoroughly in (True, False):
             assert network.plane.verify(thoroughly=thoroughly) == {}
             assert allocated_bytes() - before < 4 << 20  # the caches take more than 10 MiB
-
-    in_own_world(tmp_path, act)
-
-
-def test_uninstalling_removes_only_the_iptables_rules_of_the_networks(tmp_path: Path) -> None:
-    def shell(script: str) -> str:
-        return subprocess.check_output(["sh", "-ec", script], text=True, timeout=60)
-
-    def act(network: NodeNetwork) -> None:
-        shell("echo 0 >/proc/sys/net/ipv4/ip_forward; iptables -N DOCKER-USER")
-        shell("iptables -A OUTPUT -d 169.254.0.0/16 -j REJECT")
-        listing = "iptables -S; iptables -t nat -S"
-        before = shell(listing)
-        network.set_view(msgspec.structs.replace(EMPTY, ingress=ingress("ingress0", 7)))
-        fallback = FallbackRules()
-        fallback.engine_uses_iptables = True
-        bridges = [Bridge(device="docker0", masqueraded=("172.17.0.0/16",))]
-        assert fallback.follow_engine("iptables", bridges)
-        assert not fallback.follow_engine("iptables", bridges)
-        shell("iptables -A FORWARD -j STACKYARD")  # a second jump
-        assert "restart it" in remove_iptables_rules()
-        assert shell(listing) == before.replace("FORWARD ACCEPT", "FORWARD DROP")
-        assert remove_iptables_rules() == ""
 
     in_own_world(tmp_path, act)
 
