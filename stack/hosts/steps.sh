@@ -332,7 +332,11 @@ finish_leaving() {
 uninstall() {
     if has stackd; then
         finish_leaving # while the driver of the networks still runs
-        said=$(stackd uninstall --purge --yes)
+        if ! said=$(stackd uninstall --purge --yes 2>&1); then
+            echo "$said" >&2
+            exit 1
+        fi
+        echo "$said" | grep '^warning: ' || true
         echo "$said" | grep '^The package itself stays' | grep -v ' /opt/stackyard-' || true
     fi
     close_firewall

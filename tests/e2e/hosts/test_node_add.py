@@ -480,7 +480,12 @@ def test_the_last_nodes_leave_nothing_but_an_engine_that_was_there(site: Site) -
     backup = "/var/lib/docker/stackyard-copies/lost_data/run/files"
     for host in (2, 3):
         site.hosts.run(host, f"mkdir -p {backup}; echo row >{backup}/rows")
-    assert "backup of volume lost_data may be the last" in site.stack(*command, "--yes")
+    edited = "/etc/needrestart/conf.d/stackyard.conf"
+    site.hosts.run(3, f"echo '# mine' >>{edited}")
+    said = site.stack(*command, "--yes")
+    assert "backup of volume lost_data may be the last" in said
+    assert f"{edited} was modified, so it is kept" in said
+    site.hosts.run(3, f"rm {edited}")
     assert "stackyard" not in site.hosts.run(3, "ls /var/lib/docker")
     assert not (left := site.changes(2)), "\n".join(left)
     assert [line for line in site.changes(3) if "stk" in line or "stack" in line] == []
