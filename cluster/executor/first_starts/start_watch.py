@@ -149,7 +149,7 @@ class FirstStartWatch:
         """Whether another replica of the same release is still setting the directory up."""
         is_same_release = mark.spec_version == self._task.spec_version
         is_other = mark.task_id != self._task.id
-        return is_other and is_same_release and self._running(mark.task_id) is not None
+        return is_other and is_same_release and self._starts_or_runs(mark.task_id)
 
     async def _mark_empty(self) -> None:
         """Mark the empty places, except those with which a replica is healthy and may get files."""
@@ -209,6 +209,14 @@ class FirstStartWatch:
             mark = read_mark(place.path, self._task)
             if mark is not None and mark.is_accepted_by(self._task):
                 write_mark(place.path, self._task, None)
+
+    def _starts_or_runs(self, task_id: TaskId) -> bool:
+        """Whether a task's container runs or is about to; a task sets its mark before the start."""
+        container = self._container_of(task_id)
+        if container is None:
+            return False
+        is_starting = container.phase == "created" and container.exit_code is None
+        return is_starting or container.phase == "running"
 
     def _running(self, task_id: TaskId) -> ObservedContainer | None:
         container = self._container_of(task_id)
