@@ -164,7 +164,7 @@ def test_a_laptop_without_docker_builds_on_a_node(
     assert "--build-on NODE" in laptop.stack("deploy", "--build", code=1)
     laptop.deploy("on the manager", "--build-on", "h1")
 
-    assert "choose one of h1, h2, h3" in laptop.stack("build", "--build-on", "h9", code=2)
+    assert "choose one of h1, h2, h3" in laptop.stack("build", "--build-on", "h-9", code=2)
     (laptop.project / "Dockerfile").write_text(f"FROM {BASE}\nCOPY missing /\n")
     assert "services.web.build: " in laptop.stack("build", "--build-on", "h1", code=1)
     (laptop.project / "Dockerfile").write_text(DOCKERFILE)
