@@ -90,6 +90,7 @@ def test_edits_arrive_and_written_files_stay_through_transfers(cluster: Cluster)
         cluster.stack("volume", "move", FILE, new)
         # A volume without writes is not moved: the service's next task makes it anew.
         wait_for(f"a report of {CONF} from {new}", lambda: is_reported(cluster, CONF, new))
+        cluster.wait_running("filled_app", 1)  # a writer that starts during a save makes it fail
         shell(f"stack volume save {CONF} -o ../saved; stack volume load {CONF} -y -i ../saved")
         cluster.wait_running("filled_app", 1)
         write(a="a3")
