@@ -10,6 +10,10 @@ from http.server import BaseHTTPRequestHandler
 from socketserver import TCPServer
 
 
+class Server(TCPServer):
+    allow_reuse_address = True  # a soak test starts it again while its connections are in TIME_WAIT
+
+
 class Handler(BaseHTTPRequestHandler):
     def do_POST(self) -> None:
         message = json.loads(self.rfile.read(int(self.headers["Content-Length"])))
@@ -19,4 +23,4 @@ class Handler(BaseHTTPRequestHandler):
 
 
 if __name__ == "__main__":
-    TCPServer((sys.argv[1], int(sys.argv[2])), Handler).serve_forever()
+    Server((sys.argv[1], int(sys.argv[2])), Handler).serve_forever()
