@@ -5,7 +5,7 @@ import os
 from contextlib import suppress
 from pathlib import Path
 
-VERSION = "0.7.0.dev"
+VERSION = "0.7.0"
 """This release; between releases the next one with ``.dev``, such as ``0.7.0.dev``."""
 
 _GIT_TIMEOUT_S = 10
