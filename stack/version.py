@@ -5,8 +5,8 @@ import os
 from contextlib import suppress
 from pathlib import Path
 
-VERSION = "0.7.0"
-"""This release; between releases the next one with ``.dev``, such as ``0.7.0.dev``."""
+VERSION = "0.8.0.dev"
+"""This release; between releases the next one with ``.dev``, such as ``0.8.0.dev``."""
 
 _GIT_TIMEOUT_S = 10
 """A git that hangs, as on a network file system, must not hold up a command or a daemon."""

@@ -20,7 +20,7 @@ from stack.version import source_version
 ROOT = Path(__file__).resolve().parents[2]
 _BUILT = ROOT / ".lab/packages/for-tests"
 
-LAST_RELEASE = "8cfdb067"
+LAST_RELEASE = "68a7414a"
 """The commit from whose package `.ci/run` and `scripts/soak upgrade` upgrade."""
 
 WHOLE_PACKAGE = r"""

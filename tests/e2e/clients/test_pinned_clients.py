@@ -2,9 +2,11 @@
 
 from tools.lab.cluster import Cluster, lean
 from tools.lab.programs import tool
-from tools.support.packages import LAST_RELEASE
 from tools.workloads.checkouts import AT_ONCE, Checkout
 from tools.workloads.deploying_machines import laptop
+
+WITHOUT_NO_BACKUPS = "8cfdb067"
+"""Release 0.6.0, which sends `backups: 0` and a missing key alike."""
 
 WITHOUT_OVERRIDES = "46f78cfa"
 """Release 0.5.0, which reads neither the stack's block nor `compose.stackyard.yaml`."""
@@ -32,8 +34,10 @@ def test_the_managers_name_what_an_earlier_client_removes(cluster: Cluster) -> N
         project.deploy()
 
         with cluster.unchanged("pinned_web", "pinned_db"):
-            assert NO_BACKUPS not in deploy(LAST_RELEASE, CAREFUL)
-            assert NO_BACKUPS in deploy(LAST_RELEASE, "--protect-data -c compose.yaml", code=1)
+            assert NO_BACKUPS not in deploy(WITHOUT_NO_BACKUPS, CAREFUL)
+            assert NO_BACKUPS in deploy(
+                WITHOUT_NO_BACKUPS, "--protect-data -c compose.yaml", code=1
+            )
             assert NO_BACKUPS in deploy(WITHOUT_OVERRIDES, CAREFUL, code=1)
         said = deploy(WITHOUT_OVERRIDES, "--atomic --strict")
         assert NO_BACKUPS in said
@@ -41,19 +45,21 @@ def test_the_managers_name_what_an_earlier_client_removes(cluster: Cluster) -> N
 
         project.deploy()
         project.describe(services, volumes={"data": {"x-stack": {"backups": 0}}})
-        assert NO_BACKUPS in deploy(LAST_RELEASE, CAREFUL)
+        assert NO_BACKUPS in deploy(WITHOUT_NO_BACKUPS, CAREFUL)
 
         project.describe(services, volumes={"data": {}})
         project.deploy()
         without_block = "--protect-data -c compose.yaml"
-        assert "write `backups: 0, offsite: false`" in deploy(LAST_RELEASE, without_block, code=1)
+        assert "write `backups: 0, offsite: false`" in deploy(
+            WITHOUT_NO_BACKUPS, without_block, code=1
+        )
         project.describe(services, volumes={"data": {"x-stack": {"backups": 0, "offsite": False}}})
-        assert NO_BACKUPS in deploy(LAST_RELEASE, without_block)
+        assert NO_BACKUPS in deploy(WITHOUT_NO_BACKUPS, without_block)
 
         project.describe(services, volumes={"data": {"x-stack": {"backups": 1}}})
-        deploy(LAST_RELEASE, without_block)
+        deploy(WITHOUT_NO_BACKUPS, without_block)
         project.describe(services, volumes={"data": {"x-stack": {"backups": 0}}})
-        assert NO_BACKUPS in deploy(LAST_RELEASE, without_block)
+        assert NO_BACKUPS in deploy(WITHOUT_NO_BACKUPS, without_block)
 
 
 def test_the_mount_of_a_path_can_end_its_backups(cluster: Cluster) -> None:

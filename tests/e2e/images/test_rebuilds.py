@@ -15,7 +15,6 @@ from tests.support.github_action import Job, run_action
 from tools.lab.cluster import HOSTS, MANAGER, Cluster, wait_for
 from tools.lab.host import ROOT, environment
 from tools.lab.programs import tool
-from tools.support.packages import LAST_RELEASE
 from tools.support.small_image import SMALL, import_small
 
 COMPOSE = """
@@ -168,7 +167,7 @@ def test_a_rebuild_that_differs_is_named_and_the_advice_keeps_the_database(
 def test_an_older_manager_restarts_with_a_warning_and_an_older_clients_image_stays(
     cluster: Cluster, pipeline: Pipeline
 ) -> None:
-    older = tool(f"stackyard-{LAST_RELEASE}")
+    older = tool("stackyard-8cfdb067")  # 0.6.0, whose managers cannot compare images
     pipeline.use_buildkit()
     try:
         restart_manager(cluster, older)
