@@ -423,11 +423,11 @@ def _reach(network: NodeNetwork) -> Reach:
     return Reach() if view is None else reach_of(view, network.plane.watch.seen)
 
 
-def _why_to_avoid(network: NodeNetwork, host: str) -> str:
+def _why_to_avoid(network: NodeNetwork, entry: int) -> str:
     view = network.state.view
     watch = network.plane.watch
     assert view is not None  # the check is served only in a network of the view
-    return why_to_avoid(view, watch.seen, host, is_told_down=watch.is_told_down)
+    return why_to_avoid(view, watch.seen, entry, is_told_down=watch.is_told_down)
 
 
 def _decoded(request: Request, kind: type[T], what: str) -> T:

@@ -15,7 +15,7 @@ URL = f"a.test{proxy.NODE_CHECK_PATH}"
 CLAIMS = ("-HCookie: secret", "-HTransfer-Encoding: chunked", "-dsecret")
 
 
-async def test_the_node_answers_and_gets_only_the_host(site, monkeypatch):
+async def test_the_node_answers_and_gets_only_the_clients_address(site, monkeypatch):
     port = free_port()
     monkeypatch.setattr(proxy, "NODE_CHECK_HOST", HERE)
     monkeypatch.setattr(proxy, "NODE_CHECK_PORT", port)
@@ -42,9 +42,9 @@ async def test_the_node_answers_and_gets_only_the_host(site, monkeypatch):
     assert current.endswith("said\n")
     assert hanging.endswith("stack-netd does not answer\n")
     expected = (
-        f"GET /a.test HTTP/1.1\r\nHost: {HERE}:{port}\r\nUser-Agent: Go-http-client/1.1\r\n"
+        f"GET /{HERE}/PORT HTTP/1.1\r\nHost: {HERE}:{port}\r\nUser-Agent: Go-http-client/1.1\r\n"
         "Connection: close\r\n\r\n"
     )
-    assert requests == [expected.encode()] * 2
+    assert [re.sub(r"/\d+ ", "/PORT ", one.decode()) for one in requests] == [expected] * 2
     assert not read_sample(site.top, 0).routes
     assert not re.search(r"http\.log\.(access|error)", (site.top / "caddy.log").read_text())

@@ -36,6 +36,7 @@ TUPLE_ORIG = 1
 TUPLE_REPLY = 2
 STATUS = 3
 PROTOCOL_INFO = 4
+MARK = 8
 ID = 12
 ZONE = 18
 STATUS_MASK = 26
@@ -116,6 +117,28 @@ class Conntrack:
         dumped = self._socket.dump(GET, self._header + filters)
         parsed = (_connection(body, self._family) for body in dumped)
         return [connection for connection in parsed if connection is not None]
+
+    def tcp_mark(self, server: tuple[str, int], client: tuple[str, int]) -> int:
+        """Return the mark of a TCP connection, 0 if it has none or does not exist.
+
+        Both ends are an address and a port as the server sees them, after any translation.
+
+        Raises:
+            OSError, ValueError: an address or a port is invalid.
+        """
+        source, destination = SOURCE_AND_DESTINATION[self._family]
+        addresses = attribute(source, socket.inet_pton(self._family, server[0]))
+        addresses += attribute(destination, socket.inet_pton(self._family, client[0]))
+        ports = attribute(PROTO_NUM, bytes([socket.IPPROTO_TCP]))
+        for kind, port in ((PROTO_SRC_PORT, server[1]), (PROTO_DST_PORT, client[1])):
+            ports += attribute(kind, bytes(divmod(port, 256)))
+        reply = attribute(TUPLE_IP | NESTED, addresses) + attribute(TUPLE_PROTO | NESTED, ports)
+        body = self._header + attribute(TUPLE_REPLY | NESTED, reply)
+        try:
+            (found,) = self._socket.request(GET, body)
+        except FileNotFoundError:
+            return 0
+        return int.from_bytes(attributes(found, len(HEADER)).get(MARK, b""), "big")
 
     def count(self) -> int:
         """Return how many connections this namespace has, of all families."""

@@ -1,22 +1,29 @@
 """Answers the health check of load balancers, which the reverse proxy passes on to its node.
 
 The check fails on a node that visitors should avoid, and only for what other nodes or the leader
-have said. So it passes everywhere while there is merely no leader. The proxy asks for ``/HOST``,
-with the host that the balancer has called. That may be a node without a proxy of its own.
+have said. So it passes everywhere while there is merely no leader.
+
+The *entry node* is the one that the balancer has called. If it has no proxy of its own, it passes
+the check on, and the answer must speak for it too. The check's ``Host`` cannot name it, as many
+balancers send the same one to all nodes. So the proxy asks for ``/ADDRESS/PORT`` of its client, and
+the mark that `cluster.network.ports.ingress_rules` has given that connection names the entry node.
 """
 
 import asyncio
 import contextlib
+import ipaddress
 import socket
 from collections.abc import Callable
 from typing import Final
 
-from cluster.model.networks.network_view import NodeView
+from cluster.model.networks.network_view import NodeView, TaskEndpoint
 from cluster.network.device_names import namespace_name
 from cluster.network.kernel import namespaces
+from cluster.network.kernel.conntrack import Conntrack
 from cluster.network.paths.usable_view import Observations, paths_to_watch, reach_of
+from cluster.network.ports.ingress_rules import INDEX_MASK
 from cluster.runtime.task_group import listen
-from stack.engine_api.proxy import NODE_CHECK_HOST, NODE_CHECK_PORT
+from stack.engine_api.proxy import HTTP_PORT, HTTPS_PORT, NODE_CHECK_HOST, NODE_CHECK_PORT
 
 _REQUEST_TIMEOUT_S: Final = 2.0
 _MAX_REQUEST_BYTES: Final = 4096
@@ -28,10 +35,12 @@ _IS_DOWN: Final = "the other nodes count this one as down"
 _LACKS_SERVICE: Final = "this node cannot reach a service"
 
 
-def why_to_avoid(view: NodeView, seen: Observations, host: str, *, is_told_down: bool) -> str:
-    """Return why visitors should not enter at the node `host` and use this node's proxy, or ""."""
-    asked = (node for node in view.nodes if node.index == view.own_index or node.address == host)
-    standings = {node.standing for node in asked}
+def why_to_avoid(view: NodeView, seen: Observations, entry: int, *, is_told_down: bool) -> str:
+    """Return why visitors should not enter at a node and use this node's proxy, or "".
+
+    `entry` is the index of the entry node, or 0 if no other node has passed the check on.
+    """
+    standings = {node.standing for node in view.nodes if node.index in {view.own_index, entry}}
     if is_told_down or "down" in standings:
         return _IS_DOWN
     if "lacking" in standings and _has_better_proxy(view):
@@ -57,10 +66,11 @@ def _has_better_proxy(view: NodeView) -> bool:
 class NodeCheck:
     """The server in the namespace of the ingress network; lives in the event loop."""
 
-    def __init__(self, judge: Callable[[str], str]) -> None:
-        """Start without a socket; `judge` is `why_to_avoid` for a host."""
+    def __init__(self, judge: Callable[[int], str]) -> None:
+        """Start without a socket; `judge` is `why_to_avoid` for an entry node."""
         self._judge = judge
-        self._proxies: set[str] = set()  # their addresses, as other tasks get no answer
+        self._proxies: dict[str, TaskEndpoint] = {}  # by address; other tasks get no answer
+        self._namespace = ""
         self._server: asyncio.Server | None = None
         self._place: tuple[int, int] | None = None  # the identity of the server's namespace
 
@@ -70,9 +80,10 @@ class NodeCheck:
         if ingress is None or not ingress.proxy_id:
             self.close()
             return
-        tasks = ingress.network.tasks
-        self._proxies = {task.address for task in tasks if task.service_id == ingress.proxy_id}
+        proxies = (task for task in ingress.network.tasks if task.service_id == ingress.proxy_id)
+        self._proxies = {task.address: task for task in proxies}
         name = namespace_name(ingress.network.id)
+        self._namespace = name
         if namespaces.identity(name) == self._place:
             return
         self.close()
@@ -95,12 +106,30 @@ class NodeCheck:
         failures = OSError, asyncio.IncompleteReadError, asyncio.LimitOverrunError
         with contextlib.closing(writer), contextlib.suppress(*failures):
             peer = writer.get_extra_info("peername")
-            if peer is None or peer[0] not in self._proxies:
+            proxy = None if peer is None else self._proxies.get(peer[0])
+            if proxy is None:
                 return
             async with asyncio.timeout(_REQUEST_TIMEOUT_S):
                 head = await reader.readuntil(b"\r\n\r\n")
-            host = head.partition(b"/")[2].partition(b" ")[0].decode("latin-1")
-            writer.write(_response(self._judge(host)))
+            client = head.partition(b"/")[2].partition(b" ")[0].decode("latin-1")
+            writer.write(_response(self._judge(self._entry_of(client, proxy))))
+
+    def _entry_of(self, client: str, proxy: TaskEndpoint) -> int:
+        """Return the index of the other node through which ``ADDRESS/PORT`` calls a proxy, or 0.
+
+        The kernel knows no such connection if a PROXY header has named another client.
+        """
+        address, _, port = client.partition("/")
+        with contextlib.suppress(OSError, ValueError):
+            is_ipv6 = isinstance(ipaddress.ip_address(address), ipaddress.IPv6Address)
+            server = proxy.address6 if is_ipv6 else proxy.address
+            with namespaces.inside(self._namespace):
+                conntrack = Conntrack(socket.AF_INET6 if is_ipv6 else socket.AF_INET)
+            with contextlib.closing(conntrack):
+                for own_port in (HTTP_PORT, HTTPS_PORT):
+                    if mark := conntrack.tcp_mark((server, own_port), (address, int(port))):
+                        return mark & INDEX_MASK
+        return 0
 
 
 def _response(reason: str) -> bytes:

@@ -240,14 +240,15 @@ def _close_at_shutdown() -> Json:
 def _node_check() -> Json:
     """Return the route that passes a load balancer's check to the stack-netd of this node.
 
-    Anybody can ask, so stack-netd gets nothing of the request but its host.
+    Anybody can ask, so stack-netd gets nothing of the request but its client's address and port.
     """
+    client = "{http.request.remote.host}/{http.request.remote.port}"
     timeouts = ("dial_timeout", "response_header_timeout", "read_timeout")
     transport = {"protocol": "http", "keep_alive": {"enabled": False}, "compression": False}
     ask = {
         "handler": "reverse_proxy",
         "upstreams": [{"dial": f"{proxy.NODE_CHECK_HOST}:{proxy.NODE_CHECK_PORT}"}],
-        "rewrite": {"method": "GET", "uri": "/{http.request.host}?"},  # a GET drops the body
+        "rewrite": {"method": "GET", "uri": f"/{client}?"},  # a GET drops the body
         "headers": {"request": {"delete": ["*"]}},
         "transport": transport | dict.fromkeys(timeouts, _NODE_CHECK_TIMEOUT),
     }

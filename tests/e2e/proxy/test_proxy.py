@@ -12,7 +12,7 @@ from pathlib import Path
 
 import pytest
 
-from stack.engine_api.proxy import SERVICE, STACK
+from stack.engine_api.proxy import NODE_CHECK_PATH, SERVICE, STACK
 from tests.support.typed_commands import commands
 from tools.lab.cluster import Cluster, wait_for
 from tools.lab.host import ROOT, environment
@@ -227,6 +227,31 @@ def test_domains_are_served_and_keep_their_certificates_when_the_proxys_node_is_
     (token,) = (one for one in commands(PAGE) if one.startswith("stack token"))
     assert typed(cluster, tmp_path, token)[0] == 0
     cluster.stack("token", "rm", "ci")
+
+
+def test_a_check_with_one_fixed_host_fails_only_where_it_enters_at_a_node_that_is_down(
+    cluster: Cluster, authority: Authority
+) -> None:
+    lab = cluster.lab
+    options = ("--constraint", "node.hostname!=h3", "--behind", cluster.address(1), "--stable", "0")
+    cluster.stack("proxy", "up", *authority.options, *options)
+
+    def check(address: str, *more: str, scheme: str = "http") -> str:
+        fixed = ("-k", "-m5", "-o/dev/null", "-H", f"Host: {cluster.address(3)}")
+        url = f"{scheme}://{address}{NODE_CHECK_PATH}"
+        return get(cluster, authority.root, url, *fixed, *more).strip()
+
+    def checks(*more: str, hosts: tuple[int, ...] = (1, 2, 3)) -> list[str]:
+        return [check(cluster.address(host), *more) for host in hosts]
+
+    wait_for("all checks to pass", lambda: checks() == ["200"] * 3)
+    lab.kill_stackd(3)  # its kernel goes on passing visitors to the two proxies
+    wait_for("both proxies to know", lambda: checks(hosts=(3, 3)) == ["503"] * 2)
+    assert checks() == checks("--haproxy-protocol") == ["200", "200", "503"]
+    assert check(cluster.address(3), scheme="https") == "503"
+    assert [check(f"[{lab.host(host).address6}]") for host in (2, 3)] == ["200", "503"]
+    lab.poweroff(3)
+    assert checks(hosts=(1, 2)) == ["200", "200"]
 
 
 VISITS = """

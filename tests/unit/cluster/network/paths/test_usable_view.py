@@ -121,26 +121,29 @@ def test_a_node_reports_its_bad_paths_and_whether_it_lacks_a_service():
 
 
 @pytest.mark.parametrize(
-    ("standings", "dead", "host", "fails"),
+    ("standings", "dead", "entry", "fails"),
     [
-        ({}, (), "192.0.2.1", False),
-        ({"n2": "down"}, (2,), "192.0.2.1", False),
-        ({"n2": "down"}, (), "192.0.2.2", True),  # the visitor has entered there
-        ({"n1": "down"}, (), "shop.example", True),
-        ({"n1": "lacking", "n2": "whole"}, (), "192.0.2.1", True),
-        ({"n1": "lacking"}, (), "192.0.2.1", True),
-        ({"n1": "lacking", "n2": "lacking"}, (), "192.0.2.1", False),  # n3 has no proxy
-        ({}, (2,), "192.0.2.1", False),
-        ({}, (2, 3), "192.0.2.1", True),
+        ({}, (), 0, False),
+        ({"n2": "down"}, (2,), 0, False),
+        ({"n2": "down"}, (), 0, False),
+        ({"n2": "lacking"}, (), 0, False),
+        ({"n2": "lacking"}, (), 2, True),
+        ({"n2": "down"}, (), 2, True),  # the visitor has entered there
+        ({"n1": "down"}, (), 2, True),
+        ({"n1": "lacking", "n2": "whole"}, (), 0, True),
+        ({"n1": "lacking"}, (), 0, True),
+        ({"n1": "lacking", "n2": "lacking"}, (), 0, False),  # n3 has no proxy
+        ({}, (2,), 0, False),
+        ({}, (2, 3), 0, True),
     ],
 )
-def test_the_check_fails_only_where_another_node_is_better(standings, dead, host, fails):
+def test_the_check_fails_only_where_another_node_is_better(standings, dead, entry, fails):
     of = cluster(web(2), web(3), **standings)
     of = replace(of, ingress=replace(ingress(), proxy_id="web"))  # its tasks are on n1 and n2
-    assert bool(why_to_avoid(of, seen(dead=dead), host, is_told_down=False)) == fails
+    assert bool(why_to_avoid(of, seen(dead=dead), entry, is_told_down=False)) == fails
 
 
 def test_the_last_node_alive_passes_the_check_unless_it_was_told_otherwise():
     of = cluster(web(1), web(2), web(3))
-    assert not why_to_avoid(of, seen(dead=[2, 3]), "", is_told_down=False)
-    assert why_to_avoid(of, seen(), "", is_told_down=True)
+    assert not why_to_avoid(of, seen(dead=[2, 3]), 0, is_told_down=False)
+    assert why_to_avoid(of, seen(), 0, is_told_down=True)
