@@ -79,6 +79,7 @@ def test_installing_makes_a_node_and_uninstalling_restores_the_host(host: System
     assert "_stack_completion" in host.run("bash", "-c", completion).stdout
 
     wait_for("the first pings", lambda: of_daemons(host, "WatchdogUSec") == ["20s", "20s"])
+    assert of_daemons(host, "OOMPolicy") == ["continue", "continue"]
 
     processes = started_processes(host)
     host.run("stackd", "install")

@@ -6,6 +6,7 @@ import asyncio
 import os
 import signal
 import subprocess
+import sys
 from pathlib import Path
 
 import pytest
@@ -24,7 +25,9 @@ from tests.integration.restic_places import (
     small_disk,
     snapshot,
 )
+from tests.support.control_groups import memory_group
 from tests.support.restic_keys import cheapen_key, create_repository
+from tools.lab.host import ROOT
 from tools.lab.programs import tool
 from tools.support.certificates import TestAuthority
 from tools.support.free_port import free_port
@@ -84,6 +87,48 @@ async def test_a_killed_run_blocks_nothing_and_only_the_own_line_is_forgotten(
     await restic.forget((await restic.snapshots())[1:-1], prunes=True)
     left = [replace(one, id="") for one in await restic.snapshots()]
     assert left == [snapshot(9, line=1), snapshot(3, line=2)]
+
+
+GROWS_BESIDE_AN_UPLOAD = """
+import asyncio, sys
+from pathlib import Path
+processes = Path(sys.argv[1])
+processes.write_text("0")
+from cluster.features.backups.node.restic import Restic
+from cluster.model.volumes.offsite import Destination, OffsiteSnapshot
+
+async def main(there, data, password):
+    restic = Restic(Destination(url=there, password=password), Path(there).with_name("state"))
+    new = OffsiteSnapshot(at=0, line=0, cluster_id="c")
+    held = [b"x" * (120 << 20)]
+    saving = asyncio.create_task(restic.save(Path(data), new))
+    while not saving.done():
+        await asyncio.sleep(0.02)
+        if any(Path(there).glob("locks/" + "?" * 64)) and len(processes.read_text().split()) > 1:
+            held.append(b"x" * (1 << 20))
+    print(repr(saving.exception()))
+
+asyncio.run(main(*sys.argv[2:]))
+"""
+"""Stands for a database: it is larger than restic, and takes memory for as long as the upload runs."""
+
+
+async def test_without_memory_restic_is_killed_before_a_larger_process_and_can_run_again(
+    data: Path, tmp_path: Path
+) -> None:
+    directory = tmp_path / "there"
+    create_repository(directory, PASSWORD)
+    with (data / "endless").open("wb") as file:
+        file.truncate(1 << 40)
+    with memory_group(256 << 20) as processes:
+        command = (sys.executable, "-c", GROWS_BESIDE_AN_UPLOAD, processes, directory, data)
+        done = subprocess.run((*command, PASSWORD), cwd=ROOT, stdout=subprocess.PIPE, check=True)
+    assert done.stdout.startswith(b"Unavailable('restic was killed on ")
+    assert b"memory ran out" in done.stdout
+    (data / "endless").unlink()
+    restic = Restic(Destination(url=str(directory), password=PASSWORD), tmp_path / "state")
+    await restic.save(data, snapshot(1))
+    assert len(await restic.snapshots()) == 1
 
 
 async def test_a_bucket_that_falls_silent_during_an_upload_is_given_up(

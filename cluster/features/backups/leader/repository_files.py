@@ -138,6 +138,7 @@ class _Sftp:
         output = bytearray()
         while not output.endswith(b"Local working directory: /\n"):
             if not (data := await self.process.read()):
+                await self.process.wait()  # which raises if it was killed
                 raise OSError(f"sftp has failed: {messages_in(self.errors)}")
             output += data
         return output.decode(errors="replace").splitlines()

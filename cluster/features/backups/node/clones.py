@@ -10,7 +10,7 @@ from typing import Final
 
 from cluster.engine.directory_trees import ENVIRONMENT
 from cluster.errors import FailedPrecondition
-from cluster.features.volumes.node.child_process import ChildProcess
+from cluster.features.volumes.node.child_process import DataProgram
 from cluster.features.volumes.node.files import disk_usage, in_thread, room_at
 from cluster.features.volumes.node.mirror import can_clone
 from cluster.system import libc
@@ -27,6 +27,7 @@ async def clone_tree(source: Path, target: Path, more_bytes: int = 0) -> None:
 
     Raises:
         FailedPrecondition: it does not fit, or cannot be read; `target` may have a part of it.
+        Unavailable: cp was killed.
     """
     if not await in_thread(can_clone, target):
         needed = await in_thread(disk_usage, source) + more_bytes
@@ -37,7 +38,8 @@ async def clone_tree(source: Path, target: Path, more_bytes: int = 0) -> None:
                 f" {format_size(room)}: free disk space"
             )
     with open(libc.memfd_create("messages"), "rb") as errors:  # noqa: PTH123, ASYNC230 - in memory
-        async with ChildProcess((*_CP, str(source), str(target)), errors, env=ENVIRONMENT) as cp:
+        command = (*_CP, str(source), str(target))
+        async with DataProgram("cp", command, errors, env=ENVIRONMENT) as cp:
             status = await cp.wait()
         if status:
             messages = os.pread(errors.fileno(), _SHOWN_ERROR_BYTES, 0).decode(errors="replace")

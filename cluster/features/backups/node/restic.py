@@ -27,7 +27,7 @@ from cluster.engine.directory_trees import ENVIRONMENT, write_out
 from cluster.errors import FailedPrecondition, NotFound, Unauthenticated
 from cluster.executor.restic_version import old_restic_warning
 from cluster.features.backups.node.dumps import check_dump
-from cluster.features.volumes.node.child_process import ChildProcess
+from cluster.features.volumes.node.child_process import ChildProcess, DataProgram
 from cluster.features.volumes.node.confinement import (
     DIRECTORY,
     Extras,
@@ -106,7 +106,10 @@ def check_restic() -> bool:
 
 
 class Restic:
-    """One repository. All methods raise `FailedPrecondition` with restic's reason."""
+    """One repository.
+
+    All methods raise `FailedPrecondition` with restic's reason, or `Unavailable` if it was killed.
+    """
 
     def __init__(self, repository: Destination, state_dir: Path, relay: str = "") -> None:
         """Use `repository`, or its `relay`; restic keeps its encrypted cache below `state_dir`."""
@@ -240,8 +243,9 @@ class Restic:
             namespace = await in_thread(stack.enter_context, host)  # a share may hang
             # The program is killed with stackd, lest it save a directory that is being removed.
             entering = ("setpriv", "--pdeathsig=KILL", "nsenter", f"--mount={path_of(namespace)}")
-            process = ChildProcess(
-                (*entering, *command), errors, pass_fds=(namespace,), env=variables
+            name = "sftp" if command[0] == "sftp" else "restic"
+            process = DataProgram(
+                name, (*entering, *command), errors, pass_fds=(namespace,), env=variables
             )
             async with process:
                 yield process, errors

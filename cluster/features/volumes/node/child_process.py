@@ -13,9 +13,15 @@ from collections.abc import Sequence
 from pathlib import Path
 from typing import IO, Any, Final, Self
 
+from cluster.errors import Unavailable
 from cluster.features.volumes.node.files import in_thread
 
 CHUNK_BYTES: Final = 1024 * 1024
+
+KILLED_FIRST: Final = ("choom", "--adjust=1000", "--")
+"""Runs a program with the highest OOM score. It would inherit the negative score of stackd, and the
+kernel would then kill a database to make room for its backup. This needs /proc, so it must come
+before a change of the mount namespace."""
 
 
 class ChildProcess:
@@ -93,8 +99,44 @@ class ChildProcess:
             with contextlib.suppress(ProcessLookupError):
                 os.killpg(self._process.pid, signal.SIGKILL)
         self.close()
-        await self.wait()
+        await in_thread(self._process.wait)
 
     def close(self) -> None:
         """Close the socket; the program may continue."""
         self._socket.close()
+
+
+class DataProgram(ChildProcess):
+    """A program that copies data. If memory runs out, the kernel kills it before any container."""
+
+    def __init__(
+        self, name: str, command: Sequence[str], errors: IO[bytes], **options: Any
+    ) -> None:
+        """Start it; errors call it `name`."""
+        super().__init__((*KILLED_FIRST, *command), errors, **options)
+        self._name = name
+
+    async def wait(self) -> int:
+        """Return the exit status.
+
+        Raises:
+            Unavailable: it was killed, which says nothing about the data.
+        """
+        status = await super().wait()
+        if status == -signal.SIGKILL:
+            raise killed_error(self._name)
+        return status
+
+
+def killed_error(name: str) -> Unavailable:
+    """Return the error for a program that has ended by SIGKILL."""
+    return Unavailable(
+        f"{name} was killed on {os.uname().nodename}, most likely because memory ran out there",
+        hint="free memory on that node, or give its services memory limits",
+    )
+
+
+def count_oom_kills() -> int:
+    """Return how many processes this host's kernel has killed for lack of memory."""
+    words = Path("/proc/vmstat").read_text().split()
+    return int(dict(zip(words[::2], words[1::2], strict=True)).get("oom_kill", 0))

@@ -14,6 +14,7 @@ They are copied if that disk has no safe place. All functions block.
 
 import errno
 import os
+import signal
 import stat
 import subprocess
 from collections.abc import Callable
@@ -32,6 +33,7 @@ from cluster.engine.directory_trees import (
 )
 from cluster.errors import FailedPrecondition, Unavailable
 from cluster.executor.fills.record_places import forget_deliveries
+from cluster.features.volumes.node.child_process import KILLED_FIRST, killed_error
 from cluster.features.volumes.node.confinement import check_mounts, closed_directory
 from cluster.features.volumes.node.files import disk_usage, room_at
 
@@ -190,8 +192,13 @@ def _copy(source: Path, target: Path) -> None:
         options = ("--archive", "--reflink=auto", "--remove-destination")
         places = (f"{lasting_path(read)}/.", f"{lasting_path(written)}/")
         done = subprocess.run(
-            ("cp", *options, *places), stderr=subprocess.PIPE, env=ENVIRONMENT, check=False
+            (*KILLED_FIRST, "cp", *options, *places),
+            stderr=subprocess.PIPE,
+            env=ENVIRONMENT,
+            check=False,
         )
+    if done.returncode == -signal.SIGKILL:
+        raise killed_error("cp")
     if done.returncode:
         reason = done.stderr[:_SHOWN_ERROR_BYTES].decode(errors="replace").strip()
         raise Unavailable(f"cannot copy files to {target.resolve()}: {reason}")

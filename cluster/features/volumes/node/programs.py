@@ -22,7 +22,7 @@ from typing import Final, NamedTuple
 from cluster.engine.delivery_records import record_to_carry
 from cluster.engine.directory_trees import ENVIRONMENT, write_out
 from cluster.errors import FailedPrecondition, Unavailable
-from cluster.features.volumes.node.child_process import ChildProcess
+from cluster.features.volumes.node.child_process import ChildProcess, DataProgram, count_oom_kills
 from cluster.features.volumes.node.confinement import DIRECTORY, check_mounts, closed_host, path_of
 from cluster.features.volumes.node.files import in_thread, remove_devices
 from cluster.runtime.task_group import run_beside
@@ -72,6 +72,7 @@ _SHOWN_BYTES: Final = 4 * _SHOWN_CHARACTERS  # the most that they take in UTF-8
 class _End(NamedTuple):
     status: int
     messages: bytes
+    has_memory_run_out: bool  # on this host, while the program ran
 
     def __str__(self) -> str:
         text = " ".join(self.messages[:_SHOWN_BYTES].decode(errors="replace").split())
@@ -223,7 +224,10 @@ def _rsync_flags(*, by_content: bool) -> str:
 
 def _check_rsync_end(end: _End, harmless: Collection[int]) -> None:
     if end.status and end.status not in harmless:
-        raise Unavailable(f"rsync cannot copy the volume: {end}")
+        text = f"rsync cannot copy the volume: {end}"
+        if end.has_memory_run_out:  # rsync reports a killed child only as a closed connection
+            text += f" (meanwhile a process was killed on {os.uname().nodename}, as memory ran out)"
+        raise Unavailable(text)
 
 
 async def _remove_devices_and_sync(root: Path) -> None:
@@ -244,10 +248,12 @@ async def _run(
 
     Without `send`, all input is fed to the program before its end is awaited.
     """
+    earlier_kills = count_oom_kills()
     with open(libc.memfd_create("messages"), "rb") as errors:  # noqa: PTH123, ASYNC230 - in memory
         with closed_host(root, is_writable=is_writable) as namespace:
             entering = ("nsenter", f"--mount={path_of(namespace)}", *command)
-            process = ChildProcess(entering, errors, pass_fds=(namespace,), env=ENVIRONMENT)
+            name = "tar" if command[0] == "tar" else "rsync"
+            process = DataProgram(name, entering, errors, pass_fds=(namespace,), env=ENVIRONMENT)
 
         async def work() -> int:
             if send is None:
@@ -259,15 +265,18 @@ async def _run(
 
         async with process:
             feeding = [] if send is None else [_feed(process, received)]
-            waking = [_keep_awake(process)] if needs_waking else []
-            status = await run_beside(work(), *feeding, *waking)
-        return _End(status, os.pread(errors.fileno(), _KEPT_BYTES, 0))
+            status = await run_beside(work(), *feeding, _watch(process, needs_waking=needs_waking))
+        messages = os.pread(errors.fileno(), _KEPT_BYTES, 0)
+        return _End(status, messages, has_memory_run_out=count_oom_kills() > earlier_kills)
 
 
-async def _keep_awake(process: ChildProcess) -> None:
-    while True:
+async def _watch(process: DataProgram, *, needs_waking: bool) -> None:
+    """Fail if the program is killed; its children may keep its output open, and wait for ever."""
+    while not process.has_ended:
         await asyncio.sleep(_WAKE_EVERY_S)
-        process.wake()
+        if needs_waking:
+            process.wake()
+    await process.wait()
 
 
 async def _feed(process: ChildProcess, data: AsyncIterator[bytes] | None) -> None:
