@@ -21,6 +21,7 @@ _ON_MANAGERS = (
 _OWN_PROXY = "replace it by the built-in reverse proxy (docs/reference/reverse-proxy.md)"
 _OFFICIAL = re.compile(r"(?:docker\.io/)?(?:library/)?(?P<name>\w+)(?::(?P<major>\d{1,4})?.*)?")
 _LAST_POSTGRES_WITH_DATA = 17  # later images declare /var/lib/postgresql itself
+_POSTGRES_DATA = "/var/lib/postgresql/data"
 
 RULES = RuleTable()
 
@@ -305,7 +306,40 @@ def _data_directory(service: ServicePart) -> str:
         return "/data/db"
     if image["name"] != "postgres" or not image["major"]:
         return ""
-    declared = "/var/lib/postgresql/data"
-    chosen = service.below("environment").text("PGDATA") or declared
-    is_used = is_within(posixpath.normpath(chosen), declared)
-    return declared if is_used and int(image["major"]) <= _LAST_POSTGRES_WITH_DATA else ""
+    chosen = service.below("environment").text("PGDATA") or _POSTGRES_DATA
+    is_used = is_within(posixpath.normpath(chosen), _POSTGRES_DATA)
+    return _POSTGRES_DATA if is_used and int(image["major"]) <= _LAST_POSTGRES_WITH_DATA else ""
+
+
+@RULES.add_for_services(
+    "postgres-data-path",
+    Severity.WARNING,
+    "PostgreSQL 18 or later with the mount of earlier releases",
+    "From release 18 on, the official image keeps its data in /var/lib/postgresql/MAJOR/docker. It "
+    f"refuses to start with a mount at {_POSTGRES_DATA}, unless PGDATA is set.",
+    "for a new database, mount the volume at /var/lib/postgresql; if it has data, name the release "
+    "that wrote it, such as postgres:17, and upgrade through a dump (docs/reference/databases.md)",
+    in_deploy=True,
+)
+def _postgres_data_path(service: ServicePart) -> FoundInService:
+    name, _, digest = service.text("image").partition("@")
+    image = _OFFICIAL.fullmatch(name)
+    if image is None or image["name"] != "postgres" or not _starts_postgres(service):
+        return
+    major = image["major"]
+    # A tag without a number follows the newest release.
+    is_new = int(major) > _LAST_POSTGRES_WITH_DATA if major else not digest
+    may_have_own_path = service.below("environment").text("PGDATA") or service.has("env_file")
+    if not is_new or may_have_own_path:
+        return
+    release = name if major else f"{name}, which is now release 18 or later,"
+    for mount in service.items("volumes"):
+        if posixpath.normpath(mount.text("target")) == _POSTGRES_DATA:
+            yield mount.place, f"{release} does not start with a mount at {_POSTGRES_DATA}"
+
+
+def _starts_postgres(service: ServicePart) -> bool:
+    """Whether the script of the official image starts the server, and so checks the mounts."""
+    words = " ".join(text for text, _ in service.texts("command")).split()
+    is_server = not words or words[0] == "postgres" or words[0].startswith("-")
+    return is_server and not service.has("entrypoint") and not service.has("build")

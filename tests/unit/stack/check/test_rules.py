@@ -114,6 +114,9 @@ FOUND = [  # rule, file, line
     ("volume-above-data", mounted_in("postgres:17-alpine", "data:/var/lib/postgresql"), 4),
     ("volume-above-data", mounted_in("docker.io/library/postgres:9.6", "./db:/var/lib/postgresql/"), 4),
     ("volume-above-data", mounted_in("mongo", "data:/data"), 4),
+    ("postgres-data-path", mounted_in("postgres:18", "data:/var/lib/postgresql/data"), 4),
+    ("postgres-data-path", mounted_in("postgres:19.1-alpine", "./db:/var/lib/postgresql/data/"), 4),
+    ("postgres-data-path", mounted_in("postgres", "data:/var/lib/postgresql/data"), 4),
     ("port-taken", web("ports: ['8080:80']") + "  api:\n    image: api:1\n    " + ON_HOST + "\n", 7),
     ("port-taken", web("ports: ['80-82:80']") + "  api:\n    ports: ['81:80']\n", 6),
     ("port-range", web("ports: ['8000-8002:80']"), 4),
@@ -190,7 +193,14 @@ def test_a_rule_finds_its_case_at_its_line(rule: str, text: str, line: int) -> N
     assert lines == [line], look(text)
 
 
+OLD_MOUNT = "data:/var/lib/postgresql/data"
 QUIET = [
+    ("postgres-data-path", mounted_in("postgres:17", OLD_MOUNT)),
+    ("postgres-data-path", mounted_in("postgres:18", "data:/var/lib/postgresql")),
+    ("postgres-data-path", mounted_in(f"postgres@sha256:{'0' * 64}", OLD_MOUNT)),
+    ("postgres-data-path", mounted_in("bitnami/postgres:18", OLD_MOUNT)),
+    ("postgres-data-path", mounted_in("postgres:18", OLD_MOUNT, "environment: [PGDATA=/data]")),
+    ("postgres-data-path", mounted_in("postgres:18", OLD_MOUNT, "command: pg_upgrade")),
     ("volume-above-data", mounted_in("postgres:18", "data:/var/lib/postgresql")),
     ("volume-above-data", mounted_in("postgres", "data:/var/lib/postgresql")),
     ("volume-above-data", mounted_in("postgres:17", "data:/var/lib/postgresql/data")),

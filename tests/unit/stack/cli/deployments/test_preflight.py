@@ -215,6 +215,12 @@ async def test_settings_for_one_server_get_warnings_that_do_not_fail_strict(shop
     assert "(host-gateway)" not in await shop.deploy(f"{web}\n{ON_H3}", "-d", code=0)
 
 
+async def test_a_deployment_warns_of_the_old_mount_of_a_new_postgres(shop: Shop) -> None:
+    db = "  db: {image: 'postgres:18', volumes: ['data:/var/lib/postgresql/data']}"
+    said = await shop.deploy("user: a", "-d", code=0, more=f"{db}\nvolumes: {{data: }}")
+    assert "postgres:18 does not start with a mount at /var/lib/postgresql/data" in said
+
+
 async def test_rules_of_check_warn_once_of_changed_services_unless_silenced(shop: Shop) -> None:
     other = f"  other: {{image: i, {SOCKET}}}"
     [line] = (await shop.deploy(SOCKET, "-d", "--strict", code=0, more=other)).splitlines()
