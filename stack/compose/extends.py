@@ -43,6 +43,13 @@ def extended_part(root: Mapping, section: str, wanted: str) -> Mapping:
     return part.change_maps(section, lambda one: Mapping(kept, one.mark, one.tag))
 
 
+def with_advice(problem: str, section: str) -> str:
+    """Complete the message about a missing entry; a job may have named a service."""
+    if section != "jobs":
+        return problem
+    return f"{problem}: a job extends only jobs; share the settings of a service with a YAML anchor"
+
+
 def without_nulls(root: Mapping) -> Mapping:
     """Remove null values from services with ``extends``: they do not override anything."""
     for section in EXTENDING:
@@ -115,7 +122,8 @@ class Extender(NamedTuple):
             services = found
         if wanted not in services.entries:
             kind = self.section.removesuffix("s")
-            raise fail(extends.mark, path, f"{kind} '{wanted}' not found in {other or file}")
+            problem = f"{kind} '{wanted}' not found in {other or file}"
+            raise fail(extends.mark, path, with_advice(problem, self.section))
         origin = self._resolve(wanted, services, file, other_directory, chain)
         if not isinstance(origin, Mapping):
             return service.without("extends")

@@ -18,7 +18,7 @@ from stack.compose.budget import Budget, Size, size_of
 from stack.compose.casts import cast
 from stack.compose.consistency import check_objects, check_services
 from stack.compose.env_file import read_env_text
-from stack.compose.extends import EXTENDING, Extender, extended_part, without_nulls
+from stack.compose.extends import EXTENDING, Extender, extended_part, with_advice, without_nulls
 from stack.compose.interpolation import interpolate_tree, with_unfilled
 from stack.compose.jobs import jobs_among_services, jobs_apart, with_triggers_read
 from stack.compose.keys import ROOT
@@ -308,7 +308,7 @@ class _ProjectLoader:
             self._used.spend_on_merged(root, document.mark)
         services = root.map_at(section) if root else None
         if services is None:
-            raise ComposeError(f"{file}: the file has no {section} to extend")
+            raise ComposeError(with_advice(f"{file}: the file has no {section} to extend", section))
         return services.change_maps("*.depends_on.*", required_by_default)  # as in Compose
 
     def _included(self, document: Mapping, scope: _Scope) -> Mapping:

@@ -16,6 +16,9 @@ from stack.errors import ComposeError
 _FORBIDDEN = re.compile("[^\t\n\r\x20-\x7e\x85\xa0-\ud7ff\ue000-\ufffd\U00010000-\U0010ffff]")
 _KEY = re.compile(r"""(?:- +)?["']?[\w./<-]+["']? *:(?P<next>.?)""")
 _ODD_BLANK = re.compile(f"""(?:-|(?:- +)?["']?[\\w./<-]+["']? *:)([{"".join(BLANKS)}])""")
+_ANCHOR_START = re.compile(r"(?:^|[\s\[{,])([&*])([\w-]*)$", re.ASCII)
+_ANCHOR_REST = re.compile(r"[^\s\[\]{},]+")
+_ANCHOR_NAMES = "the name of an anchor may have only A-Z, a-z, 0-9, - and _"
 _NO_COLON = "could not find expected ':'"
 _SECOND_COLON = "mapping values are not allowed"
 _QUOTE = "put the value in quotes"
@@ -65,7 +68,7 @@ def syntax_error(error: YAMLError, file: str, text: str) -> ComposeError:
         return fail(Mark(file, number), "", cause)
     if context and context not in problem and "any token" not in problem:
         problem = f"{problem} ({context})"
-    if remedy := _remedy(problem, before, after):
+    if remedy := _anchor_remedy(text, before, after) or _remedy(problem, before, after):
         problem = f"{problem}: {remedy}"
     place = f"{file}:{mark.line + 1}:{mark.column + 1}"
     return ComposeError(f"{place}: invalid YAML: {problem}")
@@ -108,6 +111,23 @@ def _wrong_line(read: list[tuple[int, str]], problem: str, before: str) -> tuple
         if not key and not line.startswith("- "):
             return number, "the line is neither 'key: value' nor '- item': fix it, or add #"
     return None
+
+
+def _anchor_remedy(text: str, before: str, after: str) -> str:
+    """Return advice if the parser has stopped in the name of an anchor; else "".
+
+    Compose allows more characters there, but those of libyaml cannot be changed.
+    """
+    start = _ANCHOR_START.search(before)
+    rest = _ANCHOR_REST.match(after)
+    if start is None or rest is None:
+        return ""
+    name = start[2] + rest[0]
+    if f"&{name}" in text and f"*{name}" in text:
+        return f"{_ANCHOR_NAMES}: rename the anchor and its aliases"
+    if start[1] == "&":
+        return f"{_ANCHOR_NAMES}: rename it, or {_QUOTE} if this is no anchor"
+    return ""
 
 
 def _remedy(problem: str, before: str, after: str) -> str:

@@ -92,7 +92,7 @@ jobs:
         ("jobs: {reset: {triggers: !override {}}}", "needs manual: true, or a schedule"),
         ("jobs: {reset: {deploy: {replicas: 1}}}", "jobs.reset: unknown key 'deploy'"),
         ("jobs: {reset: {x-stack: {pre_deploy: true}}}", "a job can only have time_limit"),
-        ("jobs: {reset: {extends: db}}", "job 'db' not found"),
+        ("jobs: {reset: {extends: db}}", "job 'db' not found in b.yml: a job extends only jobs"),
         ("services: {web: {extends: reset}}", "service 'reset' not found"),
         ("services: {db: {depends_on: [reset]}}", "a service cannot depend on one"),
         ("services: {db: {links: [reset]}}", "a service cannot depend on one"),

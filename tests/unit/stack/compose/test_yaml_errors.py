@@ -70,6 +70,7 @@ def test_a_slip_is_named_at_its_line(text: str, line: int, cause: str) -> None:
     [
         "*", "*.hush", "*/5 * * * *", "*hush", "&", "%hush", "@hush", "`hush`", "!hush^", "!a!hush",
         ">hush", "|hush", "-", "?", ",hush", "{{ hush }}", "[a] hush", '"a"hush', "a: hush",
+        "&hush.1",
     ],
 )  # fmt: skip
 def test_a_value_that_needs_quotes_is_told_so(value: str) -> None:
@@ -81,3 +82,10 @@ def test_a_value_that_needs_quotes_is_told_so(value: str) -> None:
 
 def test_an_undefined_alias_is_not_shown_by_the_parser_for_repeated_anchors() -> None:
     assert "undefined alias" in error_of("x-a: &a 1\nx-b: &a 2\nx-c: *hush\n")
+
+
+@pytest.mark.parametrize("name", ["hush.app", "hush/app", "hush+1", "hush@app", ".hush"])
+def test_an_anchor_with_other_characters_is_told_the_allowed_ones(name: str) -> None:
+    said = error_of(f"x-a: &{name}\n  user: a\n{WEB}    <<: *{name}\n")
+    assert said.startswith("a.yml:1:")
+    assert said.endswith("only A-Z, a-z, 0-9, - and _: rename the anchor and its aliases")
