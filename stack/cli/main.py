@@ -50,11 +50,14 @@ def run(arguments: list[str]) -> int:
     import click
 
     from stack.cli.root_command import cli
-    from stack.console.terminal import use_ansi
+    from stack.console.terminal import say, use_ansi
     from stack.deploy.secrets.hidden_values import hide_values
     from stack.errors import StackError
+    from stack.user_files import begin_command
 
     hide_values(())  # until a project is loaded
+    is_completion = "_STACK_COMPLETE" in os.environ  # which must neither wait nor ask for approval
+    begin_command(lambda text: say(text, err=True), skips_pipes=is_completion)
     use_ansi("auto")  # until --ansi is parsed
     try:
         code = cli.main(arguments, prog_name="stack", standalone_mode=False)

@@ -3,7 +3,8 @@
 In a ``.env`` file unquoted values end at `` #`` and are interpolated; values in double quotes are
 interpolated too and have backslash escapes; values in single quotes are literal.  Quoted values may
 span lines; only a comment may follow them.  A variable in a value is looked up in the environment
-first, then in the file itself.
+first, then in the file itself.  Only comments may have bytes that are not UTF-8, which arrive here
+as surrogates.
 """
 
 import re
@@ -18,12 +19,15 @@ from stack.compose.interpolation import (
     limited,
 )
 from stack.compose.tree import Mark, Notice
+from stack.engine_api.text_files import SAVE_AS_UTF_8
 from stack.errors import ComposeError
 
 _START = re.compile(r"^[ \t]*([^# \t\n])", re.MULTILINE)  # of a line that is no comment
 _KEY = re.compile(r"[ \t]*(?:export[ \t]+)?(?P<key>[\w.\-\[\]]+)[ \t]*(?P<sign>[=:]?)[ \t]*")
 # "*+" saves memory; Python 3.11.2, that of Debian 12, gets a lookahead inside it wrong
 _QUOTED = re.compile(r""" "(?:[^"\\]|\\.)*+" | '(?:[^'\\]|\\.)*+' """, re.DOTALL | re.VERBOSE)
+_STRAY_BYTE = re.compile(r"[\udc80-\udcff]")
+_NOT_UTF_8 = f"not valid UTF-8: {SAVE_AS_UTF_8}"
 _ESCAPES = {
     "a": "\a",
     "b": "\b",
@@ -52,8 +56,8 @@ _KEPT_COMMENT = (
 )
 
 
-class BadQuotes(Exception):
-    """A quoted value without a closing quote, or with text after it."""
+class BadValue(Exception):
+    """A value that is not UTF-8, lacks its closing quote, or has text after that."""
 
 
 def read_env_text(
@@ -116,6 +120,8 @@ def read_raw_env_text(text: str, file: str, lookup: Lookup) -> dict[str, str]:
         line = raw.lstrip()
         if not line or line.startswith("#"):
             continue
+        if _STRAY_BYTE.search(line):
+            raise ComposeError(f"{file}:{number}: {_NOT_UTF_8}")
         key, sign, value = line.partition("=")
         if not key or any(blank in key for blank in " \t"):
             raise ComposeError(f"{file}:{number}: expected KEY=value")
@@ -137,6 +143,9 @@ def _assignment(
         return ComposeError(f"{file}:{line}: {problem}")
 
     match = _KEY.match(text, position, end)
+    has_sign = match is not None and bool(match["sign"])
+    if not has_sign and _STRAY_BYTE.search(text[position:end].partition("#")[0]):
+        raise fail(_NOT_UTF_8)
     if not match:
         raise fail("expected KEY=value")
     key = match["key"]
@@ -151,7 +160,7 @@ def _assignment(
             values[key], end = _value(text, after, end, lookup, missing.append)
         elif (inherited := lookup(key)) is not None:
             values[key] = inherited
-    except (RequiredVariable, BadQuotes, TooLong) as error:
+    except (RequiredVariable, BadValue, TooLong) as error:
         raise fail(f"{key}: {error}") from None
     except BadTemplate:  # its message has the value, which may be secret
         problem = "unclosed quote or invalid variable (write $$ for a literal dollar sign)"
@@ -183,18 +192,26 @@ def _value(
     """
     quote = text[start : start + 1] if start < end else ""
     if quote not in ("'", '"'):
-        raw = text[start:end].partition(" #")[0]
+        raw = _checked(text[start:end].partition(" #")[0])
         return interpolate(raw.strip(), lookup, unset), end
     quoted = _QUOTED.match(text, start)
     if not quoted:
-        raise BadQuotes(f"unclosed quote {quote}")
+        raise BadValue(f"unclosed quote {quote}")
     end = _line_end(text, quoted.end())
     rest = text[quoted.end() : end].strip()
     if rest and not rest.startswith("#"):
-        raise BadQuotes(f"text after the closing quote: write \\{quote} for a {quote} in the value")
+        raise BadValue(f"text after the closing quote: write \\{quote} for a {quote} in the value")
+    raw = _checked(quoted[0][1:-1])
     if quote == "'":
-        return quoted[0][1:-1].replace("\\'", "'"), end
-    return interpolate(_unescape(quoted[0][1:-1]), lookup, unset), end
+        return raw.replace("\\'", "'"), end
+    return interpolate(_unescape(raw), lookup, unset), end
+
+
+def _checked(raw: str) -> str:
+    """Refuse a value with a stray byte, as any replacement would change a password."""
+    if _STRAY_BYTE.search(raw):
+        raise BadValue(_NOT_UTF_8)
+    return raw
 
 
 def _unescape(raw: str) -> str:

@@ -32,13 +32,14 @@ from stack.compose.normalise import (
 )
 from stack.compose.paths import BaseDirectory, resolve_paths, with_current_directory
 from stack.compose.short_syntax import expand
-from stack.compose.source import MAX_FILE_BYTES, Source
+from stack.compose.source import Source
 from stack.compose.structure import check_required, check_structure
-from stack.compose.text_encoding import decode_text
+from stack.compose.text_encoding import decode_env_text
 from stack.compose.top_level_keys import looks_like_defaults, without_anchor_holders
 from stack.compose.tree import RESET, Mapping, Mark, Node, Notice, Scalar, Sequence, fail, kind_of
 from stack.compose.yaml_reader import read_yaml
 from stack.errors import ComposeError, StackError, UsageError
+from stack.user_files import MAX_FILE_BYTES
 
 MAX_INCLUDED = 1000
 """Included files of one project; a file counts each time it is included."""
@@ -386,7 +387,7 @@ class _ProjectLoader:
                 if not files:
                     continue
                 raise fail(item.mark, f"{path}.env_file", f"file not found: {file}")
-            text = decode_text(content, file)
+            text = decode_env_text(content, file)
             known = {**values, **outer}
             self._used.spend(Size(values=0, characters=len(text)), item.mark)
             self._used.spend_on_merge(len(known), item.mark)

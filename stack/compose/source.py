@@ -3,18 +3,19 @@
 Paths are strings here, because pathlib is slow to import.
 """
 
+import errno
 import os
-import stat
 import sys
-from collections.abc import Callable, Mapping
-from typing import BinaryIO
+from collections.abc import Callable, Iterator, Mapping
+from contextlib import contextmanager
 
 import msgspec
 
 from stack.compose.env_file import read_env_text
-from stack.compose.text_encoding import decode_text
+from stack.compose.text_encoding import decode_env_text
 from stack.compose.tree import Mark, Notice
 from stack.errors import ComposeError, NoComposeFile, reason_of
+from stack.user_files import MAX_FILE_BYTES, is_present, read_if_present
 
 STDIN = "-"
 DEFAULT_NAMES = ("compose.yaml", "compose.yml", "docker-compose.yml", "docker-compose.yaml")
@@ -44,73 +45,46 @@ class SourceFile(msgspec.Struct, frozen=True):
     content: bytes
 
 
-MAX_FILE_BYTES = 1024 * 1024
-"""Limit for every file of a project; larger ones are probably mistakes."""
-
-
-def open_file(path: str) -> BinaryIO:
-    """Open a file that a user named, for reading.
-
-    Besides regular files, it accepts what scripts pass: standard input, a terminal, ``<(command)``
-    and /dev/null. It refuses a named pipe, which may have no writer, and other devices, which may
-    have no end.
-
-    Raises:
-        ComposeError: it is something else.
-        OSError: it cannot be opened.
-    """
-    return open(path, "rb", opener=_open)
-
-
-def _open(path: str, flags: int) -> int:
-    descriptor = os.open(path, flags | os.O_NONBLOCK)  # or it would wait for a writer
-    mode = os.fstat(descriptor).st_mode
-    if stat.S_ISFIFO(mode):
-        is_readable = os.path.realpath(path).startswith(("/proc/", "/dev/fd/"))  # has no name
-    elif stat.S_ISCHR(mode) or stat.S_ISBLK(mode):
-        is_readable = os.isatty(descriptor) or os.path.realpath(path) == os.devnull
-    else:
-        is_readable = True
-    if not is_readable:
-        os.close(descriptor)
-        raise ComposeError(f"{path}: a named pipe or device: name a file")
-    os.set_blocking(descriptor, True)
-    return descriptor
-
-
 def read_standard_input() -> bytes:
     """Read standard input.
 
     Raises:
         ComposeError: it is too large.
     """
-    return _limited(sys.stdin.buffer, "standard input")
-
-
-def _content(path: str) -> bytes:
-    with open_file(path) as file:
-        return _limited(file, path)
-
-
-def _limited(file: BinaryIO, name: str) -> bytes:
-    content = file.read(MAX_FILE_BYTES + 1)
+    content = sys.stdin.buffer.read(MAX_FILE_BYTES + 1)
     if len(content) > MAX_FILE_BYTES:
-        raise ComposeError(f"{name}: too large: the limit is 1 MiB")
+        raise ComposeError("standard input: too large: the limit is 1 MiB")
     return content
 
 
-def read_from_disk(path: str) -> bytes | None:
-    """Read a file; returns None if it does not exist.
+def read_from_disk(path: str, *, is_limited: bool = True) -> bytes | None:
+    """Read a file as `stack.user_files` does; returns None if it is absent.
 
     Raises:
         ComposeError: the file cannot be read, or is too large.
     """
+    with _reporting(path):
+        return read_if_present(path, is_limited=is_limited)
+
+
+def is_on_disk(path: str) -> bool:
+    """Whether a file is not absent.
+
+    Raises:
+        ComposeError: the path cannot be followed.
+    """
+    with _reporting(path):
+        return is_present(path)
+
+
+@contextmanager
+def _reporting(path: str) -> Iterator[None]:
     try:
-        return _content(path)
-    except (FileNotFoundError, NotADirectoryError):
-        return None
+        yield
     except (OSError, ValueError) as error:
-        raise ComposeError(f"{path}: cannot read the file: {reason_of(error)}") from None
+        is_too_large = isinstance(error, OSError) and error.errno == errno.EFBIG
+        problem = reason_of(error) if is_too_large else f"cannot read the file: {reason_of(error)}"
+        raise ComposeError(f"{path}: {problem}") from None
 
 
 class FormerSource(msgspec.Struct, frozen=True):
@@ -125,7 +99,7 @@ class FormerSource(msgspec.Struct, frozen=True):
 
 
 class EnvFile(msgspec.Struct, frozen=True):
-    """A file whose variables are used for interpolation; a pipe could not be read again."""
+    """A file whose variables are used for interpolation."""
 
     name: str
     text: str
@@ -180,6 +154,8 @@ def read_source(
     env_files = env_files or tuple(name for name in listed if name)
     start = os.path.abspath(directory) if directory else here
     notices: list[Notice] = []
+    if not (names or env_files or shell.get("COMPOSE_FILE")):
+        _check_searchable(start)
     first_files = env_files or (() if names else _default_env_file(start, shell))
     first, read = _environment(first_files, shell, notices.append)
     environment = first
@@ -195,10 +171,10 @@ def read_source(
     former = None
     if is_other_directory and names[0] == STDIN:
         cause = "took the current directory as the project's when the first file was standard input"
-        former = _former(start, first, () if env_files else _default_env_file(start, shell), cause)
+        former = _former(start, first, cause, reads_env=not env_files and _uses_env_file(shell))
     elif is_other_directory and not env_files and first != shell:
         cause = f"did not use the variables of {os.path.join(start, '.env')}"
-        former = _former(project, shell, _default_env_file(project, shell), cause)
+        former = _former(project, shell, cause, reads_env=_uses_env_file(shell))
     home = shell.get("HOME", "")
     return Source(
         files,
@@ -223,8 +199,10 @@ def _unread_override(directory: str, names: tuple[str, ...]) -> list[Notice]:
 
 
 def _former(
-    directory: str, given: Mapping[str, str], env_files: tuple[str, ...], cause: str
+    directory: str, given: Mapping[str, str], cause: str, *, reads_env: bool
 ) -> FormerSource | None:
+    path = os.path.join(directory, ".env")
+    env_files = (path,) if reads_env and os.path.isfile(path) else ()  # they read no pipes
     try:
         environment, _ = _environment(env_files, given, lambda _: None)
     except ComposeError:  # then an earlier release cannot have deployed the project
@@ -247,6 +225,7 @@ def _named_files(environment: Mapping[str, str]) -> tuple[str, ...]:
 def _default_names(start: str, warn: Callable[[Notice], None]) -> tuple[str, ...]:
     directory = start
     while True:
+        _check_searchable(directory)
         inside = "" if directory == os.getcwd() else directory  # for short names in messages
         if main := _first_file(inside, DEFAULT_NAMES, warn):
             override = _first_file(inside, _OVERRIDES, warn)
@@ -260,14 +239,23 @@ def _default_names(start: str, warn: Callable[[Notice], None]) -> tuple[str, ...
         directory = above
 
 
+def _check_searchable(directory: str) -> None:
+    """End the search at a forbidden directory; commands that need no project then go on."""
+    if os.path.isdir(directory) and not os.access(directory, os.X_OK):
+        raise NoComposeFile(
+            f"cannot look for a compose file in {directory}: Permission denied; use -c FILE"
+        )
+
+
 def _first_file(directory: str, names: tuple[str, ...], warn: Callable[[Notice], None]) -> str:
     paths = (os.path.join(directory, name) for name in names)
-    found = [path for path in paths if os.path.isfile(path)]
-    for other in found[1:]:
-        if not os.path.samefile(other, found[0]):  # a link serves older tools
-            problem = f"not read, as {found[0]} comes first: remove one of them, or choose with -c"
+    first = next(filter(is_on_disk, paths), "")
+    for other in paths:
+        is_file = os.path.exists(other) and not os.path.isdir(other)
+        if is_file and not os.path.samefile(other, first):  # a link serves older tools
+            problem = f"not read, as {first} comes first: remove one of them, or choose with -c"
             warn(Notice(Mark(other), problem, harmless=names == OWN_OVERRIDES))
-    return found[0] if found else ""
+    return first
 
 
 _SIMILAR_SHOWN = 5
@@ -299,16 +287,19 @@ def _resembles_default_name(name: str) -> bool:
 def _read(name: str) -> SourceFile:
     if name == STDIN:
         return SourceFile("<stdin>", read_standard_input())
-    try:
-        return SourceFile(name, _content(name))
-    except OSError as error:
-        raise ComposeError(f"{name}: cannot read the compose file: {error.strerror}") from None
+    content = read_from_disk(name)
+    if content is None:
+        raise ComposeError(f"{name}: cannot read the compose file: No such file or directory")
+    return SourceFile(name, content)
 
 
 def _default_env_file(directory: str, shell: Mapping[str, str]) -> tuple[str, ...]:
-    disabled = shell.get("COMPOSE_DISABLE_ENV_FILE", "").lower() in ("1", "true", "yes", "on")
     path = os.path.join(directory, ".env")
-    return (path,) if not disabled and os.path.isfile(path) else ()
+    return (path,) if _uses_env_file(shell) and is_on_disk(path) else ()
+
+
+def _uses_env_file(shell: Mapping[str, str]) -> bool:
+    return shell.get("COMPOSE_DISABLE_ENV_FILE", "").lower() not in ("1", "true", "yes", "on")
 
 
 def _environment(
@@ -321,12 +312,7 @@ def _environment(
         content = read_from_disk(name)
         if content is None:
             raise ComposeError(f"{name}: environment file not found")
-        if not content and stat.S_ISFIFO(os.stat(name).st_mode):
-            raise ComposeError(
-                f"{name}: the pipe for the environment file is empty, so its command may have"
-                " failed: check that command, or name /dev/null to set no variables"
-            )
-        text = decode_text(content, name)
+        text = decode_env_text(content, name)
         known = {**values, **given}
         found = read_env_text(text, name, known, warn=warn)
         values.update(found)

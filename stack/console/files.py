@@ -12,15 +12,15 @@ from stack.engine_api.text_files import SAVE_AS_UTF_8, UnreadableText, as_utf_8,
 from stack.errors import UsageError
 
 
-def read_bytes(path: str) -> bytes:
+def read_bytes(path: str, *, is_limited: bool = True) -> bytes:
     """Read a file.
 
     Raises:
-        UsageError: the file is missing, unreadable or too large.
+        UsageError: the file is missing, unreadable, or `is_limited` and too large.
     """
     from stack.compose.source import read_from_disk  # not every command reads files
 
-    content = read_from_disk(path)
+    content = read_from_disk(path, is_limited=is_limited)
     if content is None:
         raise UsageError(f"{path}: file not found")
     return content

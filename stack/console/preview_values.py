@@ -17,11 +17,12 @@ from stack.compose.env_file import read_env_text
 from stack.compose.loader import Loaded
 from stack.compose.resolve import Resolved
 from stack.compose.source import EnvFile, Source
-from stack.compose.text_encoding import decode_text
+from stack.compose.text_encoding import decode_env_text
 from stack.compose.tree import Mark, Node
 from stack.compose.types import Service
 from stack.errors import ComposeError
 from stack.translate.preview_obstacles import Obstacle, is_sent
+from stack.user_files import has_name
 
 _DOT_ENV: Final = ".env"  # frameworks look for it in a mounted directory
 _OF_COMPOSE: Final = "COMPOSE_"  # such variables choose the project, and are no credentials
@@ -103,7 +104,7 @@ def contradictions(source: Source, files: list[ValueFile]) -> Iterator[Obstacle]
         if others:
             problem += f" (also {', '.join(others)})"
         way_out = file.way_out.replace("FILE", _shown(own.name, source), 1)
-        if not Path(own.name).is_file():  # a pipe has no name that a compose file could use
+        if not has_name(own.name):
             way_out = "name a file with the previews' values"
         yield Obstacle(file.mark, file.key, problem, way_out)
 
@@ -141,8 +142,8 @@ def _as_env_file(file: ValueFile, source: Source) -> EnvFile:
     text = ""
     values = file.variables
     with suppress(ComposeError):
-        if Path(file.path).is_file():
-            text = decode_text(source.read_file(file.path) or b"", file.path)
+        if file.kind != "mount" or Path(file.path).is_file():  # a mounted pipe is never sent
+            text = decode_env_text(source.read_file(file.path) or b"", file.path)
         if values is None:
             values = read_env_text(text, file.path, source.environment, warn=lambda _: None)
     return EnvFile(file.path, text, values or {})

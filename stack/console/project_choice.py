@@ -16,7 +16,7 @@ if TYPE_CHECKING:
     from stack.compose.source import Source
 
 _SOURCES = "stack.sources"
-"""The key in click's `meta` for the files that were read. A pipe can be read only once."""
+"""The key in click's `meta` for the files that were read. Standard input can be read only once."""
 
 
 def root_option(name: str) -> Any:

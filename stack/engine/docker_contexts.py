@@ -14,6 +14,7 @@ from pathlib import Path
 from typing import Any, NamedTuple
 
 from stack.errors import UsageError, reason_of
+from stack.user_files import is_present, read_if_present, read_required
 
 DEFAULT = "default"
 """The context that stands for DOCKER_HOST or the local API. It is not stored."""
@@ -40,12 +41,10 @@ def current_context(environment: Mapping[str, str]) -> str:
     """
     path = f"{config_directory(environment)}/config.json"
     try:
-        text = Path(path).read_bytes()
+        text = read_if_present(path) or b""
         name = _member(json.loads(text), "currentContext") if text.strip() else None
         if not isinstance(name, str | None):
             raise TypeError("currentContext is not a string")
-    except (FileNotFoundError, NotADirectoryError):
-        return ""
     except (OSError, ValueError, TypeError, RecursionError) as error:
         raise UsageError(
             f"{path}: cannot read the current context: {reason_of(error)}: repair the file, or "
@@ -66,21 +65,24 @@ def read_context(name: str, environment: Mapping[str, str]) -> StoredEndpoint:
     identity = hashlib.sha256(name.encode(errors="surrogateescape")).hexdigest()
     path = f"{directory}/meta/{identity}/meta.json"
     try:
-        endpoint = _member(_member(json.loads(Path(path).read_bytes()), "Endpoints"), "docker")
+        endpoint = _member(_member(json.loads(read_required(path)), "Endpoints"), "docker")
         if endpoint is None:
             raise TypeError("it has no endpoint for Docker")
         host = _member(endpoint, "Host") or ""
         if not isinstance(host, str):
             raise TypeError("Host is not a string")
         skips_verification = bool(_member(endpoint, "SkipTLSVerify"))
-    except (FileNotFoundError, NotADirectoryError):
+    except FileNotFoundError:
         raise UsageError(
             f"context {name!r} not found in {directory}: 'docker context ls' lists the contexts"
         ) from None
     except (OSError, ValueError, TypeError, RecursionError) as error:
         raise UsageError(f"context {name!r} is invalid: {path}: {reason_of(error)}") from None
     certificates = f"{directory}/tls/{identity}/docker"
-    has_material = os.path.isdir(certificates)  # noqa: PTH112 - never raises
+    try:
+        has_material = is_present(certificates)
+    except OSError as error:  # or the connection would have no TLS
+        raise UsageError(f"context {name!r}: {certificates}: {error.strerror}") from None
     return StoredEndpoint(host, certificates if has_material else "", skips_verification)
 
 
@@ -90,7 +92,7 @@ def context_names(environment: Mapping[str, str]) -> list[str]:
     with suppress(OSError):
         for path in Path(config_directory(environment)).glob("contexts/meta/*/meta.json"):
             with suppress(OSError, ValueError, TypeError, RecursionError):
-                names.append(_member(json.loads(path.read_bytes()), "Name"))
+                names.append(_member(json.loads(read_required(str(path))), "Name"))
     return sorted(name for name in names if isinstance(name, str))
 
 

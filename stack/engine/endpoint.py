@@ -6,6 +6,7 @@
 import os.path
 import re
 from collections.abc import Mapping
+from contextlib import suppress
 from typing import Final, NamedTuple
 from urllib.parse import urlsplit
 
@@ -14,6 +15,7 @@ from stack.engine.docker_contexts import DEFAULT, config_directory, current_cont
 from stack.engine.own_cluster import IN_HELPER, KnownManagers, known_managers, own_cluster
 from stack.engine_api.well_known import TOKEN_PORT
 from stack.errors import UsageError
+from stack.user_files import is_present
 
 _HOST_PORT: Final = 2375
 _HOST_TLS_PORT: Final = 2376
@@ -263,9 +265,10 @@ def add_context_note(error: Exception, followed: FollowedContext | None) -> None
 def _certificates(environment: Mapping[str, str]) -> str:
     """The directory with TLS files if DOCKER_CERT_PATH does not name it."""
     directory = config_directory(environment)
-    if os.path.exists(f"{directory}/ca.pem"):  # noqa: PTH110 - never raises
-        return directory
-    return f"{environment.get('HOME', '')}/.docker"
+    with suppress(OSError):  # a connection with TLS reports that
+        if not is_present(f"{directory}/ca.pem"):
+            return f"{environment.get('HOME', '')}/.docker"
+    return directory
 
 
 def _parse(host: str) -> Endpoint:

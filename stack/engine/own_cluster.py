@@ -17,6 +17,7 @@ from typing import NamedTuple
 
 from stack.engine.docker_contexts import DEFAULT, config_directory, current_context, read_context
 from stack.errors import UsageError
+from stack.user_files import read_if_present, read_required
 
 _SUFFIX_BYTES = 4
 """The random part of a temporary file's name, as commands may run side by side."""
@@ -61,23 +62,27 @@ def known_managers(
         UsageError: the file is invalid.
     """
     path = cluster_file(environment)
-    if not os.path.exists(path):  # noqa: PTH110 - never raises
-        return NO_MANAGERS
     try:
-        found = json.loads(Path(path).read_bytes())
+        content = read_if_present(path)
+        if content is None:
+            return NO_MANAGERS
+        found = json.loads(content)
         # Adding "" raises a TypeError for a value that is not a string.
         managers = {key: "" + url for key, url in found.get("managers", {}).items()}
         if not in_any_context and _has_chosen_server(found["context"], environment):
             return NO_MANAGERS
         return KnownManagers("" + found["host"], managers, "" + found.get("token", ""))
-    except (OSError, ValueError, TypeError, KeyError, AttributeError, RecursionError):
+    except OSError as error:
+        way_out = "DOCKER_CONFIG can name another directory"
+        raise UsageError(f"{path}: cannot be read: {error.strerror}; {way_out}") from None
+    except (ValueError, TypeError, KeyError, AttributeError, RecursionError):
         raise UsageError(f"{path}: cannot be read: remove it, or name a manager with -H") from None
 
 
 def saved_context(environment: Mapping[str, str]) -> str:
     """Return the context that was current when the cluster was chosen; "" if that is not known."""
     try:
-        return str(json.loads(Path(cluster_file(environment)).read_bytes())["context"])
+        return str(json.loads(read_required(cluster_file(environment)))["context"])
     except (OSError, ValueError, TypeError, KeyError):  # `known_managers` reports a damaged file
         return ""
 

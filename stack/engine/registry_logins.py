@@ -10,13 +10,13 @@ import base64
 import functools
 import json
 from collections.abc import Callable, Mapping
-from pathlib import Path
 
 import msgspec
 
 from stack.engine.docker_contexts import config_directory
 from stack.engine_api.text_files import as_utf_8
-from stack.errors import StackError
+from stack.errors import StackError, reason_of
+from stack.user_files import read_if_present
 
 DOCKER_HUB = "https://index.docker.io/v1/"
 VARIABLE = "DOCKER_AUTH_CONFIG"
@@ -132,12 +132,10 @@ class RegistryLogins:
 
     def _read(self) -> _Config:
         try:
-            content = as_utf_8(Path(self._path).read_bytes())
+            content = as_utf_8(read_if_present(self._path) or b"")
             return msgspec.json.decode(content.strip() or b"{}", type=_Config)
-        except FileNotFoundError:
-            return _Config()
         except (OSError, ValueError, RecursionError) as error:
-            raise StackError(f"{self._path}: cannot read the file: {error}") from None
+            raise StackError(f"{self._path}: cannot read the file: {reason_of(error)}") from None
 
     def _from_entry(self, entry: _Login, registry: str) -> dict[str, str]:
         user = entry.username or ""

@@ -2,8 +2,8 @@
 
 from __future__ import annotations
 
-import os
 import socket
+from contextlib import ExitStack
 from pathlib import Path
 from typing import TYPE_CHECKING
 
@@ -11,6 +11,7 @@ from stack.engine.daemon_start import wait_for_daemon
 from stack.engine.endpoint import Endpoint
 from stack.engine_api.text_files import SAVE_AS_UTF_8, is_wide
 from stack.errors import UsageError
+from stack.user_files import is_present, read_required, readable_copy
 
 if TYPE_CHECKING:  # slow to import, and most connections have no TLS
     import ssl
@@ -84,14 +85,20 @@ def tls_context(endpoint: Endpoint) -> ssl.SSLContext:
     directory = Path(endpoint.certificates or "/nonexistent")  # "" must not be the current one
     authority = directory / "ca.pem"
     certificate = directory / "cert.pem"
+    key = directory / "key.pem"
     try:
-        context = client_context(authority if authority.exists() else None)
-        if certificate.exists():
-            context.load_cert_chain(str(certificate), str(directory / "key.pem"))
-    except (OSError, ssl.SSLError) as error:
-        for file in (authority, certificate, directory / "key.pem"):
-            if os.access(file, os.R_OK) and file.is_file() and is_wide(file.read_bytes()):
-                raise UsageError(f"{file}: TLS files cannot be UTF-16: {SAVE_AS_UTF_8}") from None
+        with ExitStack() as copies:
+
+            def readable(file: Path) -> str:
+                if is_wide(read_required(str(file))):
+                    raise UsageError(f"{file}: TLS files cannot be UTF-16: {SAVE_AS_UTF_8}")
+                return copies.enter_context(readable_copy(str(file)))
+
+            has_authority = is_present(str(authority))
+            context = client_context(Path(readable(authority)) if has_authority else None)
+            if is_present(str(certificate)):
+                context.load_cert_chain(readable(certificate), readable(key))
+    except OSError as error:
         raise UsageError(f"invalid TLS files in {directory}: {error}") from None
     if not endpoint.verify:
         context.check_hostname = False

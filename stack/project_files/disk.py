@@ -86,7 +86,11 @@ class ProjectDisk:
         real = self._real_path(path)
         if not is_within(real, project):
             return Content(problem=f"is a link to {real}, which is outside the project")
-        if (kind := self.kind(path)) in {"missing", "special"}:
+        kind = self.kind(path)
+        # The target of a volume's link may be data that only the cluster has.
+        if kind == "missing" and _is_link(self._files, path) and not limits.for_volume:
+            return Content(problem=f"is a link to {real}, which does not exist")
+        if kind in {"missing", "special"}:
             return Content(problem="is a socket, device or pipe" if kind == "special" else "")
         if _is_link(self._files, real):
             return Content(problem="is a link that leads to itself")

@@ -10,7 +10,7 @@ from stack.check.refusals import refusal_of
 from stack.cli.projects.project_paths import stack_with_paths
 from stack.compose.loader import load
 from stack.compose.resolve import Options, Resolved, resolve
-from stack.compose.source import OWN_OVERRIDE, Source
+from stack.compose.source import OWN_OVERRIDE, Source, is_on_disk
 from stack.console.command_context import print_warnings
 from stack.console.project import ProjectOptions, report
 from stack.console.terminal import one_line
@@ -53,7 +53,7 @@ def _check_override_is_read(source: Source) -> None:
     """Refuse to grant without the override, as the proxy that it retires may need root access."""
     path = Path(source.directory, OWN_OVERRIDE)
     names = {Path(file.name).name for file in source.files}
-    if path.is_file() and OWN_OVERRIDE not in names:
+    if OWN_OVERRIDE not in names and is_on_disk(str(path)):
         raise UsageError(
             f"{OWN_OVERRIDE} changes what the project needs, so nothing was granted: add"
             f" -c {shlex.quote(str(path))}, or name the permissions with --allow instead of -c"

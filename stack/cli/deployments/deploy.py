@@ -15,9 +15,9 @@ from stack.cli.deployments.preflight import Preflight
 from stack.cli.projects.deployable import apply_rules, deployable, stack_with_secrets
 from stack.cli.stacks.anonymous_data import Renewal, check_recreated, renew_option
 from stack.compose.path_choices import PathChoices
-from stack.compose.source import open_file
 from stack.console.build_node import build_on_option
 from stack.console.command_context import api_client
+from stack.console.files import read_bytes
 from stack.console.image_options import ImageOptions, StackPinning, build_only_option, image_options
 from stack.console.option_groups import option_group, repeated_option, text_option
 from stack.console.output.deploy_output import JsonLines, Output, output_option
@@ -423,10 +423,6 @@ def _check_times(waiting: WaitOptions) -> None:
 
 
 def _read_plan(path: str, *, is_preview: bool) -> PlanFile:
-    try:
-        with open_file(path) as file:
-            plan = read_plan(file.read(), path)
-    except OSError as error:
-        raise UsageError(f"{path}: {error.strerror}") from None
+    plan = read_plan(read_bytes(path, is_limited=False), path)
     check_plan_kind(plan, is_preview=is_preview)
     return plan

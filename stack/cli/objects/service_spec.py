@@ -14,9 +14,10 @@ import click
 import msgspec
 
 from stack.compose.env_file import read_raw_env_text
+from stack.compose.text_encoding import decode_env_text
 from stack.console.command_context import pass_client, print_warnings
 from stack.console.duration_type import TASKS_TIMEOUT_S, seconds_option
-from stack.console.files import read_text
+from stack.console.files import read_bytes
 from stack.console.image_options import IMAGE_OPTIONS, ImageOptions
 from stack.console.option_groups import choice_option, option_group, repeated_option, text_option
 from stack.console.output.deploy_output import Output, output_of
@@ -246,7 +247,8 @@ def create(  # noqa: PLR0913 - one for each option
     spec: Json = {"TaskTemplate": {"ContainerSpec": container}}
     if name:
         spec["Name"] = name
-    files = (read_raw_env_text(read_text(file), file, os.environ.get) for file in env_files)
+    texts = ((decode_env_text(read_bytes(file), file), file) for file in env_files)
+    files = (read_raw_env_text(text, file, os.environ.get) for text, file in texts)
     variables = [f"{key}={value}" for one in files for key, value in one.items()]
     variables += changes.added.get("env", ())  # later ones win
     changes = msgspec.structs.replace(changes, added={**changes.added, "env": variables})

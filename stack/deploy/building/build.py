@@ -8,17 +8,15 @@ import os
 import shutil
 import subprocess
 import sys
-import tempfile
 from collections.abc import Callable, Collection, Iterable, Iterator, Mapping, Sequence
-from contextlib import contextmanager
-from pathlib import Path
 from typing import Final
 
 import msgspec
 
 from stack.compose.builds import Build
 from stack.deploy.building.build_connection import ENGINE_BUILDER, client_environment
-from stack.deploy.building.dockerfile import check_encodings, dockerfile_path
+from stack.deploy.building.build_files import check_files, with_piped_secrets, written_dockerfile
+from stack.deploy.building.dockerfile import dockerfile_path
 from stack.deploy.images.image_digests import Distribution, has_registry, image_of, with_digest
 from stack.deploy.planning.step_images import step_specs, with_step_images
 from stack.deploy.secrets.hidden_values import error_descriptor
@@ -48,7 +46,7 @@ def build_images(
     if not builds:
         return []
     for build in builds:
-        check_encodings(build)
+        check_files(build)
     has_buildx = _has_buildx(builds[0], engine)
     if builds[0].builder and not has_buildx:
         raise UsageError("--builder needs Docker's plugin buildx: install it")
@@ -64,7 +62,7 @@ def build_images(
             notify(f"building {build.image}")
         for problem in _not_applied(build, has_buildx=has_buildx):
             notify(f"warning: services.{build.service}.build: {problem}")
-        _build(build, engine, has_buildx=has_buildx)
+        _build(with_piped_secrets(build), engine, has_buildx=has_buildx)
     return [build.image for build in builds]
 
 
@@ -153,25 +151,13 @@ def _not_applied(build: Build, *, has_buildx: bool) -> Iterator[str]:
 
 
 def _build(build: Build, engine: Endpoint, *, has_buildx: bool) -> None:
-    with _inline_dockerfile(build) as dockerfile:
+    with written_dockerfile(build) as dockerfile:
         if _has_docker():
             _build_with_client(build, engine, dockerfile, has_buildx=has_buildx)
         else:
             from stack.deploy.building.api_build import build_through_api  # slow to import
 
             build_through_api(build, engine, dockerfile or dockerfile_path(build))
-
-
-@contextmanager
-def _inline_dockerfile(build: Build) -> Iterator[str]:
-    """Yield the path of a file with `build.dockerfile_inline`, or "" if the build has none."""
-    if not build.dockerfile_inline:
-        yield ""
-        return
-    with tempfile.TemporaryDirectory(prefix="stack-build-") as directory:
-        path = Path(directory) / "Dockerfile"
-        path.write_text(build.dockerfile_inline)
-        yield str(path)
 
 
 def _build_with_client(
@@ -196,7 +182,7 @@ def _build_with_client(
 def build_arguments(build: Build, *, has_buildx: bool, dockerfile: str = "") -> list[str]:
     """Return the arguments after ``docker``, whose plugin ``buildx`` may be missing.
 
-    `dockerfile` is the path of a file with `build.dockerfile_inline`, if that is given.
+    `dockerfile` is the path of the file that `written_dockerfile` has made, if any.
     """
     begin = ["buildx", "build", "--load"] if has_buildx else ["build"]
     options = {

@@ -16,6 +16,7 @@ from pathlib import Path
 from stack.compose.builds import Build
 from stack.deploy.building.dockerfile import dockerfile_path, read_dockerfile
 from stack.translate.object_names import full_image
+from stack.user_files import read_required
 
 
 def inputs_digest(build: Build, builds: Mapping[str, Build]) -> str:
@@ -44,7 +45,7 @@ def _inputs(build: Build, builds: Mapping[str, Build]) -> object:
         contexts[name] = list(_files(Path(str(place)), ["."], [])) if is_local else [str(place)]
     others = {image: one for image, one in builds.items() if one is not build}  # ends a circle
     return {
-        "dockerfile": build.dockerfile_inline or _content(Path(dockerfile_path(build))),
+        "dockerfile": build.dockerfile_inline or _checksum(dockerfile_path(build)),
         "target": build.target,
         "arguments": arguments,
         "labels": dict(build.labels),
@@ -52,6 +53,10 @@ def _inputs(build: Build, builds: Mapping[str, Build]) -> object:
         "contexts": contexts,
         "bases": [_inputs(others[full_image(image)], others) for image in build.base_images],
     }
+
+
+def _checksum(path: str) -> str:
+    return hashlib.sha256(read_required(path, is_limited=False)).hexdigest()
 
 
 def _ignored(build: Build) -> list[str]:

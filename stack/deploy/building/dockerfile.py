@@ -11,13 +11,11 @@ import re
 import shlex
 from collections.abc import Iterator, Mapping
 from contextlib import suppress
-from pathlib import Path
 from typing import Final, NamedTuple
 
 from stack.compose.builds import Build
 from stack.compose.interpolation import BadTemplate, RequiredVariable, interpolate
-from stack.engine_api.text_files import SAVE_AS_UTF_8, is_wide
-from stack.errors import UsageError
+from stack.user_files import read_if_present
 
 _COMMENT: Final = re.compile(r"^[ \t]*#.*\n?", re.MULTILINE)
 _CONTINUATION: Final = re.compile(r"\\[ \t]*\n")
@@ -68,21 +66,6 @@ def read_dockerfile(build: Build) -> Dockerfile | None:
     return Dockerfile(frozenset(images), runs, paths)
 
 
-def check_encodings(build: Build) -> None:
-    """Refuse files of a build in UTF-16: Docker would ignore nothing, and put secrets in the image.
-
-    Raises:
-        UsageError: the Dockerfile or the list of ignored files has that encoding.
-    """
-    files = [Path(build.context, ".dockerignore")]
-    if not build.dockerfile_inline:
-        files += [Path(dockerfile_path(build) + suffix) for suffix in ("", ".dockerignore")]
-    for file in files:
-        with suppress(OSError):  # the builder reports that
-            if file.is_absolute() and file.is_file() and is_wide(file.read_bytes()):
-                raise UsageError(f"{file}: Docker cannot read UTF-16: {SAVE_AS_UTF_8}")
-
-
 def dockerfile_path(build: Build) -> str:
     """Return the path of the Dockerfile, which is relative to the context unless that is a URL."""
     if build.dockerfile.startswith("/") or not build.context.startswith("/"):
@@ -91,10 +74,9 @@ def dockerfile_path(build: Build) -> str:
 
 
 def _file_text(build: Build) -> str:
-    path = Path(dockerfile_path(build))
-    if not path.is_absolute() or not path.is_file():  # a pipe can be read only once
-        return ""
-    return path.read_text(encoding="utf-8-sig", errors="replace")
+    path = dockerfile_path(build)
+    content = read_if_present(path, is_limited=False) if path.startswith("/") else None
+    return (content or b"").decode("utf-8-sig", errors="replace")
 
 
 def _stages(text: str, arguments: Mapping[str, str | None]) -> list[_Stage]:

@@ -26,8 +26,13 @@ _hidden: dict[str, list[str]] = {}
 
 def hide_values(values: Iterable[str]) -> None:
     """Hide these values, and no others, in all further output."""
-    forms = {form for value in values for form in _printed_forms(value)}
     _hidden.clear()
+    hide_more_values(values)
+
+
+def hide_more_values(values: Iterable[str]) -> None:
+    """Hide these values too."""
+    forms = {form for value in values for form in _printed_forms(value)}
     for form in forms:
         if len(form) >= SHORTEST:
             _hidden.setdefault(form[:SHORTEST], []).append(form)

@@ -54,6 +54,11 @@ def project_secrets(loaded: Loaded, outputs: Iterable[bytes] = ()) -> set[str]:
     return {value for value in _distinctive(found) if value not in names}
 
 
+def file_secrets(content: bytes) -> set[str]:
+    """Return the secret values in the content of a secret."""
+    return _distinctive(_of_file(content))
+
+
 def _public_names(loaded: Loaded) -> Iterator[str]:
     """Yield the names that output and printed commands must have as they are."""
     compose = loaded.compose
@@ -84,7 +89,7 @@ def _of_builds(loaded: Loaded) -> Iterator[bytes]:
         kind, _, name = place.partition("=")
         if kind == "env":
             yield loaded.environment.get(name, "").encode(errors="replace")
-        elif os.path.isfile(name):  # noqa: PTH113 (a pipe could be read only once)
+        elif os.path.isfile(name):  # noqa: PTH113 (a pipe is read only if a build needs it)
             with suppress(ComposeError):  # the builder says so if it cannot read the file either
                 yield read_from_disk(name) or b""
 

@@ -5,9 +5,8 @@ from pathlib import Path
 
 import click
 
-from stack.compose.source import open_file
 from stack.console.command_context import pass_client
-from stack.console.files import whole_file
+from stack.console.files import read_bytes, whole_file
 from stack.console.node_options import node_options, print_address_warnings
 from stack.console.option_groups import text_option
 from stack.console.remembered_manager import follow_restore
@@ -154,8 +153,7 @@ def restore(  # noqa: PLR0913 - one for each option
             return
         node_id = offsite_cluster.restore_cluster(client, request)
     else:
-        with open_file(str(file)) as backup:
-            node_id = client.restore(backup.read(), request)
+        node_id = client.restore(read_bytes(str(file), is_limited=False), request)
     say(f"Cluster restored: this node ({node_id}) is now its manager.")
     kept = "those of the backup" if keep_root else "new"
     say(f"The root certificate and the join tokens are {kept}: see 'stack cluster token worker'.")

@@ -8,19 +8,51 @@ from itertools import takewhile
 from typing import Final, NamedTuple
 
 from stack.compose.env_file import read_env_text
-from stack.compose.source import MAX_FILE_BYTES, Source, SourceFile
-from stack.compose.text_encoding import decode_text
+from stack.compose.source import Source, SourceFile
+from stack.compose.text_encoding import decode_env_text
 from stack.compose.tree import Notice
 from stack.engine_api.host_paths import is_within, normal_path
 from stack.errors import ComposeError, StackError
 from stack.features.migrate.containers import PROJECT_LABEL
 from stack.hosts.host import Host
+from stack.user_files import (
+    AWAITED,
+    BROKEN_LINK,
+    EMPTY_PIPE,
+    LATE_PIPE,
+    MAX_FILE_BYTES,
+    NO_FILE,
+    PIPE_TIMEOUT_S,
+    UNNAMED,
+    VIRTUAL_ENVIRONMENT,
+)
 
 _DIRECTORY_LABEL: Final = f"{PROJECT_LABEL}.working_dir"
 _FILES_LABEL: Final = f"{PROJECT_LABEL}.config_files"
 _ENV_FILES_LABEL: Final = f"{PROJECT_LABEL}.environment_file"
 
-_FILE: Final = """[ ! -f "$1" ] || { echo found; head -c "$2" "$1" | base64; }"""
+_FILE: Final = """
+nearest=$1
+while [ ! -e "$nearest" ] && [ ! -L "$nearest" ]; do nearest=$(dirname "$nearest"); done
+if [ ! -e "$nearest" ]; then printf 'broken\\n%s' "$nearest"
+elif [ "$nearest" != "$1" ]; then
+    if [ -d "$nearest" ] && [ ! -x "$nearest" ]; then echo forbidden; else echo absent; fi
+elif [ -d "$1" ]; then echo directory
+elif [ ! -r "$1" ]; then echo forbidden
+elif [ -p "$1" ] && [ -z "$3" ]; then echo pipe
+elif [ -p "$1" ] || [ -f "$1" ] || [ "$(readlink -f "$1")" = /dev/null ]; then
+    echo file
+    { timeout "${3:-0}" head -c "$2" "$1" && code=0 || code=$?; echo " $code"; } | base64
+else echo special
+fi
+"""
+"""Prints what a path is. A file's content and the exit code of its reading follow, in Base64.
+
+A pipe is read only if ``$3`` gives a time limit.
+"""
+
+_TIMED_OUT: Final = b"124"  # the exit code of timeout
+_OF_A_PROCESS: Final = ("/dev/stdin", *UNNAMED)  # these have ended with the process of Compose
 _HOME: Final = """getent passwd "$(stat -c %u "$1")" | cut -d : -f 6"""
 _HOME_OF_ROOT: Final = "/root"
 
@@ -56,18 +88,46 @@ def read_server_files(host: Host, labels: Mapping[str, str], mounted: Iterable[s
     values = {"PWD": directory, "HOME": _home(host, directory, mounted)}
     notices: list[Notice] = []
     for file in named or [SourceFile(default, read(default) or b"")]:
-        text = decode_text(file.content, file.name)
+        text = decode_env_text(file.content, file.name)
         values |= read_env_text(text, file.name, values, warn=notices.append)
     source = Source(named_in(_FILES_LABEL), directory, values, values["HOME"], read, tuple(notices))
     return ServerFiles(source, tuple(file.name for file in named))
 
 
 def _read_file(host: Host, path: str) -> bytes | None:
-    found, _, encoded = host.run(_FILE, path, str(MAX_FILE_BYTES + 1)).partition("\n")
-    content = base64.b64decode(encoded)
+    """Read a file of the server by the rules of `stack.user_files`; None if it is absent."""
+    if path.startswith(_OF_A_PROCESS):
+        return None
+    limit = str(MAX_FILE_BYTES + 1)
+    kind, _, rest = host.run(_FILE, path, limit, "").partition("\n")
+    is_pipe = kind == "pipe"
+    if is_pipe:
+        host.say(AWAITED.format(seconds=PIPE_TIMEOUT_S, path=path))
+        kind, _, rest = host.run(_FILE, path, limit, str(PIPE_TIMEOUT_S)).partition("\n")
+    is_virtual_environment = kind == "directory" and posixpath.basename(path) == VIRTUAL_ENVIRONMENT
+    if kind == "absent" or is_virtual_environment:
+        return None
+
+    def refusal(problem: str) -> ComposeError:
+        return ComposeError(f"{path}: cannot read the file: {problem}")
+
+    if kind != "file":
+        problems = {
+            "broken": f"{rest} {BROKEN_LINK}",
+            "forbidden": "Permission denied",
+            "directory": "Is a directory",
+        }
+        raise refusal(problems.get(kind, NO_FILE))
+    content, _, code = base64.b64decode(rest).removesuffix(b"\n").rpartition(b" ")
+    if code == _TIMED_OUT:
+        raise refusal(LATE_PIPE.format(seconds=PIPE_TIMEOUT_S))
+    if code != b"0":
+        raise refusal(f"head has ended with code {code.decode()} on the server")
+    if is_pipe and not content:
+        raise refusal(EMPTY_PIPE)
     if len(content) > MAX_FILE_BYTES:
         raise ComposeError(f"{path}: too large: the limit is 1 MiB")
-    return content if found else None
+    return content
 
 
 def _files_in(

@@ -49,6 +49,7 @@ from stack.features.proxy.rules import (
     proxy_project,
 )
 from stack.help_layout import SectionedCommand
+from stack.user_files import readable_copy
 
 _STOP_TIMEOUT_S: Final = 60.0
 """How long ``stack proxy down`` waits for the tasks, which get 40 s to finish open requests."""
@@ -213,7 +214,7 @@ def _check(options: ProxyOptions) -> None:
 def _check_files(options: ProxyOptions) -> None:
     files = (options.ca_root, options.ca_account, options.dns, *options.certificate)
     for file in filter(None, files):
-        if Path(str(file)).is_file() and is_wide(read_bytes(str(file))):  # it is stored as it is
+        if is_wide(read_bytes(str(file))):  # it is stored as it is
             raise UsageError(f"{file}: the proxy cannot read UTF-16: {SAVE_AS_UTF_8}")
     if options.ca_account:
         _check_account(str(options.ca_account))
@@ -224,10 +225,12 @@ def _check_files(options: ProxyOptions) -> None:
     wanted = "a certificate"
     try:
         if path:
-            context.load_verify_locations(path)
+            with readable_copy(path) as root:
+                context.load_verify_locations(root)
         for path in map(str, options.certificate):
             wanted = "a certificate and its key without a password"
-            context.load_cert_chain(path, password="")
+            with readable_copy(path) as chain, readable_copy(path) as key:
+                context.load_cert_chain(chain, key, password="")
     except OSError as error:
         reason = f"needs {wanted}, in PEM" if isinstance(error, ssl.SSLError) else error.strerror
         raise UsageError(f"{path}: {reason}") from None

@@ -11,6 +11,7 @@ from urllib.parse import urlencode
 import pytest
 
 from stack.engine_api.well_known import NO_ENTRYPOINT
+from tests.support.named_pipes import written_once
 from tools.lab.cluster import HOSTS, Cluster
 from tools.lab.programs import tool
 from tools.support.small_image import busybox_archive
@@ -83,6 +84,15 @@ def test_entrypoints_commands_and_braces_are_those_of_compose(machine: Machine) 
     compared = machine.run(imported, "stack", "diff", "--resolve-image", "never")
     assert "TaskTemplate" not in compared.stdout, compared.stdout
     assert compared.returncode in {0, 10}, compared.stdout
+
+
+def test_the_values_of_a_named_pipe_reach_the_container(machine: Machine) -> None:
+    web = {"env_file": ".env", "environment": {"X": "${SUBJECT:-changeme}"}}
+    directory = project(machine, "piped", {"web": web})
+    with written_once(directory / ".env", b"SUBJECT=real\n"):
+        machine.deploy(directory, "--strict", "--resolve-image", "never")
+    _, variables = processes(machine, "piped")["web"]
+    assert variables == {"SUBJECT": "real", "X": "real"}
 
 
 def test_the_engine_clears_the_entrypoint_for_what_an_older_node_passes_on(

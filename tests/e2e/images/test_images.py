@@ -9,6 +9,7 @@ from subprocess import CompletedProcess
 import pytest
 
 from tests.e2e.images.base_image import BASE, import_base
+from tests.support.named_pipes import written_once
 from tools.lab.cluster import HOSTS, Cluster
 from tools.lab.programs import tool
 from tools.support.small_image import SMALL, import_small
@@ -154,6 +155,16 @@ services:
     scale: 0
 secrets: {token: {environment: TOKEN}}
 """
+PIPED = """
+services:
+  app: {build: {secrets: [token], network: none}, secrets: [token], stop_grace_period: 1s}
+secrets: {token: {file: token}}
+"""
+PIPED_DOCKERFILE = b"""
+FROM stackyard/base:1
+COPY . /context
+RUN --mount=type=secret,id=token cat /run/secrets/token >/token && cat /token
+"""
 
 
 @pytest.mark.variant(of="test_a_project_with_builds_runs_on_all_nodes")
@@ -190,6 +201,18 @@ def test_dry_runs_build_with_the_whole_project_and_push_nothing(
     refused = stack("deploy", "--build", "--plan", plan, word="two", code=1)
     assert "create a new plan" in refused
     assert pushed() == before
+
+    (tmp_path / "compose.yaml").write_text(PIPED)
+    (tmp_path / "Dockerfile.dockerignore").write_text("*\n!compose.yaml\n")
+    with (
+        written_once(tmp_path / "Dockerfile", PIPED_DOCKERFILE),
+        written_once(tmp_path / "token", b"of-a-pipe"),
+    ):
+        said = stack("deploy", "--build", "--stable", "0")
+    assert "of-a-pipe" not in said
+    (app,) = cluster.wait_running("layered_app", 1)
+    assert cluster.enter(app, "cat", "/token", "/run/secrets/token").stdout == "of-a-pipe" * 2
+    assert cluster.enter(app, "ls", "-A", "/context").stdout == "compose.yaml\n"
 
 
 def test_an_image_pushed_by_a_token_is_used_only_by_its_stacks(cluster: Cluster) -> None:

@@ -8,9 +8,9 @@ import functools
 import posixpath
 from typing import Final
 
-from stack.compose.source import MAX_FILE_BYTES
 from stack.errors import StackError
 from stack.hosts.host import Host
+from stack.user_files import MAX_FILE_BYTES
 
 # Only a missing path is passed over: a file that cannot be read may have a login.
 _EXISTS: Final = """

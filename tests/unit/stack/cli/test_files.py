@@ -9,7 +9,6 @@ from pathlib import Path
 
 import pytest
 
-from stack.compose.source import open_file
 from tests.unit.stack.cli.command_line import Cli
 
 ROOT = Path(__file__).resolve().parents[4]
@@ -61,40 +60,10 @@ def test_a_file_that_is_too_large_is_not_read_completely(
         ("deploy", "--plan"),
     ],
 )
-def test_named_pipes_and_devices_are_rejected(cli: Cli, command: tuple[str, ...]) -> None:
-    os.mkfifo("pipe")
-    for name in ("pipe", "/dev/zero"):
-        words = tuple(name if word == "FILE" else word for word in command)
-        cli(*words, *(() if "FILE" in command else (name,)), code=2)
-        assert cli.err.startswith(f"error: {name}: a named pipe or device"), cli.err
-
-
-@pytest.mark.parametrize(
-    "part",
-    [
-        "services: {web: {image: i, env_file: pipe}}",
-        "services: {web: {image: i, label_file: pipe}}",
-        "services: {web: {image: i, configs: [c]}}\nconfigs: {c: {file: pipe}}",
-        "services: {web: {image: i, secrets: [c]}}\nsecrets: {c: {file: pipe}}",
-        "services: {web: {extends: {file: pipe, service: web}}}",
-        "include: [pipe]",
-    ],
-)
-def test_a_named_pipe_in_a_compose_file_is_rejected(cli: Cli, part: str) -> None:
-    os.mkfifo("pipe")
-    Path("docker-compose.yml").write_text(part)
-    cli("deploy", "shop", code=2)
-    assert "pipe: a named pipe or device: name a file" in cli.err
-
-
-def test_a_pipe_of_the_shell_can_be_read_on_macos(monkeypatch: pytest.MonkeyPatch) -> None:
-    monkeypatch.setattr(os.path, "realpath", lambda path: path)  # as on a Mac
-    end, start = os.pipe()
-    os.write(start, b"text")
-    os.close(start)
-    with open_file(f"/dev/fd/{end}") as file:
-        assert file.read() == b"text"
-    os.close(end)
+def test_devices_are_rejected(cli: Cli, command: tuple[str, ...]) -> None:
+    words = tuple("/dev/zero" if word == "FILE" else word for word in command)
+    cli(*words, *(() if "FILE" in command else ("/dev/zero",)), code=2)
+    assert cli.err.startswith("error: /dev/zero: cannot read the file: it is a socket or device")
 
 
 def test_pipes_of_the_shell_and_dev_null_can_be_read(cli: Cli) -> None:

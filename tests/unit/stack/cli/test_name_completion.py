@@ -10,6 +10,7 @@ from pathlib import Path
 import pytest
 
 from tests.support.docker_contexts import write_context
+from tests.support.named_pipes import written_once
 from tests.unit.stack.cli.command_line import Cli
 
 SCRIPT = """
@@ -94,6 +95,14 @@ def test_bash_completes_names(shop: Cli, program: Path, line: str, offered: set[
         if found == (offered, ""):
             break
     assert found == (offered, "")
+
+
+@pytest.mark.slow
+def test_completion_leaves_a_named_pipe_alone(shop: Cli, program: Path) -> None:
+    with written_once(".env", b"COMPOSE_PROJECT_NAME=real\n"):
+        offered = (completions(program, shop.host, "up", "") for _ in range(20))  # as above
+        assert ({"db", "web"}, "") in offered
+        assert "name: real" in shop("config")
 
 
 def test_without_a_server_nothing_is_offered_or_printed(program: Path, tmp_path: Path) -> None:

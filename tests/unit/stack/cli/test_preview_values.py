@@ -7,6 +7,7 @@ import pytest
 from stack.console.preview_options import PreviewChoice
 from stack.console.project import ProjectOptions, load_project
 from stack.errors import ComposeError
+from tests.support.named_pipes import written_once
 
 
 @pytest.fixture(autouse=True)
@@ -53,6 +54,11 @@ def test_a_file_that_contradicts_the_option_is_refused(keys: str, rest: str, adv
     [line] = str(refusal.value).splitlines()
     assert f"PW of ./.env:2, although ./preview.env:1 sets another value: {advice} " in line
     assert "-value" not in line
+
+
+def test_a_pipe_that_contradicts_the_option_is_refused() -> None:
+    with written_once("live", b"PW=live-value"), pytest.raises(ComposeError, match="PW of "):
+        load("secrets: [env]", "preview.env", rest="secrets: {env: {file: live}}")
 
 
 @pytest.mark.parametrize(

@@ -15,8 +15,9 @@ from stack.compose.keys import ROOT, SERVICE, Key
 from stack.compose.loader import load
 from stack.compose.render import as_written, escaped, render
 from stack.compose.resolve import Options, resolve
-from stack.compose.source import MAX_FILE_BYTES, Source, SourceFile
+from stack.compose.source import Source, SourceFile
 from stack.errors import StackError
+from stack.user_files import MAX_FILE_BYTES
 from tools.support.random_cases import cases, slow_after
 
 CORPUS = sorted((Path(__file__).parents[3] / "compat" / "compose").rglob("*.yml"))

@@ -288,7 +288,7 @@ def test_an_env_file_may_be_utf_16(tmp_path: Path) -> None:
     (tmp_path / ".env").write_bytes("\ufeffA=ü\r\nB=2\r\n".encode("utf-16-le"))
     assert given(read_source((str(tmp_path / "c.yml"),), {})) == {"A": "ü", "B": "2"}
     (tmp_path / ".env").write_bytes(b"A=1\nB=\xfc\n")
-    with pytest.raises(ComposeError, match=r"\.env:2: not valid UTF-8: save the file as UTF-8"):
+    with pytest.raises(ComposeError, match=r"\.env:2: B: not valid UTF-8: save the file as UTF-8"):
         read_source((str(tmp_path / "c.yml"),), {})
 
 

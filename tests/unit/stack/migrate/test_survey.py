@@ -7,8 +7,10 @@ from pathlib import Path
 import pytest
 
 from stack.errors import ComposeError
+from stack.features.migrate import server_files
 from stack.features.migrate.server_disk import ServerDisk
-from tests.unit.stack.migrate.servers import HOST, files_of
+from tests.support.named_pipes import written_once
+from tests.unit.stack.migrate.servers import HOST, files_of, shell
 
 FILES = {
     "nginx.conf": b"text",
@@ -74,3 +76,40 @@ def test_files_are_found_and_missed_by_their_whole_names(
     with pytest.raises(ComposeError) as raised:
         files_of(directory, {"config_files": label})
     assert str(raised.value).startswith(f"{files[0]}: the containers were made from")
+
+
+def test_a_named_pipe_on_the_server_is_read_once(project: Path) -> None:
+    with written_once(project / ".env", b"# gr\xfcn\nPW=real 0\n"):
+        source = files_of(project, {"config_files": "state.json"}).source
+        assert source.environment["PW"] == "real 0"
+        assert source.read_file(f"{project}/.env") == b"# gr\xfcn\nPW=real 0\n"
+
+
+@pytest.mark.parametrize("script", ["mkdir .env", "ln -s /dev/null .env", "touch .env", "true"])
+def test_a_project_on_the_server_needs_no_variables(project: Path, script: str) -> None:
+    shell(project, script)
+    source = files_of(project, {"config_files": "state.json"}).source
+    assert source.environment.keys() == {"PWD", "HOME"}
+
+
+@pytest.mark.parametrize(
+    ("script", "problem"),
+    [
+        ("ln -s gone .env", "is a link whose target does not exist"),
+        ("ln -s /dev/zero .env", "a socket or device"),
+        ("ln -s /proc/self/mem .env", "has ended with code 1"),  # no byte of it can be read
+        ("mkfifo .env", "no program has written to this named pipe"),
+    ],
+)
+def test_a_file_that_the_server_cannot_read_is_named(
+    project: Path, monkeypatch: pytest.MonkeyPatch, script: str, problem: str
+) -> None:
+    monkeypatch.setattr(server_files, "PIPE_TIMEOUT_S", 0.01)
+    shell(project, script)
+    with pytest.raises(ComposeError, match=f"/.env: cannot read the file: .*{problem}"):
+        files_of(project, {"config_files": "state.json"})
+
+
+def test_an_empty_pipe_on_the_server_is_refused(project: Path) -> None:
+    with written_once(project / ".env", b""), pytest.raises(ComposeError, match="pipe is empty"):
+        files_of(project, {"config_files": "state.json"})

@@ -30,7 +30,13 @@ def test_a_build_uses_the_local_engine(tmp_path: Path, monkeypatch: pytest.Monke
     for name, value in of_cluster.items():
         monkeypatch.setenv(name, value)
     of_project = {**of_cluster, "TOKEN": "of .env"}
-    build = Build(service="web", image="shop-web", context=str(tmp_path), environment=of_project)
+    build = Build(
+        service="web",
+        image="shop-web",
+        context=str(tmp_path),
+        dockerfile="Dockerfile",
+        environment=of_project,
+    )
     assert build_images([build], Endpoint("unix", "/run/docker.sock"), print) == ["shop-web"]
     given = dict(line.split("=", 1) for line in (tmp_path / "buildx").read_text().splitlines())
     assert given["TOKEN"] == "of .env"
