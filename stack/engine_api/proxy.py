@@ -18,6 +18,15 @@ DIRECTORY: Final = "/run/entry"
 FILES_VERSION: Final = "2"
 """The value of that label. Version 1 knows no wildcards, public paths or stripped prefixes."""
 
+CONFIG_LABEL: Final = "com.stackyard.proxy-config"
+CONFIG_VERSION: Final = 1
+"""The value of that label. Raise it when Caddy's configuration gets a fix that visitors need."""
+
+OUTDATED: Final = (
+    "the reverse proxy has the configuration of an earlier release, which is slower and can break"
+    " some requests"
+)
+
 SIMPLE_ROUTES: Final = "simple"
 LASTING_OUTAGES: Final = "down"
 REUSE_FILE: Final = "allowed/reuse"

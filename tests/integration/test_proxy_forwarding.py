@@ -15,6 +15,7 @@ from stack.engine_api.proxy import REUSE_S
 from tests.integration.proxy_site import HERE, site
 from tests.support.proxy_leader import start_replica
 from tests.unit.cluster.rules.shop_project import shop
+from tools.lab.cluster import wait_for
 from tools.support.free_port import free_port
 
 __all__ = ["shop", "site"]
@@ -42,12 +43,15 @@ class Application:
         self.arrivals[request.path] += 1
         self.connections.append(request.transport)
         headers = {"Content-Type": "text/html", **request.query}
-        if request.headers.get("If-None-Match") == '"1"':
-            return web.Response(status=304)
-        if request.headers.get("If-Match", '"1"') != '"1"':
+        tag = headers.get("ETag", '"1"')
+        if request.headers.get("If-None-Match") == tag:
+            return web.Response(status=304, headers={"ETag": tag})
+        if request.headers.get("If-Match", tag) != tag or tag not in request.headers.get("If", tag):
             return web.Response(status=412)
         if request.path == "/crash":
             request.transport.abort()
+        if request.path == "/hang":
+            await self.may_go_on.acquire()
         if request.path != "/stream":
             body = await request.read() or PAGE.encode()
             return web.Response(body=body, status=int(headers.pop("status", 200)), headers=headers)
@@ -93,6 +97,16 @@ async def test_a_connection_serves_one_visitor_for_a_second(site, app):
     assert app.connections[-15] is not app.connections[-1]
 
 
+async def test_a_request_that_go_would_not_repeat_gets_a_new_connection(site, app):
+    await app.start()
+    chunked = ("--http1.1", "-HTransfer-Encoding: chunked")
+    for options in (["-dx"], ["-XDELETE"], ["-XGET", "-dx"], ["-XGET", "-dx", *chunked]):
+        for domain in ("a.test", "b.test"):
+            app.connections.clear()
+            await site.get(f"https://{domain}/[1-5]", *options)
+            assert len(set(app.connections)) == 5, options
+
+
 async def test_only_a_get_on_the_visitors_own_kept_connection_is_repeated_and_only_once(site, app):
     await app.start()
     for paths, method, most in (("crash", "GET", 1), ("a,crash", "POST", 1), ("a,crash", "GET", 2)):
@@ -121,10 +135,12 @@ async def test_requests_wait_for_their_service_although_the_queue_of_another_is_
     assert sum(not request.done() for request in queue) >= 5
 
     waiting = [*map(asyncio.ensure_future, (ask("/read"), ask("/write", 100 * PAGE)))]
+    waiting.append(asyncio.ensure_future(ask("/write", "a form")))
     await asyncio.sleep(1.5)
     await app.start()
-    assert [await request for request in waiting] == [(200, PAGE), (200, 100 * PAGE)]
-    assert app.arrivals == {"/read": 1, "/write": 1}
+    answers = [(200, text) for text in (PAGE, 100 * PAGE, "a form")]
+    assert [await request for request in waiting] == answers
+    assert app.arrivals == {"/read": 1, "/write": 2}
     for request in queue:
         request.cancel()
 
@@ -156,6 +172,7 @@ async def test_pages_are_compressed_but_no_range_or_download_and_no_stream_waits
         ("Content-Disposition=attachment", {}, None),
         ("Content-Type=application/json", {}, None),
         ("Cache-Control=no-transform", {}, None),
+        ("Content-Digest=sha-256=:x:", {}, None),
     ):
         response = await visitor.get(f"/?{query}", headers=headers)
         assert (response.headers.get("Content-Encoding"), await response.text()) == (encoding, PAGE)
@@ -178,10 +195,66 @@ async def test_the_etag_of_a_compressed_page_revalidates_and_saves_it_but_resume
     for method, headers, status in (
         ("GET", {"If-None-Match": tag}, 304),
         ("PUT", {"If-Match": tag}, 200),
+        ("PUT", {"If": f"([{tag}])"}, 200),
         ("PUT", {"If-Match": tag.replace("1", "2")}, 412),
         ("GET", {"If-Match": tag, "Range": "bytes=10-"}, 412),
     ):
         assert (await visitor.request(method, "/", headers=headers)).status == status
+    assert (await visitor.get("/", headers={"If-None-Match": tag})).headers["ETag"] == tag
+
+
+@pytest.mark.parametrize("tag", ['"r1--gzip"', '"r1-gzip"', 'W/"r1-gzip"', "r1"])
+async def test_a_service_gets_back_the_etags_that_it_has_made(app, visitor, tag):
+    await app.start()
+    for query, body in (
+        ({"Content-Type": "application/json"}, None),
+        ({"Content-Encoding": "identity"}, None),
+        ({}, "too short to compress"),
+        ({}, None),
+    ):
+        query["ETag"] = tag
+        response = await visitor.get("/", params=query, data=body)
+        got = response.headers["ETag"]
+        if response.headers.get("Content-Encoding") != "gzip":
+            assert got == tag
+        unchanged = await visitor.get("/", params=query, headers={"If-None-Match": got})
+        assert (unchanged.status, unchanged.headers["ETag"]) == (304, got)
+        assert (await visitor.put("/", params=query, headers={"If-Match": got})).status == 200
+
+
+async def test_head_gets_the_length_and_the_etag_of_the_service(app, visitor):
+    await app.start()
+    headers = (await visitor.head('/?ETag="1"')).headers
+    assert (headers["Content-Length"], headers["ETag"]) == (str(len(PAGE)), '"1"')
+
+
+async def test_each_request_and_its_response_have_the_same_id(site, app, visitor):
+    await app.start()
+    await site.deploy([f"a.test:{app.port}", f"b.test:{await site.backend()}"])
+    ids = set()
+    for method, sent in (("GET", None), ("GET", None), ("POST", None), ("GET", "own {env.PATH}")):
+        headers = {"Host": "b.test"} | ({"X-Request-Id": sent} if sent else {})
+        response = await visitor.request(method, "/", headers=headers)
+        got = (await response.json())["x-request-id"]
+        assert response.headers.getall("X-Request-Id") == [got] == [sent or got]
+        ids.add(got)
+    assert len(ids) == 4
+    assert (await visitor.get("/")).headers["X-Request-Id"]
+    assert (await visitor.get("/?X-Request-Id=mine")).headers.getall("X-Request-Id") == ["mine"]
+    assert (await visitor.get("/", headers={"Host": "unknown.test"})).headers["X-Request-Id"]
+    failed = (await visitor.post("/crash")).headers["X-Request-Id"]
+    wait_for("the ID in the log", lambda: failed in (site.top / "caddy.log").read_text())
+
+
+async def test_visitors_who_leave_count_neither_as_served_nor_as_failed(site, app):
+    await app.start()
+    for version in ("--http1.1", "--http2"):
+        assert "timed out" in await site.get("https://a.test/hang", "-m1", version)
+    await site.get("https://a.test/?status=500")
+    log = site.top / "requests.log"
+    wait_for("the three requests", lambda: log.read_text().count("\n") == 3)
+    [counts] = read_sample(site.top, 0).routes.values()
+    assert (counts.total, counts.failed) == (1, 1)
 
 
 async def test_a_route_fails_with_its_front_page_or_many_paths_but_not_with_a_few(site, app):

@@ -1,12 +1,7 @@
-"""What a real Caddy does with wildcards, prefixes, public paths, streams and failed requests."""
+"""What a real Caddy does with wildcards, prefixes, public paths and failed requests."""
 
-import asyncio
 import json
 import socket
-from collections.abc import AsyncIterator
-
-import grpc
-import pytest
 
 from cluster.features.proxy import storage
 from tests.integration.proxy_site import CERTIFICATE, HERE, Site, received, site
@@ -17,24 +12,29 @@ from tools.support.free_port import free_port
 
 __all__ = ["shop", "site"]
 
-CADDYS_IDLE_LIMIT_S = 60
-
 
 async def test_a_prefix_is_stripped_and_named_in_a_header(site: Site) -> None:
     await site.up("--ca", "local")
     port = await site.backend()
-    stripped = [{"name": f"a.test:{port}{path}", "strip_prefix": True} for path in ("/a", "/b/v1")]
+    paths = ("/a", "/b/v1", "/c/d/e")
+    stripped = [{"name": f"a.test:{port}{path}", "strip_prefix": True} for path in paths]
     await site.deploy([f"a.test:{port}", f"a.test:{port}/a/kept", *stripped])
     expected = {
         "/a": ("/", "/a"),
         "/a?q=/a": ("/?q=/a", "/a"),
         "/a/a/x%2Fy%20z/?q": ("/a/x%2Fy%20z/?q", "/a"),
         "/b/v1/x": ("/x", "/b/v1"),
+        "/a/http://b/c%2F?q=//": ("/http://b/c%2F?q=//", "/a"),
+        "/a//x/./y/../z": ("//x/./y/../z", "/a"),
+        "/b/v1/b/v1//x": ("/b/v1//x", "/b/v1"),
+        "/c/d/e/f//x": ("/f//x", "/c/d/e"),
+        "//b/x/../%761/y": ("/y", "/b/v1"),
         "/a/kept/x": ("/a/kept/x", None),
         "/ab": ("/ab", None),
     }
     for path, wanted in expected.items():
-        got = received(await site.get(f"https://a.test{path}", "-HX-Forwarded-Prefix: /claimed"))
+        options = ("--path-as-is", "-HX-Forwarded-Prefix: /claimed")
+        got = received(await site.get(f"https://a.test{path}", *options))
         assert (got["path"], got.get("x-forwarded-prefix")) == wanted
 
 
@@ -58,6 +58,8 @@ async def test_a_public_path_takes_preflights_and_bearer_tokens_and_opens_no_oth
     encoded = ("api/%252e%252e/x", "api/..%5cx", "api%2Fx", "api%2fx/edit", "api/.%09./x")
     for path in (*others, *encoded, "./api", "%2e/api", "api/admin;x", "api/;/admin"):
         assert "HTTP/2 401" in await site.get(f"https://a.test/{path}", "--path-as-is"), path
+    tunnel = ("--http1.1", "-HConnection: Upgrade", "-HUpgrade: H2C")
+    assert "upgrade" not in received(await site.get("https://a.test/api", *tunnel))
     claimed = ("-HStackyard-Login: Basic YW5uOnNlY3JldA==", "-XOPTIONS")
     assert "HTTP/2 401" in await site.get("https://a.test/", *claimed)
 
@@ -105,29 +107,3 @@ async def test_a_failed_request_is_logged_without_what_may_be_secret(site, monke
     assert (entry["status"], entry["error"]) == (502, "connection_refused")
     assert (entry["request"]["host"], entry["request"]["method"]) == ("a.test", "POST")
     assert f"/,api={HERE}:{closed}" in entry["route"]
-
-
-@pytest.mark.timeout(300)
-async def test_a_silent_stream_stays_open(site: Site) -> None:
-    async def repeat(requests: AsyncIterator[bytes], _: object) -> AsyncIterator[bytes]:
-        async for one in requests:
-            yield one
-
-    server = grpc.aio.server()
-    methods = {"Repeat": grpc.stream_stream_rpc_method_handler(repeat)}
-    server.add_generic_rpc_handlers([grpc.method_handlers_generic_handler("Echo", methods)])
-    port = server.add_insecure_port(f"{HERE}:0")
-    await server.start()
-    site.stack.push_async_callback(server.stop, None)
-    await site.up("--ca", "local")
-    await site.deploy({"name": f"rpc.test:{port}", "protocol": "grpc"})
-    root = storage.read(site.shop.state, "pki/authorities/local")["root.crt"]
-    options = [("grpc.ssl_target_name_override", "rpc.test"), ("grpc.enable_http_proxy", 0)]
-    trust = grpc.ssl_channel_credentials(root)
-    async with grpc.aio.secure_channel(f"{HERE}:{site.https}", trust, options) as channel:
-        call = channel.stream_stream("/Echo/Repeat")(timeout=200)
-        await call.write(b"before")
-        assert await call.read() == b"before"
-        await asyncio.sleep(CADDYS_IDLE_LIMIT_S + 2)
-        await call.write(b"after")
-        assert await call.read() == b"after"

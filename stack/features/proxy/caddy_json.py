@@ -34,6 +34,11 @@ def request_headers(**changes: object) -> Json:
     return {"handler": "headers", "request": changes}
 
 
+def response_headers(**changes: object) -> Json:
+    """Return a handler that changes the headers of the response that a later handler gives."""
+    return {"handler": "headers", "response": {**changes, "deferred": True}}
+
+
 def matches(variable: str, name: str, pattern: str) -> Json:
     """Return a matcher for a pattern, whose groups later handlers know by `name`."""
     return {"vars_regexp": {variable: {"name": name, "pattern": pattern}}}

@@ -33,7 +33,7 @@ from stack.deploy.waiting.proxy_delivery import wait_for_files
 from stack.engine.client import EngineClient
 from stack.engine.payloads import Json
 from stack.engine_api.dns_challenge import parse_dns_settings
-from stack.engine_api.proxy import ACCOUNT_LINE, ON_MANAGERS, SERVICE, STACK
+from stack.engine_api.proxy import ACCOUNT_LINE, ON_MANAGERS, OUTDATED, SERVICE, STACK, UP_AGAIN
 from stack.engine_api.text_files import SAVE_AS_UTF_8, is_wide
 from stack.errors import StackError, TimedOut, UsageError
 from stack.features.proxy.certificates import expiry_of, next_attempt_of
@@ -45,7 +45,7 @@ from stack.features.proxy.rules import (
     IMAGE,
     LOCAL_CA,
     ProxyOptions,
-    keeps_silent_streams,
+    allows_pauses,
     proxy_project,
 )
 from stack.help_layout import SectionedCommand
@@ -185,10 +185,10 @@ def up(
         Deployment(client, wanted, output.show, choices, output.poller()).run()
         for text in waiting_warnings(holders):
             output.show(WarningEvent(message=text))
-        if not keeps_silent_streams(options.image):
+        if not allows_pauses(options.image):
             text = (
                 f"the tag of {options.image} names no release of Caddy as new as {IMAGE}, so the "
-                "proxy may end a stream whose client is silent for a minute"
+                "proxy may end a stream, upload or download whose client is silent for a minute"
             )
             output.show(WarningEvent(message=text))
     output.end(is_detached=waiting.is_detached)
@@ -268,6 +268,7 @@ def status(client: EngineClient, *, listing: Listing) -> int:
         for port in found.get("AwaitedPorts") or ():
             say(f"It waits for port {port}, which another service still publishes.")
     listing.show(rows, _COLUMNS, "Address")
+    warn_if_outdated(found)
     print_warnings(dict.fromkeys(text for texts in problems for text in texts))
     noted = filter(is_only_noted, found["Routes"])
     print_warnings(dict.fromkeys(f"{route['Name']} {outage_of(route)}" for route in noted))
@@ -277,6 +278,12 @@ def status(client: EngineClient, *, listing: Listing) -> int:
         )
         raise StackError(f"the reverse proxy is not running: {remedy}")
     return 1 if any(problems) else 0
+
+
+def warn_if_outdated(found: Json) -> None:
+    """Advise to replace the proxy if a response of ``GET /stackyard/entry`` calls for that."""
+    if found.get("IsOutdated"):
+        print_warnings([f"{OUTDATED}: {UP_AGAIN}"])
 
 
 def _row(route: Json, problems: list[str]) -> Json:

@@ -1,4 +1,4 @@
-"""Configures Caddy's logs, none of which has anything that may be secret.
+"""Configures Caddy's logs, none of which has anything that may be secret, and the IDs of requests.
 
 Users read Caddy's own messages and the requests that got no response. The *sample* is a small file
 in memory with the latest requests, from which nodes count the failures of each route.
@@ -8,7 +8,7 @@ from typing import Final
 
 from stack.engine.payloads import Json
 from stack.engine_api.proxy import SAMPLE_NAME
-from stack.features.proxy.caddy_json import ROUTE
+from stack.features.proxy.caddy_json import ROUTE, request_headers, response_headers, route
 
 _LOG_SAMPLING: Final = {"interval": 60 * 10**9, "first": 100, "thereafter": 1000}
 """To spare the disk, the log takes 100 failed requests a minute, and then only each 1000th."""
@@ -16,7 +16,13 @@ _LOG_SAMPLING: Final = {"interval": 60 * 10**9, "first": 100, "thereafter": 1000
 _UNLOGGED_FIELDS: Final = ("request>uri", "request>headers", "resp_headers")
 """The parts of Caddy's log entries that can hold passwords, cookies and tokens."""
 
-_UNSAMPLED_FIELDS: Final = ("request", "resp_headers", "bytes_read", "user_id", "duration", "size")
+_ID_HEADER: Final = "X-Request-Id"
+_ID_FIELD: Final = "uuid"
+"""Caddy logs an ID under this name if it has made one. A client's own ID is never logged."""
+
+_UNSAMPLED_FIELDS: Final = (
+    *("request", "resp_headers", "bytes_read", "user_id", "duration", "size", _ID_FIELD),
+)
 _SAMPLE_FILE_MB: Final = 1
 """Caddy keeps two such files, each with about 10,000 requests."""
 
@@ -33,6 +39,17 @@ SAMPLED: Final = (
     {"handler": "log_append", "key": "path", "value": "{http.request.orig_uri.path}"},
 )
 """The handlers that put a request into the sample."""
+
+
+def request_id_routes() -> list[Json]:
+    """Return the routes that give a request and its response an ID.
+
+    An ID that the client or the service has set stays, as the other one may check or sign it.
+    """
+    request_id = f"{{http.request.header.{_ID_HEADER}}}"
+    make = request_headers(set={_ID_HEADER: ["{http.request.uuid}"]})
+    copy = response_headers(set={_ID_HEADER: [request_id]}, require={"headers": {_ID_HEADER: None}})
+    return [route({"vars": {request_id: [""]}}, make), route({}, copy)]
 
 
 def logging_config() -> Json:

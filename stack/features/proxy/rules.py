@@ -19,12 +19,18 @@ from stack.features.proxy.caddy_json import (
     matches,
     request_headers,
     response,
+    response_headers,
     route,
     then,
 )
 from stack.features.proxy.error_pages import error_routes, stopped_response
 from stack.features.proxy.forwarding import forward
-from stack.features.proxy.request_logs import SERVER_LOGS, UNLOGGED, logging_config
+from stack.features.proxy.request_logs import (
+    SERVER_LOGS,
+    UNLOGGED,
+    logging_config,
+    request_id_routes,
+)
 
 IMAGE: Final = "caddy:2.11.7"
 LETS_ENCRYPT: Final = "https://acme-v02.api.letsencrypt.org/directory"
@@ -40,6 +46,9 @@ _SITE: Final = "{http.vars.site}"
 
 _TARGET: Final = "([0-9.]+):([0-9]+)"
 _KEEP_FILE: Final = {"handler": "vars", "route": "{http.matchers.file.relative}"}
+
+_IS_UPGRADE: Final = {"header": {"Upgrade": ["*"]}}
+"""The requests for a WebSocket or the like, which only HTTP/1.1 can pass on."""
 
 _LOGIN_HEADER: Final = "Stackyard-Login"
 """It holds the request's login as the name of a file, while the password is checked."""
@@ -68,11 +77,15 @@ Each node protects the proxy's memory by itself, in `cluster.features.proxy.memo
 _NODE_CHECK_TIMEOUT: Final = "2s"
 """A load balancer gets an answer before its own time limit, even if stack-netd hangs."""
 
-_SILENT_STREAM: Final = "168h"
-"""How long the client of a stream may send nothing. TCP's keepalive finds dead clients earlier."""
+_PAUSES: Final = {"read_idle_timeout": "168h", "write_idle_timeout": "1h"}
+"""How long a client may send nothing, as in a gRPC stream, and how long it may read nothing.
 
-_SILENT_STREAM_RELEASE: Final = (2, 11, 7)
-"""The first release of Caddy that is known to have that setting; others may refuse to start."""
+TCP's keepalive finds dead clients earlier. A paused download has the shorter limit, because it
+holds buffers of the proxy and a worker of the application.
+"""
+
+_PAUSES_RELEASE: Final = (2, 11, 7)
+"""The first release of Caddy that is known to have these settings; others may refuse to start."""
 
 # The statuses of HTTP. This module is pure, so it may not import them from the package `http`.
 _OK: Final = 200
@@ -106,10 +119,10 @@ class ProxyOptions(NamedTuple):
     constraint: tuple[str, ...] = (proxy.ON_MANAGERS,)
 
 
-def keeps_silent_streams(image: str) -> bool:
-    """Whether an image's tag names a release of Caddy that can be told to keep silent streams."""
+def allows_pauses(image: str) -> bool:
+    """Whether an image's tag names a release of Caddy that can be told to allow long pauses."""
     found = re.search(r":v?(\d+)\.(\d+)\.(\d+)[^/]*$", image)
-    return found is not None and tuple(map(int, found.groups())) >= _SILENT_STREAM_RELEASE
+    return found is not None and tuple(map(int, found.groups())) >= _PAUSES_RELEASE
 
 
 def proxy_project(options: ProxyOptions, cluster_id: str, replicas: int) -> bytes:
@@ -131,7 +144,10 @@ def proxy_project(options: ProxyOptions, cluster_id: str, replicas: int) -> byte
     caddy = {
         "image": options.image,
         "entrypoint": ["caddy", "run", "--config", "/entry.json"],
-        "labels": {proxy.FILES_LABEL: proxy.FILES_VERSION},
+        "labels": {
+            proxy.FILES_LABEL: proxy.FILES_VERSION,
+            proxy.CONFIG_LABEL: str(proxy.CONFIG_VERSION),
+        },
         # With an IPv6 address of its own, Caddy sees the IPv6 addresses of clients.
         "ports": [f"{address}:{port}:{port}" for port in PORTS for address in _ADDRESSES],
         "read_only": True,
@@ -193,8 +209,10 @@ def _public_servers(options: ProxyOptions, cluster_id: str) -> Json:
     drop_claims = route({"not": [from_balancer]}, request_headers(delete=_ADDRESS_HEADERS))
     first_routes = [
         route({}, UNLOGGED),
+        *request_id_routes(),
         _close_at_shutdown(),
         drop_claims,
+        _decline_h2c(),
         route({"path": [proxy.PROBE_PATH]}, response(_OK, cluster_id)),
         _node_check(),
     ]
@@ -220,8 +238,6 @@ def _public_servers(options: ProxyOptions, cluster_id: str) -> Json:
     settings = _server_settings(options, balancers)
     http = _server(":80", http_routes) | settings
     https: Json = _server(":443", https_routes) | settings | {"tls_connection_policies": [{}]}
-    if keeps_silent_streams(options.image):
-        https["read_idle_timeout"] = _SILENT_STREAM
     if balancers:
         wrapper = {"wrapper": "proxy_protocol", "allow": balancers, "fallback_policy": "skip"}
         http["listener_wrappers"] = [wrapper]
@@ -231,10 +247,17 @@ def _public_servers(options: ProxyOptions, cluster_id: str) -> Json:
 
 def _close_at_shutdown() -> Json:
     """Return the route that tells clients to close their connections while Caddy shuts down."""
-    return route(
-        {"vars": {"{http.shutting_down}": ["true"]}},
-        {"handler": "headers", "response": {"set": {"Connection": ["close"]}, "deferred": True}},
-    )
+    is_shutting_down = {"vars": {"{http.shutting_down}": ["true"]}}
+    return route(is_shutting_down, response_headers(set={"Connection": ["close"]}))
+
+
+def _decline_h2c() -> Json:
+    """Return the route that takes an offer to switch to HTTP/2 out of a request.
+
+    A service that accepted it would get further requests through a tunnel, past all passwords.
+    """
+    is_h2c = matches("{http.request.header.Upgrade}", "h2c", "(?i)h2c")
+    return route(_IS_UPGRADE, then(route(is_h2c, request_headers(delete=["Upgrade"]))))
 
 
 def _node_check() -> Json:
@@ -276,7 +299,8 @@ def _server_settings(options: ProxyOptions, balancers: list[str]) -> Json:
         "expected_underscore_headers": [name for name in options.header if "_" in name],
         "expected_dot_headers": [name for name in options.header if "." in name],
         "max_header_bytes": _MAX_HEADER_BYTES,
-        "errors": {"routes": error_routes()},
+        "errors": {"routes": [*request_id_routes(), *error_routes()]},
+        **(_PAUSES if allows_pauses(options.image) else {}),
     }
     return {"logs": SERVER_LOGS, **{key: value for key, value in settings.items() if value}}
 
@@ -320,6 +344,7 @@ def _follow_route_file() -> list[Json]:
         _strip_prefix(),
         route(leads_to(_TARGET) | exists(f"/{proxy.REUSE_FILE}"), *forward(reuses=True)),
         route(leads_to(_TARGET), *forward()),
+        route(leads_to(f"{_TARGET}grpc") | _IS_UPGRADE, *forward()),
         route(leads_to(f"{_TARGET}grpc"), *forward(versions=["h2c"])),
         route(leads_to(f"{_TARGET}https"), *forward(tls=tls)),
         route(leads_to("stopped"), stopped_response()),
@@ -330,11 +355,26 @@ def _follow_route_file() -> list[Json]:
 def _strip_prefix() -> Json:
     """Return the route that moves the route's path from the request's to X-Forwarded-Prefix."""
     header = "X-Forwarded-Prefix"
+    prefix = f"{{http.request.header.{header}}}"
+    cuts = (
+        route(
+            matches(prefix, "parts", f"^{parts}$"),
+            {"handler": "rewrite", "path_regexp": [{"find": f"^{parts}"}]},
+        )
+        for parts in ("/[^/]+" * count for count in range(1, MAX_PATH_PARTS + 1))
+    )
+    # Caddy's own way to strip a prefix also merges slashes and resolves dots in the rest. So it is
+    # only for a path without a rest, or with another spelling of the prefix, such as //api.
+    is_literal = {"expression": f"{{http.request.uri}}.startsWith({prefix} + '/')"}
+    ways = (
+        route(is_literal, then(*cuts)),
+        route({}, {"handler": "rewrite", "strip_path_prefix": prefix}),
+    )
     return route(
         matches(ROUTE, "prefix", r"/(,[^=]+)=.*\+strip"),
         request_headers(set={header: ["{http.regexp.prefix.1}"]}),
         request_headers(replace={header: [{"search": ",", "replace": "/"}]}),
-        {"handler": "rewrite", "strip_path_prefix": f"{{http.request.header.{header}}}"},
+        then(*(way | {"group": "strip"} for way in ways)),  # only the first of a group applies
     )
 
 

@@ -22,6 +22,10 @@ _MAX_FILES: Final = 2
 _MAX_FILE_BYTES: Final = MIB_BYTES
 """Caddy keeps no more than this."""
 
+_CLIENT_HAS_LEFT: Final = (0, 499)
+"""The statuses of requests that count neither way. As successes they would hide an overload, and
+as failures they would be false alarms for long polling."""
+
 
 class CountRequests(NodeStep, frozen=True, kw_only=True, tag="count-proxy-requests"):
     """Asks for the `Sample` of the requests that have ended after a time of the node's clock."""
@@ -65,7 +69,7 @@ def read_sample(directory: Path, after_s: float) -> Sample:
         sample.last_s = sample.last_s or request.ts
         if request.ts <= after_s:
             break
-        if request.status:  # otherwise its client has left
+        if request.status not in _CLIENT_HAS_LEFT:
             counts = sample.routes.setdefault(request.route, RequestCounts())
             counts.count(request.status, request.path)
     return sample

@@ -8,7 +8,7 @@ from cluster.features.proxy import storage
 from cluster.model.services.service import Service
 from cluster.store.proxy import mounted_secrets
 from stack.engine_api.proxy import SERVICE
-from stack.features.proxy.rules import IMAGE, LETS_ENCRYPT, keeps_silent_streams
+from stack.features.proxy.rules import IMAGE, LETS_ENCRYPT, allows_pauses
 from tests.unit.cluster.features.proxy.proxied_projects import UP, add_nodes, own_certificate
 from tests.unit.cluster.rules.shop_project import Shop, shop
 
@@ -118,7 +118,7 @@ async def test_the_default_image_of_an_earlier_release_is_not_kept(started: Shop
         ("mine/caddy", False),
     ],
 )
-def test_only_a_release_that_has_the_setting_is_told_to_keep_silent_streams(
+def test_only_a_release_that_has_the_setting_is_told_to_allow_pauses(
     image: str, is_told: bool
 ) -> None:
-    assert keeps_silent_streams(image) is is_told
+    assert allows_pauses(image) is is_told
