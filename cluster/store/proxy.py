@@ -12,7 +12,14 @@ from cluster.model.tasks.task import Task
 from cluster.store.previews import is_preview
 from cluster.store.state import ClusterState, awaited_ports, port_key
 from stack.engine_api.extensions import HttpRoute, routes_of
-from stack.engine_api.proxy import FILES_LABEL, SERVICE, STACK, WILDCARD
+from stack.engine_api.proxy import (
+    CONFIG_LABEL,
+    CONFIG_VERSION,
+    FILES_LABEL,
+    SERVICE,
+    STACK,
+    WILDCARD,
+)
 
 SECRET_PREFIX: Final = f"{STACK}."
 _FIRST_VERSION: Final = "1"  # of the proxy's files
@@ -48,6 +55,18 @@ def proxy_tasks(state: ClusterState) -> list[Task]:
 def is_older(template: TaskSpec) -> bool:
     """Whether an earlier release has deployed this proxy: it gets its files through exec."""
     return FILES_LABEL not in (template.container.labels or ())
+
+
+def is_outdated(template: TaskSpec) -> bool:
+    """Whether ``stack proxy up`` would give this proxy a corrected configuration."""
+    version = (template.container.labels or {}).get(CONFIG_LABEL, "")
+    return not version.isdecimal() or int(version) < CONFIG_VERSION
+
+
+def has_outdated_proxy(state: ClusterState) -> bool:
+    """Whether the cluster has a proxy that its owner should replace."""
+    service = proxy_service(state)
+    return service is not None and is_outdated(service.spec.task_template)
 
 
 def can_serve(template: TaskSpec, route: HttpRoute) -> bool:

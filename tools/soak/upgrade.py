@@ -23,6 +23,7 @@ from contextlib import contextmanager
 from itertools import cycle, product
 from pathlib import Path
 
+from stack.engine_api.proxy import OUTDATED
 from tools.lab.cluster import wait_for
 from tools.lab.ending import until_signal
 from tools.lab.host import ROOT, LabError, environment, run
@@ -247,8 +248,10 @@ def upgrade(site: Site) -> None:
     with in_use(site):
         with same_containers(site, OF_ALL_SERVICES):
             began = time.monotonic()
-            site.type(f"{new} cluster upgrade --package {package}")
+            said = site.type(f"{new} cluster upgrade --package {package}")
             print(f"the upgrade took {time.monotonic() - began:.0f} s")
+        if OUTDATED not in said or OUTDATED not in site.type(f"{new} cluster doctor"):
+            raise LabError("the owner is not told to replace the proxy")
         with same_containers(site, OF_SITE_AND_PREVIEW):
             site.type(f"{new} proxy up {NO_REGISTRY}")
             site.type(f"{new} image prune --yes")

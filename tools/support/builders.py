@@ -115,6 +115,7 @@ def make_task_spec(
     networks: Sequence[str] = (),
     devices: Sequence[DeviceRequest] = (),
     steps: Sequence[PreStartStep] = (),
+    container_labels: Mapping[str, str] | None = None,
 ) -> TaskSpec:
     placement = Placement(
         constraints=tuple(constraints),
@@ -131,7 +132,7 @@ def make_task_spec(
         container=ContainerExtensions(device_requests=tuple(devices)), pre_start=tuple(steps)
     )
     return TaskSpec(
-        container_spec=ContainerSpec(image=image),
+        container_spec=ContainerSpec(image=image, labels=container_labels),
         placement=None if placement == Placement() else placement,
         resources=None if reserved == Resources() else ResourceRequirements(reservations=reserved),
         restart_policy=restart,

@@ -8,20 +8,27 @@ from cluster.features.proxy.rules import possible_replicas, unknown_routes
 from cluster.model.messages.diagnosis import Finding, Severity, finding
 from cluster.model.services.cron import time_text
 from cluster.model.units import SECOND_NS, Timestamp
-from cluster.store.proxy import lacking_ports, proxy_service
+from cluster.store.proxy import has_outdated_proxy, lacking_ports, proxy_service
 from cluster.store.state import ClusterState
-from stack.engine_api.proxy import HAND_OVER, ON_MANAGERS, UP_AGAIN
+from stack.engine_api.proxy import HAND_OVER, ON_MANAGERS, OUTDATED, UP_AGAIN
 
 
 def proxy_findings(state: ClusterState, now: Timestamp) -> list[Finding]:
     """Return the problems of the proxy and its domains."""
     return [
         *outage_findings(state, now),
+        *_release_findings(state),
         *_replica_findings(state),
         *_port_findings(state),
         *_route_findings(state),
         *_certificate_findings(state, now),
     ]
+
+
+def _release_findings(state: ClusterState) -> Iterator[Finding]:
+    """Yield a finding if the proxy is outdated; an upgrade of the cluster does not replace it."""
+    if has_outdated_proxy(state):
+        yield finding("warning", "services", None, OUTDATED, UP_AGAIN, "outdated reverse proxy")
 
 
 def _replica_findings(state: ClusterState) -> Iterator[Finding]:

@@ -20,7 +20,14 @@ from cluster.features.proxy.storage import local_root
 from cluster.model.spec_struct import Json
 from cluster.model.units import SECOND_NS
 from cluster.store.outages import working_tasks
-from cluster.store.proxy import claimed_routes, is_older, lacking_ports, proxy_service, proxy_tasks
+from cluster.store.proxy import (
+    claimed_routes,
+    has_outdated_proxy,
+    is_older,
+    lacking_ports,
+    proxy_service,
+    proxy_tasks,
+)
 
 ROUTES = Routes()
 _MAX_CONSTRAINTS: Final = 20  # bounds the work of a request, as each is tried on every node
@@ -73,6 +80,7 @@ async def show_proxy(api: RequestContext, request: ApiRequest) -> web.StreamResp
     found = {
         "IsDeployed": proxy_service(state) is not None,
         "IsOlder": any(is_older(task.spec) for task in proxy_tasks(state) if task.is_serving),
+        "IsOutdated": has_outdated_proxy(state),
         "AwaitedPorts": lacking_ports(state),
         "PossibleReplicas": possible_replicas(state, constraints),
         "Nodes": [node.shown_name for node in nodes if node is not None],

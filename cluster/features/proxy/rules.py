@@ -75,7 +75,7 @@ def proxy_files(state: ClusterState, template: TaskSpec) -> dict[str, bytes]:
     return {
         **_password_files(state),
         **_route_files(state, template),
-        **_reuse_files(state),
+        **_reuse_files(state, template),
         **_challenge_files(state),
         **_key_files(state),
         "written": b"",  # lets the health check pass
@@ -166,9 +166,10 @@ def _route_files(state: ClusterState, template: TaskSpec) -> dict[str, bytes]:
     return files
 
 
-def _reuse_files(state: ClusterState) -> dict[str, bytes]:
+def _reuse_files(state: ClusterState, template: TaskSpec) -> dict[str, bytes]:
     """Return the files that allow kept connections, and the short way to a domain's only route."""
-    if not may_reuse(state):
+    # An outdated proxy may write a POST into a kept connection that is dead, and so lose it.
+    if proxy.is_outdated(template) or not may_reuse(state):
         return {}
     files = {REUSE_FILE: b""}
     counts = Counter(route.name for _, route, _ in proxy.claimed_routes(state))

@@ -1,6 +1,7 @@
 """``stack cluster upgrade``: brings all nodes to a release, with `stack.hosts.upgrade`."""
 
 import time
+from contextlib import suppress
 from pathlib import Path
 from typing import Final
 
@@ -17,9 +18,10 @@ from stack.console.option_groups import repeated_option, text_option
 from stack.console.terminal import one_line, say
 from stack.engine.client import EngineClient
 from stack.engine.payloads import Node
-from stack.errors import StackError, UsageError
+from stack.errors import NotFound, StackError, UsageError
 from stack.features.backups.cluster import write_backup
 from stack.features.backups.offsite import passphrase_option
+from stack.features.proxy.commands import warn_if_outdated
 from stack.help_layout import SectionedCommand
 from stack.hosts.package import Packages
 from stack.hosts.upgrade import Upgrade
@@ -120,6 +122,8 @@ def upgrade(  # noqa: PLR0913
     say(f"All nodes{exceptions} run {brought.version}.")
     if steps:
         _warn_of_ended_tasks(client, before)
+    with suppress(NotFound):  # the --package may be a release without a proxy
+        warn_if_outdated(client.proxy())
 
 
 def _check_release(

@@ -7,13 +7,17 @@ from cluster.features.proxy.outages import outage_findings
 from cluster.model.messages.diagnosis import Finding
 from cluster.model.units import Timestamp
 from cluster.store.state import ClusterState
-from stack.engine_api.proxy import SERVICE, STACK
+from stack.engine_api.proxy import CONFIG_LABEL, CONFIG_VERSION, SERVICE, STACK
 from stack.engine_api.well_known import EXTENSION_LABEL
 from tools.support.builders import make_service
 
 ROUTES = json.dumps({"http": [{"name": "a.test", "port": 80}]})
 WEB = make_service("web", labels={EXTENSION_LABEL: ROUTES})
-CADDY = make_service(SERVICE, labels={"com.docker.stack.namespace": STACK})
+CADDY = make_service(
+    SERVICE,
+    labels={"com.docker.stack.namespace": STACK},
+    container_labels={CONFIG_LABEL: str(CONFIG_VERSION)},
+)
 
 
 def setup_findings(state: ClusterState, now: Timestamp) -> list[Finding]:

@@ -12,7 +12,7 @@ from cluster.features.proxy import storage
 from cluster.features.proxy.rules import credentials, proxy_files
 from cluster.store.formats import format_of
 from stack.engine_api.extensions import routes_of
-from stack.engine_api.proxy import SERVICE, STACK
+from stack.engine_api.proxy import OUTDATED, SERVICE, STACK, UP_AGAIN
 from stack.engine_api.well_known import EXTENSION_LABEL
 from stack.hosts.adding import Addition
 from stack.hosts.fleet import Fleet
@@ -24,6 +24,7 @@ from tests.unit.cluster.features.proxy.proxied_projects import (
     own_certificate,
     project,
     spec,
+    upgrade_nodes,
 )
 from tests.unit.cluster.features.proxy.proxy_objects import setup_findings
 from tests.unit.cluster.rules.shop_project import DEPLOY, DRY_RUN, Shop, shop, wanted_by
@@ -334,6 +335,32 @@ async def test_the_proxy_of_an_earlier_release_never_gets_a_setting_that_it_lack
     assert "too old" in errors[0]
     said = await shop(*DEPLOY, code=1, file=project(web={**route, "name": f"{route['name']}/v2"}))
     assert "'stack proxy up' again" in said
+
+
+async def test_an_outdated_proxy_keeps_no_connections_and_its_owner_is_told_to_replace_it(
+    shop: Shop, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    def directories() -> set[str]:
+        template = shop.state.service_by_name(SERVICE).spec.task_template
+        return {path.partition("/")[0] for path in proxy_files(shop.state, template)}
+
+    def remedies() -> list[str]:
+        return [found.remedy for found in setup_findings(shop.state, 0) if OUTDATED in found.text]
+
+    await shop(*DEPLOY, file=project(web="a.test"))
+    await shop.node.store().update(allocate)
+    await add_nodes(shop, "manager")
+    await shop.node.store().update(upgrade_nodes)
+    with monkeypatch.context() as patch:
+        patch.setattr("stack.engine_api.proxy.CONFIG_LABEL", "unknown")
+        await shop(*UP)
+    assert directories() & {"routes", "simple", "allowed"} == {"routes"}
+    assert remedies() == [UP_AGAIN]
+    assert OUTDATED in await shop("proxy", "status", code=1)
+    await shop(*UP)
+    assert directories() >= {"routes", "simple", "allowed"}
+    assert not remedies()
+    assert OUTDATED not in await shop("proxy", "status", code=1)
 
 
 @pytest.mark.parametrize(
