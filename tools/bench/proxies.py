@@ -24,13 +24,15 @@ PORTS = {OURS: 443, CADDY: 8443, "Traefik": 9443}
 ZONE = "bench.test"
 CONNECTIONS = 32
 DOMAINS_PER_SERVICE = 100
+BODIES = {"GET": "nil", "POST": '"word=hello"'}
+"""The body of each method's requests, in Lua."""
 PAGE = "<p>A page with thirty bytes</p>" * 100
 
 _REQUESTS = """
 local requests, sent = {{}}, 0
 function init()
   for n = 1, {count}, {step} do
-    requests[#requests + 1] = wrk.format("GET", "/", {{Host = "n" .. n .. ".{zone}"}})
+    requests[#requests + 1] = wrk.format("{method}", "/", {{Host = "n" .. n .. ".{zone}"}}, {body})
   end
 end
 function request()
@@ -69,7 +71,11 @@ def compare(description: str) -> int:
             _start_proxy(cluster, files)
             for count in options.domains:
                 _deploy(cluster, files, count)
-                _report(count, _measure(cluster, client, files, options), docker_release(lab))
+                # The number of domains costs both methods the same, so POST needs only one row.
+                for method in BODIES if count == options.domains[0] else ["GET"]:
+                    _write_requests(files, count, method)
+                    rounds = _measure(cluster, client, files, options)
+                    _report(method, count, rounds, docker_release(lab))
     return 0
 
 
@@ -87,7 +93,6 @@ def _start_proxy(cluster: Cluster, files: Path) -> None:
 def _deploy(cluster: Cluster, files: Path, count: int) -> None:
     names = [f"n{number}.{ZONE}" for number in range(1, count + 1)]
     step = math.ceil(count / DOMAINS_PER_SERVICE)
-    (files / "requests.lua").write_text(_REQUESTS.format(count=count, step=step, zone=ZONE))
     pem = "/files/site.pem"
     sites = (f"{name} {{\n tls {pem} {pem}\n reverse_proxy web:80\n}}\n" for name in names)
     settings = f"{{\n default_sni {names[0]}\n auto_https disable_certs\n}}\n"
@@ -132,6 +137,12 @@ def _deploy(cluster: Cluster, files: Path, count: int) -> None:
     cluster.deploy("bench", {"web": web, "caddy": caddy, "traefik": traefik, **others})
 
 
+def _write_requests(files: Path, count: int, method: str) -> None:
+    step = math.ceil(count / DOMAINS_PER_SERVICE)
+    script = _REQUESTS.format(count=count, step=step, zone=ZONE, method=method, body=BODIES[method])
+    (files / "requests.lua").write_text(script)
+
+
 def _measure(
     cluster: Cluster, client: ClientHost, files: Path, options: argparse.Namespace
 ) -> dict[str, list[Round]]:
@@ -165,18 +176,19 @@ def _measure(
     return rounds
 
 
-def _report(count: int, rounds: dict[str, list[Round]], docker: str) -> None:
+def _report(method: str, count: int, rounds: dict[str, list[Round]], docker: str) -> None:
     domains = "one domain" if count == 1 else f"{count} domains"
     rates = {name: statistics.median(one.per_s for one in rounds[name]) for name in PORTS}
     pairs = zip(rounds[OURS], rounds[CADDY], strict=True)
     ratios = [ours.per_s / plain.per_s for ours, plain in pairs]
     ratio = statistics.median(ratios)
-    print(f"{domains}: {ratio:.2f} times plain Caddy, from {min(ratios):.2f} to {max(ratios):.2f}")
+    spread = f"from {min(ratios):.2f} to {max(ratios):.2f}"
+    print(f"{method}, {domains}: {ratio:.2f} times plain Caddy, {spread}")
     for name, rate in rates.items():
         reuse = statistics.median(one.per_connection for one in rounds[name])
         print(f"  {name:12} {rate:6.0f} a second, {reuse:.0f} for each new connection", flush=True)
     record(
-        f"HTTPS requests a second through the reverse proxy, with {domains}",
+        f"HTTPS {method} requests a second through the reverse proxy, with {domains}",
         f"{rates[OURS]:,.0f}, or {ratio:.2f} times plain Caddy",
         "; ".join(f"{name}: {rate:,.0f}" for name, rate in rates.items() if name != OURS),
         docker,

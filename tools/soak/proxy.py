@@ -165,7 +165,8 @@ def main() -> int:
     parser = argparse.ArgumentParser(
         prog="scripts/soak proxy",
         description="POST and GET over kept connections, and keep WebSockets open, during updates,"
-        " scaling, drained nodes and moves of the proxy. Needs root.",
+        " scaling, drained nodes and moves of the proxy. For a quarter of the clients, the server"
+        " closes each connection without notice. Needs root.",
     )
     parser.add_argument("--requests", type=int, default=100_000)
     parser.add_argument("--sockets", type=int, default=100)

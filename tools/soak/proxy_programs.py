@@ -16,12 +16,15 @@ from collections import Counter
 from http.server import BaseHTTPRequestHandler, ThreadingHTTPServer
 from typing import Any
 
+_CLOSING_S = 0.05
+"""A busy server closes so late that the proxy has the visitor's next request by then."""
+
 
 class Echo(BaseHTTPRequestHandler):
     """Returns the body of a POST, short messages of a WebSocket, and else what it was asked.
 
     The query of a POST is the number of seconds that its response takes. A GET of /crash ends
-    the server.
+    the server. Below /abrupt it closes each connection without notice, as uWSGI does.
     """
 
     protocol_version = "HTTP/1.1"
@@ -53,6 +56,9 @@ class Echo(BaseHTTPRequestHandler):
 
     def _respond(self, body: bytes) -> None:
         self.wfile.write(b"HTTP/1.1 200 OK\r\nContent-Length: %d\r\n\r\n%s" % (len(body), body))
+        if self.path.startswith("/abrupt"):
+            time.sleep(_CLOSING_S)
+            self.close_connection = True
 
     def log_message(self, *_: Any) -> None:
         pass
@@ -85,14 +91,14 @@ async def load(root: str, posted: str, chat: str, clients: int, sockets: int) ->
     async def connected(*_: object) -> None:
         counts["connections"] += 1
 
-    async def post(session: aiohttp.ClientSession, pause_s: float = 0) -> None:
+    async def post(session: aiohttp.ClientSession, url: str, pause_s: float = 0) -> None:
         while True:
             body = os.urandom(100)
             try:
-                async with session.post(posted, data=body) as response:
+                async with session.post(url, data=body) as response:
                     is_right = await response.read() == body
                     counts["answered" if is_right else f"lost: {response.status}"] += 1
-                async with session.get(posted) as response:
+                async with session.get(url) as response:
                     await response.read()
                     counts["answered" if response.ok else f"lost: {response.status}"] += 1
                 await asyncio.sleep(pause_s * random.uniform(0.99, 1.01))
@@ -113,7 +119,7 @@ async def load(root: str, posted: str, chat: str, clients: int, sockets: int) ->
 
     async def post_when_servers_close() -> None:
         async with aiohttp.ClientSession(connector=aiohttp.TCPConnector(ssl=context)) as own:
-            await post(own, Echo.timeout)
+            await post(own, posted, Echo.timeout)
 
     trace = aiohttp.TraceConfig()
     trace.on_connection_create_end.append(connected)
@@ -124,7 +130,9 @@ async def load(root: str, posted: str, chat: str, clients: int, sockets: int) ->
         trace_configs=[trace],
     ) as session:
         session._retry_connection = False  # or it would repeat a GET
-        work = [*(talk(session) for _ in range(sockets)), *(post(session) for _ in range(clients))]
+        abrupt = posted.replace("/?", "/abrupt?")
+        work = [talk(session) for _ in range(sockets)]
+        work += [post(session, posted if number % 4 else abrupt) for number in range(clients)]
         work.append(post_when_servers_close())
         running = [asyncio.ensure_future(one) for one in work]
         while await asyncio.to_thread(sys.stdin.readline):
