@@ -7,11 +7,8 @@ published ports and domains wait for health. `cluster.network.names.dns_records`
 from msgspec.structs import replace
 
 from cluster.locality.policies import policies_of
-from cluster.model.ids import NetworkId
 from cluster.model.networks.network_view import SelfLookup, TaskEndpoint
 from cluster.model.services.named_hosts import hosts_in_check, names_of
-from cluster.model.services.service import ServiceSpec
-from cluster.model.stack import stack_of
 from cluster.model.tasks.host_names import compose_name
 from cluster.model.tasks.task import Task
 
@@ -34,20 +31,6 @@ def as_under_compose(endpoint: TaskEndpoint, task: Task) -> TaskEndpoint:
         shares_address=not task.is_of_job,
         is_closed=endpoint.state == "starting" and _may_read_dump(task),
     )
-
-
-def names_of_only_replica(spec: ServiceSpec, network_id: NetworkId) -> tuple[str, ...]:
-    """Return the names that Compose 2 and Compose 1 give to the container of a single replica.
-
-    They lead where the service's name does. nginx looks a name up only when it starts, and the
-    address of a task that starts first changes with each restart.
-    """
-    stack = stack_of(spec.labels)
-    is_joined = any(joined.target == network_id for joined in spec.task_template.networks)
-    if not (stack and is_joined and spec.has_one_replica):
-        return ()
-    name = spec.name.removeprefix(f"{stack}_")
-    return f"{stack}-{name}-1", f"{stack}_{name}_1"
 
 
 def _may_read_dump(task: Task) -> bool:

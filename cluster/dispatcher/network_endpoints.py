@@ -12,7 +12,7 @@ from msgspec.structs import replace
 
 from cluster.allocator.service_networks import is_in_ipv6_network
 from cluster.dispatcher.address_holders import is_superseded
-from cluster.dispatcher.compose_names import as_under_compose, names_of_only_replica
+from cluster.dispatcher.compose_names import as_under_compose
 from cluster.locality.silent_tasks import is_last_resort, is_silent, is_untried, would_lose_writes
 from cluster.model.ids import NetworkId, NodeId, ServiceId, TaskId
 from cluster.model.networks.ipv6 import Ipv6Subnet, ipv6_subnet, named_by, unique_local
@@ -28,6 +28,7 @@ from cluster.model.nodes.node import Node
 from cluster.model.services.endpoint import NetworkAttachment
 from cluster.model.services.service import Service, ServiceSpec
 from cluster.model.stack import stack_of
+from cluster.model.tasks.host_names import names_of_only_replica
 from cluster.model.tasks.task import Stay, Task
 from cluster.model.tasks.task_state import TaskState
 from cluster.store.deployed_services import is_deployed_by_stack

@@ -1,80 +1,130 @@
-"""Finds the other services that a service talks to while it runs.
+"""Says which other services a service needs while it runs.
 
-Many compose files have no `depends_on`, and only name the database in a variable. So an address in
-the environment, the command or the health check counts too. Backups are ordered by this,
-restore tests know by it whether a service can be healthy alone, and `sites` are made of it.
+It needs those in its ``depends_on``. Many compose files have none, and only name the database in a
+variable, so it also needs those that it calls (`service_calls`). `sites` are made of these needs,
+backups are ordered by them, and they excuse a service that fails while its database is away.
 """
 
-import re
-from collections.abc import Iterable, Mapping, Sequence
-from typing import Final
+from collections.abc import Mapping, Set
+from functools import lru_cache
+from typing import Final, Literal, NamedTuple
 
-from cluster.model.abort_flag import abort_if_asked
-from cluster.model.ids import ServiceId
-from cluster.model.services.service import Service, ServiceSpec
+from cluster.locality.graphs import cycles
+from cluster.locality.service_calls import StackCalls
+from cluster.model.networks.network import Network
+from cluster.model.services.service import Service
 from cluster.model.stack import stack_of
+from cluster.model.tasks.task_state import TaskState
+from cluster.runtime.lazy_property import lazy_property
 from cluster.store.state import ClusterState
+from cluster.store.table import Table
 from stack.engine_api.extensions import dependencies_of
+from stack.engine_api.rollout_rules import COMPLETED_FOR_GOOD
 
-_NAME: Final = r"([\w.-]{1,255})"
-_ADDRESSES: Final = (
-    re.compile(rf"(?://|@){_NAME}(?::\d+)?(?![\w.:@-])"),  # in a URL, but not as its user
-    re.compile(rf"(?<![\w.-]){_NAME}:\d{{2,5}}(?![\w@])"),
-    re.compile(rf"(?i:host|hostname|server|addr|address)={_NAME}"),
-)
+Reason = Literal["required", "optional", "called", "mutual"]
+"""The first two are entries of ``depends_on``. A call is mutual if the needs lead back from it."""
 
-
-def needed_services(state: ClusterState, service: Service) -> list[Service]:
-    """Return the services that must run for a service to work, by name."""
-    stack = stack_of(service.spec.labels)
-    return _needed_among(service, _by_name(state.services.find("stack", stack) if stack else ()))
+REQUIRED: Final[Set[Reason]] = frozenset({"required"})
+DECLARED: Final[Set[Reason]] = frozenset({"required", "optional"})
+NOT_OPTIONAL: Final[Set[Reason]] = frozenset({"required", "called", "mutual"})
+ALL_REASONS: Final[Set[Reason]] = frozenset({"required", "optional", "called", "mutual"})
+EXCUSING: Final[Set[Reason]] = frozenset({"required", "optional", "called"})
+"""The needs that explain a failure. By mutual calls, hanging services would spare each other."""
 
 
-def needs_within(services: Sequence[Service]) -> dict[ServiceId, list[Service]]:
-    """Return the `needed_services` of all services of one stack."""
-    by_name = _by_name(services)
-    return {service.id: _needed_among(service, by_name) for service in services}
+class Need(NamedTuple):
+    """Why a service needs another one; with `is_awaited`, it only waits for the other's end."""
+
+    reason: Reason
+    is_awaited: bool = False
 
 
-def count_needed(state: ClusterState, service: Service) -> int:
-    """Count the services that a service needs, also through others; it has more than they do."""
-    found = {service.id}
-    waiting = [service]
-    while waiting:
-        new = [one for one in needed_services(state, waiting.pop()) if one.id not in found]
-        found.update(one.id for one in new)
-        waiting += new
-    return len(found) - 1
+class StackNeeds:
+    """The needs of the services of one stack; each answer is computed when it is needed."""
+
+    def __init__(self, calls: StackCalls) -> None:
+        self.calls: Final = calls
+
+    def of(self, service: Service, reasons: Set[Reason]) -> dict[str, Need]:
+        """Return what a service needs directly for one of these reasons, by the services' names."""
+        needs = {
+            name: Need(
+                "required" if dependency.required else "optional",
+                is_awaited=dependency.condition == "service_completed_successfully",
+            )
+            for name, dependency in dependencies_of(service.spec.labels).items()
+        }
+        if not reasons <= DECLARED:
+            for name in self._only_called(service):
+                is_mutual = self._cycles[name] == self._cycles[service.spec.name]
+                needs[name] = Need("mutual" if is_mutual else "called")
+        return {name: need for name, need in needs.items() if need.reason in reasons}
+
+    def _only_called(self, service: Service) -> list[str]:
+        """Return the called services that ``depends_on`` does not relate to it either way."""
+        own = service.spec.name
+        declared = dependencies_of(service.spec.labels)
+        names = (name for name in self.calls.of(own) if name != own and name not in declared)
+        others = (self.calls.services[name].spec for name in names)
+        return sorted(other.name for other in others if own not in dependencies_of(other.labels))
+
+    @lazy_property
+    def _cycles(self) -> Mapping[str, int]:
+        """A number for each service, which is equal for those that need each other."""
+        edges = {
+            name: [*dependencies_of(service.spec.labels), *self._only_called(service)]
+            for name, service in self.calls.services.items()
+        }
+        return {name: number for number, cycle in enumerate(cycles(edges)) for name in cycle}
 
 
-def calls(spec: ServiceSpec, other: ServiceSpec) -> bool:
-    """Whether a service has the address of another one of its stack in its settings."""
-    short_name = other.name.removeprefix(f"{stack_of(other.labels)}_")
-    return not _named_hosts(spec).isdisjoint((other.name, short_name))
+def needs_in(state: ClusterState, stack: str) -> StackNeeds:
+    """Return the needs in a stack, which are kept until a service or a network changes."""
+    known = _known(state.services, state.networks)
+    if stack not in known:
+        services = state.services.find("stack", stack) if stack else ()
+        known[stack] = StackNeeds(StackCalls(services, state.networks))
+    return known[stack]
 
 
-def _by_name(services: Iterable[Service]) -> dict[str, Service]:
-    return {service.spec.name: service for service in services}
+def needed_services(state: ClusterState, service: Service, reasons: Set[Reason]) -> list[Service]:
+    """Return the servers that a service needs, directly or through others, nearest first.
+
+    A job is no server, but its own needs count: a site often names only its migration. An optional
+    dependency does not count while it is stopped.
+    """
+    needed = {}
+    visited = {service.id}
+    queue = [service]
+    for dependent in queue:
+        needs = needs_in(state, stack_of(dependent.spec.labels))
+        for name, need in needs.of(dependent, reasons).items():
+            other = state.service_by_name(name)
+            if other is None or other.id == service.id or other.id in needed:
+                continue
+            if need.reason == "optional" and other.spec.is_stopped:
+                continue
+            if not (need.is_awaited or _runs_to_its_end(state, other)):
+                needed[other.id] = other
+            if other.id not in visited:
+                visited.add(other.id)
+                queue.append(other)
+    return list(needed.values())
 
 
-def _needed_among(service: Service, others: Mapping[str, Service]) -> list[Service]:
-    declared = dependencies_of(service.spec.labels)
-    hosts = _named_hosts(service.spec)
-    stack = stack_of(service.spec.labels)
-    names = {*declared, *hosts, *(f"{stack}_{host}" for host in hosts)}
-    found = []
-    for name in sorted(names & others.keys()):
-        other = others[name]
-        if other.id == service.id or service.spec.name in dependencies_of(other.spec.labels):
-            continue
-        if name not in declared or declared[name].condition != "service_completed_successfully":
-            found.append(other)
-    return found
+@lru_cache(maxsize=2)
+def _known(_services: Table[Service], _networks: Table[Network]) -> dict[str, StackNeeds]:
+    return {}
 
 
-def _named_hosts(spec: ServiceSpec) -> set[str]:
-    abort_if_asked()
-    container = spec.task_template.container
-    check = container.health_check.test if container.health_check else ()
-    text = "\n".join((*container.env, *container.command, *container.args, *check))
-    return {name for address in _ADDRESSES for name in address.findall(text)}
+def _runs_to_its_end(state: ClusterState, service: Service) -> bool:
+    """Whether a service is a job, or has done its work and is not started again."""
+    if service.spec.is_job or service.timetable is not None:
+        return True
+    tasks = state.tasks_of_service(service.id)
+    latest = max(tasks, key=lambda task: task.meta.created_at, default=None)
+    if latest is None or latest.status.state is not TaskState.COMPLETE:
+        return False
+    policy = latest.spec.restart_policy
+    may_end = policy is not None and policy.condition in {"none", "on-failure"}
+    return may_end or latest.status.message == COMPLETED_FOR_GOOD

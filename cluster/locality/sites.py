@@ -9,11 +9,11 @@ spread. Nor is a worker, which no visitor waits for. Everything follows from the
 is stored. `cluster.scheduler.site_places` says where the parts belong.
 """
 
-from collections import defaultdict
-from collections.abc import Iterable, Iterator, Mapping, Sequence
+from collections.abc import Iterable, Mapping, Sequence
 from operator import is_
 
-from cluster.locality.service_needs import needs_within
+from cluster.locality.graphs import in_both_directions, joined, reached
+from cluster.locality.service_needs import ALL_REASONS, needs_in
 from cluster.locality.storage import Storage, uses_of
 from cluster.locality.twins import groups_of_twins
 from cluster.model.ids import ServiceId
@@ -30,8 +30,9 @@ Related = Mapping[ServiceId, Sequence[ServiceId]]
 class StackRelations:
     """How the services of one stack belong together; each answer is computed when it is needed."""
 
-    def __init__(self, services: Sequence[Service]) -> None:
-        self._services = {service.id: service for service in services}
+    def __init__(self, state: ClusterState, stack: str) -> None:
+        self._needs = needs_in(state, stack)
+        self._services = self._needs.calls.services
 
     def is_of(self, services: Sequence[Service]) -> bool:
         """Whether these services have the very specs from which the relations were computed."""
@@ -42,19 +43,21 @@ class StackRelations:
     @lazy_property
     def twins(self) -> Related:
         """The group of each service that has twins, with the service itself."""
-        return _by_member([one.id for one in group] for group in groups_of_twins(self._lasting))
+        groups = groups_of_twins(self._lasting, self._needs)
+        return _by_member([service.id for service in group] for group in groups)
 
     @lazy_property
     def sites(self) -> Related:
         """All parts of the site of each part, if there are several."""
-        public = [service.id for service in self._services.values() if _is_public(service)]
+        public = [name for name, service in self._services.items() if _is_public(service)]
         if not public:
             return {}
-        members = _reached(public, self._waited_for)
-        neighbours = _in_both_directions({one: self._waited_for[one] for one in members})
-        single = {service.id for service in self._lasting if _is_on_one_node(service)}
-        parts = single - self.twins.keys()
-        sites = (sorted(parts & joined) for joined in _joined(neighbours))
+        # What is only awaited counts too, as a site often names only its migration.
+        needs = {name: self._needs.of(one, ALL_REASONS) for name, one in self._services.items()}
+        edges = {name: needs[name] for name in reached(public, needs) if name in needs}
+        single = (service for service in self._lasting if _is_on_one_node(service))
+        parts = {service.spec.name for service in single if service.id not in self.twins}
+        sites = (self._ids(parts & names) for names in joined(edges))
         return _by_member(site for site in sites if len(site) > 1)
 
     @lazy_property
@@ -64,27 +67,19 @@ class StackRelations:
         A failover restores only what was on the lost node. If a database were on another node than
         the uploads of its application, it would keep the rows of files that the backup lacks.
         """
-        failing_over = {one.id for one in self._services.values() if failing_over_of(one)}
+        failing_over = [one for one in self._services.values() if failing_over_of(one)]
         if len(failing_over) <= 1:
             return {}
-        candidates = failing_over - self.twins.keys()
-        needs = {one: sorted(candidates.intersection(self._needs[one])) for one in candidates}
-        return _in_both_directions(needs)
+        candidates = {one.spec.name: one for one in failing_over if one.id not in self.twins}
+        edges = {}
+        for name, service in candidates.items():
+            needs = self._needs.of(service, ALL_REASONS)
+            edges[name] = [one for one in needs if one in candidates and not needs[one].is_awaited]
+        neighbours = in_both_directions(edges)
+        return {candidates[name].id: self._ids(others) for name, others in neighbours.items()}
 
-    @lazy_property
-    def _needs(self) -> Related:
-        needs = needs_within(list(self._services.values()))
-        return {service_id: [one.id for one in needed] for service_id, needed in needs.items()}
-
-    @lazy_property
-    def _waited_for(self) -> Related:
-        """The needs with all of ``depends_on``, as a site often names only its migration."""
-        ids = {service.spec.name: service.id for service in self._services.values()}
-        found = {}
-        for service in self._services.values():
-            declared = [ids[name] for name in dependencies_of(service.spec.labels) if name in ids]
-            found[service.id] = [*self._needs[service.id], *declared]
-        return found
+    def _ids(self, names: Iterable[str]) -> list[ServiceId]:
+        return sorted(self._services[name].id for name in names)
 
     @lazy_property
     def _lasting(self) -> list[Service]:
@@ -114,7 +109,7 @@ class RelationCache:
             stacks = state.services.index("stack")
             if len(self._known) > len(stacks):
                 self._known = {name: one for name, one in self._known.items() if name in stacks}
-            known = StackRelations(services)
+            known = StackRelations(state, stack)
             self._known[stack] = known
         return known
 
@@ -142,35 +137,6 @@ def _is_on_one_node(service: Service) -> bool:
         return True
     shared = (use for use in uses_of(service) if use.is_binding and not use.is_of_slot)
     return any(use.storage.kind == "volume" for use in shared)
-
-
-def _reached(first: Iterable[ServiceId], edges: Related) -> set[ServiceId]:
-    found = set(first)
-    waiting = list(found)
-    while waiting:
-        new = set(edges.get(waiting.pop(), ())) - found
-        found |= new
-        waiting += new
-    return found
-
-
-def _in_both_directions(edges: Related) -> Related:
-    found: defaultdict[ServiceId, list[ServiceId]] = defaultdict(list)
-    for one, others in edges.items():
-        for other in others:
-            found[one].append(other)
-            found[other].append(one)
-    return dict(found)
-
-
-def _joined(neighbours: Related) -> Iterator[set[ServiceId]]:
-    """Yield each set of services that are connected, directly or through others."""
-    seen: set[ServiceId] = set()
-    for first in neighbours:
-        if first not in seen:
-            joined = _reached([first], neighbours)
-            seen |= joined
-            yield joined
 
 
 def _by_member(groups: Iterable[Sequence[ServiceId]]) -> Related:

@@ -26,9 +26,10 @@ from typing import Final
 
 from msgspec.structs import replace
 
+from cluster.locality.service_needs import needs_in
 from cluster.model.ids import NewId, ServiceId, TaskId
-from cluster.model.services.named_hosts import hosts_with_ports, names_of
 from cluster.model.services.service import ReplicatedMode, Service, ServiceMode
+from cluster.model.stack import stack_of
 from cluster.model.tasks.task import Task
 from cluster.model.tasks.task_state import TaskState
 from cluster.model.units import SECOND_NS, Timestamp
@@ -193,12 +194,12 @@ def _is_satisfied(
     tasks = present_tasks(state, service)
     if _is_met(service, tasks, dependency.condition):
         return True
-    if dependency.condition == "service_started" and _may_need(service, tasks, dependent):
+    if dependency.condition == "service_started" and _may_need(state, service, tasks, dependent):
         return True
     return not dependency.required and bool(tasks) and not any(t.is_active for t in tasks)
 
 
-def _may_need(service: Service, tasks: list[Task], dependent: Service) -> bool:
+def _may_need(state: ClusterState, service: Service, tasks: list[Task], dependent: Service) -> bool:
     """Whether a service has started, and may not become healthy without one that depends on it.
 
     That is so for the members of a replicated database. They name each other, or run the same
@@ -210,8 +211,8 @@ def _may_need(service: Service, tasks: list[Task], dependent: Service) -> bool:
     other = dependent.spec.task_template.container
     if (own.image, own.command, own.args) == (other.image, other.command, other.args) and own.args:
         return True
-    names = names_of(dependent.spec.name, dependent.spec.task_template)
-    return not hosts_with_ports(service.spec.task_template).isdisjoint(names)
+    calls = needs_in(state, stack_of(service.spec.labels)).calls
+    return dependent.spec.name in calls.of(service.spec.name)
 
 
 def _is_met(service: Service, tasks: list[Task], condition: Condition) -> bool:

@@ -1,7 +1,7 @@
 """Says why a service does not serve although its containers start or run; pure.
 
 The API, the doctor and the metrics all report this one judgement. Tasks that cannot start or that
-crash are left to the rules for deployments, unless a dependency is down (`cluster.store.outages`).
+crash are left to the rules for deployments, unless a dependency is down (`dependency_outages`).
 
 A *site* is a service with a domain or a published port. A task is *faulty* if it fails its health
 check, or if the port of a domain is closed and no ordinary start explains that.
@@ -13,15 +13,17 @@ from itertools import takewhile
 from operator import attrgetter
 from typing import Final, Literal, NamedTuple
 
+from cluster.locality.service_needs import EXCUSING, REQUIRED
 from cluster.model.ids import NodeId
 from cluster.model.messages.diagnosis import Severity
 from cluster.model.services.service import Service
 from cluster.model.tasks.task import Task
 from cluster.model.tasks.task_state import TaskState
 from cluster.model.units import SECOND_NS, Timestamp
+from cluster.orchestrator.dependency_outages import root_outages
 from cluster.orchestrator.outdated_tasks import present_tasks
 from cluster.orchestrator.restart_policy import policy_of
-from cluster.store.outages import live_tasks, root_outages
+from cluster.store.outages import live_tasks
 from cluster.store.service_domains import domains_of
 from cluster.store.state import ClusterState
 from cluster.store.unsteady_nodes import FLAPPING, bad_pairs, is_flapping
@@ -166,7 +168,8 @@ class _Replicas:
         is_waiting = any(is_of_check(task.status.error) for task in self._live)
         if not (is_failing or is_waiting or self._has_domain or self._service.spec.ports):
             return None
-        outages = root_outages(self._state, self._service, with_optional=is_failing)
+        # An address may be of something dispensable, so it raises no alarm by itself.
+        outages = root_outages(self._state, self._service, EXCUSING if is_failing else REQUIRED)
         if not outages:
             return None
         outage = outages[0]

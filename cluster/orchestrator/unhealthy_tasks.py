@@ -18,6 +18,7 @@ from typing import Final
 
 from msgspec.structs import replace
 
+from cluster.locality.service_needs import EXCUSING, needed_services
 from cluster.model.ids import NewId, ServiceId
 from cluster.model.services.service import Service
 from cluster.model.tasks.task import Task
@@ -28,7 +29,7 @@ from cluster.orchestrator.outdated_tasks import OutdatedCheck
 from cluster.orchestrator.pre_start import has_steps_left
 from cluster.orchestrator.restart_policy import policy_of
 from cluster.store.change import NOTHING, Change, ChangePlan
-from cluster.store.outages import needed_services, up_since
+from cluster.store.outages import up_since
 from cluster.store.state import ClusterState
 
 RECOVERY_NS: Final = 90 * SECOND_NS
@@ -94,7 +95,7 @@ def _is_replaceable(task: Task) -> bool:
 
 def _have_dependencies_been_up(state: ClusterState, service: Service, now: Timestamp) -> bool:
     """Whether all dependencies have worked for so long that the service could have recovered."""
-    times = (up_since(state, needed) for needed in needed_services(state, service))
+    times = (up_since(state, needed) for needed in needed_services(state, service, EXCUSING))
     return all(since is not None and after(since, RECOVERY_NS) <= now for since in times)
 
 

@@ -29,8 +29,7 @@ def waits_for_reboot(state: ClusterState, service: Service, task: Task) -> bool:
     node = state.node(task.node_id) if task.node_id else None
     if node is None or node.spec.availability != "drain" or not stops_begin_at(node):
         return False
-    stack = stack_of(service.spec.labels)
-    relations = StackRelations(state.services.find("stack", stack) if stack else ())
+    relations = StackRelations(state, stack_of(service.spec.labels))
     return _would_wait(state, relations, service, node.id)
 
 
@@ -38,7 +37,7 @@ def parts_that_would_wait(state: ClusterState) -> Iterator[Service]:
     """Yield the services that a reboot of their present node keeps there."""
     for stack in filter(None, state.services.index("stack")):
         services = state.services.find("stack", stack)
-        relations = StackRelations(services)
+        relations = StackRelations(state, stack)
         for service in (one for one in services if one.spec.has_one_replica):
             nodes = {task.node_id for task in state.tasks_of_service(service.id) if task.is_active}
             if any(_would_wait(state, relations, service, node_id) for node_id in nodes):

@@ -10,7 +10,7 @@ from collections import Counter, defaultdict
 from collections.abc import Iterable, Mapping
 from typing import Final, NamedTuple
 
-from cluster.locality.service_needs import needed_services
+from cluster.locality.service_needs import EXCUSING, needed_services
 from cluster.model.ids import NodeId, ServiceId
 from cluster.model.services.service import Service
 from cluster.model.tasks.task import Task
@@ -76,7 +76,8 @@ class RecentFailures:
 
     def _without_excused(self, service: Service, failed: list[Task]) -> list[Task]:
         """Leave out the crashes from before all that the service needs was ready."""
-        times = [up_since(self._state, one) for one in needed_services(self._state, service)]
+        needed = needed_services(self._state, service, EXCUSING)
+        times = [up_since(self._state, other) for other in needed]
         if not times:
             return failed
         rejected = [task for task in failed if task.status.state is TaskState.REJECTED]

@@ -1,17 +1,23 @@
 """A cluster in virtual time to which many small stacks are deployed, as ``stack deploy`` does."""
 
+import json
 from collections import Counter
 
 from msgspec.structs import replace
 
+from cluster.api.payloads.stacks import decode_deployment
+from cluster.api.versions import NEWEST
 from cluster.commands.deployments.stacks import Deployment, WantedService, deploy_stack
 from cluster.model.nodes.node import NETWORK_PLUGIN
 from cluster.model.services.resources import Limits, ResourceRequirements
 from cluster.store.transaction import Transaction
+from stack.deploy.apply import deployment_request
+from stack.deploy.planning.plan import ObservedStack, make_plan
 from stack.engine_api.extensions import Dependency, Extensions, label_text
 from stack.engine_api.well_known import EXTENSION_LABEL, NAMESPACE_LABEL
 from tests.support.cluster_model import ClusterModel
 from tests.support.storage_cases import host, mounting, volume
+from tests.unit.cluster.rules.shop_project import wanted_by
 from tools.support.builders import GIB, make_cluster, make_network
 
 SETTLING_S = 20
@@ -37,6 +43,17 @@ class Sites(ClusterModel):
         self._commit(tx)
         self.settle()
         self.run_for(SETTLING_S)
+
+    def deploy_file(self, text):
+        """Translate a compose file in the current directory, and deploy it as the stack "shop"."""
+        steps = make_plan(wanted_by(text), ObservedStack({}, {}), prune=False)
+        body = json.dumps(deployment_request(steps, {})).encode()
+        tx = Transaction(self.state, self.now)
+        deploy_stack(tx, "shop", decode_deployment(body, NEWEST), self.new_id)
+        self._commit(tx)
+        self.settle()
+        self.run_for(SETTLING_S)
+        return self
 
     def rebalance(self):
         """Rebalance to the end, and return the number of moved tasks."""

@@ -6,6 +6,7 @@ from typing import Any, Final, get_args
 
 from cluster.api.convert.services import down_nodes, is_one_shot, service_status
 from cluster.locality.homes import homes_of
+from cluster.locality.service_needs import REQUIRED
 from cluster.metrics import of_managers, of_nodes
 from cluster.metrics.page import MetricsPage
 from cluster.model.nodes.node import NodeState
@@ -13,7 +14,8 @@ from cluster.model.services.service import Service
 from cluster.model.stack import is_archived, stack_of
 from cluster.model.tasks.task_state import TaskState
 from cluster.model.units import SECOND_NS
-from cluster.store.outages import live_tasks, root_outages
+from cluster.orchestrator.dependency_outages import root_outages
+from cluster.store.outages import live_tasks
 from cluster.store.state import ClusterState
 
 _ENGINE_LABELS: Final = (
@@ -127,7 +129,7 @@ def _add_health(page: MetricsPage, state: ClusterState, service: Service) -> Non
     unhealthy = [one for one in statuses if one.failed_check is not None or one.closed_ports]
     page.add(of_managers.REPLICAS_UNHEALTHY, len(unhealthy), *labels)
     if statuses:
-        for outage in root_outages(state, service, with_optional=False):
+        for outage in root_outages(state, service, REQUIRED):
             page.add(of_managers.DEPENDENCY_DOWN, 1, *labels, outage.service.spec.name)
 
 

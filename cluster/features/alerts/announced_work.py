@@ -11,6 +11,7 @@ from typing import Final, NamedTuple
 from cluster.commands.deployments.leases import held_lease
 from cluster.features.alerts.problem_stacks import names_in
 from cluster.locality.homes import homes_of
+from cluster.locality.service_needs import DECLARED, needed_services
 from cluster.model.messages.diagnosis import Finding, headline
 from cluster.model.nodes.node import Node
 from cluster.model.services.service import Service
@@ -19,7 +20,7 @@ from cluster.model.tasks.task import Task
 from cluster.model.tasks.task_state import TaskState
 from cluster.model.tasks.volume_mounts import volumes_of_service
 from cluster.model.units import Timestamp
-from cluster.store.outages import live_tasks, needed_services, up_since
+from cluster.store.outages import live_tasks, up_since
 from cluster.store.proxy import proxy_service
 from cluster.store.state import ClusterState
 from stack.engine_api.extensions import routes_of
@@ -141,7 +142,7 @@ def _sufferers(state: ClusterState, stopped: list[Service]) -> Iterator[Service]
         if (
             stack_of(service.spec.labels) in stacks
             or (lacks_proxy and routes_of(service.spec.labels))
-            or any(needed.id in down for needed in needed_services(state, service))
+            or any(needed.id in down for needed in needed_services(state, service, DECLARED))
         ):
             yield service
 

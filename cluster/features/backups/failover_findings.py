@@ -11,11 +11,11 @@ from typing import Final, NamedTuple
 from msgspec.structs import replace
 
 from cluster.features.backups.rules.leases import SAFE_MANAGERS
-from cluster.features.backups.rules.members import membership_of
 from cluster.features.backups.rules.thinning import DAY_NS
 from cluster.features.volumes.asides import asides_on, undo_command
 from cluster.locality.homes import homes_of, left_volumes
 from cluster.locality.left_volumes import aside_name
+from cluster.locality.twins import twins_in_failover
 from cluster.model.messages.diagnosis import Finding, finding
 from cluster.model.services.cron import exact_time
 from cluster.model.services.service import ServiceSpec
@@ -125,16 +125,19 @@ def _doubts(state: ClusterState, spec: ServiceSpec) -> Iterator[_Doubt]:
         return
     if state.nodes.count("manager", "") < SAFE_MANAGERS:
         yield _few_managers(state)
-    membership = membership_of(state, spec)
-    if membership is None:
+    service = state.service_by_name(spec.name)
+    if service is None:
         return
-    group = ", ".join(sorted({spec.name, *membership.peers}))
     remedy = "give the volumes of a group that replicates itself `failover_after: never`"
-    if membership.is_certain:
-        text = f"failover_after has no effect, as {group} replicate each other"
-    else:
+    if members := twins_in_failover(state, service, only_members=True):
+        group = ", ".join(sorted({spec.name, *members}))
+        if members == [spec.name]:
+            group = f"the replicas of {group}"
+        yield _Doubt(f"failover_after has no effect, as {group} replicate each other", remedy)
+    elif hinted := twins_in_failover(state, service, only_members=False):
+        group = ", ".join(sorted({spec.name, *hinted}))
         text = f"a failover puts one member back in time, which breaks {group} if they replicate"
-    yield _Doubt(text, remedy)
+        yield _Doubt(text, remedy)
 
 
 def _few_managers(state: ClusterState) -> _Doubt:

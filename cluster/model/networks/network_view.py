@@ -66,6 +66,9 @@ INGRESS_LINKS: Final = "ingress-links"
 OWN_OPTIONS: Final = "stackyard."
 """Common prefix of these options."""
 
+TASKS_PREFIX: Final = "tasks."
+"""Before a name of a service, this makes the name of all its tasks."""
+
 SEARCH_DOMAIN: Final = "stackyard.internal"
 """Search domain of containers whose engine does not forward names without a dot (`dns_search`). It
 has the names of all networks of the querying container."""

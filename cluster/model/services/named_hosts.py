@@ -10,8 +10,6 @@ _VARIABLE: Final = re.compile(r"\$\{?(\w+)")
 _PATH: Final = re.compile(r"(?<!/)/[\w.-]+")
 """A name after a single slash, such as ``api`` in ``http://localhost/api``, is no host."""
 
-_WITH_PORT: Final = re.compile(r"(?<![\w.-])([\w.-]+):\d")
-
 
 def names_of(service_name: str, spec: TaskSpec) -> set[str]:
     """Return the names of a service in its networks."""
@@ -26,13 +24,6 @@ def hosts_in_check(spec: TaskSpec) -> set[str]:
     variables = (entry.partition("=") for entry in spec.container.env)
     text = " ".join([arguments, *(value for name, _, value in variables if name in used)])
     return set(_WORD.findall(_PATH.sub(" ", text.lower())))
-
-
-def hosts_with_ports(spec: TaskSpec) -> set[str]:
-    """Return the hosts that the command, variables or health check name as in ``etcd2:2380``."""
-    container = spec.container
-    text = " ".join([*container.command, *container.args, *container.env, _check(spec)])
-    return set(_WITH_PORT.findall(text.lower()))
 
 
 def _check(spec: TaskSpec) -> str:

@@ -12,7 +12,7 @@ from collections.abc import Iterator
 from msgspec.structs import replace
 
 from cluster.model.services.container import Mount
-from cluster.model.services.service import Service, TaskSpec
+from cluster.model.services.service import Service, ServiceSpec, TaskSpec
 from cluster.model.stack import stack_of
 from cluster.model.tasks.hooks import extensions_of, is_step
 from cluster.model.tasks.task import Task
@@ -56,14 +56,33 @@ def first_host_name(task: Task) -> str:
     It differs from `compose_name` on purpose. A copy of the data takes the host name into another
     stack, whose container would then answer to a name that users have in their settings.
     """
-    words = re.findall("[a-z0-9]+", f"{short_service_name(task)} {task.slot}".lower())
-    readable = "-".join(words)[-READABLE_LETTERS:].lstrip("-")
-    return f"{readable}-{hashlib.sha256(task.name.encode()).hexdigest()[:DIGEST_DIGITS]}"
+    return _first_host_name(short_service_name(task), task.slot, task.name)
 
 
 def compose_name(task: Task) -> str:
     """Return the name of a replica's container under Compose, such as ``shop-db-1``."""
-    return f"{stack_of(task.service_labels)}-{short_service_name(task)}-{task.slot}"
+    return _compose_name(stack_of(task.service_labels), short_service_name(task), task.slot)
+
+
+def names_of_slot(spec: ServiceSpec, slot: int) -> tuple[str, str]:
+    """Return the `compose_name` and the `first_host_name` that the tasks of a slot will have."""
+    stack = stack_of(spec.labels)
+    name = spec.name.removeprefix(f"{stack}_")
+    return _compose_name(stack, name, slot), _first_host_name(name, slot, f"{spec.name}.{slot}")
+
+
+def names_of_only_replica(spec: ServiceSpec, network_id: str) -> tuple[str, ...]:
+    """Return the names that Compose 2 and Compose 1 give to the container of a single replica.
+
+    They lead where the service's name does. nginx looks a name up only when it starts, and the
+    address of a task that starts first changes with each restart.
+    """
+    stack = stack_of(spec.labels)
+    is_joined = any(joined.target == network_id for joined in spec.task_template.networks)
+    if not (stack and is_joined and spec.has_one_replica):
+        return ()
+    name = spec.name.removeprefix(f"{stack}_")
+    return _compose_name(stack, name, 1), f"{stack}_{name}_1"
 
 
 def short_service_name(task: Task) -> str:
@@ -80,3 +99,13 @@ def with_migrated_names(service: Service) -> Service:
     slots = {str(slot) for slot in range(1, service.spec.replicas_when_started + 1)}
     names = {slot: name for slot, _, name in pairs if slot in slots and is_generated(name)}
     return replace(service, spec=replace(service.spec, labels=labels), host_names=names)
+
+
+def _first_host_name(service: str, slot: int, task_name: str) -> str:
+    words = re.findall("[a-z0-9]+", f"{service} {slot}".lower())
+    readable = "-".join(words)[-READABLE_LETTERS:].lstrip("-")
+    return f"{readable}-{hashlib.sha256(task_name.encode()).hexdigest()[:DIGEST_DIGITS]}"
+
+
+def _compose_name(stack: str, service: str, slot: int) -> str:
+    return f"{stack}-{service}-{slot}"

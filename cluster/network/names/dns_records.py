@@ -26,6 +26,7 @@ from cluster.network.names.dns_message import can_be_encoded
 REVERSE_SUFFIX: Final = b".in-addr.arpa"
 REVERSE6_SUFFIX: Final = b".ip6.arpa"
 SEARCH_SUFFIX: Final = b"." + network_view.SEARCH_DOMAIN.encode()
+_TASKS: Final = network_view.TASKS_PREFIX.encode()
 
 _Names = Mapping[bytes, tuple[bytes, ...]]
 
@@ -167,7 +168,7 @@ def look_up(directory: Directory, network_id: str, client: str, name: bytes) -> 
                 addresses = _with_other_version(asking, name, addresses)
             return Lookup(addresses, exists=True)
     # Names without a dot belong to the cluster and must not be looked up elsewhere.
-    is_internal_name = is_searched or has_suffix or b"." not in name or name.startswith(b"tasks.")
+    is_internal_name = is_searched or has_suffix or b"." not in name or name.startswith(_TASKS)
     if is_internal_name or not asking.may_forward:
         return Lookup()
     return Lookup(may_forward=True, has_own_resolvers=asking.has_resolvers)
@@ -307,7 +308,7 @@ def _name_tables(network: network_view.NetworkView) -> NameTables:
         for name in (service.name, *service.aliases):
             key = name.lower().encode()
             _add(names, key, addresses)
-            _add(names, b"tasks." + key, tasks)
+            _add(names, _TASKS + key, tasks)
     expected = (name for s in network.services for name in (s.hostname, *s.container_names))
     return NameTables(
         primary=names,

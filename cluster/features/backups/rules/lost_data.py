@@ -21,9 +21,8 @@ from cluster.features.backups.rules.lost_volumes import (
     is_cache,
     lost_with,
 )
-from cluster.features.backups.rules.obstacles import shown_name
+from cluster.features.backups.rules.obstacles import is_left_to_peers, shown_name
 from cluster.features.backups.rules.offsite import offsite_of
-from cluster.features.backups.rules.replica_volumes import is_left_to_peers
 from cluster.features.volumes.convert import services_by_volume
 from cluster.features.volumes.paths import KeptPath
 from cluster.locality.homes import homes_of

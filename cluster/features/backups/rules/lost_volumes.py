@@ -16,7 +16,6 @@ from cluster.features.backups.rules import groups
 from cluster.features.backups.rules.anonymous import anonymous_with
 from cluster.features.backups.rules.health import max_age_ns, with_data
 from cluster.features.backups.rules.lease_limits import limits_of
-from cluster.features.backups.rules.members import membership_of
 from cluster.features.backups.rules.memory import size_class
 from cluster.features.backups.rules.obstacles import shown_name, stranded
 from cluster.features.backups.rules.partial_runs import about_newer
@@ -26,6 +25,7 @@ from cluster.features.volumes.rules import nodes_with_front, why_not_on
 from cluster.locality.homes import check_free, home_node, homes_of
 from cluster.locality.renewal import REBOOT_NS, has_only_anonymous_data, is_renewable
 from cluster.locality.storage import Storage, storage_map
+from cluster.locality.twins import twins_in_failover
 from cluster.model.nodes.node import Node
 from cluster.model.tasks.task import Task
 from cluster.model.tasks.task_state import TaskState
@@ -340,10 +340,10 @@ def _lasting_obstacles(
 ) -> Iterator[str]:
     """Yield the reasons against a failover that only a change of the services would end."""
     yield from _left_behind(state, name, group, node)
-    spec = group.members[name].service.spec
-    membership = membership_of(state, spec)
-    if membership is not None and membership.is_certain:
-        yield f"{spec.name} replicates with {', '.join(membership.peers)}, and must not go back"
+    service = group.members[name].service
+    if members := twins_in_failover(state, service, only_members=True):
+        others = ", ".join(members) if members != [service.spec.name] else "its other replicas"
+        yield f"{service.spec.name} replicates with {others}, and must not go back"
 
 
 def _may_run(task: Task) -> bool:

@@ -23,6 +23,7 @@ from cluster.features.backups.rules.obstacles import shown_name
 from cluster.features.volumes.paths import kept_paths
 from cluster.locality.places import suits
 from cluster.locality.renewal import REBOOT_NS, is_dispensable
+from cluster.locality.service_needs import NOT_OPTIONAL, needed_services
 from cluster.locality.storage import Storage, storage_map
 from cluster.model.ids import NodeId, ServiceId
 from cluster.model.images.image_origin import registry_host
@@ -38,7 +39,6 @@ from cluster.model.volumes.volume_recovery import UNFENCED
 from cluster.orchestrator.restart_policy import policy_of
 from cluster.orchestrator.scheduled_services import is_scheduled
 from cluster.raft.quorum import majority
-from cluster.store.outages import needed_services
 from cluster.store.proxy import claimed_routes, proxy_service
 from cluster.store.state import ClusterState
 from stack.engine_api.wording import counted, format_size, name_some
@@ -459,7 +459,7 @@ def _lost_dependencies(
     for service, route, holder in claimed_routes(state):
         if holder is not service or route.redirect or service.spec.is_stopped:
             continue
-        needed = [service, *needed_services(state, service, with_optional=False)]
+        needed = [service, *needed_services(state, service, NOT_OPTIONAL)]
         away = (one for one in needed if outcomes.get(one.id) in _ABSENCES)
         longest = min(away, key=lambda one: _ABSENCES.index(outcomes[one.id]), default=service)
         if longest is not service:

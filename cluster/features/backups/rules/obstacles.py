@@ -25,20 +25,21 @@ from cluster.features.backups.rules.groups import (
     groups_of,
 )
 from cluster.features.backups.rules.health import good_sets, with_data
-from cluster.features.backups.rules.replica_volumes import has_peers, is_left_to_peers
 from cluster.features.volumes.paths import KeptPath, kept_paths
 from cluster.features.volumes.rules import why_not_on
-from cluster.locality.homes import homes_of
+from cluster.locality.homes import home_node, homes_of
 from cluster.locality.paths import is_on_network
 from cluster.locality.places import VolumePlaces, suits
 from cluster.locality.renewal import is_dispensable, is_renewable
 from cluster.locality.storage import Storage, StorageGroup, Use, storage_map, uses_of
+from cluster.locality.twins import twins_at
 from cluster.model.ids import NodeId
 from cluster.model.nodes.node import Node
 from cluster.model.services.service import Service
 from cluster.model.stack import stack_of
 from cluster.model.tasks.hooks import extensions_of
 from cluster.model.units import Timestamp
+from cluster.model.volumes.mount_policy import policy_of
 from cluster.store.state import ClusterState
 from stack.engine_api.host_paths import held_paths_in, normal_path
 from stack.engine_api.path_records import PathRecord
@@ -238,6 +239,38 @@ def _advice(
     return "volume", f"mount a named volume with `{key}` at {volume.target}"
 
 
+def is_left_to_peers(state: ClusterState, volume: Storage) -> bool:
+    """Whether a twin on another node may have a volume's data, and its user has declined backups.
+
+    The cluster cannot tell a replica from a shard. It trusts the compose file, which turns both
+    kinds of backups off for a volume that may be lost.
+    """
+    policies = (policy_of(use.mount) for use in _uses_with_peers(state, volume))
+    return any(policy.offsite is False and not policy.is_wanted for policy in policies)
+
+
+def _uses_with_peers(state: ClusterState, volume: Storage) -> Iterator[Use]:
+    """Yield the mounts of a volume at which a replica or a member has its data on another node."""
+    home = home_node(state, volume.name)
+    if volume.kind != "volume" or home is None:
+        return
+    storages = storage_map(state)
+
+    def named_uses(service: Service) -> Iterator[Use]:
+        uses = (use for slot in storages.slots_of(service) for use in uses_of(service, slot))
+        return (use for use in uses if not use.is_anonymous)
+
+    for service in storages.group_of(volume).services:
+        for own in (use for use in named_uses(service) if use.storage == volume):
+            # Another twin may be a mere replica, which a primary that starts empty would wipe.
+            peers = (service, *twins_at(state, service, own.mount, only_members=True))
+            uses = (use for peer in peers for use in named_uses(peer))
+            copies = (use.storage for use in uses if use.mount.target == own.mount.target)
+            nodes = (home_node(state, copy.name) for copy in copies)
+            if any(node is not None and node.id != home.id for node in nodes):
+                yield own
+
+
 def adoption_advice(service: Service) -> str:
     """Return how the anonymous volumes of a container of an earlier release get backups."""
     return (
@@ -257,7 +290,7 @@ def _where_to_add(state: ClusterState, group: StorageGroup, volume: Storage) -> 
         shown = shown_path(path)
         mount = f"{{type: bind, source: {shown}, target: {use.mount.target}, {key}}}"
         return f"add `{key}` to its mount in services.{name}.volumes, as `{mount}`, {or_scratch}"
-    if has_peers(state, volume):
+    if any(_uses_with_peers(state, volume)):
         return (
             f"add `{key}` to the volume in the compose file, or `x-stack: {{backups: 0, offsite:"
             " false}` if the replicas copy their data to each other"

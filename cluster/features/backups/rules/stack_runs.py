@@ -19,7 +19,7 @@ from cluster.features.backups.rules.groups import (
 )
 from cluster.features.backups.rules.health import max_age_ns, with_data
 from cluster.locality.homes import homes_of
-from cluster.locality.service_needs import count_needed
+from cluster.locality.service_needs import ALL_REASONS, needed_services
 from cluster.locality.storage import Storage, storage_map
 from cluster.model.units import Timestamp
 from cluster.model.volumes.volume import VolumeHome
@@ -47,13 +47,13 @@ def dependencies_first(state: ClusterState, groups: Sequence[BackupGroup]) -> li
     """
     if len(groups) == 1:
         return list(groups)
-    counts: dict[str, int] = {}
+    counts: dict[str, int] = {}  # a service needs more services than each of those does
 
     def rank(group: BackupGroup) -> int:
         services = storage_map(state).group_of(Storage("volume", group.names[0])).services
         for service in services:
             if service.id not in counts:
-                counts[service.id] = count_needed(state, service)
+                counts[service.id] = len(needed_services(state, service, ALL_REASONS))
         return min((counts[service.id] for service in services), default=0)
 
     return sorted(groups, key=rank)

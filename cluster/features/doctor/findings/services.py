@@ -11,6 +11,7 @@ from typing import Final, NamedTuple
 
 from cluster.dispatcher.node_queries import Response
 from cluster.locality.homes import homes_of
+from cluster.locality.service_needs import EXCUSING, needed_services
 from cluster.model.ids import NodeId, ServiceId, TaskId
 from cluster.model.messages.diagnosis import Finding, NodeDiagnosis, Severity, TaskLimits, finding
 from cluster.model.nodes.node import Node
@@ -26,7 +27,7 @@ from cluster.orchestrator.service_problems import (
     was_replaced_as_unhealthy,
 )
 from cluster.orchestrator.update_failures import is_in_progress
-from cluster.store.outages import live_tasks, needed_services, up_since, working_tasks
+from cluster.store.outages import live_tasks, up_since, working_tasks
 from cluster.store.state import ClusterState
 from stack.engine_api import docker_phrases, phrases
 from stack.engine_api.log_search import FEATURE as KEPT_LOGS
@@ -239,7 +240,7 @@ def _down_with(node: Node | None, facts: ServiceFacts) -> Finding | None:
 
 def _has_lacked_dependency(state: ClusterState, service: Service, facts: ServiceFacts) -> bool:
     """Whether a service has crashed only until what it needs was back, as after a reboot."""
-    times = (up_since(state, needed) for needed in needed_services(state, service))
+    times = (up_since(state, needed) for needed in needed_services(state, service, EXCUSING))
     back_s = max(filter(None, times), default=0) / SECOND_NS
     later = Counter(task.place for task in facts.failed if task.since_s > back_s)
     return later.total() < len(facts.failed) and max(later.values(), default=0) < MOST_CRASHES

@@ -16,11 +16,12 @@ from cluster.features.proxy.deliveries import running_replicas
 from cluster.features.proxy.failures.node import COUNTS_FEATURE, CountRequests, Sample
 from cluster.features.proxy.failures.rules import RequestCounts, mostly_fails
 from cluster.features.proxy.rules import route_address
+from cluster.locality.service_needs import REQUIRED
 from cluster.model.ids import ServiceId
 from cluster.model.services.service import FailingRoutes, Service
 from cluster.model.tasks.task import Task
+from cluster.orchestrator.dependency_outages import root_outages
 from cluster.runtime.log import log
-from cluster.store.outages import root_outages
 from cluster.store.state import ClusterState
 from cluster.store.transaction import Transaction
 from stack.engine_api.extensions import routes_of
@@ -84,7 +85,7 @@ class FailureWatch:
         for service in state.services:
             routes = routes_of(service.spec.labels)
             is_updated = before.get(service.id, service.spec_version) != service.spec_version
-            if routes and (is_updated or root_outages(state, service, with_optional=False)):
+            if routes and (is_updated or root_outages(state, service, REQUIRED)):
                 for route in routes:
                     for period in self._periods:
                         period.pop(route.address, None)

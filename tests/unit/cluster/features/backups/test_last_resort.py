@@ -10,15 +10,12 @@ from cluster.features.backups.failover_findings import cost_findings, key_findin
 from cluster.features.backups.leader import recovery
 from cluster.features.backups.loss_findings import left_findings
 from cluster.features.backups.restore_steps import FETCH_FEATURE, FetchImage
-from cluster.features.backups.rules.members import membership_of
 from cluster.locality.homes import homes_of, left_volumes
 from cluster.model.nodes.node import ManagerStatus
 from cluster.model.services.cron import exact_time
 from cluster.model.volumes.volume import NodeVolume
 from cluster.model.volumes.volume_recovery import ASIDE_LABEL, SPARES_LEASES, UNFENCED, Lease
-from stack.engine_api.well_known import NAMESPACE_LABEL
 from tests.unit.cluster.features.backups.recovery_world import World, database
-from tools.support.builders import make_state
 from tools.support.identities import credentials
 
 DATA = Lease(volumes=frozenset({"data"}))
@@ -41,17 +38,6 @@ def promote(world, names, *features):
         status = ManagerStatus(raft_id=ord(name), addr=f"{name}:1")
         world.change(name, role="manager", manager_status=status)
         add_features(world, name, *features)
-
-
-def member(name, *command):
-    made = database(f"{name}-data", failover_after_s=100)
-    container = made.spec.task_template.container
-    mounts = (replace(container.mounts[0], target="/data"),)
-    container = replace(container, command=command, mounts=mounts)
-    template = replace(made.spec.task_template, container_spec=container)
-    labels = {NAMESPACE_LABEL: "shop"}
-    spec = replace(made.spec, name=f"shop_{name}", labels=labels, task_template=template)
-    return replace(made, id=name, spec=spec)
 
 
 async def fail_over(world):
@@ -157,32 +143,3 @@ def test_deploy_and_doctor_say_when_the_managers_are_too_few(world, managers, is
     said = [*key_warnings(state, world.service.spec), *(one.text for one in key_findings(state))]
     assert ["fewer than three managers" in text for text in said] == [True, True] * is_warned
     assert not list(key_warnings(state, database("data").spec))
-
-
-@pytest.mark.parametrize(
-    ("first", "second", "is_certain"),
-    [
-        (("--join", "http://two:2380"), ("--join", "http://one:2380"), True),
-        ((), ("--primary", "one:5432"), False),
-        (("--replSet", "rs"), ("--replSet", "rs"), False),
-        ((), (), None),  # two independent databases
-    ],
-)
-def test_members_of_a_group_are_recognized_by_their_settings(first, second, is_certain):
-    one, two = member("one", *first), member("two", *second)
-    expected = None if is_certain is None else (("shop_two",), is_certain)
-    assert membership_of(make_state(one, two), one.spec) == expected
-
-
-async def test_a_member_of_a_group_is_never_put_back_to_a_backup(world):
-    one = member("one", "http://two:2380")
-    template = one.spec.task_template
-    mounts = (replace(template.container.mounts[0], source="data"),)
-    template = replace(template, container_spec=replace(template.container, mounts=mounts))
-    spec = replace(one.spec, task_template=template)
-    world.store.put(replace(world.service, spec=spec), member("two", "http://one:2380"))
-    async with world.leading():
-        await world.wait(10**6)
-    assert not world.started
-    assert "there is no automatic failover" in world.reason
-    assert "replicate each other" in list(key_warnings(world.store.view(), spec))[-1]
