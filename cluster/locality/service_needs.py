@@ -21,21 +21,21 @@ from cluster.store.table import Table
 from stack.engine_api.extensions import dependencies_of
 from stack.engine_api.rollout_rules import COMPLETED_FOR_GOOD
 
-Reason = Literal["required", "optional", "called", "mutual"]
+Kind = Literal["required", "optional", "called", "mutual"]
 """The first two are entries of ``depends_on``. A call is mutual if the needs lead back from it."""
 
-REQUIRED: Final[Set[Reason]] = frozenset({"required"})
-DECLARED: Final[Set[Reason]] = frozenset({"required", "optional"})
-NOT_OPTIONAL: Final[Set[Reason]] = frozenset({"required", "called", "mutual"})
-ALL_REASONS: Final[Set[Reason]] = frozenset({"required", "optional", "called", "mutual"})
-EXCUSING: Final[Set[Reason]] = frozenset({"required", "optional", "called"})
+REQUIRED: Final[Set[Kind]] = frozenset({"required"})
+DECLARED: Final[Set[Kind]] = frozenset({"required", "optional"})
+NOT_OPTIONAL: Final[Set[Kind]] = frozenset({"required", "called", "mutual"})
+ALL_KINDS: Final[Set[Kind]] = frozenset({"required", "optional", "called", "mutual"})
+EXCUSING: Final[Set[Kind]] = frozenset({"required", "optional", "called"})
 """The needs that explain a failure. By mutual calls, hanging services would spare each other."""
 
 
 class Need(NamedTuple):
     """Why a service needs another one; with `is_awaited`, it only waits for the other's end."""
 
-    reason: Reason
+    kind: Kind
     is_awaited: bool = False
 
 
@@ -45,8 +45,8 @@ class StackNeeds:
     def __init__(self, calls: StackCalls) -> None:
         self.calls: Final = calls
 
-    def of(self, service: Service, reasons: Set[Reason]) -> dict[str, Need]:
-        """Return what a service needs directly for one of these reasons, by the services' names."""
+    def of(self, service: Service, kinds: Set[Kind]) -> dict[str, Need]:
+        """Return what a service needs directly in one of these ways, by the services' names."""
         needs = {
             name: Need(
                 "required" if dependency.required else "optional",
@@ -54,11 +54,11 @@ class StackNeeds:
             )
             for name, dependency in dependencies_of(service.spec.labels).items()
         }
-        if not reasons <= DECLARED:
+        if not kinds <= DECLARED:
             for name in self._only_called(service):
                 is_mutual = self._cycles[name] == self._cycles[service.spec.name]
                 needs[name] = Need("mutual" if is_mutual else "called")
-        return {name: need for name, need in needs.items() if need.reason in reasons}
+        return {name: need for name, need in needs.items() if need.kind in kinds}
 
     def _only_called(self, service: Service) -> list[str]:
         """Return the called services that ``depends_on`` does not relate to it either way."""
@@ -87,7 +87,7 @@ def needs_in(state: ClusterState, stack: str) -> StackNeeds:
     return known[stack]
 
 
-def needed_services(state: ClusterState, service: Service, reasons: Set[Reason]) -> list[Service]:
+def needed_services(state: ClusterState, service: Service, kinds: Set[Kind]) -> list[Service]:
     """Return the servers that a service needs, directly or through others, nearest first.
 
     A job is no server, but its own needs count: a site often names only its migration. An optional
@@ -98,11 +98,11 @@ def needed_services(state: ClusterState, service: Service, reasons: Set[Reason])
     queue = [service]
     for dependent in queue:
         needs = needs_in(state, stack_of(dependent.spec.labels))
-        for name, need in needs.of(dependent, reasons).items():
+        for name, need in needs.of(dependent, kinds).items():
             other = state.service_by_name(name)
             if other is None or other.id == service.id or other.id in needed:
                 continue
-            if need.reason == "optional" and other.spec.is_stopped:
+            if need.kind == "optional" and other.spec.is_stopped:
                 continue
             if not (need.is_awaited or _runs_to_its_end(state, other)):
                 needed[other.id] = other

@@ -13,7 +13,7 @@ from collections.abc import Iterable, Mapping, Sequence
 from operator import is_
 
 from cluster.locality.graphs import in_both_directions, joined, reached
-from cluster.locality.service_needs import ALL_REASONS, needs_in
+from cluster.locality.service_needs import ALL_KINDS, needs_in
 from cluster.locality.storage import Storage, uses_of
 from cluster.locality.twins import groups_of_twins
 from cluster.model.ids import ServiceId
@@ -53,7 +53,7 @@ class StackRelations:
         if not public:
             return {}
         # What is only awaited counts too, as a site often names only its migration.
-        needs = {name: self._needs.of(one, ALL_REASONS) for name, one in self._services.items()}
+        needs = {name: self._needs.of(one, ALL_KINDS) for name, one in self._services.items()}
         edges = {name: needs[name] for name in reached(public, needs) if name in needs}
         single = (service for service in self._lasting if _is_on_one_node(service))
         parts = {service.spec.name for service in single if service.id not in self.twins}
@@ -73,7 +73,7 @@ class StackRelations:
         candidates = {one.spec.name: one for one in failing_over if one.id not in self.twins}
         edges = {}
         for name, service in candidates.items():
-            needs = self._needs.of(service, ALL_REASONS)
+            needs = self._needs.of(service, ALL_KINDS)
             edges[name] = [one for one in needs if one in candidates and not needs[one].is_awaited]
         neighbours = in_both_directions(edges)
         return {candidates[name].id: self._ids(others) for name, others in neighbours.items()}

@@ -23,7 +23,7 @@ from typing import Final
 
 from cluster.locality.graphs import joined
 from cluster.locality.service_calls import COMMAND, Call, StackCalls
-from cluster.locality.service_needs import ALL_REASONS, StackNeeds, needs_in
+from cluster.locality.service_needs import ALL_KINDS, StackNeeds, needs_in
 from cluster.model.images.image_origin import repository
 from cluster.model.services.container import Mount
 from cluster.model.services.service import Service, ServiceSpec
@@ -218,7 +218,7 @@ def _told_apart(alike: Sequence[Sequence[_Profile]], needs: StackNeeds) -> set[s
             places[profile.name].append((number, profile))
     distinct: set[str] = set()
     for client in needs.calls.services.values() if alike else ():
-        needed = needs.of(client, ALL_REASONS)
+        needed = needs.of(client, ALL_KINDS)
         for group in _grouped(place for name in needed for place in places.get(name, ())):
             purposes = _purposes(_Profile(client, needs.calls), group)
             uses = Counter(purpose for own in purposes.values() for purpose in own)

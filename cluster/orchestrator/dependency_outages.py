@@ -7,7 +7,7 @@ database.
 from collections.abc import Set
 from typing import NamedTuple
 
-from cluster.locality.service_needs import DECLARED, Reason, needed_services, needs_in
+from cluster.locality.service_needs import DECLARED, Kind, needed_services, needs_in
 from cluster.model.services.service import Service
 from cluster.model.stack import stack_of
 from cluster.model.tasks.task_state import TaskState
@@ -23,16 +23,16 @@ class Outage(NamedTuple):
     is_failure: bool = False  # no stop, update or move explains it
 
 
-def root_outages(state: ClusterState, service: Service, reasons: Set[Reason]) -> list[Outage]:
+def root_outages(state: ClusterState, service: Service, kinds: Set[Kind]) -> list[Outage]:
     """Return the needed services that are down, except those that another one explains.
 
     Failures come first.
     """
-    needed = needed_services(state, service, reasons)
+    needed = needed_services(state, service, kinds)
     down = {one.spec.name: one for one in needed if up_since(state, one) is None}
     roots = []
     for other in down.values():
-        needs = needs_in(state, stack_of(other.spec.labels)).of(other, reasons | DECLARED)
+        needs = needs_in(state, stack_of(other.spec.labels)).of(other, kinds | DECLARED)
         if other.spec.is_stopped or down.keys().isdisjoint(needs):
             roots.append(other)
     outages = (_outage(state, one) for one in roots or down.values())  # a cycle has no root

@@ -18,9 +18,11 @@ from typing import Final
 
 from msgspec.structs import replace
 
-from cluster.locality.service_needs import EXCUSING, needed_services
+from cluster.locality.service_needs import DECLARED, EXCUSING, needed_services
+from cluster.locality.sites import StackRelations
 from cluster.model.ids import NewId, ServiceId
 from cluster.model.services.service import Service
+from cluster.model.stack import stack_of
 from cluster.model.tasks.task import Task
 from cluster.model.tasks.task_state import TaskState
 from cluster.model.units import SECOND_NS, Timestamp, after
@@ -95,8 +97,19 @@ def _is_replaceable(task: Task) -> bool:
 
 def _have_dependencies_been_up(state: ClusterState, service: Service, now: Timestamp) -> bool:
     """Whether all dependencies have worked for so long that the service could have recovered."""
-    times = (up_since(state, needed) for needed in needed_services(state, service, EXCUSING))
-    return all(since is not None and after(since, RECOVERY_NS) <= now for since in times)
+
+    def has_been_up(needed: Service) -> bool:
+        since = up_since(state, needed)
+        return since is not None and after(since, RECOVERY_NS) <= now
+
+    if not all(map(has_been_up, needed_services(state, service, DECLARED))):
+        return False
+    needed = needed_services(state, service, EXCUSING)
+    up = {other.id for other in needed if has_been_up(other)}
+    # A client of a group has the addresses of all members, and one may be away for a long time.
+    relations = StackRelations(state, stack_of(service.spec.labels))
+    away = (other.id for other in needed if other.id not in up)
+    return not any(up.isdisjoint(relations.twins.get(other, ())) for other in away)
 
 
 def _due_at(state: ClusterState, task: Task) -> Timestamp:

@@ -203,6 +203,14 @@ def test_an_unhealthy_container_is_spared_while_the_database_in_its_variable_is_
     assert not is_kept(model, task)
 
 
+def test_a_hanging_client_of_a_group_is_replaced_while_one_member_is_away():
+    web = WEB | {"environment": {"URL": "mongodb://db1,db2,db3/shop"}}
+    model = deployed(web=web, db1=DB, db2=DB, db3=DB | {"deploy": {"replicas": 0}})
+    task = fail_check(model, "web")
+    model.run_for(200)
+    assert not is_kept(model, task)
+
+
 def test_hanging_services_that_call_each_other_are_replaced():
     calling = {"web": "api", "api": "auth", "auth": "web"}
     model = deployed(**{a: {"image": a, "command": f"run http://{b}"} for a, b in calling.items()})

@@ -15,7 +15,7 @@ from cluster.features.backups.rules.offsite import the_offsite
 from cluster.features.volumes.paths import next_task
 from cluster.locality.host_names import naming_of
 from cluster.locality.places import suits
-from cluster.locality.service_needs import ALL_REASONS, needed_services
+from cluster.locality.service_needs import ALL_KINDS, needed_services
 from cluster.locality.storage import storage_map
 from cluster.model.ids import ConfigId, SecretId
 from cluster.model.messages.restore_test import RestoreTestOrder, RestoreTestResult
@@ -60,7 +60,7 @@ def judge_start(
     A test has no network. So it says nothing if a service that needs others is not healthy there.
     """
     name = service.spec.name
-    needed = needed_services(state, service, ALL_REASONS) if result.is_unready else []
+    needed = needed_services(state, service, ALL_KINDS) if result.is_unready else []
     if needed:
         others = ", ".join(other.spec.name for other in needed)
         note = f"{name} was not tested further, as it does not work without {others}"
@@ -154,7 +154,7 @@ def order_for(
         secrets={secret.id: secret.spec for secret in secrets if secret},
         configs={config.id: config.spec for config in configs if config},
         auth=service.registry_auth,
-        may_recover=not needed_services(state, service, ALL_REASONS),  # a test has no network
+        may_recover=not needed_services(state, service, ALL_KINDS),  # a test has no network
         fetched=tuple(
             one for one in chosen.backups if one.volume in mounted and one.source == _OFFSITE
         ),

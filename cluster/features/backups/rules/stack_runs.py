@@ -19,7 +19,7 @@ from cluster.features.backups.rules.groups import (
 )
 from cluster.features.backups.rules.health import max_age_ns, with_data
 from cluster.locality.homes import homes_of
-from cluster.locality.service_needs import ALL_REASONS, needed_services
+from cluster.locality.service_needs import ALL_KINDS, needed_services
 from cluster.locality.storage import Storage, storage_map
 from cluster.model.units import Timestamp
 from cluster.model.volumes.volume import VolumeHome
@@ -53,7 +53,7 @@ def dependencies_first(state: ClusterState, groups: Sequence[BackupGroup]) -> li
         services = storage_map(state).group_of(Storage("volume", group.names[0])).services
         for service in services:
             if service.id not in counts:
-                counts[service.id] = len(needed_services(state, service, ALL_REASONS))
+                counts[service.id] = len(needed_services(state, service, ALL_KINDS))
         return min((counts[service.id] for service in services), default=0)
 
     return sorted(groups, key=rank)
