@@ -13,8 +13,9 @@ from msgspec.structs import replace
 
 from cluster.commands.files import FILE_KINDS, files_of_kind, is_name_of, references_to
 from cluster.commands.ipv6 import with_named_addresses
+from cluster.commands.limited_ports import as_written, limited
 from cluster.commands.lookup import find_network
-from cluster.errors import FailedPrecondition, InvalidArgument, NotFound
+from cluster.errors import ClusterError, FailedPrecondition, InvalidArgument, NotFound
 from cluster.model.ids import NetworkId
 from cluster.model.networks.ipv6 import ipv6_subnet
 from cluster.model.networks.port_guard import FEATURE as PORTS
@@ -51,32 +52,46 @@ def validate_service_spec(
 ) -> ServiceSpec:
     """Check a spec and return it as it is stored.
 
-    The stored spec has the defaults that the API shows, names networks by ID, and holds the
-    settings of the extension label as typed members of the task template. `former` is the service's
-    present spec, None for a new service. Settings with which no task can start are refused only
-    with `must_start`, because Docker Swarm accepts them and its clients rely on that.
+    The stored spec has the defaults that the API shows, names networks by ID, has only the ports
+    that these allow (`limited_ports`), and holds the settings of the extension label as typed
+    members of the task template. `former` is the service's present spec, None for a new service.
+    Settings with which no task can start are refused only with `must_start`, because Docker Swarm
+    accepts them and its clients rely on that.
 
     Raises:
         InvalidArgument: an invalid member.
         NotFound: a network that does not exist.
         Unimplemented: a setting that is not supported.
     """
-    spec = _without_settings_of_removed_ports(spec, former) if former else spec
-    refuse(one for one in service_problems(spec, former) if must_start or one.kind != "fails")
+    written = as_written(former) if former else None
+    spec = _without_settings_of_removed_ports(spec, written) if written else spec
+    refuse(one for one in service_problems(spec, written) if must_start or one.kind != "fails")
     spec = with_defaults(spec)
     template = spec.task_template
     _check_secrets_and_configs(state, template.container)
-    ports = spec.ports
-    extensions = task_extensions(decode_extensions(spec.labels), ports)
+    extensions = task_extensions(decode_extensions(spec.labels), spec.ports)
     template = replace(_with_network_ids(state, template), extensions=extensions)
     networks = template.networks if spec.networks else ()
-    spec = replace(spec, task_template=template, networks=networks)
+    spec = limited(state, replace(spec, task_template=template, networks=networks), former)
     _check_managers_support_hooks(state, template)
     _check_guards(state, template)
     published = former.endpoint_spec.ports if former and former.endpoint_spec else ()
-    refuse_tunnel_ports(state, ports, published)
+    refuse_tunnel_ports(state, spec.ports, published)
     check_fixed_addresses(state, spec)
     return with_named_addresses(state, spec)
+
+
+def with_expected_ports(state: ClusterState, spec: ServiceSpec, former: ServiceSpec) -> ServiceSpec:
+    """Return an unchecked spec with the ports that it will have once it replaces `former`.
+
+    An invalid spec keeps its ports, and is refused later with its own error.
+    """
+    spec = with_defaults(spec)
+    try:
+        template = _with_network_ids(state, spec.task_template)
+        return limited(state, replace(spec, task_template=template), former)
+    except ClusterError:
+        return spec
 
 
 def check_references(state: ClusterState, spec: ServiceSpec) -> None:

@@ -14,6 +14,7 @@ from msgspec.structs import replace
 from cluster.allocator.ports import Released, waiting_services, with_ports
 from cluster.commands.files import with_references
 from cluster.commands.images.data_images import remember_image
+from cluster.commands.limited_ports import limit_warnings, limited_again
 from cluster.commands.lookup import find_service
 from cluster.commands.removal_warnings import removal_warnings
 from cluster.commands.service_names import name_from_id
@@ -184,7 +185,8 @@ def roll_back_service(tx: Transaction, service_text: str, version: int) -> Accep
         message=REQUESTED_ROLLBACK,
     )
     auth = service.login_for(service.previous_spec, service.previous_registry_auth)
-    service = with_ports(tx.state, with_spec(tx, service, service.previous_spec))
+    spec = limited_again(tx.state, service.previous_spec)
+    service = with_ports(tx.state, with_spec(tx, service, spec))
     service = replace(service, registry_auth=auth)
     if not service.spec.is_job and service.timetable is None:
         service = replace(service, update_status=status)
@@ -288,7 +290,9 @@ def _accepted(
     storage are then left out, as the deployment compares all its services at its end.
     """
     spec = service.spec
-    warnings = service_warnings(state, spec)
+    former = before.service(service.id)
+    of_ports = limit_warnings(state, spec, former.spec if former else None)
+    warnings = (*of_ports, *service_warnings(state, spec))
     if not is_deployed:
         changed = change_warnings(before, state, [spec.name])
         anonymous = anonymous_warnings(before, state, spec.name)
@@ -296,7 +300,7 @@ def _accepted(
         warnings = (*failure_warnings(spec), *unapplied, *warnings, *anonymous, *changed)
         warnings = (*warnings, *missing_volume_warnings(state, [spec]))
         warnings = (*warnings, *_skipped_backups(before, spec))
-        if former := before.service(service.id):
+        if former is not None:
             warnings = (*warnings, *removal_warnings([former], state))
     return Accepted(service_id=service.id, warnings=warnings)
 

@@ -18,6 +18,7 @@ from cluster.model.networks.network import (
 )
 from cluster.rules.problem import Problem, shown, unplaced
 from cluster.rules.spec_forms import NAME
+from stack.engine_api.port_limits import ADDRESS_OPTION, bound_address
 from stack.engine_api.well_known import PREDEFINED_NETWORKS
 
 if TYPE_CHECKING:
@@ -59,6 +60,10 @@ def network_problems(spec: NetworkSpec) -> Iterator[Problem]:
         yield Problem(place, text, "limit", message, subject=("network", spec.name))
     if spec.enable_ipv6 and not spec.ingress:
         yield from _of_ipv6(configs)
+    address = (spec.options or {}).get(ADDRESS_OPTION)
+    if address is not None and bound_address(address) is None:
+        text = f"{shown(address)} is not an IP address: write one such as 127.0.0.1"
+        yield Problem(f"Options[{ADDRESS_OPTION}]", text, "limit")
     least = MIN_IPV6_MTU if spec.enable_ipv6 else MIN_MTU
     mtu = (spec.options or {}).get(MTU_OPTION)
     if mtu is None:

@@ -15,6 +15,8 @@ from cluster.rules.networks import network_problems
 from cluster.rules.problem import Problem
 from cluster.rules.services import service_problems, subnet_problems
 from cluster.rules.value_checks import readable, value_problems
+from stack.engine_api.extensions import EVERY_ADDRESS
+from stack.engine_api.port_limits import Membership, port_limit, port_policy
 
 Json = Mapping[str, Any]
 Found = Iterator[tuple[str, int, Problem]]
@@ -56,7 +58,8 @@ def stack_problems(requests: Mapping[str, Iterable[Json]], present: Iterable[Jso
                 networks[number] = spec
             elif isinstance(spec, ServiceSpec):
                 services[number] = spec
-    yield from _of_ports(services)
+    by_name = {spec.name: spec for spec in networks.values()}
+    yield from _of_ports({n: one for n, one in services.items() if not _may_close(one, by_name)})
     if any(spec.ipam for spec in networks.values()):
         yield from _of_subnets(4, networks, services)
         with_ipv6 = {number: one for number, one in networks.items() if one.enable_ipv6}
@@ -82,6 +85,19 @@ def _problems(spec: Any, former: Json | None) -> Iterator[Problem]:
     from cluster.rules.secrets_configs import secret_or_config_problems  # many stacks have none
 
     return secret_or_config_problems(spec)
+
+
+def _may_close(spec: ServiceSpec, networks: Mapping[str, NetworkSpec]) -> bool:
+    """Whether the stack's networks may close ports of a service, so that managers must judge it."""
+    joined = (networks.get(one.target, NetworkSpec()) for one in spec.task_template.networks)
+    memberships = [
+        Membership(
+            one.name, port_policy(one.options, is_internal=one.internal), has_ipv6=one.enable_ipv6
+        )
+        for one in joined
+    ]
+    limit = port_limit(memberships)
+    return limit is not None and limit.open_versions != EVERY_ADDRESS
 
 
 def _of_ports(services: Mapping[int, ServiceSpec]) -> Found:

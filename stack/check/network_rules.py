@@ -5,6 +5,7 @@ from collections import defaultdict
 from stack.check.project import Project, ServicePart
 from stack.check.rule import Found, FoundInService, RuleTable, Severity
 from stack.compose.unsupported import DEFAULT_DRIVERS
+from stack.engine_api.extensions import EVERY_ADDRESS
 
 _LOOPBACK = ("127.", "::1", "[::1]", "localhost")
 
@@ -37,7 +38,7 @@ def _port_taken(project: Project) -> Found:
     "use a single port",
 )
 def _port_range(service: ServicePart) -> FoundInService:
-    for port in service.items("ports"):
+    for port in service.open_ports():
         published = port.text("published")
         target = port.text("target")
         if "-" in published and port.text("mode") != "host":
@@ -115,7 +116,7 @@ def _port_update(service: ServicePart) -> FoundInService:
 )
 def _port_loopback(service: ServicePart) -> FoundInService:
     for port in service.items("ports"):
-        if port.text("host_ip").startswith(_LOOPBACK):
+        if any(one.startswith(_LOOPBACK) for one in service.addresses_of(port) or ()):
             nodes = f"the node that runs {service.name}"
             if port.text("mode") != "host":
                 nodes = "the nodes of the cluster"
@@ -132,9 +133,24 @@ def _port_loopback(service: ServicePart) -> FoundInService:
 )
 def _port_address(service: ServicePart) -> FoundInService:
     for port in service.items("ports"):
-        address = port.text("host_ip")
-        if address not in {"", "0.0.0.0", "::"} and not address.startswith(_LOOPBACK):  # noqa: S104
-            yield port.place, f"{address} is the address of one machine, not of the other nodes"
+        for address in service.addresses_of(port) or ():
+            if address not in EVERY_ADDRESS and not address.startswith(_LOOPBACK):
+                yield port.place, f"{address} is the address of one machine, not of the other nodes"
+
+
+@RULES.add_for_services(
+    "port-closed",
+    Severity.NOTE,
+    "Port that the service's networks close",
+    "As under Compose, a service whose networks are all internal publishes no port. Some options "
+    "of a network close ports too. The service's domains still work.",
+    "remove the port, or add a network that is not internal and has no such option",
+)
+def _port_closed(service: ServicePart) -> FoundInService:
+    for port in service.items("ports"):
+        if service.port_limit is not None and service.addresses_of(port) is None:
+            number = port.text("published") or port.text("target")
+            yield port.place, f"port {number} is not published: {service.port_limit.reason}"
 
 
 @RULES.add_for_services(

@@ -14,6 +14,7 @@ from typing import Protocol
 import msgspec
 
 from stack.compose.tree import EMPTY, Mapping, Mark, Node, Scalar, is_null
+from stack.engine_api.port_limits import Membership, PortLimit, port_limit, port_policy
 from stack.engine_api.wording import counted
 
 ReadFile = Callable[[str], bytes | None]
@@ -103,6 +104,7 @@ class ServicePart(Section):
         super().__init__(node, place)
         self.name = name
         self.deploy = self.below("deploy")
+        self.port_limit: PortLimit | None = None  # of its networks, which the project knows
         self._mounts: dict[str, Section] = {}
         for mount in self.items("volumes"):
             self._mounts.setdefault(mount.text("target"), mount)
@@ -149,9 +151,18 @@ class ServicePart(Section):
         most = self.deploy.below("placement").number("max_replicas_per_node")
         return 1 if any(self.host_ports()) else most
 
+    def addresses_of(self, port: Section) -> tuple[str, ...] | None:
+        """The addresses of one of its ports: () for all, None if its networks close the port."""
+        named = (port.text("host_ip"),) if port.text("host_ip") else ()
+        return self.port_limit.addresses(named) if self.port_limit else named
+
+    def open_ports(self) -> Iterator[Section]:
+        """The entries of ``ports`` that its networks do not close."""
+        return (port for port in self.items("ports") if self.addresses_of(port) is not None)
+
     def published_ports(self) -> Iterator[tuple[str, Section]]:
         """The published ports, such as "8080/tcp", with ranges expanded."""
-        for port in self.items("ports"):
+        for port in self.open_ports():
             published = port.text("published")
             if published in {"", "0"}:
                 continue
@@ -189,6 +200,9 @@ class Project:
             for name, part in self.root.below("services").children()
         ]
         self.networks = dict(self.root.below("networks").children())
+        for service in self.services:
+            joined = service.below("networks").children()
+            service.port_limit = port_limit([self._membership(*one) for one in joined])
         self.volumes = dict(self.root.below("volumes").children())
         self._builders = {one.text("image"): one for one in self.services[::-1] if one.has("build")}
         self.awaited_jobs = {
@@ -197,6 +211,19 @@ class Project:
             for name, dependency in service.below("depends_on").children()
             if dependency.text("condition") == "service_completed_successfully"
         }
+
+    def _membership(self, key: str, settings: Section) -> Membership:
+        """A service's membership in a network; an external one counts as having no settings."""
+        network = self.networks.get(key) or Section(None, settings.place)
+        options = network.below("driver_opts")
+        values = {name: options.text(name) for name in options.node.entries}
+        priority = settings.text("gw_priority")
+        return Membership(
+            name=network.text("name") or key,
+            policy=port_policy(values, is_internal=network.is_true("internal")),
+            gw_priority=int(priority) if _NUMBER.fullmatch(priority.removeprefix("-")) else 0,
+            has_ipv6=network.is_true("enable_ipv6"),
+        )
 
     def build_of(self, service: ServicePart) -> Section:
         """The `build` that makes a service's image, which may be that of another service."""

@@ -13,6 +13,7 @@ from collections.abc import Callable, Iterator
 from stack.compose.keys import ROOT, Key
 from stack.compose.reader import Reader
 from stack.compose.tree import Entry, Mapping, Node, Notice, Sequence, fail, is_null
+from stack.engine_api.port_limits import ADDRESS_OPTION, BRIDGE_OPTION, PORT_OPTIONS
 
 
 def check_keys(root: Mapping) -> list[Notice]:
@@ -85,16 +86,13 @@ _LOCAL_DRIVERS = {
     "null": "give the services network_mode: none instead",
 }
 
-_BRIDGE_OPTION = "com.docker.network.bridge."
 _INSTEAD = {
     "enable_icc": "the tasks of a cluster network reach each other; use several networks",
     "enable_ip_masquerade": "tasks reach other hosts unless their networks have internal: true",
-    "host_binding_ipv4": "ports are published on all addresses unless each names one",
 }
 _AS_IN_A_CLUSTER = {
     "enable_icc": "true",
     "enable_ip_masquerade": "true",
-    "host_binding_ipv4": "0.0.0.0",  # noqa: S104 (a value in a file)
 }.items()
 """Options of a bridge with the values that describe a cluster network too."""
 
@@ -112,10 +110,11 @@ def cluster_driver(network: Reader, warn: Callable[[Notice], None]) -> str:
         problem = f"a network with driver {driver} exists on one node only"
         raise network.fail("driver", f"{problem}: {_LOCAL_DRIVERS[driver]}")
     for name, entry in network.node.entries_at("driver_opts").items():
-        if name.startswith(_BRIDGE_OPTION):
-            option = name.removeprefix(_BRIDGE_OPTION)
+        if name.startswith(BRIDGE_OPTION) and name != ADDRESS_OPTION:
+            option = name.removeprefix(BRIDGE_OPTION)
             why = _INSTEAD.get(option, "a cluster network has no bridge")
-            text = f"{network.path}.driver_opts.{name}: not applied: {why}"
+            effect = "applied only to published ports" if name in PORT_OPTIONS else "not applied"
+            text = f"{network.path}.driver_opts.{name}: {effect}: {why}"
             is_same = option == "name" or (option, entry.value.text) in _AS_IN_A_CLUSTER
             warn(Notice(entry.key_mark, text, in_deploy=not is_same))
     if driver not in DEFAULT_DRIVERS:

@@ -21,6 +21,15 @@ LOGIN_LABEL: Final = "com.stackyard.ssh"
 EXTENSION_LABEL: Final = "com.stackyard.ext"
 """On a service: the settings that the Engine API has no member for."""
 
+DECLARED_NETWORKS_LABEL: Final = "com.stackyard.declared-networks"
+"""On a service: what its file says of networks that limit ports, if these exist otherwise."""
+
+WRITTEN_PORTS_LABEL: Final = "com.stackyard.written-ports"
+"""On a stored service whose networks limit its ports: the ports that its client has sent."""
+
+UNLIMITED_PORTS_LABEL: Final = "com.stackyard.unlimited-ports"
+"""Shown on a service whose ports are more open than its networks say, until it is deployed."""
+
 MAY_COMPLETE_LABEL: Final = "com.stackyard.may-complete"
 """On a service without a restart policy: a task that exits with 0 by itself is not replaced."""
 

@@ -19,6 +19,7 @@ from stack.engine_api.host_paths import normal_path, same_paths_in
 from stack.engine_api.project_files import TARGETS, shown_path
 from stack.engine_api.well_known import IMAGE_LABEL, NAMESPACE_LABEL
 from stack.translate.braces import as_written, with_changed_values
+from stack.translate.declared_networks import as_declared
 from stack.translate.json_members import filled, without_empty
 from stack.translate.service_to_compose import beyond_the_api, mount_entry, service_entry
 
@@ -44,7 +45,8 @@ def to_compose(
     specs = list(specs)
     labels = (spec["Labels"] for spec in specs if DEFAULTS_LABEL in (spec.get("Labels") or ()))
     defaults = defaults_in(next(labels, None))
-    writer = _Writer(stack, {network["Id"]: network for network in networks}, configs, defaults)
+    declared = {network["Id"]: network for network in as_declared(networks, specs)}
+    writer = _Writer(stack, declared, configs, defaults)
     services = {
         writer.key(spec["Name"]): writer.service(with_changed_values(spec, as_written))
         for spec in sorted(specs, key=lambda spec: str(spec["Name"]))

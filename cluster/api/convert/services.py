@@ -7,6 +7,7 @@ import msgspec
 
 from cluster.api.convert.networks import virtual_ip_json
 from cluster.api.convert.objects import common_members, rfc3339
+from cluster.commands.limited_ports import as_shown, as_written
 from cluster.model.ids import NodeId
 from cluster.model.services.service import (
     DEFAULT_MONITOR_NS,
@@ -26,8 +27,9 @@ from cluster.orchestrator.restart_policy import policy_of
 from cluster.orchestrator.service_problems import service_problem
 from cluster.orchestrator.update_failures import ended_for_good
 from cluster.store.state import ClusterState
+from stack.engine_api.extensions import port_settings_of
 from stack.engine_api.redaction import redacted
-from stack.engine_api.well_known import MAY_COMPLETE_LABEL
+from stack.engine_api.well_known import MAY_COMPLETE_LABEL, WRITTEN_PORTS_LABEL
 
 
 def service_json(
@@ -41,7 +43,7 @@ def service_json(
     shown = common_members(service.id, service.meta)
     for name, spec in (("Spec", service.spec), ("PreviousSpec", service.previous_spec)):
         if spec is not None:
-            shown[name] = service_spec_json(spec, insert_defaults=insert_defaults)
+            shown[name] = service_spec_json(as_shown(state, spec), insert_defaults=insert_defaults)
             if with_swap:
                 show_swap(shown[name]["TaskTemplate"], spec.task_template)
     shown["Endpoint"] = _endpoint(service, state)
@@ -139,7 +141,7 @@ def is_one_shot(spec: ServiceSpec) -> bool:
     may_end = MAY_COMPLETE_LABEL in spec.labels
     if policy is not None:
         may_end = policy.condition in {"none", "on-failure"}
-    return may_end and not spec.is_job and not (spec.endpoint_spec and spec.endpoint_spec.ports)
+    return may_end and not spec.is_job and not as_written(spec).ports
 
 
 def _last_tasks(tasks: Iterable[Task]) -> Iterable[Task]:
@@ -151,7 +153,7 @@ def _last_tasks(tasks: Iterable[Task]) -> Iterable[Task]:
 
 def service_spec_json(spec: ServiceSpec, *, insert_defaults: bool = False) -> dict[str, Any]:
     """Return a service's spec as the API shows it."""
-    shown: dict[str, Any] = msgspec.to_builtins(spec)
+    shown: dict[str, Any] = msgspec.to_builtins(as_written(spec))
     shown["TaskTemplate"].pop(EXTENSIONS_MEMBER, None)  # shown as a label
     _show_privileges(shown["TaskTemplate"])
     if insert_defaults:
@@ -207,6 +209,8 @@ def _endpoint(service: Service, state: ClusterState) -> dict[str, Any]:
         shown["Spec"] = {"Mode": "vip"} | (msgspec.to_builtins(spec) if spec else {})
     if given.ports:
         shown["Ports"] = msgspec.to_builtins(given.ports)
+    if WRITTEN_PORTS_LABEL in service.spec.labels:  # `Spec` has the ports as they were written
+        shown["StackyardPortSettings"] = msgspec.to_builtins(port_settings_of(service.spec.labels))
     addresses = []
     for ip in given.virtual_ips:
         network = state.network(ip.network_id)

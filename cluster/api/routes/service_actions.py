@@ -14,6 +14,7 @@ from cluster.api.payloads.decoding import decode_body
 from cluster.api.request import ApiRequest
 from cluster.api.routes.images import newest_image
 from cluster.api.routing import Routes
+from cluster.commands.limited_ports import as_shown
 from cluster.commands.lookup import find_service
 from cluster.commands.service_actions import restarted, scaled, tag_of, with_image
 from cluster.commands.services import Accepted, update_service
@@ -74,7 +75,8 @@ async def _change(
 
     def work(tx: Transaction) -> Accepted:
         service = find_service(tx.state, text)
-        return update_service(tx, service.id, service.meta.version, change(service.spec))
+        spec = change(as_shown(tx.state, service.spec))
+        return update_service(tx, service.id, service.meta.version, spec)
 
     return await api.leased_store(request).update(work)
 

@@ -14,6 +14,7 @@ from cluster.allocator.subnets import restored
 from cluster.commands.deployments.leases import check_lease
 from cluster.commands.deployments.stacks import Deployed, specs_of
 from cluster.commands.deployments.unreported_rollbacks import acknowledge_rollbacks
+from cluster.commands.limited_ports import limit_warnings, limited_again
 from cluster.commands.removal_warnings import removal_warnings
 from cluster.commands.removed_stacks import restore_archive
 from cluster.commands.service_validation import check_fixed_addresses, check_references
@@ -109,6 +110,7 @@ def restore_revision(
     former = stack_object(tx, name, new_id).revision
     replacements = _restore_networks(tx, name, revision.networks)
     specs = [_with_networks(tx.state, spec, replacements) for spec in revision.services]
+    specs = [limited_again(tx.state, spec) for spec in specs]
     present = {service.spec.name: service for service in services_of_stack(tx.state, name)}
     wanted = {spec.name: spec for spec in specs}
     modes = {spec.name: spec.mode_name for spec in specs}
@@ -125,6 +127,7 @@ def restore_revision(
         if newer := found.service_by_name(spec.name):
             login = newer.login_for(spec, login)
         ids.append(_restore_service(tx, before, spec, login, new_id, released, wanted))
+        warnings += limit_warnings(tx.state, spec, before.spec if before else None)
         warnings += service_warnings(tx.state, spec)
     warnings += missing_volume_warnings(tx.state, specs_of(tx.state, ids))
     warnings += change_warnings(found, tx.state, wanted, unnamed_services(found, name, wanted))

@@ -23,7 +23,7 @@ from cluster.commands.lookup import find_each, find_network, find_service
 from cluster.commands.networks import create_network
 from cluster.commands.removal_warnings import removals_of_deployment
 from cluster.commands.secrets_configs import create_file
-from cluster.commands.service_validation import with_defaults
+from cluster.commands.service_validation import with_expected_ports
 from cluster.commands.service_warnings import missing_volume_warnings
 from cluster.commands.services import (
     Accepted,
@@ -370,9 +370,8 @@ def _services_to_remove(
 def _released_ports(state: ClusterState, wanted: Deployment) -> Released:
     """Return the services that release ports to others of the deployment."""
     updates = (one for one in wanted.services if one.service_id)
-    return Released(
-        (find_service(state, one.service_id), with_defaults(one.spec)) for one in updates
-    )
+    pairs = ((find_service(state, one.service_id), one.spec) for one in updates)
+    return Released((old, with_expected_ports(state, spec, old.spec)) for old, spec in pairs)
 
 
 def _has_subnet(network: NetworkSpec) -> bool:

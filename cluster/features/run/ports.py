@@ -7,6 +7,7 @@ ports on all nodes, so a task that asks for these ports *stands in* for it and g
 from msgspec.structs import replace
 
 from cluster.allocator.ports import with_ports
+from cluster.commands.limited_ports import as_written
 from cluster.commands.service_validation import with_defaults
 from cluster.errors import InvalidArgument
 from cluster.model.services.endpoint import EndpointSpec
@@ -20,9 +21,10 @@ from stack.engine_api.well_known import EXTENSION_LABEL
 def can_stand_in(state: ClusterState, sent: ServiceSpec, origin: Service) -> bool:
     """Whether a run asks for exactly the ports of its service, which holds them without a task."""
     has_ingress_port = any(port.publish_mode != "host" for port in origin.spec.ports)
-    has_same_ports = with_defaults(sent).ports == origin.spec.ports
+    written = as_written(origin.spec)
+    has_same_ports = with_defaults(sent).ports == written.ports
     has_same_settings = (
-        decode_extensions(sent.labels).ports == decode_extensions(origin.spec.labels).ports
+        decode_extensions(sent.labels).ports == decode_extensions(written.labels).ports
     )
     return has_ingress_port and has_same_ports and has_same_settings and is_idle(state, origin)
 

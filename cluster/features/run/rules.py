@@ -38,7 +38,7 @@ from cluster.orchestrator.slots import with_desired_state
 from cluster.rules.extensions import decode_extensions
 from cluster.store.state import ClusterState
 from cluster.store.transaction import Transaction
-from stack.engine_api.extensions import Extensions, label_text
+from stack.engine_api.extensions import Extensions, NetworkExtensions, label_text
 from stack.engine_api.well_known import ATTACHED, DETACHED, EXTENSION_LABEL, RUN_LABEL
 
 LEASE_S: Final = 30.0  # a task ends when its client has been silent for so long
@@ -237,7 +237,13 @@ def _for_one_run(spec: ServiceSpec, service_id: str) -> ServiceSpec:
         log_driver=template.log_driver,
     )
     settings = replace(extensions.container, mac_address="")
-    kept = Extensions(container=settings, pull_policy=extensions.pull_policy or "missing")
+    networks = {  # the priorities say which network limits its ports
+        name: NetworkExtensions(gw_priority=one.gw_priority)
+        for name, one in extensions.networks.items()
+        if one.gw_priority
+    }
+    pull_policy = extensions.pull_policy or "missing"
+    kept = Extensions(container=settings, networks=networks, pull_policy=pull_policy)
     labels = {**spec.labels, EXTENSION_LABEL: label_text(kept)}
     return ServiceSpec(name=spec.name, labels=labels, task_template=template)
 

@@ -20,6 +20,7 @@ from stack.engine.payloads import Json
 from stack.engine_api.extensions import dependencies_of
 from stack.errors import StackError
 from stack.features.run.request import ServiceOfFiles, invoke_command
+from stack.translate.declared_networks import with_policies
 from stack.translate.stack_spec import StackSpec
 
 
@@ -46,6 +47,9 @@ def request_from_files(client: EngineClient, service: ServiceOfFiles) -> Json:
         lambda lacking: supply_images(client, loaded, lacking, lambda: None, is_for_run=True),
     )
     pinned = pinning.pinned(wanted, observed)
+    # The run may get ports even if its service has none.
+    specs = tuple(with_policies(spec, observed.changed_policies) for spec in pinned.services)
+    pinned = replace(pinned, services=specs)
     # Without the deployed services, the plan has the whole spec even if that has not changed.
     steps = make_plan(pinned, replace(observed, services={}), prune=False)
     return deployment_request(steps, images.logins(wanted.services))

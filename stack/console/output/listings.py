@@ -3,6 +3,7 @@
 `stack.console.output.tables` prints them.
 """
 
+import json
 import re
 from collections.abc import Collection, Iterable, Mapping, Sequence
 from typing import NamedTuple, cast
@@ -41,14 +42,14 @@ def _service_row(service: Service) -> dict[str, str]:
     spec = service["Spec"]
     mode = spec.get("Mode") or {}
     given = service.get("Endpoint") or {}
-    asked = spec.get("EndpointSpec") or {}
+    asked = _asked_ports(service)
     return {
         "ID": short_id(service["ID"]),
         "Name": spec["Name"],
         "Mode": next((name for key, name in _MODES.items() if key in mode), "replicated"),
         "Replicas": _counts({} if is_scheduled(service) else mode, service.get("ServiceStatus")),
         "Image": _image(spec.get("TaskTemplate") or {}),
-        "Ports": _ports(given.get("Ports") or asked.get("Ports") or (), service),
+        "Ports": _ports(given.get("Ports") or asked, service),
     }
 
 
@@ -163,9 +164,8 @@ def _image(template: Json) -> str:
 
 def _ports(ports: Collection[Json], service: Service | None) -> str:
     """Describe ports with the addresses and allowed sources that their service gives them."""
-    spec = service["Spec"] if service else {}
-    requested = set(map(_port_of, (spec.get("EndpointSpec") or {}).get("Ports") or ()))
-    settings = _port_limits(spec.get("Labels") or {}) if ports else {}
+    requested = set(map(_port_of, _asked_ports(service))) if service else set()
+    settings = _port_limits(service) if service and ports else {}
     texts = []
     for port in map(_port_of, ports):
         # The settings of a port that the cluster has chosen are stored under the number 0.
@@ -179,13 +179,24 @@ def _ports(ports: Collection[Json], service: Service | None) -> str:
     return ", ".join(dict.fromkeys(texts))  # engines list IPv4 and IPv6 separately
 
 
+def _asked_ports(service: Service) -> Collection[Json]:
+    """Return the ports of a service's spec, without those that its networks close."""
+    given = service.get("Endpoint") or {}
+    is_limited = "StackyardPortSettings" in given
+    asked = given["Spec"] if is_limited else service["Spec"].get("EndpointSpec") or {}
+    return asked.get("Ports") or ()
+
+
 class _Limits(NamedTuple):
     addresses: tuple[str, ...] = ()  # on which a port is published; () for all
     allow: tuple[str, ...] = ()  # the sources that reach it; () for all
 
 
-def _port_limits(labels: Mapping[str, str]) -> dict[_Port, _Limits]:
-    """Return the limits that a service with these labels puts on its ports."""
+def _port_limits(service: Service) -> dict[_Port, _Limits]:
+    """Return the limits that a service and its networks put on its ports."""
+    labels = service["Spec"].get("Labels") or {}
+    if in_force := (service.get("Endpoint") or {}).get("StackyardPortSettings"):
+        labels = {EXTENSION_LABEL: json.dumps({"ports": in_force})}
     if EXTENSION_LABEL not in labels:
         return {}
     from stack.engine_api.extensions import port_settings_of  # slow to import

@@ -16,7 +16,11 @@ from stack.deploy.planning.plan import ObservedStack, Step, comparable
 from stack.engine.payloads import Json, Task
 from stack.engine_api.project_files import TARGETS, path_versions, shown_path
 from stack.engine_api.redaction import HIDDEN, redacted, redacted_option
-from stack.engine_api.well_known import EXTENSION_LABEL
+from stack.engine_api.well_known import (
+    DECLARED_NETWORKS_LABEL,
+    EXTENSION_LABEL,
+    UNLIMITED_PORTS_LABEL,
+)
 from stack.translate.json_members import member_at
 
 _ENV = "TaskTemplate.ContainerSpec.Env"
@@ -31,6 +35,8 @@ _RESTARTING_PREFIXES = (
     ".",  # a path of the project
     "TaskTemplate",
     "EndpointSpec",
+    f"Labels.{DECLARED_NETWORKS_LABEL}",
+    f"Labels.{UNLIMITED_PORTS_LABEL}",
     f"{_EXTENSIONS}.container",
     f"{_EXTENSIONS}.ports",
     f"{_EXTENSIONS}.post_start",

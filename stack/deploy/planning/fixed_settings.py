@@ -9,6 +9,7 @@ from typing import Final
 
 from stack.engine.payloads import Json, Network, Service
 from stack.engine_api.backup_policy import without_policy
+from stack.engine_api.port_limits import PORT_OPTIONS
 from stack.engine_api.volume_archive import FIRST_FILL_LABEL
 from stack.engine_api.volume_options import VolumeSettings, changed_values, difference, way_out
 from stack.engine_api.well_known import NAMESPACE_LABEL, VOLUME_LABEL
@@ -33,6 +34,8 @@ def other_networks(
                 yield f"network {request['Name']} {text}: {_ANOTHER_NETWORK}"
             if _has_encryption_option(request) and not _is_encrypted(current, is_stackd):
                 yield f"network {request['Name']} stays not encrypted: {_ANOTHER_NETWORK}"
+        if PORT_OPTIONS & _options(request).keys() and not is_stackd():
+            yield f"network {request['Name']}: Docker Swarm ignores its options that limit ports"
 
 
 def _is_encrypted(network: Json, is_stackd: Callable[[], bool]) -> bool:
@@ -58,7 +61,7 @@ def _network_differences(current: Json, wanted: Json) -> Iterator[str]:
         has_ipv4 = current.get("EnableIPv4")  # None if the server does not say
         if has_ipv4 is not None and has_ipv4 != wants_ipv4:
             yield "stays for IPv4" if has_ipv4 else "stays not for IPv4"
-    if text := changed_values(_options(current), _options(wanted)):
+    if text := changed_values(_fixed_options(current), _fixed_options(wanted)):
         yield f"keeps option {text}"
     if text := changed_values(_labels(current), _labels(wanted)):
         yield f"keeps label {text}"
@@ -83,6 +86,11 @@ def _pool_difference(current_pools: list[Json], wanted_pool: Json) -> str:
     if same_pool is not None and "subnet" in wanted:
         current["subnet"] = wanted["subnet"]  # it may be spelled differently
     return changed_values(current, wanted)
+
+
+def _fixed_options(network: Json) -> Mapping[str, str]:
+    """Return the options without those that follow the file through `declared_networks`."""
+    return {name: value for name, value in _options(network).items() if name not in PORT_OPTIONS}
 
 
 def _options(network: Json) -> Mapping[str, str]:

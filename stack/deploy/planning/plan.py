@@ -21,11 +21,13 @@ from stack.deploy.planning.step_images import with_running_images
 from stack.engine.payloads import FileKind, Json, Named, Service
 from stack.engine_api.extensions import dependencies_of, routes_of
 from stack.engine_api.host_paths import may_hold_data, normal_path
+from stack.engine_api.port_limits import PortPolicy
 from stack.engine_api.project_files import archived_paths
 from stack.engine_api.stopping import start_spec
 from stack.engine_api.well_known import EXTENSION_LABEL, MAY_COMPLETE_LABEL, NAMESPACE_LABEL
 from stack.translate.braces import with_running_templates
-from stack.translate.json_members import plain
+from stack.translate.declared_networks import with_policies
+from stack.translate.json_members import member_at, plain
 from stack.translate.object_names import full_image, pinned_image
 from stack.translate.stack_spec import FirstFill, StackSpec
 
@@ -44,6 +46,7 @@ class ObservedStack(msgspec.Struct, frozen=True):
     unchangeable: tuple[str, ...] = ()  # a sentence for each setting that cannot follow the file
     other_volumes: tuple[str, ...] = ()  # the same for volumes; the server may refuse those
     unfilled: tuple[FirstFill, ...] = ()  # first fills whose volumes the cluster seems to lack
+    changed_policies: Mapping[str, PortPolicy] = {}  # the file's, of networks that have others
 
     @property
     def names(self) -> dict[str, str]:
@@ -106,7 +109,12 @@ def make_plan(wanted: StackSpec, observed: ObservedStack, *, prune: bool) -> lis
     steps += _file_steps("secret", wanted.secrets, observed.secrets)
     steps += _file_steps("config", wanted.configs, observed.configs)
     names = observed.names
-    for spec in in_order(wanted.services):
+    policies = observed.changed_policies
+    specs = [
+        with_policies(spec, policies) if member_at(spec, "EndpointSpec.Ports") else spec
+        for spec in wanted.services
+    ]
+    for spec in in_order(specs):
         current = observed.services.get(spec["Name"])
         if wanted.keeps_existing and current is not None:
             steps.append(_start_step(current, spec["Mode"], names))

@@ -35,6 +35,7 @@ from stack.engine_api.well_known import (
     taken_by_local_network,
 )
 from stack.errors import EngineError, NotConverged, NotFound, StackError
+from stack.translate.declared_networks import changed_policies
 from stack.translate.object_names import is_predefined, stack_label
 from stack.translate.stack_spec import StackSpec
 
@@ -163,6 +164,7 @@ def read_stack(
             *other_modes(wanted.services, services),
         ),
         other_volumes=(*other_volumes(wanted.services, volumes), *moved),
+        changed_policies=changed_policies(wanted.networks, networks),
         unfilled=tuple(
             fill
             for fill in wanted.first_fills

@@ -386,6 +386,8 @@ def _about_ports(service: Service, facts: ServiceFacts) -> str:
         return _UNSERVED
     if "Endpoint" not in service:
         return ""
+    if "StackyardPortSettings" in service["Endpoint"]:  # its networks may have closed some ports
+        named = service["Endpoint"]["Spec"].get("Ports") or ()
     given = {port.get("PublishedPort") for port in service["Endpoint"].get("Ports") or ()}
     for port in named:
         number = port.get("PublishedPort")

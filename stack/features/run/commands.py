@@ -123,8 +123,8 @@ def run(
             _refuse_second_server(client, spec["Name"], container)
         task = _wait(client, path, "ready")
         if not process.detach:
-            return _attach_until_exit(client, path, task, spec, has_terminal=process.has_terminal)
-        say(_start(client, path, spec)["Name"])
+            return _attach_until_exit(client, path, task, has_terminal=process.has_terminal)
+        say(_start(client, path)["Name"])
         return 0
 
 
@@ -214,14 +214,12 @@ def _refuse_second_server(client: EngineClient, name: str, container: Json) -> N
         )
 
 
-def _attach_until_exit(
-    client: EngineClient, path: str, task: Json, spec: Json, *, has_terminal: bool
-) -> int:
+def _attach_until_exit(client: EngineClient, path: str, task: Json, *, has_terminal: bool) -> int:
     """Attach before the start, so that no output is lost, and return the exit code."""
     container = task["Status"]["ContainerStatus"]["ContainerID"]
     containers = client.containers
     attached = containers.attach(container, has_input=True)
-    _start(client, path, spec)
+    _start(client, path)
     session = Session(containers, f"containers/{container}", has_terminal, passes_signals=True)
     if not session.converse(*attached):
         raise KeyboardInterrupt
@@ -234,10 +232,11 @@ def _attach_until_exit(
     raise StackError(f"the command ended with exit code {code}, but input or output may be missing")
 
 
-def _start(client: EngineClient, path: str, spec: Json) -> Json:
+def _start(client: EngineClient, path: str) -> Json:
     """Start the task and return it; say on which node its ports are, which the user cannot know."""
     task = _wait(client, path, "running")
-    for line in dict.fromkeys(open_ports(client, spec, task)):
+    print_warnings(task.get("StackyardPortWarnings", ()))
+    for line in dict.fromkeys(open_ports(client, task)):
         say(line, err=True)
     return task
 

@@ -48,10 +48,10 @@ def replace_ports(spec: Json, entries: Sequence[Json]) -> None:
     spec["Labels"][EXTENSION_LABEL] = label_json({**extensions, "ports": settings})
 
 
-def open_ports(client: EngineClient, spec: Json, task: Json) -> Iterator[str]:
+def open_ports(client: EngineClient, task: Json) -> Iterator[str]:
     """Yield a line for each port of a one-off task that has started."""
     bound = (task["Status"].get("PortStatus") or {}).get("Ports") or ()
-    listed = port_settings_of(spec["Labels"])
+    listed = port_settings_of(task.get("Labels") or {})
     settings = {(one.target, one.published, one.protocol): one for one in listed}
     for port in bound:
         node = node_name(client.node(task["NodeID"]))

@@ -19,21 +19,23 @@ def test_a_server_on_its_host_name_is_reached_by_peers_and_visitors(cluster, hos
     services = {
         "one": server(host, ports=["8090:80"]),
         "two": server(host, ports=["8091:80"], networks=both),
-        "inner": server(host, ports=["8092:80"], networks=["back"]),
+        "inner": server(host, networks=["back"]) | {"x-stack": {"http": "inner.test:80"}},
         "hidden": server(host, networks=["back"]),
         "peer": server(3, networks=both),
     }
     file = cluster.compose_file({"services": services, "networks": {"back": {"internal": True}}})
     cluster.stack("deploy", "--stable", "0", "--resolve-image", "never", "-c", file, "s")
     [peer] = cluster.containers("s_peer")
-    for name, port, count in (("one", 8090, 1), ("two", 8091, 2), ("inner", 8092, 1)):
+    for name, port, count in (("one", 8090, 1), ("two", 8091, 2), ("inner", None, 1)):
         [container] = cluster.containers(f"s_{name}")
         assert len(interfaces(cluster, container)) == count
         address, _ = wait_for(name, lambda name=name: ask(cluster, peer, name))
         assert look_up(cluster, peer, name) == address
-        assert ask(cluster, peer, f"{cluster.address(1)}:{port}") == [address, cluster.address(3)]
+        if port is not None:
+            visited = ask(cluster, peer, f"{cluster.address(1)}:{port}")
+            assert visited == [address, cluster.address(3)]
 
-    # A container in only internal networks finds names, but does not get out beside one with a port.
+    # A container in only internal networks finds names, but has no way out beside one with a domain.
     [hidden] = cluster.containers("s_hidden")
     assert ask(cluster, hidden, "inner")[0] == address
     leaving = f"busybox timeout 5 busybox wget -qO- http://{cluster.address(1)}:8090 2>&1 || true"

@@ -163,6 +163,7 @@ REFUSED = [
     network("driver", "overlay", "driver: weave #!"),
     network("ipam.driver", "the cluster allocates addresses", "ipam:\n      driver: dhcp #!"),
     network("driver_opts.com.docker.network.driver.mtu", "invalid MTU", "driver_opts:\n      com.docker.network.driver.mtu: 1k #!"),
+    network("driver_opts.com.docker.network.bridge.host_binding_ipv4", "not an IP address", "driver_opts:\n      com.docker.network.bridge.host_binding_ipv4: localhost #!"),
     Slip("networks.b.name", "invalid network name", "--\n  api: {image: i, networks: [b]}\nnetworks:\n  b:\n    name: a b #!"),
     subnet("[0].subnet", "invalid subnet", "subnet: 172.28.0.0/33"),
     subnet("[0].subnet", "too small", "subnet: 172.28.0.0/30"),

@@ -36,8 +36,8 @@ def imported_by(cli: Cli, line: str) -> set[str]:
         ("services shop", NOT_IN_LISTINGS, 58),
         ("node ls", {*NOT_IN_LISTINGS, "stack.hosts"}, 56),
         ("status shop", {"yaml", "hashlib", "stack.project_files"}, 76),
-        ("config", {"stack.project_files", "stack.engine_api.go_template"}, 154),
-        (DEPLOY, {"stack.project_files", "cluster.rules"}, 187),
+        ("config", {"stack.project_files", "stack.engine_api.go_template"}, 155),
+        (DEPLOY, {"stack.project_files", "cluster.rules"}, 189),
     ],
 )
 def test_a_short_command_imports_little(

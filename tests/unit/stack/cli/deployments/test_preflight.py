@@ -258,7 +258,7 @@ async def test_what_needs_no_action_is_left_to_check(
     ("web", "more", "said"),
     [
         ("hostname: web\nscale: 2", "", "hostname-service"),
-        ("user: a", f"networks: {{default: {{driver_opts: {{{BRIDGE}.host_binding_ipv4: 127.0.0.1}}}}}}", "all addresses"),
+        ("user: a", f"networks: {{default: {{driver_opts: {{{BRIDGE}.enable_icc: 'false'}}}}}}", "reach each other"),
         ("networks: {default: {mac_address: '02:42:ac:11:00:02'}}", "", "has no effect"),
         ("user: $ONE\nenvironment: [A=$TWO, B=$ONE, C=$THREE]", "", "compose.yml:4: variables ONE, TWO, THREE are not set"),
         ("env_file: mac.env", "", "mac.env:1: a carriage return (CR) does not end a line"),
