@@ -59,14 +59,14 @@ tar -ch -C {directory} garage -C / $(ldd {directory}/garage | grep -o '/[^ ]*' |
 """
 
 
-def start_name_server(lab: Lab, directory: Path) -> dict[str, str]:
-    """Start Knot with an empty zone, and return the example's variables for it."""
+def start_name_server(lab: Lab, directory: Path, records: str = "") -> dict[str, str]:
+    """Start Knot with a zone that has these lines, and return the example's variables for it."""
     knot = tool("knot").resolve()
     address = lab.switch.name_server
     secret = base64.b64encode(secrets.token_bytes(32)).decode()
     directory.mkdir()
     (directory / "zone").write_text(
-        f"@ 5 SOA ns admin 1 60 60 600 1\n@ 5 NS ns\nns 5 A {address}\n"
+        f"@ 5 SOA ns admin 1 60 60 600 1\n@ 5 NS ns\nns 5 A {address}\n{records}"
     )
     settings = directory / "knot.conf"
     settings.write_text(

@@ -73,11 +73,12 @@ def pebble_command(
     lifetime_s: int,
     reuse: int = 0,
     release: str = "pebble",
+    account_keys: Mapping[str, str] = {},
 ) -> list[str]:
     """Configure Pebble; `ports` are those of ACME, its root, and its checks by HTTP and TLS.
 
     It rejects a fifth of all nonces, and reuses `reuse` percent of the valid authorizations.
-    `release` is the name of its tool.
+    `release` is the name of its tool. With `account_keys`, by their IDs, a new account needs one.
     """
     run(
         "openssl", "req", "-x509", "-newkey", "ec", "-pkeyopt", "ec_paramgen_curve:P-256", "-nodes",
@@ -92,6 +93,8 @@ def pebble_command(
         "certificate": f"{directory}/server.crt",
         "privateKey": f"{directory}/server.key",
         "certificateValidityPeriod": lifetime_s,
+        "externalAccountBindingRequired": bool(account_keys),
+        "externalAccountMACKeys": dict(account_keys),
     }
     (directory / "pebble.json").write_text(json.dumps({"pebble": settings}))
     program = str(tool(release) / "usr/bin/pebble")
@@ -121,6 +124,7 @@ class Authority:
         port: int = 9443,
         lifetime_s: int = 90 * 86_400,
         name_server: str = "",
+        account_keys: Mapping[str, str] = {},
     ) -> None:
         address = lab.host(1).address
         own = f"{directory}/server.crt"
@@ -132,7 +136,8 @@ class Authority:
         self._lab = lab
         self._log = directory / "log"
         self._pid_file = directory / "pid"
-        command = pebble_command(directory, address, (port, port + 1, 80, 443), lifetime_s)
+        ports = (port, port + 1, 80, 443)
+        command = pebble_command(directory, address, ports, lifetime_s, account_keys=account_keys)
         if name_server:
             command += ["-dnsserver", name_server]
         argv = lab.argv_in(1, "sh", "-c", '"$@" & echo $! >"$0"', str(self._pid_file), *command)

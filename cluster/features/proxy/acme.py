@@ -13,12 +13,12 @@ import aiohttp
 
 from cluster.ca.account_key import AccountKey, base64url
 from cluster.errors import Unavailable
+from cluster.features.proxy.attempts import MAX_RETRY_AFTER_S
 from cluster.model.spec_struct import Json
 from stack.engine_api.proxy import ACCOUNT_LINE
 
 _FIRST_POLL_S: Final = 0.2  # the pause doubles, as servers take from a moment to many seconds
 _LONGEST_POLL_S: Final = 5
-_MAX_RETRY_AFTER_S: Final = 86_400  # a server cannot postpone a domain for more than a day
 _NONCE_RETRIES: Final = 20  # a server may reject any nonce, and sends a new one (section 6.5)
 _REPEAT_PAUSES_S: Final = (0.5, 1, 2, 4)  # all other domains wait meanwhile
 _LONGEST_REPEAT_PAUSE_S: Final = 10  # a server that asks for more gets a later order instead
@@ -208,7 +208,7 @@ class AcmeClient:
             raise _Interrupted(str(error) or f"{url} does not respond") from error
         self._nonce = response.headers.get("Replay-Nonce", "")
         wait = response.headers.get("Retry-After", "")
-        self.retry_after_s = min(int(wait), _MAX_RETRY_AFTER_S) if wait.isdecimal() else 0
+        self.retry_after_s = min(int(wait), MAX_RETRY_AFTER_S) if wait.isdecimal() else 0
         if response.ok:
             return _Reply(body=body, location=response.headers.get("Location", ""))
         problem = json.loads(body) if response.content_type.endswith("json") else {}

@@ -36,6 +36,13 @@ WEEK_S: Final = 7 * 86_400
 MAX_CERTIFICATES_PER_WEEK: Final = 5
 """Let's Encrypt's limit on certificates for the same domain."""
 
+RATE_LIMIT_PAUSE_S: Final = 3 * HOUR_S
+"""The pause after a rate limit whose end is unknown. Let's Encrypt allows a further certificate
+below one registered domain after about this time."""
+
+MAX_RETRY_AFTER_S: Final = 86_400
+"""An authority cannot postpone a domain for more than a day."""
+
 ADVICE_EVERY_S: Final = 6 * HOUR_S
 """How often the authority is asked whether to replace a certificate early. It may have only a day
 to revoke a certificate after it has learned of a problem."""
@@ -151,6 +158,15 @@ def begin_validation(attempt: Attempt, now_s: int) -> None:
     attempt.at_s = now_s
     attempt.pause_s = VALIDATION_PAUSES_S[min(attempt.failures, len(VALIDATION_PAUSES_S)) - 1]
     attempt.failed_at_s = (*attempt.failed_at_s, now_s)[-MAX_FAILURES_PER_HOUR:]
+
+
+def wait_for_rate_limit(attempt: Attempt, now_s: int, until_s: int) -> None:
+    """Give an attempt the pause for a rate limit that ends at `until_s`, or 0 if that is unknown.
+
+    A user may skip a pause that is only a guess.
+    """
+    attempt.retry_after_s = min(max(0, until_s - now_s), MAX_RETRY_AFTER_S)
+    attempt.pause_s = max(attempt.pause_s, attempt.retry_after_s if until_s else RATE_LIMIT_PAUSE_S)
 
 
 def successful_attempt(attempt: Attempt, now_s: int, lifetime_s: int) -> Attempt:

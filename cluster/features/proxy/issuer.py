@@ -25,7 +25,7 @@ from cluster.features.proxy.acme import AcmeClient
 from cluster.features.proxy.attempts import Attempt
 from cluster.features.proxy.certificates import can_order, own_certificate
 from cluster.features.proxy.dns_zones import dns_settings_for
-from cluster.features.proxy.lego import DNS_TIMEOUT_S, DnsOrder, order_with_lego
+from cluster.features.proxy.lego import DNS_TIMEOUT_S, DnsOrder, RateLimited, order_with_lego
 from cluster.features.proxy.renewal_info import RenewalInfo
 from cluster.model.cluster import RootCa
 from cluster.model.units import SECOND_NS
@@ -151,7 +151,8 @@ class Issuer:
             limit = unavailable_after(_ORDER_TIMEOUT_S, f"{ca.url} took over two minutes")
         else:
             turn = self._ordering_by_dns
-            limit = unavailable_after(DNS_TIMEOUT_S, "the DNS challenge took over half an hour")
+            limit_s = _ORDER_TIMEOUT_S + DNS_TIMEOUT_S  # lego's own limit gives a better error
+            limit = unavailable_after(limit_s, "the DNS challenge took over half an hour")
         try:
             async with turn, limit:
                 key, csr = new_key_and_request(name)
@@ -200,7 +201,13 @@ class Issuer:
         """Run lego. Each of its failures counts as a failed validation, which it may have been."""
         attempts.begin_validation(attempt, self._clock.now() // SECOND_NS)
         await self._save_attempt(order.ca, name, attempt, {}, ends_request=False)
-        chain = await order_with_lego(self._engine_socket, order)
+        try:
+            chain = await order_with_lego(self._engine_socket, order)
+        except RateLimited as limit:
+            attempts.wait_for_rate_limit(attempt, self._clock.now() // SECOND_NS, limit.until_s)
+            raise
+        finally:  # the pause must not pass while lego runs
+            attempt.at_s = self._clock.now() // SECOND_NS
         attempt.challenge = encode({"type": "dns-01"}).decode()
         return chain
 

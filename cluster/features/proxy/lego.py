@@ -2,13 +2,18 @@
 
 lego gets the cluster's account and a signing request, but never a certificate's key. Credentials
 reach it through standard input, as the engine writes a container's variables to its disk.
+
+This module matches text of lego.
 """
 
+import asyncio
 import json
 import re
 import shlex
+from collections import deque
 from collections.abc import AsyncIterator
 from contextlib import asynccontextmanager, suppress
+from datetime import datetime
 from pathlib import Path
 from typing import Final, NamedTuple
 from urllib.parse import quote, quote_plus, urlsplit
@@ -16,7 +21,9 @@ from urllib.parse import quote, quote_plus, urlsplit
 from cluster.engine.engine import Engine
 from cluster.errors import ClusterError, Unavailable
 from cluster.features.proxy.storage import Ca
+from cluster.model.spec_struct import Json
 from cluster.model.units import MIB_BYTES
+from cluster.runtime.task_group import run_beside
 from stack.engine_api.dns_challenge import DnsSettings
 
 DNS_TIMEOUT_S: Final = 1800
@@ -25,10 +32,18 @@ DNS_TIMEOUT_S: Final = 1800
 CONTAINER: Final = "stackyard-lego"
 
 _DIRECTORY: Final = "/work"
+_PRINT_CHAIN: Final = f"cd {_DIRECTORY}/certificates && rm -f *.issuer.crt && cat ./*.crt"
 _USER: Final = "stackyard"  # for an account that exists, lego's --email only names a directory
 _MEMORY_BYTES: Final = 256 * MIB_BYTES
 _MIN_SECRET_CHARS: Final = 6  # shorter values are numbers and switches
 _ERROR_LINES: Final = 3
+_MAX_REASON_CHARS: Final = 600  # so that the stored error has room for a hint
+
+_RATE_LIMIT: Final = re.compile(r"urn:ietf:params:acme:error:rateLimited[ :]*(.*)")
+_END_OF_LIMIT: Final = re.compile(r"retry after (\d{4}-\d\d-\d\d \d\d:\d\d:\d\d) UTC")
+"""Let's Encrypt's wording. lego does not print the header Retry-After."""
+
+_ALIAS: Final = re.compile(r'Found CNAME entry for "(_acme-challenge\.\S+)\.": "(\S+)\."')
 
 
 class DnsOrder(NamedTuple):
@@ -41,12 +56,25 @@ class DnsOrder(NamedTuple):
     csr: str
 
 
+class RateLimited(Unavailable):
+    """The authority refuses orders until the Unix time `until_s`, which is 0 if it has not said."""
+
+    def __init__(self, reason: str) -> None:
+        super().__init__(f"a rate limit of the certificate authority is reached: {reason}")
+        self.until_s = 0
+        if found := _END_OF_LIMIT.search(reason):
+            with suppress(ValueError):
+                self.until_s = int(datetime.fromisoformat(f"{found[1]}Z").timestamp())
+
+
 async def order_with_lego(engine_socket: Path, order: DnsOrder) -> bytes:
     """Return the chain of a new certificate. Only one call may run at a time.
 
     Raises:
-        ClusterError: the image cannot run, or lego has failed.
+        RateLimited: lego has met a rate limit, for whose end it would wait for hours.
+        ClusterError: the image cannot run, or lego has failed or has run out of time.
     """
+    output = _Output(order.settings)
     chain = bytearray()
 
     async def script() -> AsyncIterator[bytes]:
@@ -55,13 +83,66 @@ async def order_with_lego(engine_socket: Path, order: DnsOrder) -> bytes:
     async def write(data: bytes) -> None:
         chain.extend(data)
 
-    command = {"Cmd": ["sh", "-e"], "AttachStdout": True, "AttachStderr": True}
-    async with Engine(engine_socket) as engine, _container(engine, order.settings.image) as made:
-        code, said = await engine.execute(made, command, script(), write=write)
-    if code:
-        reason = _reason(said.decode(errors="replace"), order.settings) or f"exit code {code}"
-        raise Unavailable(f"the DNS challenge has failed: {reason}")
+    try:
+        async with (
+            asyncio.timeout(DNS_TIMEOUT_S),
+            Engine(engine_socket) as engine,
+            _container(engine, order.settings.image) as made,
+        ):
+            running = engine.execute(made, _shell("-e"), script(), write=output.add)
+            code, _ = await run_beside(running, output.fail_at_rate_limit())
+            if code:
+                await output.add(b"\n")
+                raise output.error("the DNS challenge has failed", f"exit code {code}")
+            await engine.execute(made, _shell("-c", _PRINT_CHAIN), write=write)
+    except TimeoutError:
+        raise output.error(
+            "the DNS challenge took over half an hour", "lego said nothing"
+        ) from None
     return bytes(chain)
+
+
+class _Output:
+    """Follows lego's output. It keeps only whole lines, as a part could hold half a secret."""
+
+    def __init__(self, settings: DnsSettings) -> None:
+        self._settings = settings
+        self._unfinished = b""
+        self._lines: deque[str] = deque(maxlen=_ERROR_LINES)
+        self._hint = ""
+        self._rate_limits: asyncio.Queue[str] = asyncio.Queue()
+
+    async def add(self, data: bytes) -> None:
+        """Take more output."""
+        *lines, self._unfinished = (self._unfinished + data).split(b"\n")
+        for raw_line in lines:
+            line = _shown(raw_line.decode(errors="replace"), self._settings)
+            if limit := _RATE_LIMIT.search(line):
+                self._rate_limits.put_nowait(limit[1] or line)
+            if alias := _ALIAS.search(line):
+                self._hint = (
+                    f"{alias[1]} is an alias of {alias[2]}, where lego puts the challenge: if only"
+                    " a wildcard CNAME makes it one, add LEGO_DISABLE_CNAME_SUPPORT=true to the"
+                    " file of 'stack proxy up --dns'"
+                )
+            elif line:
+                self._lines.append(line)
+
+    async def fail_at_rate_limit(self) -> None:
+        """Raise `RateLimited` as soon as a line names a rate limit."""
+        raise RateLimited(await self._rate_limits.get())
+
+    def error(self, what: str, if_silent: str) -> Unavailable:
+        """Return an error with the end of the output."""
+        reason = " ".join(self._lines) or if_silent
+        if len(reason) > _MAX_REASON_CHARS:
+            half = _MAX_REASON_CHARS // 2
+            reason = f"{reason[:half]} ... {reason[-half:]}"
+        return Unavailable(f"{what}: {reason}", hint=self._hint)
+
+
+def _shell(*arguments: str) -> Json:
+    return {"Cmd": ["sh", *arguments], "AttachStdout": True, "AttachStderr": True}
 
 
 @asynccontextmanager
@@ -111,23 +192,22 @@ def _script(order: DnsOrder) -> str:
         files["roots.pem"] = order.ca.roots
         variables["LEGO_CA_CERTIFICATES"] = "roots.pem"
     lego = ["lego", "--path=.", f"--server={order.ca.url}", f"--email={_USER}", "--csr=request.csr"]
-    lego.append(f"--dns={settings.provider}")
+    # Without --eab, lego refuses an authority that binds accounts, even if the account exists.
+    lego += ("--eab", f"--dns={settings.provider}")
     lego += (f"--dns.resolvers={resolver}" for resolver in settings.resolvers)
-    lines = [f"cd {_DIRECTORY}", shlex.join(["mkdir", "-p", f"{account}/keys"])]
+    lines = ["exec 2>&1", f"cd {_DIRECTORY}", shlex.join(["mkdir", "-p", f"{account}/keys"])]
     lines += (f"printf %s {shlex.quote(text)} >{shlex.quote(path)}" for path, text in files.items())
     lines += (f"export {name}={shlex.quote(value)}" for name, value in variables.items())
     # The official image has the program in its root directory.
-    lines.append(f"PATH=$PATH:/ {shlex.join(lego)} run </dev/null >&2")
-    lines += ["rm -f certificates/*.issuer.crt", "cat certificates/*.crt"]
+    lines.append(f"PATH=$PATH:/ {shlex.join(lego)} run </dev/null")
     return "".join(f"{line}\n" for line in lines)
 
 
-def _reason(said: str, settings: DnsSettings) -> str:
-    """Return the end of lego's output without the variables' values, which providers may quote."""
+def _shown(line: str, settings: DnsSettings) -> str:
+    """Return a line of lego without its time, and without the values that providers may quote."""
     by_length = sorted(settings.variables.items(), key=lambda item: -len(item[1]))
     for name, value in by_length:
         if len(value) >= _MIN_SECRET_CHARS:
             for form in (value, quote(value, safe=""), quote_plus(value), json.dumps(value)[1:-1]):
-                said = said.replace(form, f"${name}")
-    without_times = re.sub(r"(?m)^[\d/]+ [\d:]+ ", "", said)
-    return " ".join(line.strip() for line in without_times.strip().splitlines()[-_ERROR_LINES:])
+                line = line.replace(form, f"${name}")
+    return re.sub(r"^[\d/]+ [\d:]+ ", "", line).strip()

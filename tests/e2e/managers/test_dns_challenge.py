@@ -1,47 +1,33 @@
-"""Certificates through DNS, with the real lego, Knot and Pebble. No name has an address."""
+"""Certificates through DNS, with the real lego, Knot and Pebble. No name has an address.
+
+Pebble requires external account binding.
+"""
 
 import base64
-import io
 import os
-import re
 import signal
-import tarfile
 from functools import partial
 
 import pytest
 
 from cluster.features.proxy.lego import CONTAINER
-from stack.engine_api.dns_challenge import LEGO_IMAGE
 from stack.engine_api.proxy import SERVICE
+from tests.support.lego_image import import_lego
 from tools.availability.outside import ZONE, start_name_server
 from tools.lab.cluster import wait_for
-from tools.lab.host import run
-from tools.lab.programs import tool
 from tools.soak.proxy import echo, get
-from tools.support.small_image import busybox_archive
 from tools.workloads.proxy_lab import Authority, import_caddy
 
 MANAGERS = (1, 2, 3)
 WIKI = f"wiki.{ZONE}"
 WILDCARD = f"*.{ZONE}"
-
-
-def import_lego(lab, file):
-    """Give the managers an image that is laid out like the official one."""
-    program = tool("lego") / "usr/bin/lego"
-    archive = io.BytesIO(busybox_archive())
-    with tarfile.open(fileobj=archive, mode="a", dereference=True) as tar:
-        tar.add(program, "lego")
-        for library in re.findall(r"/\S+", run("ldd", str(program)).stdout):
-            tar.add(library)
-    file.write_bytes(archive.getvalue())
-    for host in MANAGERS:
-        lab.enter(host, "docker", "import", str(file), LEGO_IMAGE)
+ALIASED = f"*.hosted.{ZONE}"
+NO_ALIASES = "LEGO_DISABLE_CNAME_SUPPORT=true"
 
 
 @pytest.fixture
 def knot(group, tmp_path):
-    yield start_name_server(group.lab, tmp_path / "knot")
+    yield start_name_server(group.lab, tmp_path / "knot", "*.hosted 5 CNAME lb.provider.test.\n")
     os.kill(int((tmp_path / "knot/knot.pid").read_text()), signal.SIGKILL)
 
 
@@ -52,17 +38,23 @@ def test_a_private_name_and_a_wildcard_are_issued_and_renewed_by_the_next_leader
     lab = group.lab
     name_server = f"{knot['DNS_SERVER']}:53"
     secret = knot["DNS_KEY"].split()[1]
-    authority = Authority(lab, tmp_path / "authority", name_server=name_server)
+    account_key = base64.b64encode(b"k" * 33).decode()
+    (tmp_path / "account").write_text(f"me:{account_key}\n")
+    authority = Authority(
+        lab, tmp_path / "authority", name_server=name_server, account_keys={"me": account_key}
+    )
     import_caddy(lab, hosts=[4])
-    import_lego(lab, tmp_path / "lego.tar")
+    import_lego(lab, MANAGERS, tmp_path / "lego.tar")
 
-    def up(key):
+    def up(key, more=""):
         (tmp_path / "dns.env").write_text(
             f"PROVIDER=rfc2136\nZONES={ZONE}\nRESOLVERS={name_server}\n"
             f"RFC2136_NAMESERVER={name_server}\nRFC2136_TSIG_ALGORITHM=hmac-sha256.\n"
             f"RFC2136_TSIG_KEY=site\nRFC2136_TSIG_SECRET='{key}'\nRFC2136_POLLING_INTERVAL=1\n"
+            f"{more}\n"
         )
         options = (*authority.options, "--constraint", "node.hostname==h4", "--stable", "0")
+        options += ("--ca-account", f"{tmp_path}/account")
         group.stack("proxy", "up", *options, "--dns", f"{tmp_path}/dns.env")
 
     def served(name):
@@ -74,16 +66,17 @@ def test_a_private_name_and_a_wildcard_are_issued_and_renewed_by_the_next_leader
         lab.enter(host, "sh", "-c", f"echo {knot['DNS_SERVER']} ns.{ZONE} ns.{ZONE}. >>/etc/hosts")
     wrong = base64.b64encode(b"a wrong key").decode()
     up(wrong)
-    group.deploy("corp", {"web": echo("corp", [WIKI, WILDCARD])})
+    group.deploy("corp", {"web": echo("corp", [WIKI, WILDCARD, ALIASED])})
 
     def errors():
         routes = group.api("GET", "/stackyard/entry")["Routes"]
         return all(route["CertificateError"] for route in routes)
 
-    wait_for("both orders to fail", errors, pause_s=1)
+    wait_for("all orders to fail", errors, pause_s=1)
     found = str(group.findings(code=None))
     assert f"domain {WIKI} has no certificate yet: the DNS challenge has failed" in found
     assert wrong not in found
+    assert found.count(NO_ALIASES) == 1
 
     up(secret)
     names = {WIKI: WIKI, WILDCARD: f"any.{ZONE}"}
@@ -91,6 +84,12 @@ def test_a_private_name_and_a_wildcard_are_issued_and_renewed_by_the_next_leader
         group.stack("proxy", "renew", domain)
     first = set(map(served, names.values()))
     assert len(first - {""}) == len(names)
+    refused = group.stack("proxy", "renew", ALIASED, code=1).stderr
+    assert "alias of lb.provider.test" in refused
+    assert NO_ALIASES in refused
+    up(secret, NO_ALIASES)
+    group.stack("proxy", "renew", ALIASED)
+    assert ALIASED in served(f"any.hosted.{ZONE}")
     group.stack("exec", f"{SERVICE}.1", "cat", "/run/secrets/dns", code=1)
 
     services = {"web": echo("pr", [WIKI, f"api.{ZONE}"])}

@@ -5,10 +5,11 @@ from pathlib import Path
 import pytest
 
 from cluster.features.proxy.dns_zones import dns_settings_for
-from cluster.features.proxy.lego import _reason
-from stack.engine_api.dns_challenge import parse_dns_settings
+from cluster.features.proxy.lego import _Output
+from stack.engine_api.dns_challenge import LEGO_IMAGE, parse_dns_settings
 from tests.unit.cluster.features.proxy.proxied_projects import UP, add_nodes, project, upgrade_nodes
 from tests.unit.cluster.rules.shop_project import DEPLOY, shop
+from tools.lab.host import ROOT
 
 __all__ = ["shop"]
 
@@ -34,9 +35,18 @@ async def test_a_wrong_file_is_refused_without_its_credentials(shop, text, error
     assert "hush" not in said
 
 
-def test_an_error_of_lego_hides_the_credentials():
-    said = "2027/01/03 05:00:00 GET /?key=hush%2Fhush: hush/hush is invalid"
-    assert _reason(said, parse_dns_settings(FILE)) == "GET /?key=$TOKEN: $TOKEN is invalid"
+async def test_an_error_of_lego_hides_the_credentials_wherever_its_output_is_cut():
+    said = b"2027/01/03 05:00:00 GET /?key=hush%2Fhush: hush/hush is invalid\nthen hush/hu"
+    for cut in range(len(said)):
+        output = _Output(parse_dns_settings(FILE))
+        await output.add(said[:cut])
+        await output.add(said[cut:])
+        assert str(output.error("failed", "")) == "failed: GET /?key=$TOKEN: $TOKEN is invalid"
+
+
+def test_the_manual_lists_the_providers_of_the_pinned_release():
+    page = (ROOT / "docs/reference/reverse-proxy.md").read_text()
+    assert f"/go-acme/lego/tree/{LEGO_IMAGE.partition(':')[2]}/" in page
 
 
 async def test_the_option_needs_new_managers_and_stays_while_a_wildcard_needs_it(shop):
