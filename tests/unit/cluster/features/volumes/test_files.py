@@ -153,9 +153,10 @@ async def test_an_archive_without_its_end_is_incomplete(tmp_path: Path) -> None:
 
     def kill() -> None:  # as the kernel does if memory is short
         [tar] = running_tars()
+        assert Path(f"/proc/{int(tar)}/oom_score_adj").read_text() == "1000\n"
         os.kill(int(tar), signal.SIGKILL)
 
-    with pytest.raises(Unavailable, match="tar cannot read the volume"):
+    with pytest.raises(Unavailable, match=r"tar was killed on .* memory ran out"):
         await packed(tmp_path, is_quiet=False, meanwhile=kill)
 
 

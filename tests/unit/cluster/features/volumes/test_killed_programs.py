@@ -13,7 +13,7 @@ from cluster.engine import freeze_guard
 from cluster.engine.freezes import freezes
 from cluster.errors import Unavailable
 from cluster.features.volumes.node.container_pauses import _run_frozen
-from cluster.features.volumes.node.programs import pack, push, take
+from cluster.features.volumes.node.programs import push, take
 from cluster.rpc.bounded_stream import BoundedStream
 from cluster.runtime.task_group import run_beside
 from tests.support.control_groups import CAN_FREEZE, GroupedProcess, memory_group
@@ -67,22 +67,11 @@ async def test_the_guard_of_a_pause_keeps_the_score_of_stackd(tmp_path: Path) ->
     async def work() -> None:
         scores.append(score_of(process_of(freeze_guard.__file__)))
 
-    with closing(GroupedProcess("1")) as container:
-        await _run_frozen({"1": {"State": {"Pid": container.process.pid}, "Config": {}}}, 60, work)
+    with closing(GroupedProcess("scored")) as container:
+        await _run_frozen(
+            {"scored": {"State": {"Pid": container.process.pid}, "Config": {}}}, 60, work
+        )
     assert scores == [score_of(os.getpid())]
-
-
-async def test_an_archive_fails_with_the_cause_when_tar_is_killed(source: Path) -> None:
-    chunks = []
-
-    async def send(data: bytes) -> None:
-        if not chunks:
-            assert score_of(process_of("--create")) == 1000
-            os.kill(process_of("--create"), signal.SIGKILL)
-        chunks.append(data)
-
-    with pytest.raises(Unavailable, match=f"tar {CAUSE}"):
-        await pack(source, send, is_quiet=False)
 
 
 @pytest.mark.parametrize("victim", ["sender", "generator", "receiver"])
