@@ -307,6 +307,10 @@ class DataPlane:
             self._probes_encryption = False
             self.reconcile()
 
+    def disguised_ports(self) -> dict[str, int] | None:
+        """Return the ports that the host's rules see, as `Ingress.disguised_ports`."""
+        return self._ingress.disguised_ports() if self._ingress is not None else None
+
     def check_firewall(self, backend: str) -> tuple[str, ...]:
         """Return likely problems of the host's firewall, as `firewall_check.findings`."""
         return tuple(findings(read_host_rules(self._host_rules, backend)))

@@ -20,6 +20,12 @@ UPLINK_HOST: Final = "stk-up"
 UPLINK_INSIDE: Final = "up0"
 UPLINK_HOST_ADDRESS: Final = "169.254.90.1"
 UPLINK_INSIDE_ADDRESS: Final = "169.254.90.2"
+DISGUISED_ADDRESS: Final = "172.16.90.2"
+"""Stands for `UPLINK_INSIDE_ADDRESS` before the owner's rules, which know containers by 172.16/12.
+
+No device has this address, and the engine's own networks begin at 172.17.
+"""
+
 UPLINK_PREFIX: Final = 30
 UPLINK_SUBNET: Final = "169.254.90.0/30"
 

@@ -27,7 +27,13 @@ from msgspec.structs import replace
 
 from cluster.engine.errors import EngineUnreachable
 from cluster.errors import ClusterError, FatalStorageError, InvalidArgument, Unavailable
-from cluster.model.messages.diagnosis import PROBE_S, DiagnosisOrder, NetworkDiagnosis, ProbeDelays
+from cluster.model.messages.diagnosis import (
+    PROBE_S,
+    BypassedFirewall,
+    DiagnosisOrder,
+    NetworkDiagnosis,
+    ProbeDelays,
+)
 from cluster.model.messages.network_counters import NameCounts
 from cluster.model.networks.encryption import NodeKey
 from cluster.model.networks.network_view import INGRESS_LINKS, SHORT_ID, NodeView
@@ -144,7 +150,7 @@ class NetworkProcess:
                 self._verify(network, dns),
                 self._probe_paths(network, dns),
                 self._restore_guards(network),
-                self._replace_lost_rules(),
+                self._replace_lost_rules(network),
                 self._sweep(network),
                 self._adopt(network),
                 self._restart_wireguard(network),
@@ -217,7 +223,7 @@ class NetworkProcess:
             probes = await self._call(network.plane.open_probe, order)
             try:
                 async with TaskGroup() as group:
-                    bypassed = group.create_task(asyncio.to_thread(bypassed_firewalls, order))
+                    bypassed = group.create_task(self._find_bypasses(order, network))
                     firewall = group.create_task(self._check_firewall(network))
                     orphans = group.create_task(self._call(network.plane.orphans))
                     began_s = time.monotonic()
@@ -246,6 +252,12 @@ class NetworkProcess:
                 after_s=time.monotonic() - ended_s,
             ),
         )
+
+    async def _find_bypasses(
+        self, order: DiagnosisOrder, network: NodeNetwork
+    ) -> tuple[BypassedFirewall, ...]:
+        disguised = await self._call(network.plane.disguised_ports)
+        return await asyncio.to_thread(bypassed_firewalls, order, disguised)
 
     async def _check_firewall(self, network: NodeNetwork) -> tuple[str, ...]:
         backend = ""
@@ -324,11 +336,15 @@ class NetworkProcess:
             pause_s = VERIFY_INTERVAL_S if is_well else RETRY_INTERVAL_S
             await wait_at_most(pause_s, self._must_verify.wait())
 
-    async def _replace_lost_rules(self) -> None:
-        """Keep the fallback rules for as long as the engine lacks its own."""
+    async def _replace_lost_rules(self, network: NodeNetwork) -> None:
+        """Keep our rules in their places, and the fallback rules while the engine lacks its own."""
         while True:
             self._have_rules_changed.clear()
             await self._update_fallback()
+            firewall = network.plane.firewall
+            with contextlib.suppress(ClusterError, OSError):  # `_verify` reports it, and retries
+                if firewall and await self._call(firewall.is_outdated):
+                    self._must_verify.set()
             await asyncio.sleep(RULES_PAUSE_S)
             # The kernel reports no changes of legacy iptables.
             await wait_at_most(VERIFY_INTERVAL_S, self._have_rules_changed.wait())

@@ -23,11 +23,11 @@ from cluster.network.device_names import (
 from cluster.network.encryption.underlay import Underlay
 from cluster.network.firewall.fallback_rules import remove_fallback_rules
 from cluster.network.firewall.host_firewall import (
-    OWN_CHAIN,
     forward_chain,
     remove_chain,
     remove_port_rules,
 )
+from cluster.network.firewall.port_chains import OWN_CHAIN
 from cluster.network.kernel import namespaces
 from cluster.network.kernel.netlink import Netlink
 from cluster.network.kernel.nftables import Nftables, RulesError

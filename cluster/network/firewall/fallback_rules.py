@@ -17,15 +17,14 @@ from typing import Final
 from cluster.network.device_names import GATEWAY_BRIDGE
 from cluster.network.engine_listing import Bridge
 from cluster.network.firewall.host_firewall import (
-    FALLBACK_CHAIN,
-    UPLINK_RULES,
-    USER_CHAIN,
     chain_rules,
     change_rules,
     forward_chain,
     remove_chain,
 )
+from cluster.network.firewall.port_chains import FALLBACK_CHAIN, UPLINK_RULES
 from cluster.runtime.log import log
+from stack.engine_api.user_chain import USER_CHAIN
 
 _CALLERS: Final = {"filter": "FORWARD", "nat": "POSTROUTING"}
 """The chain that jumps to the fallback rules, in each table."""
@@ -114,9 +113,9 @@ def _lacks_masquerading() -> bool:
 
 
 def _filter_rules(bridges: Sequence[Bridge], *, has_user_chain: bool) -> Iterator[str]:
-    yield from UPLINK_RULES
     if has_user_chain:  # the owner's restrictions go first, as with the engine's rules
         yield f"-j {USER_CHAIN}"
+    yield from UPLINK_RULES
     for bridge in bridges:
         device = bridge.device
         if bridge.connects_members:

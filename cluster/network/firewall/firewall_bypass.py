@@ -6,18 +6,19 @@ this check for `stack cluster doctor`; it only reads, and sends no packet.
 """
 
 import ipaddress
-from collections.abc import Iterator, Sequence
+from collections.abc import Iterator, Mapping, Sequence
 from contextlib import closing
 from typing import Final
 
 from cluster.model.messages.diagnosis import BypassedFirewall, DiagnosisOrder, OpenPort
 from cluster.model.networks.address_family import family_of
-from cluster.network.device_names import UPLINK_HOST, UPLINK_INSIDE_ADDRESS
+from cluster.network.device_names import DISGUISED_ADDRESS, UPLINK_HOST, UPLINK_INSIDE_ADDRESS
 from cluster.network.firewall.firewall_rules import (
     DNAT,
     DROP,
     BaseChain,
     Packet,
+    first_packet,
     iptables_chains,
     nftables_chains,
     verdicts,
@@ -31,11 +32,14 @@ FAR_AWAY: Final = {"IPv4": "198.51.100.1", "IPv6": "2001:db8::1"}
 
 ALL_OF: Final = {"IPv4": "0.0.0.0", "IPv6": "::"}  # noqa: S104 - what a service may say
 
-_CLIENT_PORT: Final = 50_000  # any ephemeral port stands for a client's
 
+def bypassed_firewalls(
+    order: DiagnosisOrder, disguised: Mapping[str, int] | None = None
+) -> tuple[BypassedFirewall, ...]:
+    """Compare the ports of an order with the firewall in the namespace of the calling thread.
 
-def bypassed_firewalls(order: DiagnosisOrder) -> tuple[BypassedFirewall, ...]:
-    """Compare the ports of an order with the firewall in the namespace of the calling thread."""
+    `disguised` has the ports that the firewall sees in place of published ones, such as "80/tcp".
+    """
     if not order.ports:
         return ()
     with closing(Netlink()) as host, closing(Nftables()) as rules:
@@ -53,7 +57,13 @@ def bypassed_firewalls(order: DiagnosisOrder) -> tuple[BypassedFirewall, ...]:
         for port in order.ports:
             is_on_all = not port.addresses or ALL_OF[family] in port.addresses
             addresses = [one for one in own if is_on_all or one in port.addresses]
-            names = (name for one in addresses for name in bypassed(chains, port, device, one))
+            uplink = f"{UPLINK_INSIDE_ADDRESS}:{port.port}"
+            if disguised is not None:
+                number = disguised.get(f"{port.port}/{port.protocol}", port.port)
+                uplink = f"{DISGUISED_ADDRESS}:{number}"
+            names = (
+                name for one in addresses for name in bypassed(chains, port, device, one, uplink)
+            )
             if name := next(names, ""):
                 found.append(
                     BypassedFirewall(
@@ -64,23 +74,14 @@ def bypassed_firewalls(order: DiagnosisOrder) -> tuple[BypassedFirewall, ...]:
 
 
 def bypassed(
-    chains: Sequence[BaseChain], port: OpenPort, device: str, address: str
+    chains: Sequence[BaseChain], port: OpenPort, device: str, address: str, uplink: str
 ) -> Iterator[str]:
-    """Yield the firewalls that close a port at a device's address, if it is forwarded anyway."""
+    """Yield the firewalls that close a port at a device's address, if it is forwarded anyway.
+
+    `uplink` is the address:port that the firewall sees in packets to the ingress namespace.
+    """
     family = family_of(address)
-    arriving: Packet = {
-        "family": (family.lower(),),
-        "protocol": (port.protocol,),
-        "iif": (device,),
-        "saddr": ("outside",),
-        "sport": (_CLIENT_PORT,),
-        "daddr": (ipaddress.ip_address(address),),
-        "dport": (port.port,),
-        "original port": (port.port,),
-        "type": ("local",),
-        "state": ("new",),
-        "flags": ("syn",),
-    }
+    arriving = first_packet(port.protocol, port.port, device, address)
 
     def dropping(hook: str, packet: Packet) -> list[str]:
         at_hook = (chain for chain in chains if chain.hook == hook)
@@ -91,7 +92,7 @@ def bypassed(
         ends = (v for one in chains if one.hook == "prerouting" for v in verdicts(one, arriving))
         target = next((one.partition(" ")[2] for one in ends if one.startswith(DNAT)), "")
     elif family == "IPv4":
-        target = f"{UPLINK_INSIDE_ADDRESS}:{port.port}"
+        target = uplink
         outgoing_device = {"oif": (UPLINK_HOST,)}
     else:
         target = ""

@@ -1,8 +1,8 @@
 """Evaluates the rules of a host's firewall for the first packet of an outside client.
 
-`cluster.network.firewall.firewall_bypass` reads the listings. Rules of iptables and of nftables are
-parsed into the same values. A condition that is not understood may or may not hold, and both cases
-are followed. So a packet counts as dropped only if it certainly is.
+`cluster.network.firewall.firewall_bypass` reads the listings, and so does ``stack migrate``.
+Rules of iptables and of nftables are parsed into the same values. A condition that is not
+understood may or may not hold, and both cases are followed.
 """
 
 import ipaddress
@@ -18,6 +18,8 @@ RETURN = "return"
 JUMP = "jump"
 GOTO = "goto"
 DNAT = "dnat"
+
+_CLIENT_PORT: Final = 50_000  # any ephemeral port stands for a client's
 
 Address = ipaddress.IPv4Address | ipaddress.IPv6Address
 Network = ipaddress.IPv4Network | ipaddress.IPv6Network
@@ -35,11 +37,15 @@ class Condition(NamedTuple):
 
 
 class Rule(NamedTuple):
-    """`target` is the chain of a jump, or the address:port of DNAT."""
+    """`target` is the chain of a jump, or the address:port of DNAT.
+
+    `text` is the line of a rule of iptables.
+    """
 
     conditions: tuple[Condition, ...]
     action: str
     target: str = ""
+    text: str = ""
 
 
 class BaseChain(NamedTuple):
@@ -50,6 +56,27 @@ class BaseChain(NamedTuple):
     name: str
     policy: str
     chains: Mapping[str, Sequence[Rule]]
+
+
+def first_packet(protocol: str, port: int, device: str, address: str) -> Packet:
+    """Return the packet with which an outside client calls a port at an address of the host."""
+    called = ipaddress.ip_address(address)
+    return {
+        "family": (f"ipv{called.version}",),
+        "protocol": (protocol,),
+        "iif": (device,),
+        "saddr": ("outside",),
+        "sport": (_CLIENT_PORT,),
+        "daddr": (called,),
+        "dport": (port,),
+        "original address": (called,),
+        "original port": (port,),
+        "direction": ("original",),
+        "type": ("local",),
+        "state": ("new",),
+        "flags": ("syn",),
+        "conduct": ("calm",),
+    }
 
 
 def verdicts(chain: BaseChain, packet: Packet) -> set[str]:
@@ -103,8 +130,13 @@ def _condition(field: str, texts: Sequence[str], *, is_negated: bool = False) ->
 def _value(field: str, text: str) -> Value:
     """Parse one value of a condition; raise `ValueError` if it is not understood."""
     if field == "saddr":  # only these three networks contain all outside clients
-        return "*" if text in {"0.0.0.0/0", "::/0", "2000::/3"} else "some"
-    if field == "daddr":
+        if text in {"0.0.0.0/0", "::/0", "2000::/3"}:
+            return "*"
+        try:
+            return ipaddress.ip_network(text, strict=False)
+        except ValueError:  # a set, a range or a country
+            return "some"
+    if field in {"daddr", "original address"}:
         return ipaddress.ip_network(text, strict=False)
     if field.endswith("port"):
         first, _, last = text.partition(":")
@@ -121,6 +153,9 @@ def _value(field: str, text: str) -> Value:
 _WORD: Final = re.compile(r'"(?:[^"\\]|\\.)*"|\S+')
 _OPTIONS: Final = {
     "-s": "saddr",
+    "--src-range": "saddr",
+    "--source-country": "saddr",
+    "--ctorigsrc": "saddr",
     "-d": "daddr",
     "-i": "iif",
     "-o": "oif",
@@ -132,9 +167,24 @@ _OPTIONS: Final = {
     "--ctstate": "state",
     "--state": "state",
     "--ctorigdstport": "original port",
+    "--ctorigdst": "original address",
+    "--ctdir": "direction",
     "--dst-type": "type",
     "--tcp-flags": "flags",
 }
+_CONDUCT: Final = {
+    "--limit": "calm",
+    "--hashlimit-upto": "calm",
+    "--connlimit-upto": "calm",
+    "--hashlimit-above": "noticed",
+    "--connlimit-above": "noticed",
+    "--rcheck": "noticed",
+    "--update": "noticed",
+    "--string": "noticed",
+}
+"""The options that depend on what a client has done, and the clients for whom they hold."""
+
+_PARAMETERS: Final = ("--limit-", "--hashlimit-", "--connlimit-", "--comment")
 _TARGETS: Final = {"ACCEPT": ACCEPT, "NFQUEUE": ACCEPT, "DROP": DROP, "REJECT": DROP}
 
 
@@ -145,7 +195,8 @@ def iptables_chains(listing: str) -> Iterator[BaseChain]:
         policies = dict(re.findall(r"^:(\S+) (\S+)", table, re.MULTILINE))
         chains: dict[str, list[Rule]] = {name: [] for name in policies}
         for name, text in re.findall(r"^-A (\S+) (.*)", table, re.MULTILINE):
-            chains[name] += _iptables_rules(_WORD.findall(text), policies)
+            rules = _iptables_rules(_WORD.findall(text), policies)
+            chains[name] += (rule._replace(text=f"-A {name} {text}") for rule in rules)
         for name, policy in policies.items():
             if policy != "-":
                 yield BaseChain(firewall, name.lower(), name, policy.lower(), chains)
@@ -165,9 +216,13 @@ def _iptables_rules(words: list[str], chains: Mapping[str, str]) -> Iterator[Rul
             elif target in {"RETURN", *_TARGETS}:
                 yield Rule(tuple(conditions), _TARGETS.get(target, RETURN))
             return
-        if word.startswith("-") and word not in {"-m", "--comment"}:
+        if word in _CONDUCT:
+            conditions.append(Condition("conduct", (_CONDUCT[word],), words[at - 1] == "!"))
+        elif word.startswith("-") and word != "-m" and not word.startswith(_PARAMETERS):
             values = [words[at + 2]] if word == "--tcp-flags" else words[at + 1].split(",")
             field = _OPTIONS.get(word, "")
+            if word == "--match-set" and words[at + 2] == "src":
+                field = "saddr"
             conditions.append(_condition(field, values, is_negated=words[at - 1] == "!"))
 
 

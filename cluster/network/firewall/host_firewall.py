@@ -1,6 +1,7 @@
 """Enables forwarding on the host, and manages the iptables chains that published ports pass.
 
 `cluster.network.ports.ingress` has one `HostFirewall`; `firewall_check` only reads.
+`port_chains` decides where ports are accepted, so that the owner's rules judge them first.
 
 When Docker Engine enables IP forwarding, it also sets the policy of the iptables chain FORWARD to
 DROP, so that the host does not become an open router. If forwarding is enabled already, it leaves
@@ -18,33 +19,33 @@ import re
 import shutil
 import socket
 import subprocess
+from collections.abc import Sequence
 from pathlib import Path
 from typing import Final
 
 import msgspec
 
 from cluster.errors import Unavailable
-from cluster.network.device_names import ENGINE_BRIDGE, UPLINK_HOST, UPLINK_INSIDE_ADDRESS
+from cluster.network.device_names import ENGINE_BRIDGE, UPLINK_INSIDE_ADDRESS
+from cluster.network.firewall.port_chains import (
+    FALLBACK_CHAIN,
+    LOCAL_CHAIN,
+    OWN_CHAIN,
+    PORTS_CHAIN,
+    plan_forward,
+    plan_input,
+)
 from cluster.runtime.log import log
+from stack.engine_api.user_chain import FORMER_RULES, USER_CHAIN, owners_rules
 
 COMMAND_TIMEOUT_S: Final = 10
 FORWARDING: Final = Path("/proc/sys/net/ipv4/ip_forward")
-USER_CHAIN: Final = "DOCKER-USER"
-"""The engine's chain for user-defined rules, which is evaluated first."""
 
 ENGINE_CHAINS: Final = frozenset({"DOCKER-FORWARD", "DOCKER-ISOLATION-STAGE-1"})
 """One of them is in FORWARD if the engine uses iptables; the first from release 28 on."""
 
-OWN_CHAIN: Final = "STACKYARD"
-"""In FORWARD if `stack-netd` has set its policy."""
-
-FALLBACK_CHAIN: Final = "STACKYARD-FALLBACK"
-"""In FORWARD while `fallback_rules` replaces the engine's rules."""
-
 USUAL_BRIDGES: Final = {"docker0": True, "br-*": True}
 _BRIDGE_RULE: Final = re.compile(r"(?m)-o (\S+) -j DOCKER$|^-A DOCKER-I.* -o (\S+) -j DROP$")
-
-UPLINK_RULES: Final = tuple(f"{way} {UPLINK_HOST} -j ACCEPT" for way in ("-i", "-o"))
 
 _OUTPUT_RULE: Final = f"-d {UPLINK_INSIDE_ADDRESS}/32 -j ACCEPT"
 """Accepts the host's own connections to published ports; OUTPUT does not see their new device."""
@@ -56,8 +57,6 @@ DROP_POLICY: Final = f"""\
 *filter
 :FORWARD DROP [0:0]
 :{OWN_CHAIN} - [0:0]
--A {OWN_CHAIN} {UPLINK_RULES[0]}
--A {OWN_CHAIN} {UPLINK_RULES[1]}
 -I FORWARD -j {OWN_CHAIN}
 COMMIT
 """
@@ -76,7 +75,7 @@ class ForwardChain(msgspec.Struct, frozen=True, kw_only=True):
 
     `drops` is whether its policy is DROP, `has_engine_rules` whether an engine has added its rules,
     and `has_own_chain` whether `stack-netd` has set the policy and added its own chain.
-    `is_flushed` is whether it drops everything, without any rule.
+    `is_flushed` is whether it drops everything, without any rule but those for published ports.
     """
 
     drops: bool = False
@@ -88,7 +87,8 @@ class ForwardChain(msgspec.Struct, frozen=True, kw_only=True):
 
 def parse_forward_chain(listing: str) -> ForwardChain:
     """Parse the output of `iptables -S FORWARD`."""
-    lines = listing.splitlines()
+    of_ports = {f"-A FORWARD -j {chain}" for chain in (PORTS_CHAIN, LOCAL_CHAIN)}
+    lines = [line for line in listing.splitlines() if line not in of_ports]
     jumps = {line.removeprefix("-A FORWARD -j ") for line in lines}
     return ForwardChain(
         drops="-P FORWARD DROP" in lines,
@@ -107,6 +107,9 @@ class HostFirewall:
         """Why published ports may not work, "" if they should."""
         self.awaits_engine = False
         """Whether `stack-netd` has set the policy of FORWARD, and no engine has rules there yet."""
+        self.has_owners_rules = bool(owners_rules(_iptables("-S") or ""))
+        """Whether DOCKER-USER has a rule that can close a port for IPv4."""
+        self._relayed: Sequence[str] = ()
         self._has_set_policy = False
         self._are_ports_accepted = False
 
@@ -121,11 +124,12 @@ class HostFirewall:
         chain = forward_chain()
         if chain is not None and not chain.drops:
             self._set_drop_policy()
+            self._accept_ports()
         FORWARDING.write_text("1")
         log.info("enabled IP forwarding", forward_drop=self._has_set_policy)
 
     def verify(self) -> None:
-        """Restore rules that were flushed, and accept published ports in the engine's chain."""
+        """Restore rules that were flushed or displaced."""
         if (chain := forward_chain()) is not None:
             if self._has_set_policy and not chain.has_own_chain:
                 self._set_drop_policy()
@@ -133,10 +137,26 @@ class HostFirewall:
             has_met_engine = chain.has_engine_rules or chain.has_fallback
             self.awaits_engine = self._has_set_policy and not has_met_engine
         self._accept_ports()
+        self._judge_relayed()
         _accept_own_connections()
 
+    def is_outdated(self) -> bool:
+        """Return whether another program has changed the rules so that `verify` has work."""
+        listing = _iptables("-S")
+        if listing is None:
+            return False
+        if plan_forward(listing) or bool(owners_rules(listing)) != self.has_owners_rules:
+            return True
+        return bool(self._relayed and plan_input(_ip6tables("-S") or "", self._relayed))
+
+    def follow_relay(self, matches: Sequence[str]) -> None:
+        """Let the owner's rules judge the IPv6 clients of ports, given as matches of ip6tables."""
+        if matches != self._relayed:
+            self._relayed = matches
+            self._judge_relayed()
+
     def accept_ports(self) -> None:
-        """Accept published ports in the engine's chain, once that exists.
+        """Accept published ports after the engine's chain, once that exists.
 
         The engine creates the chain when it starts, which is after this process and before the
         first container. Each check runs `iptables`, so it is repeated only if it fails:
@@ -161,20 +181,28 @@ class HostFirewall:
 
     def _accept_ports(self) -> None:
         self.problem = ""
-        if (present := _user_rules()) is None:
+        listing = _iptables("-S")
+        if listing is None:
             return
-        for rule in UPLINK_RULES:
-            if rule not in present and _iptables("-I", USER_CHAIN, *rule.split()) is None:
-                command = f"iptables -I {USER_CHAIN} {rule}"
-                self.problem = f"{command} failed: published ports may not work on this node"
+        self.has_owners_rules = bool(owners_rules(listing))
+        try:
+            _change_filter(plan_forward(listing), "iptables")
+        except Unavailable as error:
+            self.problem = f"published ports may not work on this node: {error}"
         self._are_ports_accepted = not self.problem
+
+    def _judge_relayed(self) -> None:
+        _change_filter(plan_input(_ip6tables("-S") or "", self._relayed), "ip6tables")
 
 
 def remove_port_rules() -> None:
     """Remove the rules for published ports from the chains of the engine and the host."""
-    for rule in UPLINK_RULES:
-        _delete_rule("filter", USER_CHAIN, rule)
+    for rule in FORMER_RULES:
+        _delete_rule("filter", USER_CHAIN, rule.removeprefix(f"-A {USER_CHAIN} "))
     _delete_rule("filter", "OUTPUT", _OUTPUT_RULE)
+    for chain in (LOCAL_CHAIN, PORTS_CHAIN):
+        remove_chain("filter", chain, "FORWARD")
+    _change_filter(plan_input(_ip6tables("-S") or "", ()), "ip6tables")
 
 
 def remove_chain(table: str, chain: str, caller: str) -> None:
@@ -184,15 +212,15 @@ def remove_chain(table: str, chain: str, caller: str) -> None:
         change_rules(f"*{table}\n-F {chain}\n-X {chain}\nCOMMIT\n")
 
 
-def change_rules(rules: str) -> None:
+def change_rules(rules: str, program: str = "iptables") -> None:
     """Change several rules and policies at once, and keep all others.
 
     Raises:
         Unavailable: iptables has refused.
     """
-    done = _run("iptables-restore", "-w", "5", "--noflush", rules=rules)
+    done = _run(f"{program}-restore", "-w", "5", "--noflush", rules=rules)
     if done.returncode:
-        raise Unavailable(f"cannot change the rules of iptables: {done.stderr.strip()}")
+        raise Unavailable(f"cannot change the rules of {program}: {done.stderr.strip()}")
 
 
 def chain_rules(table: str, chain: str) -> str | None:
@@ -245,19 +273,20 @@ def _delete_rule(table: str, chain: str, rule: str) -> None:
             _iptables("-t", table, "-D", chain, *rule.split())
 
 
-def _user_rules() -> frozenset[str] | None:
-    """Return the rules in DOCKER-USER, None if the chain does not exist."""
-    listing = _iptables("-S", USER_CHAIN)
-    if listing is None:
-        return None
-    return frozenset(line.removeprefix(f"-A {USER_CHAIN} ") for line in listing.splitlines())
+def _change_filter(commands: Sequence[str], program: str) -> None:
+    if commands:
+        change_rules("\n".join(["*filter", *commands, "COMMIT\n"]), program)
 
 
-def _iptables(*arguments: str) -> str | None:
+def _ip6tables(*arguments: str) -> str | None:
+    return _iptables(*arguments, program="ip6tables")
+
+
+def _iptables(*arguments: str, program: str = "iptables") -> str | None:
     """Return the output of iptables, None if it fails or is not installed."""
-    if shutil.which("iptables") is None:
+    if shutil.which(program) is None:
         return None
-    done = _run("iptables", "-w", "5", *arguments)
+    done = _run(program, "-w", "5", *arguments)
     return None if done.returncode else done.stdout
 
 

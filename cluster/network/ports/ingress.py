@@ -78,9 +78,11 @@ class Ingress:
         if host.index(UPLINK_HOST) is None and not host_rules.has_table("ip", TABLE):
             # no earlier process has published ports, so the slow listing is not needed
             self._published = set()
+        self._is_taking_over = self._published is None
         self._retired: set[tuple[int, int]] = set()  # not published any more, but possibly in use
         self._applied: ingress_rules.IngressRules | None = None
         self._applied_host: str | None = None
+        self._disguises = False
         self._bridges = USUAL_BRIDGES
         self._changes = 0
         self.firewall = HostFirewall()
@@ -170,10 +172,12 @@ class Ingress:
 
     def _load_host_rules(self, ports: Mapping[str, ingress_rules.PortRule]) -> None:
         """Load the host's table if it has changed, which is rare: it does not depend on tasks."""
-        text = ingress_rules.render_host(ports, self._bridges)
+        disguises = self.firewall.has_owners_rules
+        text = ingress_rules.render_host(ports, self._bridges, disguises=disguises)
         if self._applied_host != text:
             self._host_rules.run(text)
             self._applied_host = text
+            self._disguises = disguises
             self._delete_early_flows(ports)
 
     def verify(self) -> None:
@@ -188,7 +192,21 @@ class Ingress:
         self._bridges = engine_bridges()
         if before != self._bridges or not self._host_rules.has_table("ip", TABLE):
             self._applied_host = None
+        if self._is_taking_over:
+            # The table of an earlier release has no disguise, and the owner's rules could drop
+            # what they mean to let in. So `apply` replaces it before they begin to count.
+            self._is_taking_over = False
+            return
         self.firewall.verify()
+        if self._disguises != self.firewall.has_owners_rules:
+            self._applied_host = None
+
+    def disguised_ports(self) -> dict[str, int] | None:
+        """Return the ports that the host's rules see, by "8080/tcp"; None without a disguise."""
+        if self._applied is None or not self._disguises:
+            return None
+        rules = self._applied.ports.values()
+        return {f"{rule.published_port}/{rule.protocol}": rule.target_port for rule in rules}
 
     def connections(self) -> dict[str, int]:
         """Return the number of connections that entered here for each port, by "8080/tcp"."""
@@ -234,6 +252,9 @@ class Ingress:
             key: rule for key, rule in wanted.ports.items() if rule.backends and key not in taken
         }
         direct = {task.address: task.address6 for task in network.tasks if text and task.address6}
+
+        with_ipv6 = (rule for rule in ports.values() if not direct.keys().isdisjoint(rule.backends))
+        self.firewall.follow_relay([match for rule in with_ipv6 for match in _matches6(rule)])
 
         def serve() -> None:
             sockets = self._listeners.sockets(ports)
@@ -313,6 +334,12 @@ def _guard(rule: ingress_rules.PortRule, *, has_ipv6: bool) -> PortGuard | None:
         allow=rule.allow,
         addresses=tuple(addresses),
     )
+
+
+def _matches6(rule: ingress_rules.PortRule) -> list[str]:
+    """Return the matches for a port's IPv6 clients, in the words in which ip6tables lists them."""
+    port = f"-p {rule.protocol} -m {rule.protocol} --dport {rule.published_port}"
+    return [f"-d {address}/128 {port}" if address else port for address in rule.addresses(6)]
 
 
 def _target(rule: ingress_rules.PortRule, direct: Mapping[str, str]) -> Target:

@@ -30,6 +30,7 @@ from cluster.network.balancing.balancer_rules import (
     new_table,
 )
 from cluster.network.device_names import (
+    DISGUISED_ADDRESS,
     TABLE,
     TUNNEL,
     UPLINK_HOST,
@@ -314,11 +315,14 @@ def render_ingress_change(have: IngressRules, wanted: IngressRules, turn: str) -
     return "".join(f"{line}\n" for line in lines)
 
 
-def render_host(ports: Mapping[str, PortRule], bridges: Mapping[str, bool]) -> str:
+def render_host(
+    ports: Mapping[str, PortRule], bridges: Mapping[str, bool], *, disguises: bool = False
+) -> str:
     """Return the commands that replace the host's table for published ports.
 
     `bridges` maps device names and patterns to whether the device is a bridge of the engine. The
-    first name that matches counts.
+    first name that matches counts. With `disguises`, the host's other rules see the uplink's
+    packets as they would see those of a container on a bridge.
     """
     rules = [ports[key] for key in sorted(ports)]
     on_all_addresses = _elements(
@@ -367,6 +371,7 @@ def render_host(ports: Mapping[str, PortRule], bridges: Mapping[str, bool]) -> s
         # The uplink accepts loopback addresses for responses only.
         f'    iifname "{UPLINK_HOST}" ip daddr 127.0.0.0/8 ct state new drop',
         "  }",
+        *(_disguise(rules) if disguises else ()),
     )
 
 
@@ -423,6 +428,44 @@ def render_tunnel_filter(view: NodeView) -> str:
 def chain_name(key: str) -> str:
     """Return the name of a port's chain and counter."""
     return f"p_{key}"
+
+
+def _disguise(rules: Iterable[PortRule]) -> list[str]:
+    """Return chains that show a container's address and port to iptables, and then undo that.
+
+    The owner's rules name the container's port, as the engine translates before they judge. Our
+    translation must keep the published port, by which the ingress namespace selects the service.
+    """
+    targets = _elements(f"{p.protocol} . {p.published_port} : {p.target_port}" for p in rules)
+    shown = []
+    restored = []
+    for device, direction, address, port in (
+        ("oifname", "original", "daddr", "dport"),
+        ("iifname", "reply", "saddr", "sport"),
+    ):
+        real = f'    {device} "{UPLINK_HOST}" ip {address} {UPLINK_INSIDE_ADDRESS}'
+        disguised = f'    {device} "{UPLINK_HOST}" ip {address} {DISGUISED_ADDRESS}'
+        # An ICMP error belongs to its connection too, but has no port.
+        set_port = f"ct direction {direction} meta l4proto {{ tcp, udp }} th {port} set"
+        shown += [
+            f"{real} {set_port} meta l4proto . th {port} map @targets",
+            f"{real} ip {address} set {DISGUISED_ADDRESS}",
+        ]
+        restored += [
+            f"{disguised} {set_port} ct reply proto-src",
+            f"{disguised} ip {address} set {UPLINK_INSIDE_ADDRESS}",
+        ]
+    return [
+        f"  map targets {{ type inet_proto . inet_service : inet_service;{targets} }}",
+        "  chain disguise {",
+        "    type filter hook forward priority -1;",  # iptables is at 0
+        *shown,
+        "  }",
+        "  chain unmask {",
+        "    type filter hook forward priority 1;",
+        *restored,
+        "  }",
+    ]
 
 
 def _change_peers(have: tuple[int, ...], wanted: tuple[int, ...]) -> list[str]:

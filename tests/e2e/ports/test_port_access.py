@@ -9,6 +9,7 @@ from typing import Any
 
 import pytest
 
+from tests.support.host_firewalls import restart_engine
 from tools.lab.client_host import ClientHost
 from tools.lab.cluster import HOSTS, Cluster, wait_for
 from tools.lab.host import LabError
@@ -111,6 +112,45 @@ def test_ports_of_both_modes_are_refused_to_all_but_their_allowed_sources(
     assert "open to everyone through 8125" in update("--publish-add", f"8125:{PORT}").stderr
     update("--publish-rm", f"target={PORT},protocol=udp,mode=host")
     assert "udp" not in str(cluster.service("shop_node")["Spec"]["Labels"])
+
+
+def test_the_owners_rules_in_dockers_chain_close_ports_of_both_modes_and_ip_versions(
+    cluster: Cluster, client: ClientHost
+) -> None:
+    def wait_seen(start: str) -> None:
+        for (address, port), kind in product(places, KINDS):
+            said = partial(ask, client, kind, address, port)
+            wait_for(f"{start} at {address} {port}/{kind}", lambda s=said: s().startswith(start))
+
+    def change_rules(verb: str) -> None:
+        for kind in KINDS:
+            rule = ("DOCKER-USER", "-i", "eth0", "-p", kind, "-j", "REJECT", "--dport")
+            cluster.lab.enter(2, "iptables", "-w", verb, *rule, str(PORT))
+            cluster.lab.enter(2, "ip6tables", "-w", verb, *rule, "8083")
+
+    services = {
+        "mesh": on(2, *both(8080), *both(8081, mode="host")),
+        "node": on(2, *both(8082, mode="host")),  # published by the engine
+        "dual": on(1, *both(8083), is_dual=True, networks=["six"]),
+    }
+    file = cluster.compose_file({"services": services, "networks": {"six": {"enable_ipv6": True}}})
+    cluster.stack("deploy", "-c", file, "--stable", "0", "--resolve-image", "never", "shop")
+    places = [(cluster.address(2), port) for port in (8080, 8081, 8082, 8083)]
+    places.append((cluster.lab.host(2).address6, 8083))
+    wait_seen("1 ")
+    cluster.lab.enter(2, "ip6tables", "-N", "DOCKER-USER", check=False)  # Engine 27 has it
+    change_rules("-I")
+    try:
+        wait_seen(REFUSED)
+        restart_engine(cluster.lab, 2)
+        wait_seen(REFUSED)
+        assert ask(client, "tcp", cluster.address(3), 8083).startswith("1 ")
+    finally:
+        change_rules("-D")
+    wait_seen("1 ")
+    wait_for(
+        "our rules to go", lambda: "STACKYARD" not in cluster.lab.enter(2, "ip6tables-save").stdout
+    )
 
 
 def test_allowed_sources_do_not_close_the_port_of_another_program(cluster: Cluster) -> None:

@@ -79,3 +79,11 @@ def test_a_port_is_named_if_it_is_forwarded_and_certainly_closed_on_the_host(cas
     script = f'{HOST}\n{rules}\nexec "$0" -c "$1"'
     said = run("unshare", "--net", "sh", "-ec", script, sys.executable, COMPARE).stdout
     assert set(said.split()) == wanted
+
+
+def test_a_port_is_not_named_if_a_rule_closes_it_by_the_containers_address_and_port() -> None:
+    rule = "iptables -A FORWARD -d 172.16.0.0/12 -p tcp --dport 8000 -j DROP"
+    script = f'{HOST}\n{CLOSED}{rule}\nexec "$0" -c "$1"'
+    compare = COMPARE.replace("ports=ports)", "ports=ports), {'80/tcp': 8000}")
+    said = run("unshare", "--net", "sh", "-ec", script, sys.executable, compare).stdout
+    assert said.split() == [UDP]
