@@ -9,6 +9,7 @@ from pathlib import PurePosixPath
 from typing import Final, NamedTuple
 
 from stack.engine.endpoint import STACKD_SOCKET
+from stack.engine_api.user_chain import CONSENT_VARIABLE
 from stack.hosts.host import Host, HostError
 
 _RECORD: Final = """
@@ -23,6 +24,7 @@ _INSTALL_TIMEOUT_S: Final = 600
 # The script goes on if the connection breaks, as it may have restarted only one of the services.
 _INSTALL: Final = """
 trap '' HUP PIPE
+[ -z "$2" ] || export "$2=yes"
 said=$(flock /etc/stackyard "$1/bin/stackd" install 2>&1) || fail "$(echo "$said" |
     sed '/^wrote /d; /^warning: /d; $!{/^  /d}; s/^stackd: //; s/^error: //' | tr -s '\\n ' ' ')"
 """
@@ -60,13 +62,16 @@ class Installed(NamedTuple):
     programs: str
     socket: str
 
-    def replace_by(self, directory: str) -> None:
+    def replace_by(self, directory: str, *, accepts_rules: bool) -> None:
         """Restart both services from the package in `directory`, with the options that they had.
+
+        With `accepts_rules`, the owner's rules in DOCKER-USER may begin to count.
 
         Raises:
             HostError: the host does not suit that release, or it does not start.
         """
-        self.host.run(_INSTALL, directory, timeout_s=_INSTALL_TIMEOUT_S)
+        consent = CONSENT_VARIABLE if accepts_rules else ""
+        self.host.run(_INSTALL, directory, consent, timeout_s=_INSTALL_TIMEOUT_S)
 
     def ask_manager(self, unlock_key: str) -> None:
         """Read the cluster's state through this manager, which is unlocked if there is a key.

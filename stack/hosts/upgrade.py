@@ -11,15 +11,27 @@ from typing import Final
 
 from stack.engine.client import EngineClient
 from stack.engine.payloads import Node
+from stack.engine_api.user_chain import rules_that_begin_to_count
 from stack.errors import StackError
 from stack.hosts.destination import SSH_LABEL
 from stack.hosts.fleet import AT_ONCE, Fleet
 from stack.hosts.package import Packages
 from stack.hosts.restarts import AGAIN, NodeHosts
-from stack.hosts.upgrade_order import Member, has_other_code, member_of, reason_to_wait, steps
+from stack.hosts.upgrade_order import (
+    Member,
+    has_other_code,
+    is_older,
+    member_of,
+    reason_to_wait,
+    steps,
+)
+from stack.hosts.user_rules import read_listings
 
 HEARTBEAT_LABEL: Final = "com.stackyard.upgrade.heartbeat"
 """On the cluster while heartbeats are rarer: their usual period, which any later run restores."""
+
+_FIRST_WITH_OWNERS_RULES: Final = "0.8.0.dev"
+"""From this release on, the rules in DOCKER-USER count for published ports."""
 
 _SECOND_NS: Final = 10**9
 _LONG_PERIOD_NS: Final = 10 * _SECOND_NS
@@ -49,6 +61,8 @@ class Upgrade:
         self._broken: set[str] = set()  # managers that did not answer at the start
         self._skipped: Collection[str] = ()
         self._directories: dict[str, str] = {}  # where the new package was unpacked
+        self.new_rules: dict[str, list[str]] = {}
+        """The owner's rules that begin to count, as `survey` has found them."""
 
     def survey(self, nodes: list[Node], skipped: Collection[str], user: str) -> list[list[Member]]:
         """Log in to the hosts, and return the steps as they would be now.
@@ -77,6 +91,9 @@ class Upgrade:
             if one.is_manager and self._hosts.why_silent(one):
                 self._broken.add(one.id)
                 self._due[one.id] = one
+            counts_rules = not is_older(self._packages.version, _FIRST_WITH_OWNERS_RULES)
+            if one.id in self._due and counts_rules:
+                self.new_rules[one.id] = rules_that_begin_to_count(*read_listings(host))
 
         if failed := self._hosts.each(needed, look_at):
             raise StackError(
@@ -184,7 +201,8 @@ class Upgrade:
         """Install the package on a node, and wait until it is steadily well."""
         installed = self._hosts[one.id]
         version = self._packages.version
-        installed.replace_by(self._directories[one.id])
+        accepts_rules = bool(self.new_rules.get(one.id))  # the user has seen them
+        installed.replace_by(self._directories[one.id], accepts_rules=accepts_rules)
         self._hosts.wait_until_well(one, self._difference)
         installed.remove_older_packages(self._directories[one.id])
         installed.host.say(f"{one.name} runs {version}")

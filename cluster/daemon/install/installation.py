@@ -2,6 +2,7 @@
 
 import asyncio
 import contextlib
+import os
 import shlex
 import sys
 from collections.abc import Sequence
@@ -30,7 +31,14 @@ from cluster.daemon.membership.state_dir import StateDir
 from cluster.daemon.settings.config import DEFAULT_NETWORK_SOCKET, DEFAULT_SOCKET, DEFAULT_STATE_DIR
 from cluster.daemon.settings.options import Settings, command_arguments, config_of, parse_settings
 from cluster.errors import FailedPrecondition
+from cluster.network.firewall.host_firewall import saved_rules
 from stack.engine_api.phrases import PACKAGE_STAYS, PURGE_DELETES
+from stack.engine_api.user_chain import (
+    CONSENT_VARIABLE,
+    HOW_RULES_COUNT,
+    USER_CHAIN,
+    rules_that_begin_to_count,
+)
 from stack.version import package_version
 
 PLUGIN_SOCKET: Final = Path("/run/docker/plugins/stackyard.sock")
@@ -85,8 +93,12 @@ class Installation:
                 " the options in it to 'stackd install'; other settings belong in 'systemctl edit"
                 " stackd'"
             )
+        version = package_version()
+        is_new_version = self._files.record.version != version
         is_member = state_dir.load() is not None
         _report(asyncio.run(host_problems(config, programs, is_member=is_member)))
+        if is_member and is_new_version:
+            _check_owners_rules()
         if not (has_systemd and services.is_started("stackd")):
             with state_dir.lock():
                 pass  # only checks that no other stackd uses the directory
@@ -96,8 +108,6 @@ class Installation:
         for path in self._files.foreign(others):
             text = f"{path} was not written by 'stackd install' and stays as it is"
             click.echo(f"warning: {text}", err=True)
-        version = package_version()
-        is_new_version = self._files.record.version != version
         # The version is recorded only after the start, so a retry restarts the services again.
         self._files.remember("", settings)
         changed = self._files.write([*units, *others])
@@ -198,6 +208,22 @@ def _report(problems: Sequence[Problem]) -> None:
         click.echo(f"{'error' if problem.is_error else 'warning'}: {problem.text}", err=True)
     if any(problem.is_error for problem in problems):
         raise FailedPrecondition("nothing was installed")
+
+
+def _check_owners_rules() -> None:
+    """Refuse to let the owner's rules begin to count for published ports without consent.
+
+    Raises:
+        FailedPrecondition: there are such rules.
+    """
+    rules = rules_that_begin_to_count(saved_rules("IPv4"), saved_rules("IPv6"))
+    if rules and os.environ.get(CONSENT_VARIABLE) != "yes":
+        shown = "".join(f"  {line}\n" for line in rules)
+        click.echo(f"This host has rules in {USER_CHAIN}:\n{shown}{HOW_RULES_COUNT}", err=True)
+        raise FailedPrecondition(
+            f"nothing was installed: check these rules, then install with {CONSENT_VARIABLE}=yes in"
+            " the environment, or run 'stack cluster upgrade' with the new client"
+        )
 
 
 def _print_commands(programs: Path, settings: Settings) -> None:

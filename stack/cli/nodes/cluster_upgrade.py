@@ -1,6 +1,7 @@
 """``stack cluster upgrade``: brings all nodes to a release, with `stack.hosts.upgrade`."""
 
 import time
+from collections.abc import Mapping, Sequence
 from contextlib import suppress
 from pathlib import Path
 from typing import Final
@@ -12,12 +13,13 @@ from stack.console.command_context import (
     pass_client,
     print_warnings,
 )
-from stack.console.confirmation import confirm, yes_option
+from stack.console.confirmation import can_ask, confirm, yes_option
 from stack.console.duration_type import seconds_option
 from stack.console.option_groups import repeated_option, text_option
 from stack.console.terminal import one_line, say
 from stack.engine.client import EngineClient
 from stack.engine.payloads import Node
+from stack.engine_api.user_chain import HOW_RULES_COUNT, USER_CHAIN
 from stack.errors import NotFound, StackError, UsageError
 from stack.features.backups.cluster import write_backup
 from stack.features.backups.offsite import passphrase_option
@@ -25,7 +27,7 @@ from stack.features.proxy.commands import warn_if_outdated
 from stack.help_layout import SectionedCommand
 from stack.hosts.package import Packages
 from stack.hosts.upgrade import Upgrade
-from stack.hosts.upgrade_order import is_older, member_of
+from stack.hosts.upgrade_order import Member, is_older, member_of
 
 _RESTART_TIMEOUT_S: Final = 120
 """The default of --timeout for an upgrade, in which a node only has to restart its daemons."""
@@ -103,9 +105,15 @@ def upgrade(  # noqa: PLR0913
         for number, group in enumerate(steps, 1):
             shown = (f"{one.name} ({one.role}, {one.version or 'older'})" for one in group)
             say(one_line(f"Step {number}: {', '.join(shown)}"))
+        has_rules = _show_rules(steps, run.new_rules)
         if dry_run and steps:
             say(f"These nodes would get {brought.version}. Nothing was changed.")
             return
+        if has_rules and not yes and not can_ask():
+            raise StackError(
+                f"nothing was changed, as rules in {USER_CHAIN} would begin to count: check them,"
+                " then add --yes"
+            )
         if steps:
             confirm(f"Bring these nodes to {brought.version}?", yes=yes)
             if not no_backup:
@@ -144,6 +152,18 @@ def _check_release(
                 f"node {one.name} runs {one.version}, which is newer than this command"
                 f" ({packages.version}): use that release, or name a --package to go back"
             )
+
+
+def _show_rules(steps: Sequence[Sequence[Member]], rules: Mapping[str, Sequence[str]]) -> bool:
+    """Print the owner's rules that begin to count on each node; return whether there are any."""
+    members = [one for group in steps for one in group if rules.get(one.id)]
+    for one in members:
+        say(one_line(f"{one.name} has rules in {USER_CHAIN}:"))
+        for line in rules[one.id]:
+            say(f"  {one_line(line)}")
+    if members:
+        say(HOW_RULES_COUNT)
+    return bool(members)
 
 
 def _waits_for_restarts(node: Node) -> bool:

@@ -9,6 +9,7 @@ import contextlib
 import hashlib
 import json
 import re
+import shutil
 import subprocess
 import sys
 import tempfile
@@ -19,7 +20,7 @@ import pytest
 
 from stack.version import source_version
 from tools.lab.cluster import wait_for
-from tools.lab.host import environment, in_parallel, run
+from tools.lab.host import ROOT, environment, in_parallel, run
 from tools.lab.lab import Lab
 from tools.lab.programs import tool
 from tools.lab.ssh_hosts import SshHosts
@@ -49,7 +50,7 @@ services:
   front:
     image: {SMALL}
     command: [busybox, nc, -ll, -p, "8000", -e, busybox, nc, back, "8000"]
-    ports: ["8080:8000"]
+    ports: ["8080:8000", "8081:8000"]
     dns_opt: ["timeout:4", "attempts:5"]
     deploy: {{mode: global}}
   back:
@@ -72,6 +73,13 @@ services:
     x-stack: {{schedule: "0 3 * * *"}}
 """
 DROP_IN = "/etc/systemd/system/stackd.service.d/broken.conf"
+# They close the port 8081, and let 8080 in only if they see the container's port.
+OWNERS_RULES = """
+iptables -w -D DOCKER-USER -j RETURN || true
+iptables -w -A DOCKER-USER -i eth0 -p tcp -m conntrack --ctorigdstport 8081 -j REJECT
+iptables -w -A DOCKER-USER -p tcp --dport 8000 -j RETURN
+iptables -w -A DOCKER-USER -i eth0 -j REJECT
+"""
 OUT_OF_ORDER = """[Service]
 SyslogIdentifier=stackd
 ExecStart=
@@ -144,6 +152,10 @@ class Site:
         assert process.returncode == code, said
         return said
 
+    def is_open(self, host: int, port: int) -> bool:
+        ask = f"echo x | busybox nc -w 9 {self.hosts.lab.host(host).address} {port}"
+        return self.hosts.on_laptop("sh", "-c", ask).stdout == "hello\nx\n"
+
     def nodes(self) -> list[dict[str, str]]:
         said = self.hosts.run(1, "stack node ls --format json", check=False)
         return list(json.loads(said or "[]"))
@@ -206,6 +218,7 @@ def site(request: pytest.FixtureRequest) -> Iterator[Site]:
 def test_a_dry_run_shows_the_order_and_a_host_that_is_another_node_stops_all(site: Site) -> None:
     installed = [site.hosts.run(host, "ls /opt") for host in HOSTS]
     said = site.upgrade(site.new, "--dry-run")
+    assert "DOCKER-USER" not in said
     steps = [line.split(", 0.")[0] for line in said.splitlines() if line.startswith("Step")]
     assert [step.split("(")[1] for step in steps] == ["manager", "manager", "leader", "worker"]
     site.hosts.run(1, "stack node update --label-add com.stackyard.ssh=root@h2 h4")
@@ -217,6 +230,30 @@ def test_a_dry_run_shows_the_order_and_a_host_that_is_another_node_stops_all(sit
     assert not list((site.hosts.home / "backups").iterdir())
 
 
+def test_rules_that_begin_to_count_are_shown_and_need_consent(site: Site) -> None:
+    site.hosts.run(4, OWNERS_RULES)
+    assert site.is_open(4, 8081)
+    installed = [site.hosts.run(host, "ls /opt") for host in HOSTS]
+    said = site.upgrade(site.new, code=1)
+    assert re.findall(r"(\w+) has rules in DOCKER-USER", said) == ["h4"]
+    assert "  iptables -A DOCKER-USER -i eth0 -j REJECT" in said
+    assert "stk-up" not in said
+    assert "then add --yes" in said
+    assert "--ctorigdstport 8081" in site.upgrade(site.new, "--dry-run")
+    assert [site.hosts.run(host, "ls /opt") for host in HOSTS] == installed
+    assert not list((site.hosts.home / "backups").iterdir())
+
+    shutil.copy(site.new, site.hosts.path_in(4, "/root/new.tar.gz"))
+    shutil.copy(ROOT / "packaging/debian/preinst", site.hosts.path_in(4, "/root"))
+    site.hosts.run(4, "cd /root; mkdir new; tar -xzf new.tar.gz -C new --strip-components=1")
+    for by_hand in ("/root/new/bin/stackd install", "/root/preinst upgrade"):
+        said = site.hosts.run(4, f"! {by_hand} 2>&1")
+        assert "--ctorigdstport 8081" in said
+        assert "STACKYARD_ACCEPT_RULES=yes" in said
+    site.hosts.run(4, "rm -r /root/new*; STACKYARD_ACCEPT_RULES=yes /root/preinst upgrade")
+    assert site.is_open(4, 8081)
+
+
 def test_an_upgrade_outlives_its_leader_stops_at_a_broken_node_and_then_goes_on(site: Site) -> None:
     leader, said = site.leader(), ""
     first = min(host for host in MANAGERS if host != leader)
@@ -226,7 +263,7 @@ def test_an_upgrade_outlives_its_leader_stops_at_a_broken_node_and_then_goes_on(
         for hindrance in hindrances:
             hindrance.parent.mkdir()
             hindrance.write_text(OUT_OF_ORDER)
-        with site.begin(site.new, through=first) as process:
+        with site.begin(site.new, "--yes", through=first) as process:
             assert process.stdout is not None
             for line in process.stdout:
                 if f" h{first} runs " in line:
@@ -242,13 +279,16 @@ def test_an_upgrade_outlives_its_leader_stops_at_a_broken_node_and_then_goes_on(
         assert f" h{first} runs " in said
         assert f"stopped at h{restarted[1]}" in said
 
-        said = site.upgrade(site.new, "--no-backup", through=first)
+        said = site.upgrade(site.new, "--no-backup", "--yes", through=first)
         assert f"Step 1: h{restarted[1]} " in said
         assert f" h{first} (" not in said
     assert len(site.having(site.new)) == len(HOSTS)
     assert len(list((site.hosts.home / "backups").iterdir())) == 1
     assert "--log-level" in site.hosts.run(4, "systemctl cat stackd")
     assert site.upgrade(site.new).startswith("All nodes run")
+    assert [site.is_open(host, 8081) for host in HOSTS] == [True, True, True, False]
+    assert not any("stk-up" in site.hosts.run(host, "iptables -S DOCKER-USER") for host in HOSTS)
+    site.hosts.run(4, "iptables -w -F DOCKER-USER")
 
 
 def test_the_client_of_the_last_release_redeploys_after_the_upgrade(site: Site) -> None:

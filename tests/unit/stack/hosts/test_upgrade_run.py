@@ -57,7 +57,7 @@ class Managers:
         return contextlib.nullcontext(self)
 
     def installed_on(self, host: Host, name: str) -> Any:
-        def replace_by(_: str) -> None:
+        def replace_by(_: str, **__: bool) -> None:
             self.versions[name] = "2"
             self.features[name] = ["code-new"]
             self.restarted.append(name)
@@ -75,6 +75,7 @@ class Managers:
 def run(managers: Any, monkeypatch: pytest.MonkeyPatch) -> None:
     monkeypatch.setattr(restarts, "installed_on", managers.installed_on)
     monkeypatch.setattr(restarts, "STEADY_S", 0)
+    monkeypatch.setattr(upgrade, "read_listings", lambda _: ("", ""))
     monkeypatch.setattr(Host, "connect", lambda _: None)
     monkeypatch.setattr(Host, "needs_password", lambda _: False)
     packages: Any = SimpleNamespace(
