@@ -1,7 +1,7 @@
 """Holds what is known of a server and its Compose project. `survey` collects it."""
 
 from collections.abc import Mapping
-from typing import Literal
+from typing import Literal, NamedTuple
 
 import msgspec
 
@@ -51,6 +51,30 @@ class Driver(msgspec.Struct, frozen=True):
         return f"Driver({self.name!r})"
 
 
+class Binding(NamedTuple):
+    """A port that the engine has published at an `address` of the server."""
+
+    address: str
+    published: int
+    target: int
+    protocol: str
+    gateways: Mapping[str, str]  # by the container's addresses
+
+
+class PortProtection(msgspec.Struct, frozen=True, kw_only=True):
+    """What decides who reaches the ports of a project.
+
+    Attributes:
+        bindings: those of the running containers, by their IDs.
+        listings: the table filter by IP version, if the owner has rules in DOCKER-USER.
+        devices: those of the server, by their addresses.
+    """
+
+    bindings: Mapping[str, tuple[Binding, ...]] = {}
+    listings: Mapping[int, str] = {}
+    devices: Mapping[str, str] = {}
+
+
 class Facts(msgspec.Struct, frozen=True, kw_only=True):
     """A Compose project on a server.
 
@@ -75,6 +99,7 @@ class Facts(msgspec.Struct, frozen=True, kw_only=True):
         env_files: those that Compose was given with ``--env-file``.
         profiles: the profiles that enable the running services.
         starters: the systemd units and crontabs that start the project.
+        protection: the published ports, and the server's rules for them.
     """
 
     compose: Compose
@@ -97,6 +122,7 @@ class Facts(msgspec.Struct, frozen=True, kw_only=True):
     env_files: tuple[str, ...] = ()
     profiles: tuple[str, ...] = ()
     starters: tuple[str, ...] = ()
+    protection: PortProtection = PortProtection()
 
     @property
     def services(self) -> list[Service]:

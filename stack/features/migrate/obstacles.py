@@ -20,6 +20,7 @@ from stack.features.migrate.front_proxy import proxy_obstacles
 from stack.features.migrate.groups import running_projects, words_in_settings
 from stack.features.migrate.network_names import container_names, networks_of
 from stack.features.migrate.plan import host_directory, is_local
+from stack.features.migrate.port_protection import port_cautions, port_obstacles
 from stack.features.migrate.written_files import files_outside_volumes
 from stack.project_files.uses import has_replicas, uses_in
 
@@ -42,6 +43,7 @@ def obstacles(facts: Facts, group: Sequence[Facts] = (), *, discards_files: bool
     found += _of_networks(facts, group)
     found += _of_partners_paths(facts, group)
     found += proxy_obstacles(facts, group)
+    found += port_obstacles(facts)
     for service in facts.services:
         found += _of_containers(facts, service)
         found += _of_volumes(facts, service)
@@ -57,7 +59,8 @@ def obstacles(facts: Facts, group: Sequence[Facts] = (), *, discards_files: bool
 
 
 def cautions(facts: Facts, group: Sequence[Facts] = ()) -> Iterator[str]:
-    """Yield a warning for each other container that reads data which may leave the server."""
+    """Yield a warning for what stays on the server: bans of clients, and other readers of data."""
+    yield from port_cautions(facts)
     for other, mount in _foreign_uses(facts, group):
         if not mount.is_written:
             yield (

@@ -26,6 +26,7 @@ from stack.features.migrate.path_decision import with_decision
 from stack.features.migrate.running_images import images_of, refusals_of_lost_images
 from stack.features.migrate.server_disk import ServerDisk
 from stack.features.migrate.server_files import read_server_files
+from stack.features.migrate.server_ports import read_protection
 from stack.features.migrate.written_files import WrittenFile, written_at_start, written_file
 from stack.hosts.host import Host
 from stack.project_files.uses import uses_in
@@ -177,6 +178,7 @@ def survey(host: Host, project: str, shown: Sequence[Json]) -> Survey:
         env_files=env_files,
         profiles=profiles_of(loaded, {container_of(one).service for one in running}),
         starters=_starters(host, project, source.directory),
+        protection=read_protection(host, running),
     )
     if len(facts.services) < len(loaded.compose.services):
         names = tuple(one.name for one in facts.services)

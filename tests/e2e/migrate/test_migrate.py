@@ -9,6 +9,7 @@ also runs without the others. `scripts/soak migrate` runs these tests on both en
 from __future__ import annotations
 
 import re
+import shlex
 from collections.abc import Iterator
 from contextlib import contextmanager
 
@@ -19,9 +20,11 @@ from stack.features.migrate import phases
 from tests.e2e.migrate.kills import kill_on_both_sides, kill_on_laptop
 from tools.lab.cluster import wait_for
 from tools.lab.systemd_host import SYSTEMD
+from tools.support.small_image import SMALL, busybox_archive
 from tools.workloads.compose_server import (
     COMPOSE_SERVICE,
     OLD_SERVER,
+    ComposeProject,
     Json,
     Servers,
     compose_servers,
@@ -116,6 +119,47 @@ def nothing_changes(site: Site) -> Iterator[None]:
     assert not changes, "\n".join(sorted(changes))
     assert (starts(site), restart_policies(site)) == containers
     assert not (site.servers.hosts.home / ".docker/stackyard.json").exists()
+
+
+def test_a_port_that_only_the_server_keeps_closed_stops_it_until_the_file_does(
+    servers: Servers,
+) -> None:
+    def start(port: str, more: str = "") -> None:
+        service = f"image: {SMALL}, stop_signal: SIGKILL, ports: [{port}], {more}"
+        project.write({"compose.yaml": f"services: {{db: {{{service}}}}}"})
+        project.run("docker compose up -d")
+
+    def is_open() -> bool:
+        knock = ("busybox", "nc", "-w", "5", servers.addresses[0], "15432")
+        return (
+            servers.hosts.on_laptop("sh", "-c", f"{shlex.join(knock)} </dev/null").stdout == "hi\n"
+        )
+
+    project = ComposeProject(servers, "vault")
+    command = ["busybox", "nc", "-ll", "-p", "5432", "-e", "echo", "hi"]
+    servers.import_image(SMALL, busybox_archive(), command)
+    rule = "DOCKER-USER -i eth0 -p tcp -m tcp --dport 5432 -j REJECT"
+    start("'15432:5432'")
+    try:
+        wait_for("the port to answer", is_open)
+        servers.run(f"iptables -I {rule}")
+        assert not is_open()
+        said = project.migrate(code=1)
+        assert "port 15432/tcp of db would open on other nodes" in said
+        assert rule in said
+        assert project.running_under_compose() == {"db"}
+        start("{published: 15432, target: 5432, x-allow: cluster}")
+        project.migrate("--dry-run")
+
+        project.run(f"iptables -D {rule}; docker compose down")
+        servers.run("""echo '{"ip": "127.0.0.1"}' >/etc/docker/daemon.json""")
+        servers.run("systemctl restart docker")
+        start("'15432:5432'", "network_mode: bridge")  # the setting holds only for that network
+        assert not is_open()
+        assert "limits it to 127.0.0.1" in project.migrate("--dry-run", code=1)
+    finally:
+        project.run(f"iptables -D {rule} || true; docker compose down; docker rmi {SMALL}")
+        servers.run("rm -f /etc/docker/daemon.json; systemctl restart docker")
 
 
 class TestShop:
