@@ -43,6 +43,9 @@ too, so older nodes and Docker Swarm clear the entrypoint as well.
 EARLY_CHECKS_LABEL: Final = "com.stackyard.early-checks"
 """On a service: with "false", only the engine runs the health check of a starting task."""
 
+CONTAINER_NAME_LABEL: Final = "com.stackyard.container-name"
+"""On a service: its ``container_name``, which is otherwise only one of its aliases."""
+
 STOPPED_LABEL: Final = "com.stackyard.stopped"
 STOPPED_CONSTRAINT: Final = "node.id==stopped"
 """What ``stack stop`` gives a service; see `stack.engine_api.stopping`."""

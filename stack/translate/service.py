@@ -12,13 +12,19 @@ from stack.compose.types import Compose, Deploy, Placement, PreStart, Service
 from stack.engine.payloads import Json
 from stack.engine_api import extensions
 from stack.engine_api.host_paths import same_paths_labels
-from stack.engine_api.well_known import EARLY_CHECKS_LABEL, EXTENSION_LABEL, IMAGE_LABEL
+from stack.engine_api.well_known import (
+    CONTAINER_NAME_LABEL,
+    EARLY_CHECKS_LABEL,
+    EXTENSION_LABEL,
+    IMAGE_LABEL,
+)
 from stack.translate.braces import as_sent, with_changed_values
 from stack.translate.container import container_spec
 from stack.translate.json_members import filled, plain
 from stack.translate.mounts import has_shared_volumes, is_shared_memory_mounted
 from stack.translate.networks import attachments, endpoint_spec, network_settings, port_settings
 from stack.translate.object_names import labelled, scoped
+from stack.translate.preparation import is_one
 from stack.translate.security import privileges
 from stack.translate.volume_policies import defaults_label
 
@@ -49,6 +55,8 @@ def _labels(compose: Compose, service: Service) -> dict[str, str]:
     labels |= defaults_label(compose, service)
     if not service.early_checks:
         labels[EARLY_CHECKS_LABEL] = "false"
+    if service.container_name and is_one(service):
+        labels[CONTAINER_NAME_LABEL] = service.container_name
     containers = (service, *(step.container for step in service.pre_start))
     mounts = (mount for container in containers for mount in container.mounts)
     return labels | same_paths_labels(

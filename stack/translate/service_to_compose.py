@@ -10,11 +10,18 @@ from typing import Any, NamedTuple
 
 from stack.compose.quantities import duration_text
 from stack.engine.payloads import Json
-from stack.engine_api.well_known import EXTENSION_LABEL, IMAGE_LABEL, NAMESPACE_LABEL, NO_ENTRYPOINT
+from stack.engine_api.well_known import (
+    CONTAINER_NAME_LABEL,
+    EXTENSION_LABEL,
+    IMAGE_LABEL,
+    NAMESPACE_LABEL,
+    NO_ENTRYPOINT,
+)
 from stack.translate.container_extensions_to_compose import (
     add_container_settings,
     unknown_settings,
 )
+from stack.translate.file_values import user_labels
 from stack.translate.json_members import member_at, set_member, without_empty
 from stack.translate.mounts import RECURSIVE
 from stack.translate.object_names import full_image
@@ -163,6 +170,9 @@ def service_entry(spec: Json) -> tuple[Json, list[str]]:
     template = spec["TaskTemplate"]
     container = template["ContainerSpec"]
     entry: Json = {"image": _image(spec, container["Image"])}
+    name = (spec.get("Labels") or {}).get(CONTAINER_NAME_LABEL)
+    if name and member_at(spec, "Mode.Replicated.Replicas") in {None, 0, 1}:  # it may be scaled
+        entry["container_name"] = name
     check = container.get("Healthcheck") or container.get("HealthCheck")
     entry |= _entry({**container, "Healthcheck": check}, _CONTAINER)
     if tuple(container.get("Command") or ()) == NO_ENTRYPOINT:
@@ -190,6 +200,8 @@ def service_entry(spec: Json) -> tuple[Json, list[str]]:
 
 def _deploy(spec: Json, template: Json) -> Json:
     deploy: Json = _mode(spec.get("Mode") or {})
+    if labels := user_labels(spec.get("Labels")):
+        deploy["labels"] = labels
     endpoint = (spec.get("EndpointSpec") or {}).get("Mode")
     if endpoint and endpoint != "vip":
         deploy["endpoint_mode"] = endpoint
@@ -242,8 +254,8 @@ def _notes(spec: Json, container: Json) -> Iterator[str]:
     document = beyond_the_api(spec)
     if not unknown_settings(document.get("container", {})):
         document.pop("container", None)
-    written = {"http", "ports", "schedule", "shared_volumes", "time_limit_ns", *_SAME_IN_FILES}
-    if others := sorted(set(document) - written):
+    written = {"http", "networks", "ports", "schedule", "shared_volumes", "time_limit_ns"}
+    if others := sorted(set(document) - {*written, *_SAME_IN_FILES}):
         yield f"settings of Stackyard's own label are not in the file: {', '.join(others)}"
 
 

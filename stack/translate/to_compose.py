@@ -11,16 +11,17 @@ from collections.abc import Collection, Iterable, Mapping
 
 import msgspec
 
-from stack.compose.render import escaped
 from stack.compose.volume_keys import keys_of_labels, keys_of_policy
 from stack.engine.payloads import Json, Named, Network
 from stack.engine_api.backup_policy import DEFAULTS_LABEL, BackupPolicy, defaults_in
 from stack.engine_api.host_paths import normal_path, same_paths_in
 from stack.engine_api.project_files import TARGETS, shown_path
-from stack.engine_api.well_known import IMAGE_LABEL, NAMESPACE_LABEL
+from stack.engine_api.well_known import NAMESPACE_LABEL
 from stack.translate.braces import as_written, with_changed_values
 from stack.translate.declared_networks import as_declared
+from stack.translate.file_values import for_a_file, user_labels
 from stack.translate.json_members import filled, without_empty
+from stack.translate.network_to_compose import membership_entry, network_entry
 from stack.translate.service_to_compose import beyond_the_api, mount_entry, service_entry
 
 _DEFAULT_FILE_MODE = 0o444
@@ -46,7 +47,7 @@ def to_compose(
     labels = (spec["Labels"] for spec in specs if DEFAULTS_LABEL in (spec.get("Labels") or ()))
     defaults = defaults_in(next(labels, None))
     declared = {network["Id"]: network for network in as_declared(networks, specs)}
-    writer = _Writer(stack, declared, configs, defaults)
+    writer = _Writer(stack, specs, declared, configs, defaults)
     services = {
         writer.key(spec["Name"]): writer.service(with_changed_values(spec, as_written))
         for spec in sorted(specs, key=lambda spec: str(spec["Name"]))
@@ -63,7 +64,7 @@ def to_compose(
         compose["x-stack"] = {"volumes": keys}
     compose["services"] = services
     compose |= filled(writer.sections)
-    return Imported(escaped(compose), writer.files, tuple(writer.notes))
+    return Imported(for_a_file(compose), writer.files, tuple(writer.notes))
 
 
 class _Writer:
@@ -72,12 +73,14 @@ class _Writer:
     def __init__(
         self,
         stack: str,
+        specs: Collection[Json],
         networks: Mapping[str, Network],
         configs: Mapping[str, Named],
         defaults: BackupPolicy,
     ) -> None:
         self._defaults = defaults
         self._stack = stack
+        self._specs = specs
         self._networks = networks
         self._known_configs = configs
         kinds = ("networks", "secrets", "configs", "volumes")
@@ -95,8 +98,6 @@ class _Writer:
         name = self.key(spec["Name"])
         entry, notes = service_entry(spec)
         self.notes += (f"services.{name}: {note}" for note in notes)
-        if labels := _user_labels(spec.get("Labels")):
-            entry.setdefault("deploy", {})["labels"] = labels
         container = spec["TaskTemplate"]["ContainerSpec"]
         networks = self._joined(spec)
         entry["network_mode" if isinstance(networks, str) else "networks"] = networks
@@ -145,8 +146,7 @@ class _Writer:
             key = self._declare_network(name, network)
             own = (self.key(spec["Name"]), spec["Name"])
             aliases = [one for one in attachment.get("Aliases") or () if one not in own]
-            options = {"aliases": aliases, "driver_opts": attachment.get("DriverOpts")}
-            joined[key] = without_empty(options) or None
+            joined[key] = membership_entry(spec, name, attachment, aliases) or None
         return joined or "bridge"  # else the file would mean the stack's default network
 
     def _declare_network(self, name: str, network: Network | None) -> str:
@@ -156,24 +156,11 @@ class _Writer:
             self.sections["networks"][name] = {"external": True}
             return name
         key = self.key(name)
-        plain: Json = dict(network)
-        is_usual = plain.get("Driver") in ("", "overlay", None)
-        entry = without_empty(
-            {
-                "name": name if key == name else None,
-                "driver": None if is_usual else plain["Driver"],
-                "driver_opts": {
-                    one: value
-                    for one, value in (plain.get("Options") or {}).items()
-                    if not one.startswith("com.docker.network.driver.overlay.vxlanid")
-                },
-                "attachable": plain.get("Attachable") or None,
-                "internal": plain.get("Internal") or None,
-                "enable_ipv4": False if plain.get("EnableIPv4") is False else None,
-                "enable_ipv6": plain.get("EnableIPv6") or None,
-                "labels": _user_labels(labels),
-            }
-        )
+        entry = network_entry(network, self._specs)
+        if key == name:
+            entry["name"] = name
+        if network.get("Driver") not in ("", "overlay", None):
+            entry["driver"] = network["Driver"]
         self.sections["networks"][key] = entry or None
         return key
 
@@ -209,7 +196,7 @@ class _Writer:
                 "file": f"./{path}",
                 "name": name if key == name or not self._stack else None,
                 "template_driver": (spec.get("Templating") or {}).get("Name"),
-                "labels": _user_labels(spec.get("Labels")),
+                "labels": user_labels(spec.get("Labels")),
             }
         )
 
@@ -252,7 +239,7 @@ class _Writer:
             volume |= without_empty(
                 {"x-stack": keys_of_labels(options.get("Labels") or {}, self._defaults)}
             )
-            if labels := _user_labels(options.get("Labels")):
+            if labels := user_labels(options.get("Labels")):
                 entry.setdefault("volume", {})["labels"] = labels
             self.sections["volumes"][key] = volume or None
         return entry
@@ -260,12 +247,3 @@ class _Writer:
 
 def _is_archive(reference: Json) -> bool:
     return str((reference.get("File") or {}).get("Name", "")).startswith(TARGETS)
-
-
-def _user_labels(labels: Mapping[str, str] | None) -> dict[str, str]:
-    """Labels without those that a deployment sets."""
-    return {
-        name: value
-        for name, value in (labels or {}).items()
-        if name not in (NAMESPACE_LABEL, IMAGE_LABEL) and not name.startswith("com.stackyard.")
-    }

@@ -27,7 +27,6 @@ from cluster.model.tasks.task_state import DESIRED_ORDER, TRANSITIONS, TaskState
 from cluster.scheduler.filters import FILTERS
 from stack.check.rules import RULES
 from stack.cli.root_command import cli
-from stack.compose.keys import ROOT as COMPOSE_KEYS
 from stack.compose.keys import Key, Status
 from stack.deploy.events import AnyEvent
 from stack.deploy.waiting.deployment_status import DeploymentStatus
@@ -41,6 +40,7 @@ from tests.compat.error_differences import DIFFERENCES as ERROR_DIFFERENCES
 from tests.compat.stack_differences import DIFFERENCES
 from tests.support.all_routes import ROUTES
 from tests.support.command_reference import command_reference
+from tests.support.compose_key_maps import key_maps
 from tests.support.declared_metrics import declared_metrics
 from tests.support.shared_members import SHARED_MEMBERS
 
@@ -274,30 +274,18 @@ def _json_type(schema: dict[str, Any]) -> str:
 
 def compose_keys_block() -> str:
     """Return the table of compose keys as text: each map with its keys by what is done with them."""
-    return "\n\n".join(_compose_maps(COMPOSE_KEYS, ""))
+    return "\n\n".join(_compose_map(path, rows) for path, rows in key_maps())
 
 
-def _compose_maps(key: Key, path: str) -> Iterator[str]:
-    if key.children is not None:
-        lines = [path or "(top)"]
-        for status in typing.get_args(Status):
-            names = sorted(name for name, row in key.children.items() if row.status == status)
-            if names:
-                label = f"    {status:<10}"
-                lines += textwrap.wrap(
-                    ", ".join(names), 100, initial_indent=label, subsequent_indent=" " * 14
-                )
-        yield "\n".join(lines)
-        if path.endswith(".pre_start[]"):
-            return  # the keys below are those of the service
-        for name, row in key.children.items():
-            is_of_service = path == "jobs.<name>" and name != "triggers"
-            if row.status == "applied" and not is_of_service:
-                yield from _compose_maps(row, f"{path}.{name}".lstrip("."))
-    if key.each is not None:
-        yield from _compose_maps(key.each, f"{path}.<name>")
-    if key.items is not None:
-        yield from _compose_maps(key.items, f"{path}[]")
+def _compose_map(path: str, rows: Mapping[str, Key]) -> str:
+    lines = [path or "(top)"]
+    for status in typing.get_args(Status):
+        if names := sorted(name for name, row in rows.items() if row.status == status):
+            label = f"    {status:<10}"
+            lines += textwrap.wrap(
+                ", ".join(names), 100, initial_indent=label, subsequent_indent=" " * 14
+            )
+    return "\n".join(lines)
 
 
 def decisions_block() -> str:

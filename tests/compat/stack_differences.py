@@ -5,7 +5,7 @@ from __future__ import annotations
 _FURTHER = "Many keys that Swarm ignores take effect, such as `shm_size` and `security_opt`."
 
 DIFFERENCES: dict[str, str] = {
-    "container-name": "`container_name` becomes a DNS name of the service, as long as it has one replica.",
+    "container-name": "`container_name` becomes a DNS name of the service, as long as it has one replica. The label `com.stackyard.container-name` records it.",
     "environment-null": "A variable that is listed without a value is left out if it is not set.",
     "ignored": _FURTHER,
     "links": "An alias in `links` becomes a DNS name of the linked service.",

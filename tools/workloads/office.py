@@ -8,7 +8,8 @@ from __future__ import annotations
 
 import shlex
 
-from tools.lab.host import LabError
+from stack.features.proxy.rules import IMAGE as CADDY
+from tools.lab.host import LabError, run
 from tools.support.small_image import busybox_archive
 from tools.workloads.compose_server import (
     COMPOSE_SERVICE,
@@ -17,9 +18,11 @@ from tools.workloads.compose_server import (
     Json,
     Servers,
 )
+from tools.workloads.proxy_lab import caddy_archive
 
 IMAGE = "office-app:1"
 PASSWORD = "a-long-password-4711"
+LOGIN = f"ann:{PASSWORD}"
 OTHER_SERVER = 2
 
 FILES = {
@@ -59,7 +62,8 @@ services:
     ports: ["8080:80", {target: 81, published: "8081", x-allow: [cluster]}]
     depends_on: {db: {condition: service_healthy}}
     deploy: {replicas: 2}
-    x-stack: {http: "office.example.test:80"}
+    secrets: [users]
+    x-stack: {http: {name: "office.example.test:80", password: users}}
   shard:
     <<: *app
     environment: {NUMBER: "{{.Task.Slot}}"}
@@ -77,11 +81,13 @@ volumes:
   shard: {name: "office_shard-{{.Task.Slot}}"}
 secrets:
   password: {file: ./password.txt}
+  users: {file: ./users.txt}
 configs:
   motto: {content: be kind}
   number: {content: "shard {{.Task.Slot}}", template_driver: golang}
 """,
     "password.txt": PASSWORD,
+    "users.txt": LOGIN,
     "key": "only for web\n",
     "notes.txt": "first note\n",
     "site/index.html": "the office\n",
@@ -99,6 +105,22 @@ class Office(ComposeProject):
             (self.checkout / name).parent.mkdir(parents=True, exist_ok=True)
             (self.checkout / name).write_text(text)
         (self.checkout / "key").chmod(0o600)
+        self.certificate = servers.hosts.home / "site.pem"
+
+    def start_proxy(self) -> None:
+        """Start the reverse proxy on h2, which alone has its image, with a certificate."""
+        servers = self.servers
+        made = run(
+            "openssl", "req", "-x509", "-newkey", "ec", "-pkeyopt", "ec_paramgen_curve:P-256",
+            "-nodes", "-subj", "/CN=office", "-addext", "subjectAltName=DNS:*.example.test",
+            "-keyout", "-",
+        )  # fmt: skip
+        self.certificate.write_text(made.stdout)
+        servers.hosts.path_in(OTHER_SERVER, "/root/caddy.tar").write_bytes(caddy_archive())
+        push = f"docker import /root/caddy.tar {CADDY}; stack image push {CADDY}"
+        servers.run(push, OTHER_SERVER)
+        options = ("--ca=local", f"--certificate={self.certificate}", "--stable=0")
+        servers.stack("proxy", "up", *options)
 
     def deploy(self) -> None:
         """Push the image from h2, and deploy from the laptop."""

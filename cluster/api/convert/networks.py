@@ -46,6 +46,8 @@ def network_json(network: Network, version: ApiVersion) -> dict[str, Any]:
     }
     if network.is_encrypted:
         shown["Encryption"] = ENCRYPTION  # not in Docker's API
+    if spec.ipam is not None and spec.ipam.config:  # nor is this; IPAM also has allocated values
+        shown["RequestedRanges"] = msgspec.to_builtins(spec.ipam.config)
     if version >= _IPV4_SINCE:
         shown["EnableIPv4"] = ipv6 is None or not ipv6.is_alone
     return shown

@@ -127,9 +127,8 @@ def inspect(
                 f"network {shown['Name']}: no counters from node {one['Node']}: {one['Reason']}"
                 for one in shown["Counters"]["Missing"]
             )
-    tables.show_objects(
-        found, form, may_lack=("Counters", "Findings", "Services", "Peers", "Encryption")
-    )
+    may_lack = ("Counters", "Findings", "Services", "Peers", "Encryption", "RequestedRanges")
+    tables.show_objects(found, form, may_lack=may_lack)
 
 
 @network.command("rm")

@@ -17,7 +17,9 @@ pytestmark = [
 ORDER_PAUSE_S = 0.6
 
 
-@pytest.mark.variant(of="test_compose_gets_the_data_secrets_and_host_names_and_needs_no_stackyard")
+@pytest.mark.variant(
+    of="test_compose_gets_the_data_secrets_host_names_and_domains_and_needs_no_stackyard"
+)
 def test_a_migrated_group_returns_together_and_can_come_back() -> None:
     with compose_servers("round-trip", 1) as servers:
         market = Market(servers)

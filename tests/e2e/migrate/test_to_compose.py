@@ -16,7 +16,7 @@ from tests.e2e.migrate.kills import kill_on_both_sides
 from tools.lab.cluster import wait_for
 from tools.lab.systemd_host import SYSTEMD
 from tools.workloads.compose_server import OLD_SERVER, ComposeProject, compose_servers
-from tools.workloads.office import OTHER_SERVER, PASSWORD, Office
+from tools.workloads.office import LOGIN, OTHER_SERVER, PASSWORD, Office
 
 pytestmark = [
     pytest.mark.skipif(not SYSTEMD.exists(), reason="systemd is not installed"),
@@ -47,6 +47,20 @@ services:
   report: {<<: *app, volumes: [reports:/rows], x-stack: {schedule: "0 3 29 2 *"}}
 volumes: {seen: , reports: }
 """
+WIKI = """
+name: wiki
+x-app: &app {image: "office-app:1", init: true, stop_grace_period: 1s}
+services:
+  web:
+    <<: *app
+    command: sh -c 'mkdir /site; echo the wiki >/site/index.html; exec busybox httpd -f -h /site'
+    container_name: wiki
+    ports: ["8090:80"]
+    x-stack: {http: wiki.example.test}
+  drafts: {<<: *app, scale: 0, network_mode: bridge, x-stack: {http: wiki.example.test/drafts}}
+networks:
+  default: {internal: true, ipam: {config: [{subnet: 192.168.203.0/24, ip_range: 192.168.203.128/25}]}}
+"""
 PLACES = {
     "db": "/data/rows /uploads/rows /cache/rows /notes.txt",
     "shard": "/shard/rows",
@@ -59,6 +73,7 @@ def office() -> Iterator[Office]:
     with compose_servers("to-compose", 2) as servers:
         servers.stack("node", "add", *servers.package, "--managers", "1", "root@h2", "root@h1")
         made = Office(servers)
+        made.start_proxy()
         made.deploy()
         for service, paths in PLACES.items():
             made.inside(service, f"for path in {paths}; do echo {service} >>$path; done")
@@ -74,6 +89,23 @@ def data_of(office: Office) -> dict[str, str]:
 def page(office: Office, path: str = "") -> str:
     request = f"curl -fsS -m 5 http://{office.servers.addresses[0]}:8080/{path}"
     return wait_for("the site", lambda: office.servers.run(request, OTHER_SERVER)).strip()
+
+
+def domain(office: Office, name: str, *options: str) -> str:
+    """What a visitor of h1 gets, who trusts only the certificate that the proxy was given."""
+    address = office.servers.addresses[0]
+    request = f"curl -sS -m 5 --cacert {office.certificate} --connect-to ::{address}:"
+    request += f" {' '.join(options)} https://{name}.example.test/"
+    return wait_for(name, lambda: office.servers.run(request, OTHER_SERVER)).strip()
+
+
+def switch_over(office: Office, said: str) -> None:
+    """Type the printed commands that let Caddy serve the domains."""
+    steps = said.partition("do not answer until")[2].partition("Point the domains")[0]
+    on_laptop, _, on_server = steps.partition("as root on h1:")
+    for line in re.findall("^  (.*)", on_laptop, re.MULTILINE):
+        office.servers.type(f"{line} --yes")
+    office.servers.run(on_server)
 
 
 def specs(office: Office) -> dict[str, object]:
@@ -101,7 +133,7 @@ def test_a_dry_run_says_where_the_data_goes_and_what_compose_will_not_do(office:
     print(said)
     assert "volume office_data moves from h2" in said
     assert "and is copied to /srv/compose/office/project/uploads" in said
-    assert "Compose does not serve office.example.test" in said
+    assert "the service caddy-domains of office, gets office.example.test" in said
     assert "Compose does not run report at '0 3 29 2 *'" in said
     assert "port 8081 of web is published only on 127.0.0.1" in said
     assert {one["Id"] for _, _, one in office.tasks()} == before
@@ -203,10 +235,13 @@ def test_no_prune_takes_the_volumes_of_a_project_without_containers(office: Offi
     archive.run("docker compose --profile manual down")
 
 
-def test_compose_gets_the_data_secrets_and_host_names_and_needs_no_stackyard(
+def test_compose_gets_the_data_secrets_host_names_and_domains_and_needs_no_stackyard(
     office: Office,
 ) -> None:
     servers = office.servers
+    wiki = ComposeProject(servers, "wiki", "/srv/compose/wiki")
+    (servers.hosts.home / "wiki.yaml").write_text(WIKI)
+    servers.stack("deploy", "--stable", "0", "-c", str(servers.hosts.home / "wiki.yaml"))
     data = data_of(office)
     said = office.to_compose()
     print(said, (office.files / "compose.yaml").read_text())
@@ -214,12 +249,27 @@ def test_compose_gets_the_data_secrets_and_host_names_and_needs_no_stackyard(
     assert office.running_under_compose() == {*SERVING, "shard-2"}
     assert data_of(office) == data
     assert page(office, "motto") == "be kind"
+    assert "also ends the domains of wiki" in said
+    switch_over(office, said)
+    assert domain(office, "office", f"-u {LOGIN}") == "the office"
 
-    print(servers.type(f"{said.splitlines()[-1].strip()} --yes"))
+    said_of_wiki = wiki.migrate("--to-compose")
+    print(said_of_wiki, (office.files / "caddy/Caddyfile").read_text())
+    switch_over(office, said_of_wiki)
+    assert domain(office, "wiki") == "the wiki"
+    assert "192.168.203.1" in servers.run("docker exec wiki busybox ip address")
+    assert not servers.run("docker port wiki")
+
+    print(servers.type(f"{said_of_wiki.splitlines()[-1].strip()} --yes"))
     assert servers.run("command -v stack stackd || true") == ""
     assert page(office) == "the office"
     office.run("docker compose down; docker compose up -d --wait db web shard shard-2")
     assert data_of(office) == data
+    office.run("docker compose up -d")
+    wiki.run("docker compose down; docker compose up -d")
+    assert domain(office, "office", f"-fu {LOGIN}") == "the office"
+    assert domain(office, "office", "-w '%{http_code}'") == "401"
+    assert domain(office, "wiki", "-f") == "the wiki"
     assert office.inside("db", "stat -c '%u %a' /run/secrets/password") == "33 400"
     assert office.inside("db", 'echo "$PRICE $BRACES"') == "5$ {{ kept }}"
     assert office.inside("shard-2", "echo $NUMBER; cat /number") == "2\nshard 2"

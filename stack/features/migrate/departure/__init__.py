@@ -4,5 +4,5 @@ The project is made from what the cluster runs, so the stack need not have come 
 
 `command` runs on the user's machine. It reads the `facts`, makes a `plan` of each stack, and prints
 its `report` and the `obstacles`. A process on the server then makes the `switch`, and after a
-failure the `fallback` lets the cluster serve again.
+failure the `fallback` lets the cluster serve again. A Caddy in the project takes its `domains`.
 """

@@ -12,10 +12,10 @@ from stack.engine_api import proxy
 from stack.errors import RolledBack, StackError
 from stack.features.migrate import report as migration_report
 from stack.features.migrate import roles
-from stack.features.migrate.departure import record, report
+from stack.features.migrate.departure import record, report, switch_over
 from stack.features.migrate.departure.facts import ClusterFacts, stack_of
 from stack.features.migrate.departure.obstacles import is_preview, unfit_stacks
-from stack.features.migrate.departure.plan import StackPlan, make_plan
+from stack.features.migrate.departure.plan import StackPlan, make_plans
 from stack.features.migrate.departure.survey import find_obstacles, read_cluster
 from stack.features.migrate.record import SERVED_BY_STACK, read_records, recorded_projects
 from stack.features.migrate.server_process import (
@@ -62,27 +62,30 @@ class ReturnToCompose:
         """Return the stacks; `finish_migrations` removes the old containers of some projects."""
         for stack in {*self._named, *self._begun()}:
             wait_for_earlier_run(self._host, stack)
-        stacks = self._begun()
-        plans: list[StackPlan] = []
+        directories = self._begun()
+        stacks = sorted(directories)
         if stacks:
             say(f"Continuing the return of {', '.join(stacks)}, which was interrupted.")
         else:
-            plans = self._announce()
-            stacks = [plan.stack for plan in plans]
+            directories = {plan.stack: plan.directory for plan in self._announce()}
+            stacks = sorted(directories)
             confirm(f"Remove {', '.join(stacks)} from the cluster, and start Compose?", yes=yes)
             finish_migrations(self._migrated(stacks))
         self._switch(stacks)
         say(f"{migration_report.runs(stacks)} with Compose on {node_name(self._node)}.")
-        for plan in plans:
-            say(f"  cd {shlex.quote(plan.directory)} && docker compose ps")
+        for directory in directories.values():
+            say(f"  cd {shlex.quote(directory)} && docker compose ps")
+        server = node_name(self._node)
+        for line in switch_over.steps(self._host, server, directories, self._client.services()):
+            say(line)
         self._say_what_remains()
         if left := sorted(set(self._named) - set(stacks)):
             raise StackError(f"{', '.join(left)} is still in the cluster: run the command for it")
 
-    def _begun(self) -> list[str]:
-        """Return the stacks of an interrupted run that this one has to end."""
+    def _begun(self) -> dict[str, str]:
+        """Return the directories, by stack, of an interrupted run that this one has to end."""
         records = record.unended(self._host, self._named)
-        return list(records[0].stacks) if records else []
+        return dict(records[0].directories) if records else {}
 
     def _announce(self) -> list[StackPlan]:
         """Print the plans, and return them.
@@ -90,16 +93,19 @@ class ReturnToCompose:
         Raises:
             StackError: there are obstacles.
         """
-        facts = read_cluster(self._client, self._host, self._node["ID"], with_sizes=True)
+        facts = read_cluster(
+            self._client, self._host, self._node["ID"], self._parent, with_sizes=True
+        )
         stacks = self._named or _lasting_stacks(facts)
         if not stacks:
             raise StackError("the cluster has no stack that could return to Compose")
         _refuse(list(unfit_stacks(facts, stacks)))
-        plans = [make_plan(facts, stack, self._parent) for stack in stacks]
+        plans = make_plans(facts, stacks, self._parent)
         for plan in plans:
             for line in report.announcement(plan):
                 say(one_line(line))
             print_warnings(report.what_ends(plan))
+        print_warnings(report.of_other_domains(plans))
         if migrated := self._migrated(stacks):
             say(
                 f"The migration of {', '.join(migrated)} is finished first, which rules out --undo."

@@ -5,16 +5,22 @@ import re
 from collections.abc import Mapping
 from typing import Final, NamedTuple
 
-from stack.compose.render import escaped
+from cluster.model.networks.network import ENCRYPTION_OPTION
+from stack.compose.yaml_output import write_yaml
 from stack.engine.payloads import Json, Network
 from stack.engine_api.anonymous_volumes import TARGET_LABEL
 from stack.engine_api.companions import ROLE_LABEL, ROLES
+from stack.engine_api.extensions import routes_of
 from stack.engine_api.front_proxies import EXPOSE_LABEL
 from stack.engine_api.host_paths import normal_path
+from stack.features.migrate.departure import domains
+from stack.features.migrate.departure.caddyfile import Logins, caddyfile
 from stack.features.migrate.departure.plan import StackPlan, attachments_of, owner_of
-from stack.features.migrate.departure.published_ports import ports_of
 from stack.features.migrate.departure.replicas import Replica
+from stack.translate.file_values import for_a_file, user_labels
 from stack.translate.json_members import filled, member_at, without_empty
+from stack.translate.network_to_compose import membership_entry, network_entry
+from stack.translate.object_names import full_image, scoped
 from stack.translate.service_to_compose import beyond_the_api, mount_entry, service_entry
 
 BY_HAND: Final = "manual"
@@ -22,15 +28,18 @@ BY_HAND: Final = "manual"
 
 _OWN_LABELS: Final = "com.stackyard."
 _INLINE_PROFILE: Final = "seccomp={"
+_OVERLAY_OPTIONS: Final = "com.docker.network.driver.overlay."
+_TRUSTED_INTERFACES: Final = "com.docker.network.bridge.trusted_host_interfaces"
 _FIRST_WITH_START_INTERVAL: Final = 25
 """Compose refuses ``start_interval`` on an older engine, where the cluster has ignored it."""
 
 
 class Chosen(NamedTuple):
-    """What only the server can find out about the replicas, by their names."""
+    """What only the server can find out. Images and host names are by the names of replicas."""
 
     images: Mapping[str, str] = {}
     host_names: Mapping[str, str] = {}
+    logins: Logins = {}
 
 
 class Project(NamedTuple):
@@ -44,8 +53,10 @@ def project_of(plan: StackPlan, chosen: Chosen) -> Project:
     """Return the project of a stack."""
     writer = _Writer(plan, chosen)
     services = {replica.name: writer.service(replica) for replica in plan.replicas}
+    if domains.targets_of(plan):
+        services |= writer.caddy()
     compose = {"name": plan.stack, "services": services, **filled(writer.sections)}
-    return Project(escaped(compose), writer.files)
+    return Project(for_a_file(compose), writer.files)
 
 
 def is_started_by_hand(plan: StackPlan, replica: Replica) -> bool:
@@ -58,7 +69,37 @@ def is_started_by_hand(plan: StackPlan, replica: Replica) -> bool:
 
 def containers_of(plan: StackPlan, replica: Replica) -> int:
     """Return how many containers a service gets. Only one can have a port of the server."""
-    return 1 if any(port.published for port in ports_of(plan.facts, replica)) else replica.count
+    return 1 if any(port.published for port in plan.ports_of(replica)) else replica.count
+
+
+def pull_policy(plan: StackPlan, replica: Replica) -> str:
+    """Return the ``pull_policy`` of a service. No registry has an image that a user has pushed."""
+    if replica.container["Image"].partition("@")[2] in plan.facts.pushed:
+        return "never"
+    return str(beyond_the_api(replica.spec).get("pull_policy", "missing"))
+
+
+def has_start_interval(plan: StackPlan) -> bool:
+    """Whether the server's engine knows the ``start_interval`` of health checks."""
+    version = plan.facts.node["Description"]["Engine"]["EngineVersion"]
+    major = version.partition(".")[0]
+    return not major.isdecimal() or int(major) >= _FIRST_WITH_START_INTERVAL
+
+
+def bridge_options(network: Network) -> dict[str, str]:
+    """Return the ``driver_opts`` of a network without those that only the cluster's driver has."""
+    left_out = {ENCRYPTION_OPTION, *opening_options(network)}
+    return {
+        name: value
+        for name, value in (member_at(dict(network), "Options") or {}).items()
+        if name not in left_out and not name.startswith(_OVERLAY_OPTIONS)
+    }
+
+
+def opening_options(network: Network) -> list[str]:
+    """Return the options that the cluster has ignored, and that let other hosts into a bridge."""
+    options = (member_at(dict(network), "Options") or {}).items()
+    return [k for k, value in options if k == _TRUSTED_INTERFACES or value == "nat-unprotected"]
 
 
 class _Writer:
@@ -75,9 +116,13 @@ class _Writer:
         """Return the entry of a service, and declare what it uses in `sections`."""
         entry, _ = service_entry(replica.spec)
         entry.pop("x-stack", None)
-        entry["image"] = self._chosen.images.get(replica.name, entry["image"])
-        digest = replica.container["Image"].partition("@")[2]
-        entry["pull_policy"] = "never" if digest in self._plan.facts.pushed else "missing"
+        written = entry["image"]
+        entry["image"] = self._chosen.images.get(replica.name, written)
+        entry["pull_policy"] = pull_policy(self._plan, replica)
+        is_renamed = full_image(entry["image"]) != full_image(written.partition("@")[0])
+        if is_renamed and entry["pull_policy"] == "always":  # no registry has that name
+            entry["pull_policy"] = "missing"
+        entry["container_name"] = self._plan.container_name(replica)
         entry["restart"] = _restart(replica)
         entry["hostname"] = self._chosen.host_names.get(replica.name, entry.get("hostname"))
         entry["deploy"] = self._deploy(replica, entry.get("deploy") or {})
@@ -91,17 +136,40 @@ class _Writer:
         entry |= self._secrets_and_configs(replica)
         if is_started_by_hand(self._plan, replica):
             entry["profiles"] = [BY_HAND]
-        if not self._has_start_interval():
+        if not has_start_interval(self._plan):
             entry.get("healthcheck", {}).pop("start_interval", None)
         has_no_entrypoint = entry.get("entrypoint") == []
         return without_empty(entry) | ({"entrypoint": []} if has_no_entrypoint else {})
 
+    def caddy(self) -> Json:
+        """Add Caddy's files, and return its service by name, unless another project has that."""
+        plan = self._plan
+        self.files[domains.CADDYFILE] = caddyfile(plan, self._chosen.logins)
+        served = (one.replica for one in domains.targets_of(plan) if not one.route.redirect)
+        joined = (domains.network_to(plan, replica) for replica in served)
+        keys = {self._declare_network(one) if one else self._caddys_network() for one in joined}
+        if not domains.is_front(plan):
+            names = sorted(self.sections["networks"][key]["name"] for key in keys)
+            self.files[domains.GUEST_FILE] = write_yaml(domains.guest_file(plan, names))
+            return {}
+        own = self._caddys_network()  # the others may be internal
+        self.sections["volumes"][own] = {"name": scoped(plan.stack, own)}
+        caddy = domains.caddy_replica(plan)
+        image = self._chosen.images.get(caddy.name, caddy.container["Image"])
+        return {caddy.name: domains.caddy_entry(plan, image, sorted({own, *keys}))}
+
+    def _caddys_network(self) -> str:
+        key = domains.own_name(self._plan)
+        self.sections["networks"][key] = {"name": scoped(self._plan.stack, key)}
+        return key
+
     def _deploy(self, replica: Replica, of_cluster: Json) -> Json:
-        """Return what remains of ``deploy``: the number of containers, and their resources."""
+        """Return what remains of ``deploy``: the number of containers, resources and labels."""
         resources = of_cluster.get("resources") or {}
         reserved = resources.get("reservations") or {}
         reservations = filled({key: reserved.get(key) for key in ("memory", "devices")})
         deploy = {"resources": filled({**resources, "reservations": reservations})}
+        deploy["labels"] = of_cluster.get("labels", {})
         count = containers_of(self._plan, replica)
         return filled({"replicas": count if count > 1 else None, **deploy})
 
@@ -121,9 +189,10 @@ class _Writer:
 
     def _ports(self, replica: Replica) -> list[Json]:
         entries: list[Json] = []
-        for port in ports_of(self._plan.facts, replica):
+        for port in self._plan.ports_of(replica):
             published = str(port.published) if port.published else ""
             entry = {"target": port.target, "published": published, "protocol": port.protocol}
+            entry["mode"] = "host" if port.is_of_host else ""
             entries += (filled({**entry, "host_ip": one}) for one in port.addresses or [""])
         return entries
 
@@ -153,6 +222,7 @@ class _Writer:
             key = storage.volume
         driver = member_at(mount, "VolumeOptions.DriverConfig") or {}
         definition = filled({"driver": driver.get("Name"), "driver_opts": driver.get("Options")})
+        definition |= filled({"labels": user_labels(member_at(mount, "VolumeOptions.Labels"))})
         if storage.kind == "volume":
             definition = {"external": True}
         self.sections["volumes"][key] = {"name": storage.volume, **definition}
@@ -160,12 +230,12 @@ class _Writer:
 
     def _networks(self, replica: Replica) -> Json:
         joined = {}
-        settings = beyond_the_api(replica.spec).get("networks", {})
         for network, attachment in self._plan.networks_of(replica):
-            own = dict(settings.get(network["Name"], {}))
-            if not replica.step:
-                own["aliases"] = self._aliases(replica, attachment)
-            joined[self._declare_network(network)] = filled(own) or None
+            aliases = [] if replica.step else self._aliases(replica, attachment)
+            own = membership_entry(replica.spec, network["Name"], attachment, aliases)
+            joined[self._declare_network(network)] = own or None
+        if not joined and not replica.step and routes_of(replica.spec["Labels"]):
+            joined[self._caddys_network()] = {"aliases": [replica.full_name]}  # bridge has no names
         if joined:
             return {"networks": joined}
         names = {one["Id"]: one["Name"] for one in self._plan.facts.networks}
@@ -187,16 +257,9 @@ class _Writer:
             self.sections["networks"][name] = {"name": name, "external": True}
             return name
         key = name.removeprefix(f"{self._plan.stack}_")
-        self.sections["networks"][key] = filled(
-            {
-                "name": name,
-                "internal": network.get("Internal"),
-                "enable_ipv6": network.get("EnableIPv6"),
-                "ipam": filled(
-                    {"config": [{"subnet": one} for one in subnets(self._plan, network)]}
-                ),
-            }
-        )
+        entry = network_entry(network, (one.spec for one in self._plan.replicas))
+        entry["driver_opts"] = bridge_options(network)
+        self.sections["networks"][key] = without_empty({"name": name, **entry})
         return key
 
     def _secrets_and_configs(self, replica: Replica) -> Json:
@@ -222,20 +285,6 @@ class _Writer:
                 found.append(option)
         return found
 
-    def _has_start_interval(self) -> bool:
-        version = self._plan.facts.node["Description"]["Engine"]["EngineVersion"]
-        major = version.partition(".")[0]
-        return not major.isdecimal() or int(major) >= _FIRST_WITH_START_INTERVAL
-
-
-def subnets(plan: StackPlan, network: Network) -> list[str]:
-    """Return the subnets that a network has to keep, because a container has a fixed address."""
-    documents = (beyond_the_api(replica.spec) for replica in plan.replicas)
-    settings = (one.get("networks", {}).get(network["Name"], {}) for one in documents)
-    if not any("ipv4_address" in one or "ipv6_address" in one for one in settings):
-        return []
-    return [one["Subnet"] for one in member_at(dict(network), "IPAM.Config") or ()]
-
 
 def _dependencies_of(replica: Replica) -> Json:
     return dict(beyond_the_api(replica.spec).get("depends_on", {}))
@@ -243,13 +292,13 @@ def _dependencies_of(replica: Replica) -> Json:
 
 def _restart(replica: Replica) -> str:
     policy = replica.spec["TaskTemplate"].get("RestartPolicy") or {}
-    if replica.step or replica.life in {"once", "job", "scheduled"}:
-        return "no"
-    if policy.get("Condition") == "none":
+    if replica.step or replica.life == "scheduled":
         return "no"
     if policy.get("Condition") == "on-failure":
         attempts = policy.get("MaxAttempts")
         return f"on-failure:{attempts}" if attempts else "on-failure"
+    if policy.get("Condition") == "none" or replica.life in {"once", "job"}:
+        return "no"
     return "unless-stopped"
 
 

@@ -14,20 +14,24 @@ from stack.compose.yaml_output import write_yaml
 from stack.console.files import write_private
 from stack.engine.connection import Connection
 from stack.engine.endpoint import DOCKER_SOCKET
-from stack.engine.payloads import Network
+from stack.engine.payloads import Json, Network
 from stack.errors import NotFound, StackError
 from stack.features.migrate import old_containers
 from stack.features.migrate.containers import MountedFile, carried_files
-from stack.features.migrate.departure.compose_file import Project, subnets
+from stack.features.migrate.departure.compose_file import Project, bridge_options
 from stack.features.migrate.departure.deliveries import add_mount_points
+from stack.features.migrate.departure.domains import targets_of
 from stack.features.migrate.departure.plan import COMPOSE_FILE, StackPlan
 from stack.features.migrate.departure.record import Copy
 from stack.features.migrate.record import RUNS
 from stack.features.migrate.sqlite_logs import return_logs, take_logs
+from stack.translate.file_values import user_labels
+from stack.translate.network_to_compose import chosen_ranges
 
 _HEAD: Final = (
     "# The stack {stack}, as it ran in the cluster. Use it with 'docker compose' as root.\n"
 )
+_KEPT_OF_NETWORKS: Final = ("Name", "Internal", "Attachable", "EnableIPv4", "EnableIPv6")
 _KEPT_LINES: Final = 200
 """So many of the last lines of each container outlast a failure, which removes the containers."""
 
@@ -37,6 +41,7 @@ def write_project(plan: StackPlan, project: Project) -> None:
     directory = Path(plan.directory)
     text = _HEAD.format(stack=plan.stack) + write_yaml(project.compose)
     for name, content in {COMPOSE_FILE: text, **project.files}.items():
+        (directory / name).parent.mkdir(exist_ok=True)
         write_private(str(directory / name), content.encode())
     add_mount_points(plan, project.compose)
 
@@ -53,13 +58,14 @@ def volume_names(directory: str) -> set[str]:
 
 def create_network(engine: Connection, plans: Sequence[StackPlan], network: Network) -> None:
     """Create a network that the compose files declare as external."""
-    kept = {subnet for plan in plans for subnet in subnets(plan, network)}
-    request = {
-        "Name": network["Name"],
+    shown: Json = dict(network)
+    specs = (replica.spec for plan in plans for replica in plan.replicas)
+    request: Json = {
+        **{name: shown[name] for name in _KEPT_OF_NETWORKS if name in shown},
         "Driver": "bridge",
-        "Internal": network.get("Internal", False),
-        "EnableIPv6": network.get("EnableIPv6", False),
-        "IPAM": {"Config": [{"Subnet": subnet} for subnet in sorted(kept)]},
+        "Options": bridge_options(network),
+        "Labels": user_labels(network.get("Labels")),
+        "IPAM": {"Config": chosen_ranges(network, specs)},
     }
     engine.request("POST", "/networks/create", body=request)
 
@@ -79,6 +85,10 @@ def start(engine: Connection, plan: StackPlan, copies: Sequence[Copy], timeout_s
         StackError: Compose has failed.
     """
     names = [replica.name for replica in plan.replicas if replica.life == "serves"]
+    if idle := sorted({one.replica.name for one in targets_of(plan)} - set(names)):
+        # The Caddy of another project needs their networks, which Compose creates first.
+        with contextlib.suppress(StackError):
+            _compose(plan, timeout_s, "up", "--no-start", "--no-deps", "--pull=never", *idle)
     if not names:
         return
     if any(copy.file for copy in copies):

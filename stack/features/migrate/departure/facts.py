@@ -1,11 +1,22 @@
 """Holds what a return to Compose knows of the cluster and the server; `survey` reads it."""
 
 from collections.abc import Iterable, Mapping, Sequence
-from dataclasses import dataclass
+from dataclasses import dataclass, field
+from typing import NamedTuple
 
 from stack.deploy.waiting.task_status import by_age, has_ended, state_of
 from stack.engine.payloads import Json, Network, Node, Service, Task, node_name
+from stack.engine_api import proxy
 from stack.engine_api.well_known import NAMESPACE_LABEL
+from stack.features.proxy.rules import ProxyOptions
+
+
+class Front(NamedTuple):
+    """The project on the server whose `service` is the Caddy for all domains there."""
+
+    stack: str
+    directory: str
+    service: str
 
 
 @dataclass(frozen=True)
@@ -18,6 +29,10 @@ class ClusterFacts:
         templates: the IDs of the secrets and configs that are templates.
         pushed: the digests of the images that users have pushed to the cluster.
         addresses: the IP addresses of the server.
+        containers: the Compose project of each container of the server, by the container's name.
+        front: None if no stack with domains has left to the server before.
+        proxy_options: None if the cluster has no proxy, or one that was changed by hand.
+        self_certified: the domains that the proxy serves with a certificate of the user.
     """
 
     node: Node
@@ -29,6 +44,15 @@ class ClusterFacts:
     templates: frozenset[str] = frozenset()
     pushed: frozenset[str] = frozenset()
     addresses: frozenset[str] = frozenset()
+    containers: Mapping[str, str] = field(default_factory=dict)
+    front: Front | None = None
+    proxy_options: ProxyOptions | None = None
+    self_certified: frozenset[str] = frozenset()
+
+    @property
+    def proxy_service(self) -> Service | None:
+        """The built-in reverse proxy, if it is deployed."""
+        return next((one for one in self.services if one["Spec"]["Name"] == proxy.SERVICE), None)
 
     @property
     def server(self) -> str:

@@ -1,16 +1,18 @@
 """Puts together what a stack becomes under Compose: its `replicas`, `storage` and files."""
 
 import posixpath
-from collections.abc import Iterator, Mapping, Sequence
+from collections.abc import Collection, Iterator, Mapping, Sequence
 from dataclasses import dataclass
 from typing import Final, Literal, NamedTuple
 
 from stack.engine.payloads import Json, Network
 from stack.engine_api.project_files import TARGETS
-from stack.engine_api.well_known import NAMESPACE_LABEL, PREDEFINED_NETWORKS
+from stack.engine_api.well_known import CONTAINER_NAME_LABEL, NAMESPACE_LABEL, PREDEFINED_NETWORKS
 from stack.features.migrate.departure.facts import ClusterFacts
+from stack.features.migrate.departure.published_ports import PublishedPort, ports_of
 from stack.features.migrate.departure.replicas import Replica, replicas_of
 from stack.features.migrate.departure.storage import Storage, place_of_files, storage_of
+from stack.translate.declared_networks import as_declared
 
 COMPOSE_FILE: Final = "compose.yaml"
 
@@ -32,13 +34,28 @@ class MountedFile(NamedTuple):
 
 @dataclass(frozen=True)
 class StackPlan:
-    """A stack as a project of Compose in a `directory` of the server."""
+    """A stack as a project of Compose in a `directory` of the server.
+
+    The `earlier` stacks return together with it, and get what only one project can have.
+    """
 
     stack: str
     directory: str
     facts: ClusterFacts
     replicas: Sequence[Replica]
     storage: Mapping[str, Storage]
+    earlier: Sequence[str] = ()
+
+    def container_name(self, replica: Replica) -> str:
+        """Return the ``container_name`` of a replica; "" if it has none that is free."""
+        name = replica.spec["Labels"].get(CONTAINER_NAME_LABEL, "")
+        if replica.step or replica.slot > 1 or replica.count > 1:
+            return ""
+        stacks = (*self.earlier, self.stack)
+        specs = (one["Spec"] for stack in stacks for one in self.facts.services_of(stack))
+        first = next((one for one in specs if one["Labels"].get(CONTAINER_NAME_LABEL) == name), {})
+        is_free = self.facts.containers.get(name, self.stack) == self.stack
+        return str(name) if is_free and first.get("Name") == replica.full_name else ""
 
     def files_of(self, replica: Replica) -> Iterator[MountedFile]:
         """Yield the files that the cluster gives a replica."""
@@ -61,11 +78,16 @@ class StackPlan:
 
     def networks_of(self, replica: Replica) -> Iterator[tuple[Network, Json]]:
         """Yield the cluster's networks that a replica has joined, each with its attachment."""
-        by_id = {one["Id"]: one for one in self.facts.networks}
+        declared = as_declared(self.facts.networks, (one.spec for one in self.replicas))
+        by_id = {one["Id"]: one for one in declared}
         for attachment in attachments_of(replica.spec):
             network = by_id.get(attachment["Target"])
             if network is not None and network["Name"] not in PREDEFINED_NETWORKS:
                 yield network, attachment
+
+    def ports_of(self, replica: Replica) -> Iterator[PublishedPort]:
+        """Yield the ports that a replica has under Compose."""
+        return ports_of(self.facts, replica, [one for one, _ in self.networks_of(replica)])
 
     def shared_networks(self) -> dict[str, Network]:
         """Return by name the networks that the stack has joined, and that are not its own."""
@@ -84,11 +106,19 @@ class StackPlan:
         return {mount["Source"] for mount in mounts if mount["Type"] == "bind"}
 
 
-def make_plan(facts: ClusterFacts, stack: str, parent: str) -> StackPlan:
+def make_plans(facts: ClusterFacts, stacks: Collection[str], parent: str) -> list[StackPlan]:
+    """Return the plans of the stacks that return together."""
+    names = sorted(stacks)
+    return [make_plan(facts, name, parent, names[:number]) for number, name in enumerate(names)]
+
+
+def make_plan(
+    facts: ClusterFacts, stack: str, parent: str, earlier: Sequence[str] = ()
+) -> StackPlan:
     """Return the plan of a stack whose project is to be a directory of `parent`."""
     replicas = replicas_of(facts, stack)
     directory = posixpath.join(parent, stack)
-    return StackPlan(stack, directory, facts, replicas, storage_of(facts, replicas))
+    return StackPlan(stack, directory, facts, replicas, storage_of(facts, replicas), earlier)
 
 
 def attachments_of(spec: Json) -> list[Json]:

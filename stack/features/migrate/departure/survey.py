@@ -1,24 +1,29 @@
 """Reads the `facts` from the cluster and the server. It changes nothing, and runs anywhere."""
 
+import contextlib
 import tempfile
 from collections.abc import Collection, Sequence
+from dataclasses import replace
 from pathlib import Path
 from typing import Final
 
 from stack.compose.yaml_output import write_yaml
 from stack.engine.client import EngineClient
-from stack.features.migrate.containers import Container, container_of
+from stack.errors import StackError
+from stack.features.migrate.containers import PROJECT_LABEL, Container, container_of
 from stack.features.migrate.departure.compose_file import Chosen, project_of
 from stack.features.migrate.departure.facts import ClusterFacts, ServerFacts
 from stack.features.migrate.departure.obstacles import obstacles
 from stack.features.migrate.departure.plan import StackPlan
-from stack.features.migrate.departure.published_ports import ports_of
+from stack.features.migrate.departure.switch_over import find_front
 from stack.features.migrate.record import recorded_projects
 from stack.features.migrate.survey import inspect_containers
 from stack.features.migrate.taken_ports import claimed_ports
+from stack.features.proxy.kept_options import earlier_options
 from stack.hosts.host import Host, HostError
 
 _ADDRESSES: Final = 'ip -o address show | awk \'{ sub("/.*", "", $4); print $4 }\''
+_CONTAINER_NAMES: Final = 'docker ps --all --format "{{.Names}} {{.Label \\"$1\\"}}"'
 _HAS_COMPOSE: Final = "if docker compose version >/dev/null 2>&1; then echo yes; fi"
 _EXISTING: Final = """for path; do [ ! -e "$path" ] || printf '%s\\0' "$path"; done"""
 _OCCUPIED: Final = (
@@ -33,14 +38,17 @@ _CHECK_FILE: Final = "docker compose --project-directory / --profile '*' --file 
 
 
 def read_cluster(
-    client: EngineClient, host: Host, node_id: str, *, with_sizes: bool = False
+    client: EngineClient, host: Host, node_id: str, parent: str, *, with_sizes: bool = False
 ) -> ClusterFacts:
-    """Return the facts of the cluster; `with_sizes` makes the nodes add up their volumes."""
+    """Return the facts for projects in `parent`; `with_sizes` makes nodes add up their volumes."""
+    services = client.services()
     listed = client.volumes(sizes=with_sizes)
     files = [*client.files("secret"), *client.files("config")]
-    return ClusterFacts(
+    lines = host.run(_CONTAINER_NAMES, PROJECT_LABEL).splitlines()
+    named = (line.partition(" ") for line in lines)
+    facts = ClusterFacts(
         node=client.node(node_id),
-        services=client.services(),
+        services=services,
         tasks=client.tasks(),
         networks=client.networks(),
         volumes=listed["Volumes"],
@@ -48,7 +56,10 @@ def read_cluster(
         templates=frozenset(one["ID"] for one in files if one["Spec"].get("Templating")),
         pushed=frozenset(one["Digest"] for one in client.pushed_images()),
         addresses=frozenset(host.run(_ADDRESSES).split()),
+        containers={name: project for name, _, project in named},
+        front=find_front(host, parent, services),
     )
+    return _with_proxy(client, facts) if facts.proxy_service else facts
 
 
 def find_obstacles(host: Host, plans: Sequence[StackPlan]) -> list[str]:
@@ -59,10 +70,18 @@ def find_obstacles(host: Host, plans: Sequence[StackPlan]) -> list[str]:
     lines = obstacles(plans, _read_server(host, plans, others))
     returning = {plan.stack for plan in plans}
     for plan in plans:
-        ports = (port for replica in plan.replicas for port in ports_of(plan.facts, replica))
+        ports = (port for replica in plan.replicas for port in plan.ports_of(replica))
         needed = {f"{port.published}/{port.protocol}" for port in ports}
         lines += claimed_ports(plan.facts.services, plan.stack, needed, returning)
     return lines
+
+
+def _with_proxy(client: EngineClient, facts: ClusterFacts) -> ClusterFacts:
+    with contextlib.suppress(StackError):  # `report` says so, as it must not bar the way out
+        facts = replace(facts, proxy_options=earlier_options(client, facts.proxy_service, ()))
+    routes = client.proxy()["Routes"]
+    own = (one["Name"] for one in routes if (one["Certificate"] or {}).get("IsOwn"))
+    return replace(facts, self_certified=frozenset(own))
 
 
 def _read_server(

@@ -21,13 +21,21 @@ from stack.deploy.stopping.service_stops import change_service, stop_services
 from stack.engine.payloads import Json
 from stack.errors import RolledBack, StackError
 from stack.features.migrate import phases, shared_networks
-from stack.features.migrate.departure import compose_project, copies, record, service_changes
+from stack.features.migrate.departure import (
+    caddy_secrets,
+    compose_project,
+    copies,
+    domains,
+    record,
+    service_changes,
+)
+from stack.features.migrate.departure.caddyfile import Logins
 from stack.features.migrate.departure.compose_file import Chosen, project_of
 from stack.features.migrate.departure.deliveries import Deliveries
 from stack.features.migrate.departure.fallback import fall_back
 from stack.features.migrate.departure.host_names import host_names_of, running_host_names
 from stack.features.migrate.departure.obstacles import unfit_stacks
-from stack.features.migrate.departure.plan import StackPlan, make_plan, owner_of
+from stack.features.migrate.departure.plan import StackPlan, make_plans, owner_of
 from stack.features.migrate.departure.record import Departure, TakenPorts
 from stack.features.migrate.departure.stack_locks import Clients, locked_stacks
 from stack.features.migrate.departure.survey import find_obstacles, read_cluster
@@ -86,6 +94,7 @@ class _Switch:
         self._parent = parent
         self._plans = self._read_plans(with_sizes=True)
         self._images: dict[str, dict[str, str]] = {}  # by stack and replica
+        self._logins: dict[str, Logins] = {}  # by stack
         self._copied_since_ns = 0
         # Read now, because a service may still be starting after a move.
         self._working = {name for plan in self._plans for name in _working_services(plan)}
@@ -106,6 +115,7 @@ class _Switch:
             Path(plan.directory).mkdir(parents=True, exist_ok=True)
             Path(plan.directory).chmod(_PRIVATE)
             self._fetch(plan)
+            self._fetch_caddy(plan)
         self._move_data()
         ahead = [copy for plan in self._plans for copy in copies.copies_of(plan)]
         self._copied_since_ns = copies.copy_ahead(self._server.engine, ahead)
@@ -125,9 +135,8 @@ class _Switch:
         copies.copy_rest(engine, made, self._copied_since_ns)
         for plan in self._plans:
             self._fetch(plan)
-            chosen = Chosen(
-                self._images[plan.stack], host_names_of(engine, plan, names[plan.stack])
-            )
+            host_names = host_names_of(engine, plan, names[plan.stack])
+            chosen = Chosen(self._images[plan.stack], host_names, self._logins.get(plan.stack, {}))
             compose_project.write_project(plan, project_of(plan, chosen))
         self._store(phase="starting", copies=tuple(made), started_ns=time.time_ns())
         say(phases.STARTING)
@@ -150,8 +159,10 @@ class _Switch:
 
     def _read_plans(self, *, with_sizes: bool = False) -> list[StackPlan]:
         server = self._server
-        facts = read_cluster(server.client, server.host, server.node_id(), with_sizes=with_sizes)
-        return [make_plan(facts, stack, self._parent) for stack in server.projects]
+        facts = read_cluster(
+            server.client, server.host, server.node_id(), self._parent, with_sizes=with_sizes
+        )
+        return make_plans(facts, server.projects, self._parent)
 
     def _store(self, **changes: object) -> None:
         self.record = record.store(self.record, **changes)
@@ -163,6 +174,18 @@ class _Switch:
         for replica in (one for one in plan.replicas if one.name not in images):
             images[replica.name] = deliveries.fetch(replica)
             say(f"{replica.name}: image {images[replica.name]}")
+
+    def _fetch_caddy(self, plan: StackPlan) -> None:
+        """Fetch what Caddy needs. A cluster without a proxy may be unable to pull its image."""
+        routes = [one.route for one in domains.targets_of(plan)]
+        if not any(plan.facts.proxy_service or one.password for one in routes):
+            return
+        caddy = domains.caddy_replica(plan)
+        image = Deliveries(self._clients[plan.stack], self._server.engine, plan).fetch(caddy)
+        self._images[plan.stack][caddy.name] = image
+        say(f"{caddy.name}: image {image}")
+        caddy_secrets.split_account(plan)
+        self._logins[plan.stack] = caddy_secrets.hashed_logins(plan, caddy_secrets.caddy_in(image))
 
     def _move_data(self) -> None:
         """Move the volumes to the server, one at a time since a move takes others along."""

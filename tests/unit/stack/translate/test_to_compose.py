@@ -121,6 +121,15 @@ FILES = {
         networks: {front: }
         volumes: {data: {labels: {a: b}}}
     """,
+    "names and addresses": """
+        services:
+          web:
+            image: i
+            container_name: counter
+            networks: {front: {ipv4_address: 10.5.0.2}}
+        networks:
+          front: {ipam: {config: [{subnet: 10.5.0.0/24, ip_range: 10.5.0.128/25}]}}
+    """,
     "storage": """
         services:
           web:
