@@ -28,12 +28,12 @@ from cluster.network.firewall.firewall_rules import (
     verdicts,
 )
 from stack.compose.types import Port, Service
+from stack.engine_api.port_limits import ADDRESS_OPTION
 from stack.engine_api.proxy import HTTP_PORT, HTTPS_PORT
 from stack.engine_api.user_chain import USER_CHAIN
 from stack.engine_api.wording import name_some
 from stack.features.migrate.facts import Binding, Facts, PortProtection
 
-_ADDRESS_OPTION: Final = "com.docker.network.bridge.host_binding_ipv4"
 _OF_THE_CLIENT: Final = frozenset({"saddr", "conduct"})
 """The fields of a packet by which bans and limits tell one client from another."""
 
@@ -167,7 +167,7 @@ def _user_chains(protection: PortProtection) -> dict[int, BaseChain]:
 def _published(facts: Facts, service: Service) -> Iterator[tuple[Port, Binding]]:
     """Yield each port that the engine has published, with its entry in the compose files."""
     networks = (facts.compose.networks[one.name] for one in service.networks)
-    declared = {(one.driver_opts or {}).get(_ADDRESS_OPTION) for one in networks}
+    declared = {(one.driver_opts or {}).get(ADDRESS_OPTION) for one in networks}
     for container in facts.containers_of(service.name):
         for binding in facts.protection.bindings.get(container.id, ()):
             for port in service.ports:
