@@ -8,9 +8,10 @@ from typing import Final, Literal, NamedTuple
 
 import msgspec
 
-from stack.compose.types import Mount, Port, Volume
+from stack.compose.types import Mount, Port, Service, Volume
 from stack.engine_api.anonymous_volumes import anonymous_name
 from stack.engine_api.host_paths import may_hold_data, normal_path
+from stack.engine_api.port_limits import Membership, port_limit, port_policy
 from stack.engine_api.well_known import MANUAL_JOB_LABEL, SCRATCH
 from stack.features.migrate.containers import Container
 from stack.features.migrate.facts import DecidedMount, Facts, PathKind
@@ -109,7 +110,7 @@ def make_plan(facts: Facts) -> MigrationPlan:
     services = facts.services
     names = [one.name for one in services]
     storage = _merged([*_of_mounts(facts), *_of_anonymous(facts)])
-    ports = {port.published for one in services for port in one.ports if _is_public(port)}
+    ports = {port.published for one in services for port in _public_ports(facts, one)}
     jobs = (one for one in facts.compose.services if MANUAL_JOB_LABEL in one.deploy.labels)
     return MigrationPlan(
         storage=storage,
@@ -279,7 +280,7 @@ def _groups(services: Sequence[str], binding: Sequence[Storage]) -> tuple[Coloca
 
 def _front(facts: Facts) -> tuple[str, ...]:
     """Return the services that visitors reach, and the built ones directly behind them."""
-    reached = [one for one in facts.services if one.http or any(map(_is_public, one.ports))]
+    reached = [one for one in facts.services if one.http or any(_public_ports(facts, one))]
     behind = {name for one in reached for name in one.depends_on}
     return tuple(
         one.name
@@ -288,8 +289,29 @@ def _front(facts: Facts) -> tuple[str, ...]:
     )
 
 
-def _is_public(port: Port) -> bool:
-    return not port.host_ip.startswith("127.") and port.host_ip != "::1"
+def _public_ports(facts: Facts, service: Service) -> Iterator[Port]:
+    """Yield the ports that neither their address nor the service's networks keep from visitors."""
+    memberships = []
+    for joined in service.networks:
+        network = facts.compose.networks[joined.name]
+        memberships.append(
+            Membership(
+                name=full_name(facts.compose.name, network),
+                policy=port_policy(network.driver_opts, is_internal=network.internal),
+                gw_priority=joined.settings.gw_priority,
+                has_ipv6=bool(network.enable_ipv6),
+            )
+        )
+    limit = port_limit(memberships)
+    for port in service.ports:
+        named = (port.host_ip,) if port.host_ip else ()
+        addresses = limit.addresses(named) if limit else named
+        if addresses is not None and not (addresses and all(map(_is_loopback, addresses))):
+            yield port
+
+
+def _is_loopback(address: str) -> bool:
+    return address.startswith("127.") or address == "::1"
 
 
 def _longest_stop_s(facts: Facts) -> int:

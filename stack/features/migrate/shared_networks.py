@@ -17,6 +17,7 @@ from stack.compose.types import Ipam, IpamConfig, Network
 from stack.console.command_context import print_warnings
 from stack.engine.client import EngineClient
 from stack.engine.payloads import Json
+from stack.engine_api.port_limits import port_policy
 from stack.engine_api.well_known import NAMESPACE_LABEL, SHARED_BY_LABEL
 from stack.errors import NotFound
 from stack.features.migrate.facts import Facts
@@ -122,7 +123,10 @@ def _declared(name: str, group: Sequence[Facts]) -> Network | None:
 
 
 def _like_existing(shown: Json, group: Sequence[Facts]) -> Network:
-    """Describe a network that was made by hand. It keeps its subnets only for fixed addresses."""
+    """Describe a network that was made by hand.
+
+    It keeps the options that limit ports, and its subnets only for fixed addresses.
+    """
     containers = (container for facts in group for container in facts.containers)
     endpoints = (container.networks.get(shown["Name"], {}) for container in containers)
     ranges = []
@@ -138,6 +142,7 @@ def _like_existing(shown: Json, group: Sequence[Facts]) -> Network:
         key=shown["Name"],
         driver="" if shown["Driver"] == "bridge" else shown["Driver"],
         internal=shown["Internal"],
+        driver_opts=port_policy(shown["Options"], is_internal=shown["Internal"]).options,
         enable_ipv6=shown["EnableIPv6"] or None,
         ipam=Ipam(config=tuple(config)),
     )

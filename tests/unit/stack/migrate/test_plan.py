@@ -146,6 +146,20 @@ def test_the_steps_say_what_keeps_the_web_services_on_one_node() -> None:
     assert not any("worker" in line for line in lines)
 
 
+@pytest.mark.parametrize(
+    ("network", "ports"),
+    [
+        ("{}", (5432, 8080)),
+        ("{internal: true}", ()),
+        ("{driver_opts: {com.docker.network.bridge.host_binding_ipv4: 127.0.0.1}}", (8080,)),
+    ],
+)
+def test_a_port_that_its_network_closes_is_not_announced_as_open(network, ports) -> None:
+    service = "{image: i, ports: ['5432:5432', '0.0.0.0:8080:80']}"
+    facts = running(f"{{services: {{db: {service}}}, networks: {{default: {network}}}}}")
+    assert make_plan(facts).ports == ports
+
+
 def test_a_built_service_without_data_only_needs_replicas() -> None:
     lines = advised(running("services: {web: {build: ., ports: ['8080:80']}}"))
     assert [line for line in lines[2:] if not line.startswith("#")] == ["    deploy: {replicas: 3}"]

@@ -1,9 +1,16 @@
 """Stacks go on declaring a shared network as their own after a migration."""
 
+import json
+from types import SimpleNamespace
+
 import pytest
 
+from stack.engine_api.port_limits import ADDRESS_OPTION
 from stack.engine_api.well_known import NAMESPACE_LABEL, SHARED_BY_LABEL
+from stack.features.migrate.shared_networks import read_shared_networks
+from stack.translate.networks import network_request
 from tests.unit.cluster.rules.shop_project import DEPLOY, Shop, shop
+from tests.unit.stack.migrate.projects import running
 
 __all__ = ["shop"]
 
@@ -51,3 +58,12 @@ async def test_a_token_needs_the_permission_for_it(
     monkeypatch.setenv("STACK_TOKEN", await shop.token(Name="other", Networks=["proxy"]))
     await shop(*DEPLOY)
     assert joined(shop) == [network_id]
+
+
+def test_a_network_that_was_made_by_hand_keeps_the_options_that_limit_ports() -> None:
+    options = {ADDRESS_OPTION: "127.0.0.1", "com.docker.network.bridge.name": "br0"}
+    shown = {"Name": "proxy", "Driver": "bridge", "Internal": False, "EnableIPv6": False}
+    host = SimpleNamespace(run=lambda *_: json.dumps({**shown, "Options": options}))
+    text = "{services: {web: {image: i}}, networks: {default: {name: proxy, external: true}}}"
+    [network] = read_shared_networks(host, [running(text)]).values()
+    assert network_request("", network)["Options"] == {ADDRESS_OPTION: "127.0.0.1"}
