@@ -163,6 +163,10 @@ async def test_a_password_protects_all_but_the_public_paths(site: Site, capsys) 
     assert " 401" in (await site.get("https://shop.test/", "-u", "import:secret"))[:15]
     got = received(await site.get("https://shop.test/hooks/a", "-HAuthorization: Bearer b"))
     assert (got["path"], got["authorization"]) == ("/a", "Bearer b")
+    tunnel = ("--http1.1", "-HConnection: Upgrade", "-HUpgrade: h2c")
+    assert "upgrade" not in received(await site.get("https://shop.test/hooks/a", *tunnel))
+    refused = ("--http1.1", "-dx", "-o/dev/null", "-w%{num_connects}")
+    assert await site.get("https://shop.test/[1-3]", *refused) == "100"
     below = ("/admin", "/../a", "/%2e%2e/a", "/a%2Fb", "//a", "/a;b", "/%252e")
     for path in ("/", "/old", "/Hooks", "/hooksx", "/a/../hooks", *(f"/hooks{x}" for x in below)):
         assert " 401" in (await site.get(f"https://shop.test{path}", "--path-as-is"))[:15], path

@@ -37,6 +37,15 @@ LETS_ENCRYPT: Final = "https://acme-v02.api.letsencrypt.org/directory"
 LOCAL_CA: Final = "local"
 PORTS: Final = (proxy.HTTP_PORT, proxy.HTTPS_PORT)
 
+AMBIGUOUS_PATH: Final = r"\.\.|/\./|//|[\\%;[:cntrl:]]"
+"""What servers resolve, drop or decode again in different ways, in a path that is decoded once."""
+
+MAX_SILENCE: Final = "168h"
+"""How long the client of a stream may send nothing. TCP's keepalive finds dead clients earlier."""
+
+MAX_READING_PAUSE: Final = "1h"
+"""This is shorter, as a paused download holds buffers of the proxy and a worker of its service."""
+
 _ADDRESSES: Final = ("0.0.0.0", "[::]")  # noqa: S104
 _HOST: Final = "{http.regexp.name.1}"
 """The domain of a request, once `_if_known` has checked it."""
@@ -52,9 +61,6 @@ _IS_UPGRADE: Final = {"header": {"Upgrade": ["*"]}}
 
 _LOGIN_HEADER: Final = "Stackyard-Login"
 """It holds the request's login as the name of a file, while the password is checked."""
-
-_AMBIGUOUS_PATH: Final = r"\.\.|/\./|//|[\\%;[:cntrl:]]"
-"""What servers resolve, drop or decode again in different ways, in a path that is decoded once."""
 
 _LOCAL: Final = "127.0.0.1:2020"
 """The address of the server that only Caddy itself and the health check use."""
@@ -77,13 +83,7 @@ Each node protects the proxy's memory by itself, in `cluster.features.proxy.memo
 _NODE_CHECK_TIMEOUT: Final = "2s"
 """A load balancer gets an answer before its own time limit, even if stack-netd hangs."""
 
-_PAUSES: Final = {"read_idle_timeout": "168h", "write_idle_timeout": "1h"}
-"""How long a client may send nothing, as in a gRPC stream, and how long it may read nothing.
-
-TCP's keepalive finds dead clients earlier. A paused download has the shorter limit, because it
-holds buffers of the proxy and a worker of the application.
-"""
-
+_PAUSES: Final = {"read_idle_timeout": MAX_SILENCE, "write_idle_timeout": MAX_READING_PAUSE}
 _PAUSES_RELEASE: Final = (2, 11, 7)
 """The first release of Caddy that is known to have these settings; others may refuse to start."""
 
@@ -389,7 +389,7 @@ def _password_check() -> Json:
     )
     is_known = exists(f"/passwords/{_SITE}/={{http.regexp.login.1}}")
     admit = {"handler": "vars", "admitted": "yes"}
-    is_ambiguous = matches("{http.request.uri.path}", "ambiguous", _AMBIGUOUS_PATH)
+    is_ambiguous = matches("{http.request.uri.path}", "ambiguous", AMBIGUOUS_PATH)
     has_encoded_slash = matches("{http.request.uri}", "slash", "^[^?]*%2[Ff]")
     is_public = {
         **matches(ROUTE, "public", r"\+public$"),

@@ -14,7 +14,15 @@ from stack.engine_api.well_known import IMAGE_LABEL
 from stack.features.migrate.departure import domains
 from stack.features.migrate.departure.domains import Target
 from stack.features.migrate.departure.plan import StackPlan
-from stack.features.proxy.rules import LETS_ENCRYPT, LOCAL_CA, ProxyOptions, allows_pauses
+from stack.features.proxy.rules import (
+    AMBIGUOUS_PATH,
+    LETS_ENCRYPT,
+    LOCAL_CA,
+    MAX_READING_PAUSE,
+    MAX_SILENCE,
+    ProxyOptions,
+    allows_pauses,
+)
 
 Logins = Mapping[str, Mapping[str, str]]
 """By domain and user, the hash of a password."""
@@ -24,9 +32,6 @@ USER_NAME: Final = re.compile(r"(?!import$)[^`{}\\\x00-\x1f\x7f\ufffd]+")
 
 ACCOUNT_FILES: Final = {"key_id": "ca-key-id", "mac_key": "ca-mac-key"}
 """Among Caddy's secrets: the files with the two parts of the proxy's `--ca-account`."""
-
-_AMBIGUOUS_PATH: Final = r"\.\.|/\./|//|[\\%;[:cntrl:]]"
-"""A service may take such a path for a private one, so it is never public, as in the cluster."""
 
 
 def caddyfile(plan: StackPlan, logins: Logins) -> str:
@@ -77,10 +82,11 @@ def _global_options(plan: StackPlan) -> Iterator[str]:
 
 
 def _server_options(plan: StackPlan, options: ProxyOptions) -> Iterator[str]:
-    yield from ("protocols h1 h2", "enable_full_duplex")
+    yield "protocols h1 h2"
     caddy = domains.caddy_replica(plan)
     if allows_pauses(caddy.spec["Labels"].get(IMAGE_LABEL, caddy.container["Image"])):
-        yield from _block("timeouts", ["read_body_idle 168h", "write_idle 1h"])
+        limits = [f"read_body_idle {MAX_SILENCE}", f"write_idle {MAX_READING_PAUSE}"]
+        yield from _block("timeouts", limits)
     for mark, option in (("_", "expected_underscore_headers"), (".", "expected_dot_headers")):
         if names := [_word(name) for name in options.header if mark in name]:
             yield f"{option} {' '.join(names)}"
@@ -134,7 +140,7 @@ def _password(routes: Sequence[HttpRoute], hashes: Mapping[str, str]) -> Iterato
         conditions = [
             f"path_regexp {_pattern(public)}",
             *(f"not path_regexp {_pattern(one)}" for one in below),
-            f"not vars_regexp {{http.request.uri.path}} `{_AMBIGUOUS_PATH}`",
+            f"not vars_regexp {{http.request.uri.path}} `{AMBIGUOUS_PATH}`",
             "not vars_regexp {http.request.uri} ^[^?]*%2[Ff]",
         ]
         exceptions += _block("not", conditions)
@@ -143,6 +149,8 @@ def _password(routes: Sequence[HttpRoute], hashes: Mapping[str, str]) -> Iterato
         yield "# All but the public paths, in spellings that a service cannot mistake."
         yield from _block("@private", exceptions)
         matcher = " @private"
+        yield "# A tunnel through a public path would lead past the password."
+        yield from ("@tunnel header_regexp Upgrade (?i)h2c", "request_header @tunnel -Upgrade")
     users = (f"{_word(user)} {hashed}" for user, hashed in hashes.items())
     yield from _block(f"basic_auth{matcher}", users)
     yield f"request_header{matcher} -Authorization"

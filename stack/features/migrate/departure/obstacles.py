@@ -9,7 +9,9 @@ from stack.features.migrate.departure.facts import ClusterFacts, ServerFacts, no
 from stack.features.migrate.departure.plan import StackPlan, attachments_of
 from stack.features.migrate.departure.storage import Storage
 from stack.features.migrate.plan import is_device_of_host
+from stack.hosts.upgrade_order import is_older
 from stack.translate.json_members import member_at
+from stack.version import VERSION
 
 
 def unfit_stacks(facts: ClusterFacts, stacks: Collection[str]) -> Iterator[str]:
@@ -54,6 +56,13 @@ def _of_server(plans: Sequence[StackPlan], server: ServerFacts) -> Iterator[str]
         yield f"node {name} is down: see 'stack cluster doctor'"
     if facts.node["Spec"].get("Availability", "active") != "active":
         yield f"{name} takes no tasks: run 'stack node update --availability active {name}'"
+    # The server's release writes the project, which must be the one that this client announces.
+    release = (facts.node.get("Description") or {}).get("StackdVersion", "").partition(".dev")[0]
+    if release and is_older(release, VERSION.removesuffix(".dev")):
+        yield (
+            f"{name} runs {release}, which is older than this command: run 'stack cluster upgrade',"
+            " or use the client of that release"
+        )
     if not server.has_compose:
         yield (
             f"'docker compose' does not work on {name}: install Compose 2 or newer there, as"

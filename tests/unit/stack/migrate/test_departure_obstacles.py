@@ -1,10 +1,13 @@
 """A return to Compose is refused if it would lose data or could not run."""
 
+from dataclasses import replace
+
 import pytest
 
 from stack.engine_api import proxy
 from stack.features.migrate.departure.obstacles import obstacles, unfit_stacks
 from stack.features.migrate.departure.report import what_ends
+from stack.version import source_version
 from tests.unit.stack.migrate.departing import facts_of, mount_path, plan_of, server, volume
 
 DB = """
@@ -20,6 +23,15 @@ def refusal(facts, stacks=("shop",), **of_server):
 
 def test_data_on_another_ready_node_is_no_obstacle():
     assert refusal(facts_of({"shop": DB}, [volume("shop_data", "h2")])) == ""
+
+
+@pytest.mark.parametrize(
+    ("release", "is_refused"), [("0.7.0", True), (source_version(), False), ("99.0.0", False)]
+)
+def test_a_server_of_an_older_release_would_write_another_project(release, is_refused):
+    facts = facts_of({"shop": DB}, [volume("shop_data")])
+    node = {**facts.node, "Description": {**facts.node["Description"], "StackdVersion": release}}
+    assert ("stack cluster upgrade" in refusal(replace(facts, node=node))) is is_refused
 
 
 @pytest.mark.parametrize(
