@@ -18,6 +18,7 @@ from pathlib import Path
 
 import pytest
 
+from stack.engine_api.proxy import OUTDATED
 from stack.version import source_version
 from tools.lab.cluster import wait_for
 from tools.lab.host import ROOT, environment, in_parallel, run
@@ -320,6 +321,12 @@ def test_the_client_of_the_last_release_redeploys_after_the_upgrade(site: Site) 
         hosts.run(1, f"echo x | busybox nc -w 9 {hosts.lab.host(4).address} 8080") == "again\nx\n"
     )
     assert hosts.run(1, "stack service ps -q shop_db") == database
+
+    if site.release == LAST_RELEASE:  # the variant's release has no proxy
+        old_client("proxy", "up", "--detach", "--resolve-image", "never", "--image", SMALL)
+        assert OUTDATED in site.upgrade(site.new)
+        assert OUTDATED in hosts.run(1, "stack cluster doctor 2>&1", check=False)
+        old_client("proxy", "down", "--yes")
 
 
 @pytest.mark.variant(
