@@ -180,7 +180,7 @@ async def test_a_token_needs_a_permission_for_each_domain_and_never_gets_the_pro
         ("--header", "api-key", "like api_key"),
         ("--behind", "front", "write it like"),
         ("--certificate", "empty", "needs a certificate and its key"),
-        ("--ca-root", "missing", "No such file"),
+        ("--ca-root", "missing", "file not found"),
     ],
 )
 async def test_a_wrong_option_deploys_no_proxy(
