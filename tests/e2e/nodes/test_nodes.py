@@ -135,7 +135,7 @@ def test_the_parts_of_a_site_share_a_node_and_return_to_it(cluster: Cluster) -> 
         return [one["Text"] for one in cluster.findings(code=None) if "all replicas" in one["Text"]]
 
     web = {**idle(), "ports": ["8080:80"], "environment": {"DB_HOST": "db"}}
-    db = lean(placement={"constraints": ["node.hostname == h3"]})
+    db = idle(placement={"constraints": ["node.hostname == h3"]})
     cluster.deploy("shop", {"web": web, "db": db})
     assert hosts_of("shop_web", "shop_db") == {3}
     cluster.stack("node", "drain", "--wait", "h2", "h3")

@@ -80,6 +80,8 @@ def test_the_outside_reaches_the_same_ports_as_under_compose_and_all_domains(
             assert not_refused(MANAGER) == expected
         finally:
             compose("down")
+            # The engine has turned this on for Compose's network, and other tests share the host.
+            cluster.lab.enter(MANAGER, "sysctl", "net.ipv6.conf.all.forwarding=0")
 
         here = ("--resolve-image", "never")
         cluster.stack("proxy", "up", "--ca", "local", "--image", IMAGE, *here)

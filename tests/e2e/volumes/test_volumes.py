@@ -48,9 +48,14 @@ def test_an_incomplete_transfer_is_never_used_and_a_new_service_does_not_interru
         file = cluster.compose_file({"services": services, "volumes": {"data": {}}})
         cluster.stack("deploy", "-c", file, "--resolve-image", "never", "--detach", "shop")
 
+    def volumes() -> list[dict[str, str]]:
+        return [one for one in cluster.rows("volume", "ls") if one["Name"] == VOLUME]
+
     deploy()
     [database] = cluster.wait_running("shop_db", 1)
     target = next(host for host in WORKERS if host != database.host)
+    # A node may report a running task before its volume, and the move would then be refused.
+    wait_for("the volume's report", lambda: any(one["State"] == "data" for one in volumes()))
     with ThreadPoolExecutor() as pool:
         moving = pool.submit(cluster.stack, "volume", "move", VOLUME, f"h{target}")
         wait_for("the database to stop", lambda: cluster.tasks("shop_db")[0].desired == "shutdown")
