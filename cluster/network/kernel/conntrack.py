@@ -47,6 +47,7 @@ SYN_SENT = 1
 SYN_RECEIVED = 2
 ESTABLISHED = 3
 TIME_WAIT = 7
+RESET = 8
 STATISTICS_ENTRIES = 1
 TUPLE_IP = 1
 TUPLE_PROTO = 2
@@ -102,10 +103,10 @@ class Conntrack:
     def connections(self) -> list[Connection]:
         """Return the family's connections in this namespace, without the closed ones of TCP.
 
-        The kernel replaces a closed one when its client uses the port again. The new one may get
-        the same `id`, so deleting the closed one could reset it.
+        The kernel replaces a closed or reset one when its client uses the port again. The new one
+        may get the same `id`, so deleting the former one could break it.
         """
-        return [one for one in self._listing(b"") if one.state != TIME_WAIT]
+        return [one for one in self._listing(b"") if one.state not in {TIME_WAIT, RESET}]
 
     def half_open(self) -> list[Connection]:
         """Return the TCP connections that are being opened; there are few at any time."""

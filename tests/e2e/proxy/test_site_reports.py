@@ -87,8 +87,9 @@ def test_a_stopped_database_a_failed_check_and_a_closed_port_are_shown(
         assert reason in cluster.stack("status", "shop").stdout
         assert reason in cluster.stack("proxy", code=1).stderr
         wait_for("the end of the failures", lambda: is_up_after("GET"), pause_s=2)
-        tracked = "/proc/sys/net/netfilter/nf_conntrack_tcp_timeout_time_wait"
-        assert cluster.enter(container, "cat", tracked).stdout.strip() == "10"
+        tracked = "/proc/sys/net/netfilter/nf_conntrack_tcp_timeout"
+        timeouts = cluster.enter(container, "cat", f"{tracked}_time_wait", f"{tracked}_close")
+        assert timeouts.stdout.split() == ["10", "1"]
 
         run("kill $(cat /tmp/pid)")
         see("accepts no connections on port 8080", "does not answer", code=1)

@@ -71,7 +71,10 @@ def test_another_connection_from_the_same_client_port_is_kept(namespace: str) ->
         assert conntrack.count() == 0
 
 
-def test_a_closed_connection_stays_and_its_port_follows_the_new_rules(namespace: str) -> None:
+@pytest.mark.parametrize("is_reset", [False, True])
+def test_a_closed_connection_stays_and_its_port_follows_the_new_rules(
+    namespace: str, is_reset: bool
+) -> None:
     with namespaces.inside(namespace):
         rules, conntrack = Nftables(), Conntrack()
         server = socket.create_server(("", 8000))
@@ -86,6 +89,8 @@ def test_a_closed_connection_stays_and_its_port_follows_the_new_rules(namespace:
                 assert [one.reply_source for one in conntrack.connections()] == [task]
                 accepted.close()
                 assert client.recv(1) == b""
+                if is_reset:
+                    client.send(b"a request into the closed connection")
             assert (conntrack.delete_if(lambda _: True), conntrack.count()) == (0, 1)
             rules.run("flush chain ip test output\n")
 
