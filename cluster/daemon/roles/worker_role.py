@@ -30,6 +30,7 @@ from cluster.ca.node_lock import NodeLock
 from cluster.daemon.membership.addresses import listening_place, seeds_of, way_to
 from cluster.daemon.membership.encryption_key import EncryptionKey
 from cluster.daemon.membership.state_dir import Membership, StateDir
+from cluster.daemon.roles.former_features import FORMER_FEATURES
 from cluster.daemon.roles.own_package import package_features
 from cluster.daemon.settings.config import DaemonConfig
 from cluster.engine.client import EngineClient
@@ -56,7 +57,6 @@ from cluster.rpc.settings import CHANNEL_OPTIONS, SESSION_OPTIONS, Options
 from cluster.runtime.clock import Clock
 from cluster.runtime.log import log
 from cluster.runtime.task_group import TaskGroup, wait_at_most
-from cluster.store.formats import FORMAT_FEATURES
 from stack.version import package_version
 
 STOP_TIMEOUT_S = 20.0
@@ -319,12 +319,7 @@ class WorkerRole:
             resources=msgspec.structs.replace(resources, generic_resources=generic),
             tls_info=tls_info(self.credentials),
             stackd_version=package_version(),
-            features=(
-                *description.features,
-                *self.features.capabilities,
-                *FORMAT_FEATURES,
-                *package_features(),
-            ),
+            features=(*FORMER_FEATURES, *self.features.capabilities, *package_features()),
             full_disks=self._full_disks,
             network_mounts=self._network_mounts,
             routes=await asyncio.to_thread(read_host_routes),

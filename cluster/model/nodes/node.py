@@ -168,6 +168,10 @@ class Node(ObjectStruct, frozen=True, kw_only=True, gc=False, tag="node", tag_fi
         """The release of the node's stackd, empty if it has not reported it."""
         return self.description.stackd_version if self.description else ""
 
+    def offers(self, capability: str) -> bool:
+        """Whether it reports something that depends on its settings or state, such as `ONE_OFF`."""
+        return self.description is not None and capability in self.description.features
+
     def supports(self, feature: str) -> bool:
         """Whether its stackd knows something that the first release did not."""
         return self.description is not None and feature in self.description.features
