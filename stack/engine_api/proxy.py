@@ -1,9 +1,10 @@
-"""Defines the constants of the built-in HTTPS reverse proxy that client and managers share.
+"""Defines what client and managers agree on about the built-in HTTPS reverse proxy.
 
 ``stack proxy up`` deploys its stack, and `cluster.features.proxy.leader` fills its directory.
 """
 
-from typing import Final
+from collections.abc import Mapping
+from typing import Any, Final
 
 STACK: Final = "stackyard-entry"
 SERVICE: Final = f"{STACK}_caddy"
@@ -16,7 +17,10 @@ DIRECTORY: Final = "/run/entry"
 """A container with that label gets this directory from its node: docs/design/reverse-proxy.md."""
 
 FILES_VERSION: Final = "2"
-"""The value of that label. Version 1 knows no wildcards, public paths or stripped prefixes."""
+"""The value of that label. A stored proxy may have version 1, or no such label."""
+
+INCOMPATIBLE: Final = "the reverse proxy is too old to get domains, passwords and certificates"
+REPLACE_PROXY: Final = "run 'stack proxy up', which keeps its options and certificates"
 
 CONFIG_LABEL: Final = "com.stackyard.proxy-config"
 CONFIG_VERSION: Final = 1
@@ -84,3 +88,15 @@ NODE_CHECK_PATH: Final = "/.well-known/stackyard-node"
 NODE_CHECK_HOST: Final = "169.254.90.2"
 NODE_CHECK_PORT: Final = 1
 """There, stack-netd answers ``GET /HOST`` with 200 or 503; HOST is the one that was asked for."""
+
+
+def is_incompatible_proxy(service: Mapping[str, Any]) -> bool:
+    """Whether a service of ``GET /services`` is the proxy, and would misread the leader's files."""
+    spec = service["Spec"]
+    container = spec["TaskTemplate"].get("ContainerSpec") or {}
+    return spec["Name"] == SERVICE and misreads_files(container.get("Labels"))
+
+
+def misreads_files(container_labels: Mapping[str, str] | None) -> bool:
+    """Whether a proxy with these labels was configured for another version of the files."""
+    return (container_labels or {}).get(FILES_LABEL) != FILES_VERSION
