@@ -3,18 +3,19 @@
 import asyncio
 import ipaddress
 from collections.abc import Callable
-from typing import Final
+from typing import Final, TypeVar
 
 import msgspec
 
 from cluster.errors import InvalidArgument, NotLeader, Unavailable
-from cluster.model.ids import NodeId
 from cluster.model.networks.reach import Silence
 from cluster.model.nodes.node import Node, NodeState, NodeStatus
 from cluster.model.units import SECOND_NS, Timestamp
 from cluster.rpc.messages import SessionRequest
 from cluster.runtime.log import log
 from cluster.store.transaction import ClusterStore, Transaction
+
+T = TypeVar("T")
 
 DOWN_MESSAGE: Final = "heartbeat failure"
 LEFT_MESSAGE: Final = "the node has left the cluster"
@@ -112,9 +113,7 @@ def readable_note(note: str) -> str:
     return note[:_LONGEST_NOTE] if note.isprintable() else ""
 
 
-async def update_with_retries(
-    store: ClusterStore, work: Callable[[Transaction], list[NodeId]]
-) -> list[NodeId]:
+async def update_with_retries(store: ClusterStore, work: Callable[[Transaction], T]) -> T:
     """Update the store, with retries while it is too busy to accept changes."""
     while True:
         try:

@@ -197,6 +197,7 @@ class Cluster(ObjectStruct, frozen=True, kw_only=True, gc=False, tag="cluster", 
     log_retention: LogRetention = LogRetention()  # written by `cluster.features.logs`
     stored_format: int = 1  # written by `store.formats`, and never lowered
     format_reason: str = ""  # the feature that first needed it
+    reached_release: str = ""  # of all nodes; read and written by `store.reached_release`
 
     @property
     def generation(self) -> int:

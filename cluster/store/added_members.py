@@ -76,6 +76,7 @@ PASSED_OVER: Final = frozenset(
         "AuditEntry.is_of_preview",  # without it, the entry counts like any other
         "Cluster.anonymous_volumes",
         "Cluster.data_images",  # without it, images are chosen and removed as that manager does
+        "Cluster.reached_release",  # without it, the nodes' versions give it again
         "Cluster.token_debts",  # without it, a new leader lets each token begin without debt
         "Cluster.volume_exchanges",  # none is begun while a manager would drop it
         "DeployToken.issued_by",  # without it, `stack team rm` lists the token as of unknown origin

@@ -1,8 +1,8 @@
 """Decides in which format the cluster writes its log, snapshots and backups.
 
-A new cluster begins in the newest format. An upgraded one moves to a newer format when it first
-stores something that the older one lacks, and only if all managers read the newer one. It never
-moves back. `added_members` lists what each format has added, and `codec` writes the number.
+A cluster writes at least `BASE_FORMAT`. It moves to a newer format when it first stores something
+that the older one lacks, so that it can go back to the last release until then. It never moves
+back. `added_members` lists what each newer format has added, and `codec` writes the number.
 """
 
 from typing import Final
@@ -10,6 +10,7 @@ from typing import Final
 from msgspec.structs import replace
 
 from cluster.errors import FailedPrecondition, Unavailable
+from cluster.model.cluster import Cluster
 from cluster.model.networks.encryption import encrypts_all
 from cluster.model.networks.ipv6 import has_ipv6
 from cluster.model.nodes.node import Node
@@ -18,6 +19,9 @@ from cluster.store.state import ClusterState, Writer
 
 NEWEST_FORMAT: Final = 4
 """This release reads all formats from 1 up to this one."""
+
+BASE_FORMAT: Final = 4
+"""`OLDEST_RELEASE` reads this format, so `migrations` moves every cluster to it."""
 
 FORMAT_FEATURES: Final = tuple(f"format {number}" for number in range(2, NEWEST_FORMAT + 1))
 """A node reports its formats as features, since an older leader would drop a new struct member."""
@@ -30,6 +34,11 @@ def format_of(state: ClusterState) -> int:
     """Return the format that the cluster writes."""
     cluster = state.cluster
     return cluster.stored_format if cluster is not None else 1
+
+
+def with_format(cluster: Cluster, number: int, what: str = "") -> Cluster:
+    """Return the cluster with another format; `what` names a feature that needs it."""
+    return replace(cluster, stored_format=number, format_reason=what or f"data in format {number}")
 
 
 def can_use_format(state: ClusterState, number: int) -> bool:

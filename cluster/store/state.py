@@ -34,6 +34,7 @@ from cluster.store.change import Change, Deleted, StoredObject
 from cluster.store.table import Table
 from stack.engine_api.extensions import dependencies_of, routes_of
 from stack.engine_api.front_proxies import is_engine_socket
+from stack.engine_api.releases import release_of
 
 PREPARED: Final = "prepared"
 """Key of the index `load` for assigned tasks that must not run yet."""
@@ -153,6 +154,11 @@ class ClusterState(ObjectStruct, frozen=True, kw_only=True, gc=False, eq=False):
                 feature
                 for feature in (LASTING_ADDRESSES, WATCHES_PATHS)
                 if node.description and not node.supports(feature)
+            ),
+            "release": lambda node: (
+                (release_of(node.stackd_version),)
+                if node.description and not node.status.has_left
+                else ()
             ),
             "unsteady": lambda node: ("",) if node.reach.bad_paths or node.silences else (),
             "unreported": lambda node: ("",) if node.is_unreported else (),

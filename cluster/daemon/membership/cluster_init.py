@@ -32,9 +32,12 @@ from cluster.orchestrator.restored_state import begin_restored
 from cluster.rpc.join_client import fetch_root_ca, request_certificate
 from cluster.runtime.clock import Clock
 from cluster.store.audit_log import record
-from cluster.store.formats import NEWEST_FORMAT
+from cluster.store.formats import NEWEST_FORMAT, with_format
+from cluster.store.migrations import migrate
 from cluster.store.state import ClusterState
 from cluster.store.transaction import Transaction
+from stack.engine_api.releases import release_of
+from stack.version import VERSION
 
 FirstManager = tuple[Membership, NodeCredentials, ClusterState]
 """What the only manager of a cluster begins with."""
@@ -70,9 +73,9 @@ def init_cluster(
         address_pools=pools.pools,
         subnet_size=pools.subnet_size,
         data_port=pools.data_port,
-        stored_format=NEWEST_FORMAT,
-        format_reason=f"data in format {NEWEST_FORMAT}",
+        reached_release=release_of(VERSION),
     )
+    cluster = with_format(cluster, NEWEST_FORMAT)
     tx = Transaction(ClusterState(), now)
     tx.create(cluster)
     membership, credentials = _add_manager(
@@ -111,6 +114,7 @@ def restore_cluster(
     tx = Transaction(state, now)
     if state.cluster is None:
         raise InvalidArgument("the backup holds no cluster")
+    migrate(tx)
     begin_restored(tx)
     generation = next_generation(state.cluster.generation, now)
     assert tx.state.cluster is not None

@@ -8,6 +8,7 @@ from cluster.ca.root_rotation import RootRotations
 from cluster.commands.deployments.rollouts import Rollouts
 from cluster.commands.removed_stacks import RemovedStacks
 from cluster.control.controller import Reconciler
+from cluster.dispatcher.node_status import update_with_retries
 from cluster.errors import NotLeader
 from cluster.features.interface import Feature
 from cluster.orchestrator.answered_domains import AnsweredDomains
@@ -22,6 +23,8 @@ from cluster.runtime.log import log
 from cluster.runtime.task_group import TaskGroup
 from cluster.scheduler.rebalancer import Rebalancer
 from cluster.scheduler.schedule import Scheduler
+from cluster.store.migrations import migrate
+from cluster.store.reached_release import ReachedRelease
 
 Duty = Callable[[], Coroutine[Any, Any, None]]
 """Something that only the leader does; it runs until it is cancelled."""
@@ -39,6 +42,7 @@ async def run_duties(store: ReplicatedStore, duties: Callable[[], Sequence[Duty]
         await store.wait_leader()
         log.info("became leader")
         try:
+            await update_with_retries(store, migrate)
             await _run_term(store, duties())
         except* NotLeader:
             pass  # a duty noticed it first
@@ -62,6 +66,7 @@ def all_reconcilers(features: Sequence[Feature] = ()) -> tuple[Reconciler, ...]:
         RemovedStacks(),
         TaskReaper(),
         RootRotations(),
+        ReachedRelease(),
     )
 
 
