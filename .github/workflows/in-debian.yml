@@ -28,7 +28,7 @@ jobs:
       - run: apt-get update && apt-get install -y --no-install-recommends ca-certificates git
       - uses: actions/checkout@v6
         with:
-          fetch-depth: 0 # the version and the earlier releases come from the history
+          fetch-depth: 0 # the version and the last release come from the history
           persist-credentials: false
       - run: chown -R root:root . # git reads only its user's repositories
       - run: scripts/bootstrap # without its programs, scripts/check would skip tests

@@ -42,7 +42,7 @@ install_with() {
     "${pip[@]}" --require-hashes --requirement "$root/requirements.lock"
     "${pip[@]}" "$root"
 
-    rm -f "$client/stackyard" # earlier releases made it a link
+    rm -f "$client/stackyard" # or a link there would be written through
     {
         echo '#!/bin/bash'
         library_setting "$python"

@@ -87,11 +87,6 @@ def test_the_slice_protects_the_memory_of_both_units_and_the_proxy() -> None:
     assert unit("system-slice.conf")["Slice"]["MemoryMin"] == f"{total_mb}M"
 
 
-def test_the_units_are_also_at_their_path_of_the_first_release() -> None:
-    for path in UNITS:
-        assert (ROOT / "scripts/systemd" / path.name).read_text() == path.read_text()
-
-
 def test_systemd_accepts_every_option(tmp_path: Path) -> None:
     for path in UNITS:  # with a program that is there
         text = re.sub(r"(?m)^ExecStart=.*", "ExecStart=/bin/true", path.read_text())

@@ -12,9 +12,7 @@ from msgspec.structs import replace
 
 from cluster.model.ids import TaskId
 from cluster.model.messages.logs import LogLine, LogOptions
-from cluster.model.messages.usage import FEATURE
 from cluster.model.nodes.node import (
-    ANNOUNCES_RESTART,
     NETWORK_PLUGIN,
     EngineDescription,
     EnginePlugin,
@@ -38,7 +36,6 @@ class IdleExecutor:
         self._description = NodeDescription(
             hostname=hostname,
             stackd_version=VERSION,
-            features=(FEATURE, ANNOUNCES_RESTART),
             platform=Platform(architecture="x86_64", os="linux"),
             resources=Resources(nano_cpus=64_000_000_000, memory_bytes=256 * GIB),
             engine=EngineDescription(

@@ -104,9 +104,7 @@ class IdleProcesses:
 
 def start_idle(checkout: Path, *words: object) -> subprocess.Popen[str]:
     """Start a checkout's `tools.bench.idle_cluster`, and return once it is ready."""
-    is_in_tools = (checkout / "tools/bench/idle_cluster.py").exists()
-    package = "tools.bench" if is_in_tools else "tests.support"  # as up to 0.5.0
-    command = [checkout / ".venv/bin/python", "-m", f"{package}.idle_cluster", *words]
+    command = [checkout / ".venv/bin/python", "-m", "tools.bench.idle_cluster", *words]
     process = subprocess.Popen(
         list(map(str, command)),
         cwd=checkout,

@@ -74,25 +74,6 @@ PARTS = (
     Part("access", "20.10"),
 )
 
-EARLIER_NAMES = {
-    "both-engines": (
-        *("clients", "compose", "images", "manual", "monitoring", "networks", "project_files"),
-        *("services", "stacks"),
-    ),
-    "copies": ("backups",),
-    "engines": ("nodes",),
-    "entry": ("proxy",),
-    "project-data": ("databases", "migrate", "project_files"),
-    "recordings": ("clients", "manual", "monitoring"),
-    "releases": ("upgrade",),
-    "rest": (
-        *("access", "backups", "clients", "compose", "images", "monitoring", "project_files"),
-        *("services", "stacks", "volumes"),
-    ),
-    "storage": ("databases", "project_files", "volumes"),
-}
-"""Names that `scripts/test` still accepts, each with the parts that have its tests now."""
-
 
 def files_of(part: Part) -> list[str]:
     """Return a part's test files, or its selection, relative to the project's root."""

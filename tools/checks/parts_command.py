@@ -21,7 +21,7 @@ from collections.abc import Iterable, Sequence
 from concurrent.futures import FIRST_COMPLETED, Future, ThreadPoolExecutor, wait
 from threading import Lock
 
-from tools.checks.engine_parts import EARLIER_NAMES, NO_ENGINE, PARTS, Part, files_of
+from tools.checks.engine_parts import NO_ENGINE, PARTS, Part, files_of
 from tools.checks.outcome_log import WITHOUT_VARIANTS, TestRecord, read_outcomes
 from tools.checks.part_results import PartResult, Run
 from tools.checks.quick_tests import QUICK, quick_parts
@@ -145,7 +145,7 @@ def parts_named(names: Sequence[str]) -> list[Part]:
     Raises:
         ValueError: a name is unknown, or `quick` has others beside it.
     """
-    wanted = {part for name in names for part in EARLIER_NAMES.get(name, (name,))}
+    wanted = set(names)
     if unknown := wanted - set(NAMES):
         raise ValueError(
             f"no such part: {', '.join(sorted(unknown))}; there are {', '.join(NAMES)}"

@@ -10,6 +10,7 @@ from typing import NoReturn
 import pytest
 
 from tools.lab.host import ROOT
+from tools.support.packages import LAST_RELEASE
 
 REQUIRE_TOOLS = "STACKYARD_REQUIRE_TOOLS"
 """The variable that `scripts/test` sets, so that no test is skipped for a missing tool."""
@@ -31,3 +32,13 @@ def tool(name: str) -> Path:
         if done.returncode:
             missing_tool(f"{name} cannot be fetched here: {done.stderr.strip()}")
     return directory
+
+
+def released_checkout() -> Path:
+    """Return the code of the last release, with its programs in `.venv/bin`."""
+    return tool(f"stackyard-{LAST_RELEASE}")
+
+
+def released_client() -> str:
+    """Return the `stack` of the last release."""
+    return str(released_checkout() / ".venv/bin/stack")

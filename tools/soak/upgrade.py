@@ -3,7 +3,7 @@
 The client of that release sets up three hosts with systemd, the reverse proxy, PostgreSQL with
 backups, a service that mounts a SQLite file, and a preview of all that. This checkout's client then
 takes the steps of docs/reference/upgrade.md, which must restart no container of the site. After
-that, a pipeline deploys with the earlier client and token. All the while, a laptop requests both
+that, a pipeline deploys a change with the client and the token of the last release. All the while, a laptop requests both
 domains over HTTPS through each node, and writes rows over one connection. Needs root.
 """
 
@@ -28,7 +28,7 @@ from tools.lab.cluster import wait_for
 from tools.lab.ending import until_signal
 from tools.lab.host import ROOT, LabError, environment, run
 from tools.lab.lab import Lab
-from tools.lab.programs import tool
+from tools.lab.programs import released_client, tool
 from tools.lab.ssh_hosts import SshHosts
 from tools.support.packages import LAST_RELEASE, release_archive
 from tools.workloads import sqlite_notes
@@ -79,7 +79,7 @@ class Site:
         self.hosts = hosts
         self.directory = hosts.home / "shop"
         self.addresses = [hosts.lab.host(host).address for host in HOSTS]
-        self.old_client = f"{tool(f'stackyard-{LAST_RELEASE}')}/.venv/bin/stack"
+        self.old_client = released_client()
         self.token_file = hosts.home / "token"
 
     def set_up(self) -> None:

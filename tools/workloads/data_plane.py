@@ -202,7 +202,7 @@ class DataPlane:
     ) -> Container:
         """Start a container with a server in it; `where` gives an address for each network.
 
-        Without `is_linked`, it gets an interface in the ingress network, as in release 0.6.0.
+        Without `is_linked`, it gets a second interface, in the ingress network.
         """
         for net_id, address in where.items():
             self.nets[net_id].tasks[name] = TaskEndpoint(
@@ -216,7 +216,7 @@ class DataPlane:
         self.send()
         options = {net_id: self._options(name, net_id, where[net_id]) for net_id in where}
         first = next(iter(where))
-        if is_linked and self.lab.checkout == ROOT and INGRESS in where and first != INGRESS:
+        if is_linked and INGRESS in where and first != INGRESS:
             ingress = options.pop(INGRESS)
             options[first] |= {GATEWAY_OPTION: "1", INGRESS_OPTION: ingress[ADDRESS_OPTION]}
         _, *others = options

@@ -4,7 +4,6 @@ from __future__ import annotations
 
 import re
 import shutil
-import signal
 from collections.abc import Iterator
 from pathlib import Path
 
@@ -12,7 +11,7 @@ import pytest
 
 from tests.support.built_project import BuiltProject
 from tests.support.github_action import Job, run_action
-from tools.lab.cluster import HOSTS, MANAGER, Cluster, wait_for
+from tools.lab.cluster import MANAGER, Cluster, wait_for
 from tools.lab.host import ROOT, environment
 from tools.lab.programs import tool
 from tools.support.small_image import SMALL, import_small
@@ -50,14 +49,9 @@ class Pipeline:
         self._pushes = 0
         shutil.copytree(ROOT / "packaging/ci", self._action / "packaging/ci")
         (self._action / ".client").mkdir()
-        self.use_client(ROOT)
+        (self._action / ".client/stackyard").symlink_to(ROOT / ".venv/bin/stack")
         self._settings = directory / "docker"
         self._settings.mkdir()
-
-    def use_client(self, release: Path) -> None:
-        client = self._action / ".client/stackyard"
-        client.unlink(missing_ok=True)
-        client.symlink_to(release / ".venv/bin/stack")
 
     def use_buildkit(self) -> None:
         (self._settings / "cli-plugins").symlink_to(tool("buildx") / "cli-plugins")
@@ -163,30 +157,6 @@ def test_a_rebuild_that_differs_is_named_and_the_advice_keeps_the_database(
     assert "'wbe' is no enabled service with `build:`: choose among web, db" in refusal
 
 
-@VARIANT
-def test_an_older_manager_restarts_with_a_warning_and_an_older_clients_image_stays(
-    cluster: Cluster, pipeline: Pipeline
-) -> None:
-    older = tool("stackyard-8cfdb067")  # 0.6.0, whose managers cannot compare images
-    pipeline.use_buildkit()
-    try:
-        restart_manager(cluster, older)
-        pipeline.push(NEWER)
-        assert "managers of an earlier release cannot compare it" in pipeline.push(NEWER).summary
-        database = pipeline.database()
-        assert "Warnings" not in pipeline.push(NEWER, build="web").summary
-        assert pipeline.database() == database
-        assert "refused" not in cluster.stack("audit", "--stack", "pushed").stdout
-        pipeline.use_client(older)
-        pipeline.push(NEWER)
-    finally:
-        restart_manager(cluster, ROOT)
-    database = pipeline.database()
-    pipeline.use_client(ROOT)
-    assert KEPT in pipeline.push(OLDER).log
-    assert pipeline.database() == database
-
-
 def test_stack_build_and_a_plan_keep_a_service_with_data_in_its_images_volume(
     cluster: Cluster, tmp_path: Path
 ) -> None:
@@ -211,14 +181,3 @@ def test_stack_build_and_a_plan_keep_a_service_with_data_in_its_images_volume(
         project.stack("diff --build -o ../plan.json")
         assert "and stays" in project.stack("deploy --build --plan ../plan.json").stderr
     project.stack("down --volumes --yes --rmi local")
-
-
-def restart_manager(cluster: Cluster, release: Path) -> None:
-    cluster.lab.kill_stackd(MANAGER, signal.SIGTERM)
-    cluster.lab.checkout = release
-    try:
-        cluster.lab.start_stackd(MANAGER)
-    finally:
-        cluster.lab.checkout = ROOT
-    for host in HOSTS:
-        cluster.wait_for_node(host, "ready")

@@ -27,8 +27,7 @@ from cluster.network.kernel import namespaces
 from cluster.network.ports.ingress_rules import PortRule, plan_ports
 from tools.lab.client_host import ClientHost
 from tools.lab.cluster import Cluster, idle, wait_for
-from tools.lab.host import ROOT, run, running
-from tools.lab.programs import tool
+from tools.lab.host import run, running
 from tools.workloads.probe_service import PORT, both
 
 HOSTS = (1, 2)
@@ -279,23 +278,6 @@ def test_tasks_reach_machines_behind_a_bridge_of_the_host(matrix: Matrix) -> Non
         wait_for("stack-netd to see the bridge", lambda: len(matrix.reached(calls)) == len(calls))
     finally:
         lab.enter(2, "sh", "-c", "ip link delete br-lan; ip link delete to-lan")
-
-
-def test_an_upgrade_isolates_running_containers(matrix: Matrix) -> None:
-    lab, sender = matrix.cluster.lab, Party("domain", 2)
-    calls = calls_of([sender], set().union(*matrix.addresses.values()), UNPUBLISHED)
-    with matrix.cluster.unchanged("domain_app", "portless_app"):
-        try:
-            lab.kill_netd(2)
-            lab.checkout = tool("stackyard-1492e12b")
-            lab.start_netd(2)
-            wait_for("the older release to let calls in", lambda: strangers(matrix.reached(calls)))
-        finally:
-            lab.checkout = ROOT
-            lab.kill_netd(2)
-            lab.start_netd(2)
-        lab.netd(2, "GET", "/status")  # it responds when the stored view is applied
-        assert strangers(matrix.reached(calls)) == []
 
 
 def test_each_published_port_uses_the_share_of_its_stack(matrix: Matrix) -> None:

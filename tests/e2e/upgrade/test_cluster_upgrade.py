@@ -23,7 +23,7 @@ from stack.version import source_version
 from tools.lab.cluster import wait_for
 from tools.lab.host import ROOT, environment, in_parallel, run
 from tools.lab.lab import Lab
-from tools.lab.programs import tool
+from tools.lab.programs import released_client
 from tools.lab.ssh_hosts import SshHosts
 from tools.support.packages import LAST_RELEASE, release_archive
 from tools.support.small_image import SMALL, busybox_archive
@@ -32,12 +32,6 @@ from tools.workloads.probe_service import load, probe
 pytestmark = pytest.mark.timeout(1800)  # the first one sets up four hosts
 
 STACK = str(Path(sys.executable).with_name("stack"))
-OF_THE_FIRST_FORMAT = pytest.param(
-    "f05db087",
-    marks=pytest.mark.variant(
-        of="test_an_upgrade_outlives_its_leader_stops_at_a_broken_node_and_then_goes_on"
-    ),
-)
 MANAGERS, HOSTS = (1, 2, 3), (1, 2, 3, 4)
 PASSPHRASE = {"STACK_BACKUP_PASSPHRASE": "long enough"}
 CONTAINERS = "docker inspect -f '{{.Id}} {{.State.StartedAt}}' $(docker ps -aq) | sort"
@@ -65,14 +59,6 @@ services:
 volumes:
   data:
 """
-NIGHTLY = f"""
-services:
-  job:
-    image: {SMALL}
-    command: ["true"]
-    deploy: {{mode: replicated-job}}
-    x-stack: {{schedule: "0 3 * * *"}}
-"""
 DROP_IN = "/etc/systemd/system/stackd.service.d/broken.conf"
 # They close the port 8081, and let 8080 in only if they see the container's port.
 OWNERS_RULES = """
@@ -89,12 +75,11 @@ ExecStart=/bin/sh -c "echo out of order; sleep 0.2; exit 1"
 
 
 class Site:
-    """Three managers and a worker on which a release was installed by hand, and a laptop."""
+    """Three managers and a worker on which the last release was installed by hand, and a laptop."""
 
-    def __init__(self, hosts: SshHosts, release: str) -> None:
+    def __init__(self, hosts: SshHosts) -> None:
         self.hosts = hosts
-        self.release = release
-        self.old, self.new = release_archive(release), release_archive()
+        self.old, self.new = release_archive(LAST_RELEASE), release_archive()
 
     def set_up(self, unpacked: Path) -> None:
         hosts = self.hosts
@@ -204,14 +189,14 @@ class Site:
         return self.hosts.run(1, "stack service logs -t --tail 5 shop_front 2>&1", check=False)
 
 
-@pytest.fixture(scope="module", params=[LAST_RELEASE, OF_THE_FIRST_FORMAT])
-def site(request: pytest.FixtureRequest) -> Iterator[Site]:
+@pytest.fixture(scope="module")
+def site() -> Iterator[Site]:
     with (
         tempfile.TemporaryDirectory(prefix="sy-package-", dir="/var/tmp") as unpacked,
         Lab("cluster-upgrade", subnet="10.93.0.0/24") as lab,
     ):
         lab.down()  # what a run that was killed has left
-        made = Site(SshHosts(lab, with_engine=HOSTS), request.param)
+        made = Site(SshHosts(lab, with_engine=HOSTS))
         made.set_up(Path(unpacked))
         yield made
 
@@ -297,7 +282,7 @@ def test_the_client_of_the_last_release_redeploys_after_the_upgrade(site: Site) 
     file = hosts.home / "shop.yml"
 
     def old_client(*arguments: str) -> str:
-        client = f"{tool(f'stackyard-{site.release}')}/.venv/bin/stack"
+        client = released_client()
         command = ("env", "-u", "PYTHONPATH", client, "-H", "ssh://root@h1", *arguments)
         done = subprocess.run(
             hosts.argv_on_laptop(*command),
@@ -322,11 +307,10 @@ def test_the_client_of_the_last_release_redeploys_after_the_upgrade(site: Site) 
     )
     assert hosts.run(1, "stack service ps -q shop_db") == database
 
-    if site.release == LAST_RELEASE:  # the variant's release has no proxy
-        old_client("proxy", "up", "--detach", "--resolve-image", "never", "--image", SMALL)
-        assert OUTDATED in site.upgrade(site.new)
-        assert OUTDATED in hosts.run(1, "stack cluster doctor 2>&1", check=False)
-        old_client("proxy", "down", "--yes")
+    old_client("proxy", "up", "--detach", "--resolve-image", "never", "--image", SMALL)
+    assert OUTDATED in site.upgrade(site.new)
+    assert OUTDATED in hosts.run(1, "stack cluster doctor 2>&1", check=False)
+    old_client("proxy", "down", "--yes")
 
 
 @pytest.mark.variant(
@@ -340,17 +324,3 @@ def test_the_older_package_goes_back_also_on_locked_managers(site: Site) -> None
     assert len(site.having(site.old)) == len(HOSTS)
     assert len(list((site.hosts.home / "backups").iterdir())) == 2
     site.hosts.run(1, "stack cluster lock off; stack service scale shop_back=3")
-
-
-@pytest.mark.variant(
-    of="test_an_upgrade_outlives_its_leader_stops_at_a_broken_node_and_then_goes_on"
-)
-def test_there_is_no_way_back_once_a_new_feature_is_in_use(site: Site) -> None:
-    site.upgrade(site.new, "--no-backup")
-    site.hosts.path_in(1, "/root/nightly.yml").write_text(NIGHTLY)
-    site.hosts.run(1, "stack deploy -c /root/nightly.yml --resolve-image never nightly")
-    without_schedules = release_archive("f05db087")
-    [refusal] = site.upgrade(without_schedules, code=1).splitlines()
-    assert "cannot go back to" in refusal
-    if site.old == without_schedules:  # later releases begin with a newer format
-        assert "schedules" in refusal

@@ -3,8 +3,6 @@
 import pytest
 from msgspec.structs import replace
 
-from tools.lab.host import ROOT
-from tools.lab.programs import tool
 from tools.workloads.data_plane import DataPlane, eventually
 
 NXDOMAIN, NOERROR, SERVFAIL = "3", "0", "2"
@@ -148,27 +146,3 @@ def test_the_engine_resolves_names_while_the_network_process_is_down(plane: Data
     finally:
         plane.lab.start_netd(1)
     eventually(lambda: plane.dns("web.1", "web") == "0 10.50.1.200", "the new process responds")
-
-
-def test_names_resolve_in_running_tasks_after_a_downgrade_and_an_upgrade(plane: DataPlane) -> None:
-    """Release 1492e12b redirects a task's queries to itself; its rules must end with it."""
-
-    def is_redirected() -> bool:
-        return "stackyard" in plane.inside("web.1", "nft", "list", "tables").stdout
-
-    released = tool("stackyard-1492e12b")
-    plane.lab.kill_netd(1)
-    try:
-        plane.lab.checkout = released
-        plane.lab.start_netd(1)
-        plane.send()
-        eventually(is_redirected, "the older release gets the queries")
-        assert plane.dns("web.1", "web") == "0 10.50.1.200"
-    finally:
-        plane.lab.checkout = ROOT
-        plane.lab.kill_netd(1)
-        plane.lab.start_netd(1)
-    eventually(lambda: plane.dns("web.1", "web") == "0 10.50.1.200", "the new process responds")
-    assert not is_redirected()
-    visited = plane.answering("client", "tcp", plane.lab.host(1).address, 8080, 4)
-    assert visited == {"web.1": 2, "web.2": 2}

@@ -36,13 +36,6 @@ ExecStartPre=/bin/sh -c "touch /run/held; while test -e /run/held; do sleep 0.2;
 ' >/etc/systemd/system/stack-netd.service.d/held.conf
 """
 
-WITHOUT_SHARED_ADDRESSES = pytest.param(
-    "f05db087",
-    marks=pytest.mark.variant(
-        of="test_names_are_answered_between_the_old_and_the_new_network_process"
-    ),
-)
-
 ASK = "docker exec $(docker ps -q) /busybox nc back 8000 2>&1"
 
 
@@ -55,14 +48,11 @@ def host() -> Iterator[SystemdHost]:
         yield started
 
 
-@pytest.mark.parametrize("release", [LAST_RELEASE, WITHOUT_SHARED_ADDRESSES])
-def test_names_are_answered_between_the_old_and_the_new_network_process(
-    host: SystemdHost, release: str
-) -> None:
+def test_names_are_answered_between_the_old_and_the_new_network_process(host: SystemdHost) -> None:
     def ask() -> str:
         return host.run("sh", "-c", ASK, check=False).stdout
 
-    host.run("sh", "-ec", DEPLOY + HOLD_BACK, str(release_archive(release)))
+    host.run("sh", "-ec", DEPLOY + HOLD_BACK, str(release_archive(LAST_RELEASE)))
     wait_for("the first answer", lambda: ask() == "hello\n")
     # First from the release, then from this checkout.
     for options in ((), ("--log-level", "debug")):

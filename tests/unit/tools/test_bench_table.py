@@ -7,11 +7,6 @@ from tools.bench.table import BEGIN, COMMANDS, END, lines_by_benchmark, name_of,
 from tools.lab.host import ROOT
 
 EMPTY = f"Before.\n\n{BEGIN}{END}\n\nAfter.\n"
-RELEASED = """
-    commands compose consensus containers control_plane copies data_plane deploy elections failover
-    first_light footprint healing images install logs mesh moves names page redeploy run scheduler
-    side_by_side usage
-"""
 
 
 def test_new_rows_replace_only_those_of_their_benchmark_and_keep_the_order():
@@ -47,8 +42,8 @@ def test_each_row_of_the_manual_comes_from_a_benchmark_of_the_table():
     assert set(shown) <= {name_of(command) for command in COMMANDS}
 
 
-def test_the_benchmarks_of_the_table_and_of_earlier_releases_exist():
-    wanted = {*RELEASED.split(), *(command.split()[0] for command in COMMANDS)}
+def test_the_benchmarks_of_the_table_exist():
+    wanted = {command.split()[0] for command in COMMANDS}
     assert wanted - {one.name for one in (ROOT / "scripts/bench").iterdir()} == set()
 
 

@@ -35,20 +35,12 @@ def test_each_unstable_test_exists_and_has_a_reason() -> None:
         assert reason, test
 
 
-def test_all_released_names_of_parts_are_accepted() -> None:
-    released = """one-engine both-engines migrate rest networks hosts storage managers slow backups
-        previews upgrade recordings nodes data-plane releases stacks proxy project-data engines
-        copies entry quick"""
-    for name in released.split():
-        assert parts_named([name]), name
-
-
 def test_without_names_all_parts_run() -> None:
     assert parts_named([]) == list(PARTS)
 
 
-def test_named_parts_run_whole_also_by_their_earlier_names() -> None:
-    [part] = parts_named(["copies"])
+def test_named_parts_run_whole() -> None:
+    [part] = parts_named(["backups"])
     assert (part.name, part.selection) == ("backups", ())
 
 

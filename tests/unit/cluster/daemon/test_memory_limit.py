@@ -21,7 +21,7 @@ MOST_MIB = 240
 async def test_requests_of_a_deploy_token_do_not_fill_the_memory_of_a_manager(
     tmp_path: Path,
 ) -> None:
-    """`scripts/memory-trial` does more, for longer."""
+    """`scripts/soak memory` does more, for longer."""
     node_port, api_port = free_port(), free_port()
     own = str(tmp_path / "s.sock")
     async with manager(tmp_path, node_port, api_port, files=1000) as process:

@@ -1,38 +1,71 @@
-"""Backups, a domain and a cron job keep working while a cluster of 1492e12b is upgraded.
-
-The client of that release sets them up, with the commands and compose keys that it has.
-"""
+"""What the last release has set up keeps working while its nodes are upgraded one by one."""
 
 from __future__ import annotations
 
+import signal
 import threading
-from collections.abc import Collection, Iterator, Sequence
+from collections.abc import Iterator, Sequence
 from concurrent.futures import ThreadPoolExecutor
 from contextlib import contextmanager, suppress
 from pathlib import Path
-from typing import Any
 
 import pytest
 
 from cluster.features.backups.node.segments import LARGE_BYTES
 from cluster.features.backups.node.stored_backup import StoredBackup
-from stack.engine_api.proxy import SERVICE
-from tests.e2e.upgrade.earlier_releases import hosts_with, upgrade
+from stack.version import VERSION
+from tests.support.canary import chatter, listening, network, place, wait_for_echo
 from tools.lab.cluster import HOSTS, MANAGER, WORKERS, Cluster, lean, wait_for
-from tools.lab.host import environment, run
-from tools.lab.programs import tool
+from tools.lab.host import ROOT, environment, run
+from tools.lab.lab import Lab
+from tools.lab.programs import released_checkout, released_client
+from tools.lab.warm_start import WarmStarts
 from tools.soak.proxy import ON_WORKERS, get
+from tools.workloads.checkouts import Checkout, on
+from tools.workloads.deploying_machines import laptop
 from tools.workloads.proxy_lab import IMAGE, Authority, import_caddy, set_names
+from tools.workloads.sqlite_notes import add_note, notes, notes_service
 
-RELEASE = "1492e12b"
 DOMAIN = "shop.test"
 REQUEST_PAUSE_S = 0.25
 AT_ONCE = ("--resolve-image", "never", "--stable", "0")
 STAY = "trap exit TERM; sleep 100000 & wait"
 
 
-def on(host: int) -> dict[str, Any]:
-    return {"constraints": [f"node.hostname==h{host}"]}
+@pytest.fixture
+def cluster(tmp_path: Path) -> Iterator[Cluster]:
+    """A manager and two workers of the last release."""
+    with WarmStarts() as starts, Lab("upgrade", subnet="10.79.0.0/24") as lab:
+        lab.down()  # what a run that was killed has left
+        lab.checkout = released_checkout()
+        lab.up(len(HOSTS), stackd=True)
+        lab.checkout = ROOT
+        lab.warm_starts = starts
+        made = Cluster(lab, tmp_path)
+        old_stack(made, "cluster", "init", "--advertise-addr", made.address(MANAGER))
+        for host in WORKERS:
+            made.join(host)
+        assert not any(is_upgraded(made, host) for host in HOSTS)
+        yield made
+
+
+def old_stack(cluster: Cluster, *arguments: str) -> str:
+    target = f"unix://{cluster.lab.host(MANAGER).stackd_socket}"
+    return run(released_client(), "-H", target, *arguments, env=environment()).stdout
+
+
+def is_upgraded(cluster: Cluster, host: int) -> bool:
+    return cluster.node(host)["Description"]["StackdVersion"].startswith(VERSION)
+
+
+def upgrade(cluster: Cluster, host: int) -> None:
+    """Restart the daemons as `stackd install` does, but without systemd."""
+    cluster.lab.kill_stackd(host, signal.SIGTERM)
+    cluster.lab.kill_netd(host, signal.SIGTERM)
+    cluster.lab.start_netd(host)
+    cluster.lab.start_stackd(host)
+    wait_for(f"h{host} to report its release", lambda: is_upgraded(cluster, host))
+    cluster.wait_for_node(host, "ready")
 
 
 class Shop:
@@ -47,10 +80,6 @@ class Shop:
         }
 
     def set_up(self) -> None:
-        cluster = self.cluster
-        self.old_stack("cluster", "init", "--advertise-addr", cluster.address(MANAGER))
-        for host in WORKERS:
-            cluster.join(host)
         import_caddy(self.lab)
         made = run(
             "openssl", "req", "-x509", "-newkey", "ec", "-pkeyopt", "ec_paramgen_curve:P-256",
@@ -58,17 +87,18 @@ class Shop:
             "-addext", f"subjectAltName=DNS:{DOMAIN},DNS:*.{DOMAIN}",
         )  # fmt: skip
         self._certificate.write_text(made.stdout)
-        set_names(self.lab, dict.fromkeys(("old.test", "new.test"), self.cluster.address(MANAGER)))
+        set_names(self.lab, {"old.test": self.cluster.address(MANAGER)})
         self.authority = Authority(self.lab, self._certificate.with_name("authority"))
-        self.old_stack(
-            *("entry", "up", *self.authority.options, "--stable", "0"),
+        old_stack(
+            self.cluster,
+            *("proxy", "up", *self.authority.options, "--stable", "0"),
             *("--certificate", str(self._certificate), "--constraint", "node.hostname==h3"),
         )
         self.deploy(DOMAIN)
 
     def deploy(self, *domains: str) -> None:
         """Deploy with the old client, and wait until the last of the domains is served."""
-        self.old_stack("deploy", "-c", self._compose_file(domains), *AT_ONCE, "shop")
+        old_stack(self.cluster, "deploy", "-c", self._compose_file(domains), *AT_ONCE, "shop")
         wait_for(domains[-1], lambda: self.get(domains[-1]) == "hello")
 
     def _compose_file(self, domains: Sequence[str]) -> str:
@@ -89,13 +119,8 @@ class Shop:
                 "command": ["sh", "-c", STAY],
                 "volumes": [f"data{host}:/data"],
             }
-            volumes[f"data{host}"] = {"x-stack": {"copies": 2, "every": "10s"}}
+            volumes[f"data{host}"] = {"x-stack": {"backups": 2, "every": "10s"}}
         return self.cluster.compose_file({"services": services, "volumes": volumes})
-
-    def old_stack(self, *arguments: str) -> str:
-        program = str(tool(f"stackyard-{RELEASE}") / ".venv/bin/stack")
-        target = f"unix://{self.lab.host(MANAGER).stackd_socket}"
-        return run(program, "-H", target, *arguments, env=environment()).stdout
 
     def get(self, domain: str) -> str:
         """The answer of a domain, or curl's error."""
@@ -125,11 +150,8 @@ class Shop:
                 is_over.set()
         assert visits.result() == {"hello"}
 
-    def check(self, stage: str, upgraded: Collection[int] = ()) -> None:
-        """What is written now reaches both other nodes, and the job runs again.
-
-        A backup is block-wise exactly if the manager and both of its nodes are `upgraded`.
-        """
+    def check(self, stage: str) -> None:
+        """What is written now reaches both other nodes, and the job runs again."""
         earlier = {task.id for task in self.cluster.tasks("shop_job")}
         for host in WORKERS:
             volume = self._docker_dirs[host] / f"volumes/shop_data{host}/_data"
@@ -139,9 +161,7 @@ class Shop:
 
         def have_arrived() -> bool:
             for pair in list(missing):
-                is_blockwise = all(host in upgraded for host in (MANAGER, *pair))
-                backups = [one for one in self._backups(*pair) if one.is_blockwise == is_blockwise]
-                if any(has_stage(backup, stage) for backup in backups):
+                if any(has_stage(backup, stage) for backup in self._backups(*pair)):
                     missing.remove(pair)
             return not missing
 
@@ -166,7 +186,7 @@ class Shop:
 
 
 def large_file(stage: str) -> bytes:
-    """The content of a file that only upgraded nodes back up block by block."""
+    """The content of a file that is backed up block by block."""
     return stage.encode().ljust(LARGE_BYTES, b".")
 
 
@@ -175,33 +195,19 @@ def has_stage(backup: StoredBackup, stage: str) -> bool:
     with suppress(FileNotFoundError):  # the next backup has replaced it
         if (backup.tree / "stage").read_text() != stage:
             return False
-        if not backup.is_blockwise:
-            return (backup.tree / "large").read_bytes() == large_file(stage)
         [large] = backup.large_files()
         return backup.segment(large.segments[0]).read().data == large_file(stage)
     return False
-
-
-@pytest.fixture
-def shop(tmp_path: Path) -> Iterator[Shop]:
-    with hosts_with(RELEASE) as cluster:
-        made = Shop(cluster, tmp_path)
-        made.set_up()
-        yield made
 
 
 @pytest.mark.variant(
     of="test_an_upgrade_outlives_its_leader_stops_at_a_broken_node_and_then_goes_on"
 )
 def test_backups_a_domain_and_a_cron_job_keep_working_throughout_an_upgrade(
-    shop: Shop, tmp_path: Path
+    cluster: Cluster, tmp_path: Path
 ) -> None:
-    cluster = shop.cluster
-
-    def is_old(host: int) -> bool:
-        return cluster.node(host)["Description"]["StackdVersion"].endswith(f"+g{RELEASE[:7]}")
-
-    assert all(map(is_old, HOSTS))
+    shop = Shop(cluster, tmp_path)
+    shop.set_up()
     containers = shop.containers()
     with shop.visited():
         shop.check("before the upgrade")
@@ -212,11 +218,15 @@ def test_backups_a_domain_and_a_cron_job_keep_working_throughout_an_upgrade(
             (3, "after the upgrade"),
         ):
             upgrade(cluster, host)
-            wait_for(f"h{host} to report its release", lambda host=host: not is_old(host))
-            shop.check(stage, upgraded=[one for one in HOSTS if not is_old(one)])
+            shop.check(stage)
             shop.deploy(DOMAIN, f"h{host}.{DOMAIN}")  # the proxy still gets new routes
     assert shop.containers() == containers
-    upgrade_the_proxy(shop, tmp_path)
+
+    with shop.visited():  # the image, the authority and the own certificate are kept
+        cluster.stack("proxy", "up", *ON_WORKERS, *AT_ONCE)
+    assert get(cluster, shop.authority.root, "https://old.test/") == "hello 200"
+    counts = shop.authority.counts()
+    assert (counts["accounts"], counts["certificates"]) == (1, 1)
 
 
 def is_certified(cluster: Cluster, name: str) -> bool:
@@ -224,29 +234,55 @@ def is_certified(cluster: Cluster, name: str) -> bool:
     return any(one["Certificate"] for one in routes if one["Name"] == name)
 
 
-def upgrade_the_proxy(shop: Shop, directory: Path) -> None:
-    """The old proxy gets certificates but no protected domain; its successor has both."""
-    cluster, authority = shop.cluster, shop.authority
-    (directory / "users").write_text("ann:secret")
-    web = {
-        "image": IMAGE,
-        "command": ["caddy", "respond", "--listen", ":80", "hello"],
-        "secrets": ["users"],
-        "x-stack": {"http": ["new.test", {"name": f"staging.{DOMAIN}", "password": "users"}]},
-    }
-    secrets = {"users": {"file": str(directory / "users")}}
-    file = cluster.compose_file({"services": {"web": web}, "secrets": secrets})
-    assert "'stack proxy up' again" in cluster.stack("deploy", "-c", file, *AT_ONCE, "new").stderr
-    stored = ("exec", SERVICE, "sh", "-c", "cat /run/entry/storage/*/*/new.test/*.key")
-    wait_for("the leader's certificate", lambda: is_certified(cluster, "new.test"))
-    wait_for("its delivery", lambda: cluster.stack(*stored, code=None).stdout)
-    both = "https://{old,new}.test/"
-    assert get(cluster, authority.root, both) == "hello 200" * 2
-    assert shop.get(f"staging.{DOMAIN}").startswith("no service has this name")
+@pytest.mark.variant(
+    of="test_an_upgrade_outlives_its_leader_stops_at_a_broken_node_and_then_goes_on"
+)
+def test_a_network_keeps_its_encryption_and_its_addresses(cluster: Cluster) -> None:
+    def addresses() -> list[str]:
+        return [place(cluster, "sealed_web", host).address for host in HOSTS]
 
-    with shop.visited():  # the image, the authority and the own certificate are kept
-        cluster.stack("proxy", "up", *ON_WORKERS, "--resolve-image", "never", "--stable", "0")
-    assert get(cluster, authority.root, both) == "hello 200" * 2
-    assert "needs a password" in shop.get(f"staging.{DOMAIN}")
-    assert shop.get(f"ann:secret@staging.{DOMAIN}") == "hello"
-    assert (authority.counts()["accounts"], authority.counts()["certificates"]) == (1, 2)
+    for name, prefix in (("sealed", "10.61.1"), ("open", "10.61.2")):
+        networks = {"default": network(prefix, is_encrypted=name == "sealed")}
+        content = {"services": {"web": chatter(name, prefix)}, "networks": networks}
+        old_stack(cluster, "deploy", "-c", cluster.compose_file(content), *AT_ONCE, name)
+    wait_for_echo(cluster, "sealed_web", *WORKERS)
+    before = addresses()
+    with listening(cluster.lab) as heard, cluster.unchanged("sealed_web"):
+        for host in (2, MANAGER, 3):
+            upgrade(cluster, host)
+            for other in set(HOSTS) - {host}:
+                wait_for_echo(cluster, "sealed_web", host, other)
+    assert set(heard.words) == {"open"}
+    assert heard.encrypted
+    assert addresses() == before
+
+
+def test_the_name_and_the_rows_of_a_running_container_outlast_the_upgrade_and_a_power_cut(
+    cluster: Cluster,
+) -> None:
+    with laptop(cluster) as machine:
+        project = Checkout(machine, "notes")
+        services = {
+            f"app{host}": notes_service(f"./{host}.db:/srv/db.sqlite3", placement=on(host))
+            for host in WORKERS
+        }
+        project.write({f"{host}.db": "" for host in WORKERS})
+        project.describe(services)
+        project.type(f"{released_client()} deploy {' '.join(AT_ONCE)}")
+        containers = {name: project.container(name) for name in services}
+        names = {name: project.inside(name, "hostname") for name in services}
+        for name in services:
+            add_note(project, "first", name)
+        with cluster.long_heartbeats(), cluster.unchanged(*cluster.service_names()):
+            for host in HOSTS:
+                upgrade(cluster, host)
+            project.deploy()
+
+        cluster.lab.poweroff(3)
+        cluster.lab.poweron(3)
+        cluster.wait_running("notes_app3", 1, without=[containers["app3"].id])
+        project.type("stack down")
+        project.deploy()
+        for name in services:
+            assert project.inside(name, "hostname") == names[name]
+            assert notes(project, name) == {"first"}
