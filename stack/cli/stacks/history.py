@@ -32,7 +32,6 @@ from stack.deploy.data.data_rollback import (
     plan_data_rollback,
     roll_back_in_job,
 )
-from stack.deploy.data.stepwise_rollback import DataRestore, noting_way_to_finish
 from stack.deploy.data.volume_backups import noting_way_back_with_data
 from stack.deploy.events import WarningEvent
 from stack.deploy.images.image_pulls import pull_job_images
@@ -246,15 +245,11 @@ def rollback(
                 revisions = client.stack_history(stack)
                 images = {service["Image"] for one in revisions for service in one["Services"]}
                 request["RegistryAuth"] = {image: logins.encoded(image) for image in images}
-            if plan is not None:
-                request["Revision"] = plan.revision
-            if plan is not None and plan.has_job:
-                done = roll_back_in_job(client, plan, request, lease, output.show)
+            if plan is None:
+                done = _send_rollback(client, stack, request)
             else:
-                if plan is not None:
-                    DataRestore(client, plan, lease, output.show, waiting.timeout_s).run()
-                with noting_way_to_finish(plan, output.show):
-                    done = _send_rollback(client, stack, request)
+                request["Revision"] = plan.revision
+                done = roll_back_in_job(client, plan, request, lease, output.show)
         if plan is not None:
             afterwards.enter_context(past_cancelling(output.show))
         for warning in done.warnings:
@@ -298,9 +293,10 @@ def _confirmed_plan(
         if data.is_partial or data.dry_run:
             raise UsageError("--partial and --dry-run require --with-data")
         return None
-    plan = plan_data_rollback(
-        client, stack, revision, no_backup=data.no_backup, is_partial=data.is_partial
-    )
+    with if_unsupported(NotFound(HTTPStatus.NOT_FOUND, _NO_REVISIONS)):
+        plan = plan_data_rollback(
+            client, stack, revision, no_backup=data.no_backup, is_partial=data.is_partial
+        )
     for sentence in plan.consequences:
         output.show(WarningEvent(message=sentence))
     confirm(

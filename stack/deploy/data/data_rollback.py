@@ -1,7 +1,6 @@
 """Plans ``stack rollback --with-data``, and follows the leader's job that carries it out.
 
-The rollback returns to the backups that `volume_backups` has made. Clusters of earlier releases
-have no such job, and `stepwise_rollback` leads them.
+The rollback returns to the backups that `volume_backups` has made.
 """
 
 import contextlib
@@ -18,8 +17,7 @@ from stack.deploy.waiting.converge import list_ended
 from stack.deploy.waiting.task_status import has_ended
 from stack.engine.client import EngineClient
 from stack.engine.payloads import Json
-from stack.engine_api.backup_policy import CAN_KEEP, data_rollback_command
-from stack.errors import EngineError, EngineUnreachable, NotFound, StackError
+from stack.errors import EngineError, EngineUnreachable, StackError
 from stack.translate.object_names import stack_label
 
 _ABOUT_UNDO: Final = {
@@ -28,6 +26,13 @@ _ABOUT_UNDO: Final = {
     "impossible": "The present data is not backed up, so no rollback can undo this one.",
 }
 """What the user is told for each state of the backup that undoes a rollback."""
+
+_WITHOUT_JOB: Final = (
+    "the leader runs 0.7.0 and cannot do this rollback for this client, so nothing was changed:"
+    " run the command with the client of 0.7.0. An earlier rollback is unfinished, or a manager in"
+    " `stack node ls` has never been ready"
+)
+"""A leader of 0.7.0 leaves the steps to its client in these two cases."""
 
 
 class DataPlan(NamedTuple):
@@ -40,15 +45,6 @@ class DataPlan(NamedTuple):
     consequences: list[str]
     no_backup: bool  # the present data is not backed up
     is_partial: bool = False  # volumes with `before_deploy` may stay as they are
-    has_job: bool = False  # the leader does all steps
-
-    @property
-    def command(self) -> str:
-        """The command that carries the plan out."""
-        command = data_rollback_command(self.stack, self.revision)
-        if self.is_partial:
-            command += " --partial"
-        return f"{command} --no-backup" if self.no_backup else command
 
 
 def plan_data_rollback(
@@ -59,14 +55,11 @@ def plan_data_rollback(
     Raises:
         StackError: there are none that can be restored now.
     """
-    is_supported = False
-    with contextlib.suppress(NotFound):
-        is_supported = CAN_KEEP in client.volumes()
-    if not is_supported:
-        raise StackError("--with-data needs this release of stackd on the managers: upgrade them")
     answer = client.request(
         "GET", path_of(stack), {"revision": revision, "partial": 1 if is_partial else None}
     )
+    if not answer["HasJob"]:
+        raise StackError(_WITHOUT_JOB)
     undo = "impossible" if no_backup and answer["Undo"] == "needed" else answer["Undo"]
     return DataPlan(
         stack=stack,
@@ -76,7 +69,6 @@ def plan_data_rollback(
         consequences=[*answer["Consequences"], _ABOUT_UNDO[undo]],
         no_backup=undo == "impossible",
         is_partial=is_partial,
-        has_job=answer.get("HasJob", False),
     )
 
 
@@ -98,7 +90,8 @@ def roll_back_in_job(
     """Have the leader carry out a plan; `request` is that of an ordinary rollback.
 
     Raises:
-        StackError: the job has failed, or its end is unknown. The cluster leaves nothing stopped.
+        StackError: the job has failed, or its end is unknown. The cluster starts what it stopped,
+            unless an earlier rollback is unfinished.
     """
     body = {**request, "Backup": plan.backup_id, "NoBackup": plan.no_backup}
     body["Partial"] = plan.is_partial

@@ -17,7 +17,6 @@ from cluster.features.backups.leader.restores import Restores
 from cluster.features.backups.leader.rollbacks import Rollbacks
 from cluster.features.backups.leader.runs import BackupRuns
 from cluster.features.backups.leader.staging import Staging
-from cluster.features.backups.rules.data_rollbacks import Target, plan_revision
 from cluster.features.backups.rules.groups import BackupGroup
 from cluster.features.backups.rules.lost_volumes import lost_with
 from cluster.features.volumes.leader.control import VolumeControl
@@ -32,7 +31,7 @@ from cluster.model.volumes.backup_pin import Occasion
 from cluster.runtime.clock import Clock
 from cluster.store.state import ClusterState
 from cluster.store.transaction import ClusterStore
-from stack.engine_api.backup_policy import CAN_KEEP, DEFAULT_KEEP_DAYS
+from stack.engine_api.backup_policy import DEFAULT_KEEP_DAYS
 
 
 class BackupControl:
@@ -88,9 +87,7 @@ class BackupControl:
         names = tuple(name for group in groups for name in group.names)
         first_names = [group.names[0] for group in groups]
         work = partial(self._pinned_runs.run_for_revision, revision, first_names, occasion, pin_id)
-        purpose = ""
-        if occasion != "rollback":  # a rollback must find its backups under its own ID
-            purpose = f"back up {names} of {revision.id} for {token.id if token else ''}"
+        purpose = f"back up {names} of {revision.id} for {token.id if token else ''}"
         return self._volumes.start(names, work, purpose, token=token)
 
     def back_up_removed(
@@ -100,15 +97,6 @@ class BackupControl:
         work = partial(self.resting.back_up_removed, stack, names, required)
         purpose = f"back up {names} of {stack} with {required} for {token.id if token else ''}"
         return self._volumes.start(tuple(names), work, purpose, token=token)
-
-    def restore_revision(self, target: Target, token: DeployToken | None) -> str:
-        """Begin to restore the backups of a revision, whose stack a client has stopped."""
-
-        async def work(report: Report) -> None:
-            await self.restores.replace(plan_revision(self._store.view(), target), report)
-
-        purpose = f"restore {target.pin.id} for {token.id if token else ''}"
-        return self._volumes.start(tuple(target.pin.moments), work, purpose, token=token)
 
     def verify(self, name: str) -> str:
         """Begin a restore test of the newest backups of a volume."""
@@ -151,4 +139,8 @@ def _listing(
             offsite = item.get("Elsewhere")
             if offsite and offsite["Error"]:  # the error names the destination
                 offsite["Error"] = "an administrator sees why"
-    return {"Copies": shown, "KeepDays": DEFAULT_KEEP_DAYS, CAN_KEEP: True}
+    return {
+        "Copies": shown,
+        "KeepDays": DEFAULT_KEEP_DAYS,  # The client of 0.7.0 reads this.
+        "CanKeep": True,  # The client of 0.7.0 reads this.
+    }

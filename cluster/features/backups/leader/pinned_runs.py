@@ -12,7 +12,7 @@ from typing import Final
 
 from cluster.errors import ClusterError
 from cluster.features.backups.leader.runs import BackupRuns
-from cluster.features.backups.rules import data_rollbacks, deployments, pins
+from cluster.features.backups.rules import deployments, pins
 from cluster.features.backups.rules.groups import group_of, volumes_in
 from cluster.features.backups.rules.stack_runs import peers_of
 from cluster.features.volumes.leader.transfers import Report
@@ -22,19 +22,13 @@ from cluster.model.stack import StackRevision
 from cluster.model.units import SECOND_NS, Timestamp, after
 from cluster.model.volumes.backup_pin import BackupPin, Occasion
 from cluster.runtime.clock import Clock
-from cluster.store.formats import format_of
 from cluster.store.transaction import ClusterStore
 from stack.engine_api.backup_policy import DEFAULT_KEEP_S
-from stack.engine_api.phrases import NO_DOWNGRADE
 
 _LOOK_EVERY_S: Final = 5.0  # an expired pin costs only disk space meanwhile
 
 _UNFINISHED_NS: Final = 2 * 24 * 3600 * SECOND_NS
 """How long a pin lasts whose leader has not finished its backups; a dump may take a day."""
-
-_NO_DOWNGRADE: Final = (
-    f"note: the cluster now stores which backups it keeps, so it {NO_DOWNGRADE} 0.5.0"
-)
 
 
 class PinnedRuns:
@@ -47,7 +41,7 @@ class PinnedRuns:
         self._new_id = new_id
 
     async def run(self) -> None:
-        """Drop expired pins, and record successes and abandoned rollbacks, until cancelled."""
+        """Drop expired pins, and record the successes of deployments, until cancelled."""
         while True:
             state = self._store.view()
             now = self._clock.now()
@@ -56,10 +50,6 @@ class PinnedRuns:
                     await self._store.update(partial(pins.drop_pins, pin_ids=expired))
                 for pin in deployments.newly_succeeded(state, now):
                     await self._store.update(partial(pins.note_success, pin_id=pin.id))
-                for stack in state.stacks:
-                    if data_rollbacks.is_abandoned(state, stack, now):
-                        end = partial(data_rollbacks.end_if_abandoned, name=stack.name)
-                        await self._store.update(end)
             await asyncio.sleep(_LOOK_EVERY_S)
 
     async def run_manual(self, names: Sequence[str], keep_s: int | None, report: Report) -> None:
@@ -87,7 +77,6 @@ class PinnedRuns:
             return
         until = after(now, (keep_s or DEFAULT_KEEP_S) * SECOND_NS)
         pin = BackupPin(id=self._new_id(), occasion="manual", made_at=now, until=until)
-        could_go_back = format_of(self._store.view()) < pins.FORMAT
         try:
             await self._runs.run_now(names, report, partial(self._pin, pin, names))
         except ClusterError:
@@ -96,8 +85,6 @@ class PinnedRuns:
                 with contextlib.suppress(ClusterError):  # the pin expires anyway
                     await self._store.update(lambda tx: pins.drop_pins(tx, [pin.id]))
             raise
-        if could_go_back:
-            report(_NO_DOWNGRADE)
         if left_out := self._left_out(pin.id, names):
             command = " ".join(("stack backup run", *names, *left_out))
             report(f"note: the kept backup lacks {', '.join(left_out)}: `{command}` asks for all")
@@ -122,8 +109,7 @@ class PinnedRuns:
             id=pin_id, occasion=occasion, made_at=now, until=until, stack=revision.stack
         )
         try:
-            if names:
-                await self._runs.run_now(names, report, partial(self._pin, pin, names))
+            await self._runs.run_now(names, report, partial(self._pin, pin, names))
         except ClusterError:
             with contextlib.suppress(ClusterError):  # the pin expires anyway
                 await self._store.update(lambda tx: pins.drop_pins(tx, [pin_id]))

@@ -20,7 +20,7 @@ from typing import Final, NamedTuple, Protocol
 from cluster.errors import RUN_AGAIN, ClusterError, Unavailable
 from cluster.features.backups.leader.restores import Restores, WithRevision
 from cluster.features.backups.rules import data_rollbacks, rollback_stops
-from cluster.features.backups.rules.data_rollbacks import Target
+from cluster.features.backups.rules.data_rollbacks import Target, UndoState
 from cluster.features.volumes.leader import cancellation
 from cluster.features.volumes.leader.control import VolumeControl
 from cluster.features.volumes.leader.transfers import STOP_TIMEOUT_S, Report
@@ -31,6 +31,7 @@ from cluster.model.units import SECOND_NS, Timestamp
 from cluster.runtime.clock import Clock
 from cluster.runtime.log import log
 from cluster.runtime.state_waits import wait_for_state
+from cluster.store.backup_pins import data_rollback_of
 from cluster.store.state import ClusterState
 from cluster.store.transaction import ClusterStore, Transaction
 from stack.engine_api.backup_policy import data_rollback_command
@@ -60,14 +61,14 @@ class RollbackOrder(NamedTuple):
     left: StackRevision
     switch: Change
     caller: Caller
-    can_be_undone: bool
+    undo_state: UndoState
 
     @property
     def undo(self) -> str:
         """The command that undoes the rollback; "" if none does."""
-        return (
-            data_rollback_command(self.left.stack, self.left.number) if self.can_be_undone else ""
-        )
+        if self.undo_state == "impossible":
+            return ""
+        return data_rollback_command(self.left.stack, self.left.number)
 
 
 class Rollbacks:
@@ -109,9 +110,11 @@ class Rollbacks:
         """Do all steps.
 
         Raises:
-            ClusterError: as `Restores.replace`. Stopped services start again.
+            ClusterError: as `Restores.replace`. Stopped services start again, unless the stack has
+                an interrupted rollback.
         """
         stack = order.left.stack
+        needs_backup = order.undo_state == "needed"
 
         def pin_former(tx: Transaction, names: Sequence[str], stamp: Timestamp) -> None:
             data_rollbacks.pin_former_data(tx, order.left, names, stamp, self._new_id())
@@ -130,12 +133,14 @@ class Rollbacks:
                 check=partial(_check_stopped, order),
                 record=switch,
                 wait=partial(self._stop, order, report),
-                revision=WithRevision(order.undo, pin_former if order.can_be_undone else None),
+                revision=WithRevision(order.undo, pin_former if needs_backup else None),
             )
         except ClusterError:
             with contextlib.suppress(ClusterError):  # `run` tries again
                 if await self._store.update(partial(rollback_stops.give_up, name=stack)):
                     report("no data was replaced, and the services start again")
+            if data_rollbacks.interrupted_rollback(self._store.view(), stack):
+                report("the earlier rollback is still unfinished, so no service is started")
             raise
         finally:
             self._running.discard(stack)
@@ -176,6 +181,6 @@ class Rollbacks:
 def _check_stopped(order: RollbackOrder, tx: Transaction) -> None:
     """Refuse to decide if a user has deployed or started a service since the stop."""
     stack = order.left.stack
-    is_begun = rollback_stops.is_stopped_by_leader(tx.state, stack)
+    is_begun = data_rollback_of(tx.state, stack) is not None
     if not is_begun or rollback_stops.active_services(tx.state, stack):
         raise Unavailable(f"stack {stack} has changed during the rollback", RUN_AGAIN)

@@ -1,7 +1,6 @@
 """Handles requests for the backups of a stack's revisions: before a deployment, and rollbacks.
 
-A rollback with data is one job, or with earlier releases a request for each step.
-`leader.rollbacks` and `rules.data_rollbacks` describe them.
+A rollback with data is one job, which `leader.rollbacks` and `rules.data_rollbacks` describe.
 
 Deploy tokens may send all these requests, but only for volumes of their own stacks. The handlers
 read the whole state, so they check that before an error could name a volume's node or another
@@ -10,7 +9,6 @@ service.
 
 from collections.abc import Iterable
 from functools import partial
-from typing import Any
 
 from aiohttp import web
 from msgspec.structs import replace
@@ -26,21 +24,19 @@ from cluster.api.routing import Routes
 from cluster.commands.access.name_owners import OtherStacks
 from cluster.commands.access.token_scope import denied
 from cluster.commands.deployments.leases import check_lease, held_lease
-from cluster.commands.deployments.rollbacks import find_revision, roll_back_stack
+from cluster.commands.deployments.rollbacks import find_revision
 from cluster.commands.stack_revisions import has_services, record_revision
-from cluster.errors import RUN_AGAIN, ClusterError, FailedPrecondition, Unavailable
+from cluster.errors import RUN_AGAIN, FailedPrecondition, Unavailable
 from cluster.features.backups.leader.control import BackupControl
 from cluster.features.backups.leader.rollbacks import RollbackOrder
-from cluster.features.backups.rules import data_rollbacks, deployments, plans
+from cluster.features.backups.rules import data_rollbacks, deployments
 from cluster.features.backups.rules.data_rollbacks import Target
 from cluster.features.backups.rules.groups import group_of, volumes_in
 from cluster.features.volumes.routes import job_begun
-from cluster.features.volumes.rules import common_source
 from cluster.model.spec_struct import SpecStruct
 from cluster.model.stack import StackRevision
 from cluster.model.volumes.backup_pin import Occasion
 from cluster.runtime.computation import compute
-from cluster.store.backup_pins import data_rollback_of
 from cluster.store.state import ClusterState
 from cluster.store.transaction import Transaction
 
@@ -56,7 +52,7 @@ class _BackupRequest(SpecStruct, frozen=True, kw_only=True, gc=False):
 
 
 class _RollbackRequest(RollbackRequest, frozen=True, kw_only=True, gc=False):
-    """A rollback with data, or a step of one; later steps need only the lease."""
+    """A rollback with data."""
 
     backup: str = ""  # the ID in the plan that the user has confirmed
     no_backup: bool = False  # of the present data
@@ -106,23 +102,21 @@ async def plan_data_rollback(api: RequestContext, request: ApiRequest) -> web.St
             "Volumes": sorted(target.pin.moments),
             "Undo": data_rollbacks.undo_state(state, stack, target),
             "Consequences": consequences,
-            "HasJob": data_rollbacks.can_leader_do_all(state, stack, plan),
+            "HasJob": True,  # The client of 0.7.0 reads this.
         }
     )
 
 
 @ROUTES.add("POST", "/stacks/{name}/data-rollback/job", audit="stack rollback", tokens="stack")
 async def roll_back_with_data(api: RequestContext, request: ApiRequest) -> web.StreamResponse:
-    """Begin a whole rollback with data, if its plan says ``HasJob``. It outlasts its client."""
+    """Begin a rollback with data. It outlasts its client."""
     control = api.node.leading_part(BackupControl)
     store = api.store
     stack = request.parameter("name")
     wanted = await request.decoded(decode_body, _RollbackRequest)
     state = _leased_state(api, stack, wanted.lease)
     target = _confirmed_target(api, state, stack, wanted)
-    plan = data_rollbacks.plan_revision(state, target)
-    if not data_rollbacks.can_leader_do_all(state, stack, plan):
-        raise Unavailable(f"stack {stack} or its nodes have changed meanwhile", RUN_AGAIN)
+    data_rollbacks.parts_of(state, target.pin)  # refuses what cannot be restored now
     warnings: list[str] = []
 
     def switch(tx: Transaction) -> None:
@@ -131,71 +125,19 @@ async def roll_back_with_data(api: RequestContext, request: ApiRequest) -> web.S
         asked = replace(wanted, revision=target.revision.number, lease=lease.token if lease else "")
         warnings[:] = rollback_work(api, stack, asked)(tx).warnings
 
+    def record_present(tx: Transaction) -> StackRevision:
+        check_lease(tx, stack, wanted.lease)
+        return data_rollbacks.revision_to_leave(tx, stack, api.new_id)
+
     await store.rehearse(switch)
-    left = await _recorded_present(api, stack, wanted.lease)
-    order = RollbackOrder(target, left, switch, store, can_be_undone=not wanted.no_backup)
+    left = await store.update(record_present)
+    undo_state = data_rollbacks.undo_state(state, stack, target)
+    if wanted.no_backup and undo_state == "needed":
+        undo_state = "impossible"
+    order = RollbackOrder(target, left, switch, store, undo_state)
     more = {"Warnings": list(warnings), "Undo": order.undo}
     job_id = control.rollbacks.begin(order, api.caller.token)
     return await job_begun(api, job_id, target.pin.moments, None, more)
-
-
-@ROUTES.add("POST", "/stacks/{name}/data-rollback", audit="stack rollback", tokens="stack")
-async def begin_data_rollback(api: RequestContext, request: ApiRequest) -> web.StreamResponse:
-    """Check a whole rollback with data, record that it begins, and say what the client must do.
-
-    ``Stop`` are the services to stop. Those in ``Dumping`` must run until the backup is made.
-    """
-    store = api.store
-    stack = request.parameter("name")
-    wanted = await request.decoded(decode_body, _RollbackRequest)
-    state = _leased_state(api, stack, wanted.lease)
-    target = _confirmed_target(api, state, stack, wanted)
-    data_rollbacks.parts_of(state, target.pin)
-    number = target.revision.number
-    await store.rehearse(  # the last step must not be refused when the data is replaced
-        lambda tx: roll_back_stack(tx, stack, number, api.new_id, author="", lease=wanted.lease)
-    )
-    undo = data_rollbacks.undo_state(state, stack, target)
-    needs_backup = undo == "needed" and not wanted.no_backup
-    answer: dict[str, Any] = {"NeedsBackup": needs_backup, "Dumping": []}
-    if needs_backup:
-        _check_can_back_up(api, state, target)
-        answer["Dumping"] = data_rollbacks.dumping_services(state, target)
-    answer["Stop"] = [one.spec.name for one in data_rollbacks.services_to_stop(state, stack)]
-    begun = await store.update(
-        lambda tx: data_rollbacks.begin(tx, stack, target, wanted.lease, api.new_id)
-    )
-    return json_response({**answer, "FormerRevision": begun.left_revision})
-
-
-@ROUTES.add("POST", "/stacks/{name}/data-rollback/backup", audit="backup run", tokens="stack")
-async def back_up_present_data(api: RequestContext, request: ApiRequest) -> web.StreamResponse:
-    """Begin to back up the data that a rollback replaces, so that the rollback can be undone."""
-    control = api.node.leading_part(BackupControl)
-    stack = request.parameter("name")
-    wanted = await request.decoded(decode_body, _RollbackRequest)
-    state = _leased_state(api, stack, wanted.lease)
-    begun, target = data_rollbacks.begun_target(state, stack)
-    _check_own(api, state, target.pin.moments)
-    groups = deployments.groups_to_back_up(state, data_rollbacks.volumes_to_back_up(state, target))
-    left = find_revision(state, stack, begun.left_revision)
-    job_id = control.back_up_revision(left, groups, "rollback", begun.undo_pin_id, api.caller.token)
-    return await job_begun(api, job_id, volumes_in(groups), None)
-
-
-@ROUTES.add("POST", "/stacks/{name}/data-rollback/restore", audit="backup restore", tokens="stack")
-async def restore_revision_data(api: RequestContext, request: ApiRequest) -> web.StreamResponse:
-    """Begin to replace the data of a stack by the backups of the revision that it returns to."""
-    control = api.node.leading_part(BackupControl)
-    stack = request.parameter("name")
-    wanted = await request.decoded(decode_body, _RollbackRequest)
-    state = _leased_state(api, stack, wanted.lease)
-    _, target = data_rollbacks.begun_target(state, stack)
-    _check_own(api, state, target.pin.moments)
-    await api.store.update(lambda tx: data_rollbacks.note_restore(tx, stack))
-    await api.node.store().update(lambda tx: data_rollbacks.note_undo_backups(tx, stack))
-    job_id = control.restore_revision(target, api.caller.token)
-    return await job_begun(api, job_id, target.pin.moments, None)
 
 
 async def _back_up_removed(
@@ -277,20 +219,3 @@ def _check_own(api: RequestContext, state: ClusterState, names: Iterable[str]) -
         if group is not None and not all(map(others.is_own_volume, group.names)):
             what = f"back up or restore volume {name}"
             raise denied(token, what, "it is backed up with a volume outside the token's stacks")
-
-
-def _check_can_back_up(api: RequestContext, state: ClusterState, target: Target) -> None:
-    """Refuse a rollback before it stops a service, if its backup could not even begin."""
-    names = data_rollbacks.volumes_to_back_up(state, target)
-    try:
-        for group in deployments.groups_to_back_up(state, names):
-            plans.group_to_back_up(state, group.names[0], api.clock.now())
-            source = common_source(state, group.names, api.clock.now())
-            for name in group.dumps:
-                plans.dumping_task(state, group, name, source)
-    except ClusterError as error:
-        hint = "add --no-backup to roll back without a way to undo that"
-        if data_rollback_of(state, target.revision.stack) is not None:
-            hint = f"start the databases with `stack start` and run this again, or {hint}"
-        text = f"the present data cannot be backed up: {error.text}"
-        raise FailedPrecondition(text, hint) from error

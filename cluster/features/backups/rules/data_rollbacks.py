@@ -1,16 +1,11 @@
 """Plans a rollback with data: the revision, its backups, and the services that must stop.
 
-`leader.rollbacks` carries it out. If the client or one of the nodes has an earlier release, the
-client leads instead, under the stack's lease (`stack.deploy.data.stepwise_rollback`):
+`leader.rollbacks` carries it out.
 
-1. `begin` stores the intention in the stack, once nothing speaks against the whole rollback.
-2. The services stop, and their present data is backed up, so that the rollback can be undone.
-3. The backups of the revision replace the data.
-4. An ordinary rollback starts the services of the revision, and ends the intention.
-
-No service runs between steps 2 and 4, so none sees the data of another revision. After an
-interruption all steps run again, except a backup that cannot be repeated (`undo_state`). If the
-user starts the services instead, and step 3 has not begun, the leader ends the intention.
+A stored state may have an *interrupted* rollback, which a client of 0.6.0 or 0.7.0 has led step by
+step. Its services may be stopped, and its data partly restored. The next rollback with data takes
+its record over, and only the decision ends that record. So a failure starts no service on such
+data, and deployments stay refused.
 
 A *pin* keeps the backups of a revision (`pins`). A volume's *home* is the node with its data.
 """
@@ -21,7 +16,7 @@ from typing import Final, Literal, NamedTuple
 
 from msgspec.structs import replace
 
-from cluster.commands.deployments.leases import check_lease, held_lease
+from cluster.commands.deployments.leases import held_lease
 from cluster.commands.deployments.rollbacks import find_revision, was_removed
 from cluster.commands.stack_revisions import (
     has_services,
@@ -32,7 +27,6 @@ from cluster.commands.stack_revisions import (
 from cluster.errors import RUN_AGAIN, FailedPrecondition, NotFound, Unavailable
 from cluster.features.backups.rules import resting
 from cluster.features.backups.rules.deployments import (
-    groups_to_back_up,
     has_data,
     revision_pins,
     volumes_named,
@@ -43,9 +37,7 @@ from cluster.features.backups.rules.groups import (
 )
 from cluster.features.backups.rules.pins import (
     complete_pin,
-    drop_pins,
     find_pin,
-    note_success,
     pin_volumes,
 )
 from cluster.features.backups.rules.restore_plan import DataSource, OnNode, RestorePart, RestorePlan
@@ -60,18 +52,17 @@ from cluster.model.nodes.node import Node
 from cluster.model.services.cron import time_text
 from cluster.model.services.service import Service
 from cluster.model.spec_struct import Labels
-from cluster.model.stack import Stack, StackRevision
+from cluster.model.stack import StackRevision
 from cluster.model.tasks.volume_mounts import mounts_of, volumes_of_service
 from cluster.model.units import SECOND_NS, Timestamp
 from cluster.model.volumes.backup_pin import RESTING_PREFIX, BackupPin, DataRollback
 from cluster.model.volumes.mount_policy import policy_of
 from cluster.model.volumes.volume import VolumeBackup
-from cluster.store.backup_pins import data_rollback_of, has_backups, pinned_backups, pins_in
+from cluster.store.backup_pins import data_rollback_of, pinned_backups
 from cluster.store.state import ClusterState
 from cluster.store.transaction import Transaction
 from stack.engine_api.anonymous_volumes import is_anonymous
 from stack.engine_api.backup_policy import data_rollback_command
-from stack.engine_api.well_known import INTERIM_STOP_LABEL
 
 _ONE_RELEASE_NS: Final = 24 * 3600 * SECOND_NS
 """A retry within this time belongs to its first attempt. A later one may be another release."""
@@ -212,19 +203,6 @@ def _check_is_recent(target: Target, now: Timestamp) -> None:
         )
 
 
-def begun_target(state: ClusterState, stack: str) -> tuple[DataRollback, Target]:
-    """Return the unfinished rollback of a stack, and its target.
-
-    Raises:
-        Unavailable: the stack has none.
-    """
-    begun = data_rollback_of(state, stack)
-    for revision, pin in revision_pins(state, stack):
-        if begun is not None and pin.id == begun.pin_id:
-            return begun, Target(revision, pin)
-    raise Unavailable(f"stack {stack} has changed during the rollback", RUN_AGAIN)
-
-
 def plan_revision(state: ClusterState, target: Target) -> RestorePlan:
     """Plan to restore the data with which a revision of a stack has last run.
 
@@ -261,14 +239,6 @@ def parts_of(state: ClusterState, pin: BackupPin) -> list[RestorePart]:
             labels = source.backup.labels
         parts.append(RestorePart(name, _home_for(state, pin, name, labels), labels, source, moment))
     return parts
-
-
-def can_leader_do_all(state: ClusterState, stack: str, plan: RestorePlan) -> bool:
-    """Whether all nodes are new enough for that, and no client has begun to lead the rollback."""
-    begun = data_rollback_of(state, stack)
-    if begun is not None and not begun.is_of_leader:
-        return False
-    return resting.can_back_up_on(state, list(plan.targets.values()))
 
 
 def _best_copy(state: ClusterState, pin: BackupPin, name: str) -> tuple[Node, VolumeBackup]:
@@ -333,66 +303,28 @@ def consequences(state: ClusterState, stack: str, target: Target, now: Timestamp
     return sentences + about_directories(state, RestorePlan(parts).targets)
 
 
+def interrupted_rollback(state: ClusterState, stack: str) -> DataRollback | None:
+    """Return the rollback that a client has led and not finished."""
+    begun = data_rollback_of(state, stack)
+    return None if begun is None or begun.is_of_leader else begun
+
+
 def undo_state(state: ClusterState, stack: str, target: Target) -> UndoState:
     """Return whether the data that a rollback replaces still has to be backed up.
 
     Once an interrupted rollback has begun to restore, a backup would be of partly restored data.
-    That holds until a service is started or changed. Before the restore, a backup of files is
-    repeated. One with dumps is not once the rollback has stopped the databases.
+    That holds until a service is started or changed.
     """
-    begun = data_rollback_of(state, stack)
-    if begun is None:
+    begun = interrupted_rollback(state, stack)
+    if begun is None or not begun.restore_version:
         return "needed"
-    services = services_of_stack(state, stack)
-    undo = _complete_undo(state, begun, target)
-    if begun.restore_version:
-        if any(one.spec_version > begun.restore_version for one in services):
-            return "needed"
-        return "impossible" if undo is None else "made"
-    if undo is None or not _has_dumps(state, undo):
+    if any(one.spec_version > begun.restore_version for one in services_of_stack(state, stack)):
         return "needed"
-    return "made" if all(_has_stayed_down(state, one, undo) for one in services) else "needed"
-
-
-def _complete_undo(state: ClusterState, begun: DataRollback, target: Target) -> BackupPin | None:
-    """Return the pin that undoes a rollback, if it covers all data that the rollback replaces."""
     undo = find_pin(state, begun.undo_pin_id)
     if undo is None or not undo.revision_id:
-        return None
-    return undo if undo.moments.keys() >= set(volumes_to_back_up(state, target)) else None
-
-
-def _has_dumps(state: ClusterState, pin: BackupPin) -> bool:
-    """Whether the nodes have all backups of a pin, and one of them is a dump."""
-    copies = (copy for name in pin.moments for copy in pinned_backups(state, pin, name))
-    return has_backups(state, pin) and any(backup.is_dump for _, backup in copies)
-
-
-def _has_stayed_down(state: ClusterState, service: Service, undo: BackupPin) -> bool:
-    """Whether a service was down before a backup, or the rollback's stop is its last change.
-
-    A user may have started and stopped any other service, and the backup lacks what it then wrote.
-    """
-    if service.meta.updated_at <= undo.made_at:
-        return service.spec.is_stopped or _has_ended(state, service)
-    before_stop = service.lasting_spec
-    return before_stop is not service.spec and INTERIM_STOP_LABEL not in before_stop.labels
-
-
-def volumes_to_back_up(state: ClusterState, target: Target) -> list[str]:
-    """Return the volumes whose present data a rollback replaces."""
-    return [name for name in target.pin.moments if name in homes_of(state)]
-
-
-def dumping_services(state: ClusterState, target: Target) -> list[str]:
-    """Return the services that must run until the present data is backed up.
-
-    Raises:
-        FailedPrecondition: the data cannot be backed up.
-    """
-    groups = groups_to_back_up(state, volumes_to_back_up(state, target))
-    members = (group.members[name] for group in groups for name in group.dumps)
-    return sorted({member.service.spec.name for member in members})
+        return "impossible"
+    replaced = target.pin.moments.keys() & homes_of(state).keys()
+    return "made" if undo.moments.keys() >= replaced else "impossible"
 
 
 def services_to_stop(state: ClusterState, stack: str) -> list[Service]:
@@ -410,40 +342,30 @@ def _has_ended(state: ClusterState, service: Service) -> bool:
     return has_run and is_over and service.timetable is None
 
 
-def begin(tx: Transaction, stack: str, target: Target, lease: str, new_id: NewId) -> DataRollback:
-    """Store that a stack is being rolled back with its data; no watched deployment goes on.
+def revision_to_leave(tx: Transaction, stack: str, new_id: NewId) -> StackRevision:
+    """Record the present state of a stack for a rollback, and return that revision.
 
-    The revision that it leaves is recorded first, unless an interrupted rollback has done that.
+    An interrupted rollback has recorded it already, and a newer revision would end its record.
     """
-    check_lease(tx, stack, lease)
-    earlier = data_rollback_of(tx.state, stack)
-    if earlier is None:
+    if has_services(tx.state, stack) and interrupted_rollback(tx.state, stack) is None:
         record_revision(tx, stack, new_id, message="as it was found", author="")
-    found = stack_object(tx, stack, new_id)
-    if earlier is None:
-        begun = DataRollback(
-            left_revision=found.revision, pin_id=target.pin.id, undo_pin_id=new_id()
-        )
-    elif undo_state(tx.state, stack, target) == "needed":
-        begun = replace(earlier, pin_id=target.pin.id, undo_pin_id=new_id())
-    else:
-        begun = replace(earlier, pin_id=target.pin.id)
-    tx.update(replace(found, rollout=None, data_rollback=begun))
-    return begun
+    if revisions := tx.state.revisions_of(stack):
+        return revisions[-1]
+    raise Unavailable(f"stack {stack} has changed during the rollback", RUN_AGAIN)
 
 
 def begin_on_leader(tx: Transaction, left: StackRevision, target: Target, new_id: NewId) -> None:
     """Store that the leader stops a stack for a rollback; no watched deployment goes on.
 
     Raises:
-        Unavailable: the stack no longer has the revision `left`, or a client leads a rollback.
+        Unavailable: the stack no longer has the revision `left`, or has another rollback.
     """
     name = left.stack
+    is_changed = revision_to_leave(tx, name, new_id).id != left.id
     begun = DataRollback(left_revision=left.number, pin_id=target.pin.id, undo_pin_id="")
-    if has_services(tx.state, name):
-        record_revision(tx, name, new_id, message="as it was found", author="")
-    newest = [revision.id for revision in tx.state.revisions_of(name)[-1:]]
-    if newest != [left.id] or data_rollback_of(tx.state, name) not in (None, begun):
+    if interrupted := interrupted_rollback(tx.state, name):
+        begun = replace(interrupted, pin_id=target.pin.id)
+    if is_changed or data_rollback_of(tx.state, name) not in (None, interrupted, begun):
         raise Unavailable(f"stack {name} has changed during the rollback", RUN_AGAIN)
     tx.update(replace(stack_object(tx, name, new_id), rollout=None, data_rollback=begun))
 
@@ -473,65 +395,11 @@ def bar_automatic_return(tx: Transaction, stack: str) -> None:
             tx.update(replace(service, previous_spec=None))
 
 
-def note_restore(tx: Transaction, stack: str) -> None:
-    """Store that the data of an unfinished rollback may be replaced from now on.
-
-    Raises:
-        Unavailable: the stack has no such rollback.
-    """
-    begun, _ = begun_target(tx.state, stack)
-    found = tx.state.stack_by_name(stack)
-    assert found is not None, "it has a rollback"
-    tx.update(replace(found, data_rollback=replace(begun, restore_version=tx.revision)))
-
-
-def note_undo_backups(tx: Transaction, stack: str) -> None:
-    """Store that the backups from before an unfinished rollback are now the way to undo it.
-
-    This changes the cluster object, so it cannot share a deploy token's transaction.
-
-    Raises:
-        Unavailable: the stack has no such rollback.
-    """
-    begun, _ = begun_target(tx.state, stack)
-    left = find_revision(tx.state, stack, begun.left_revision)
-    for pin in pins_in(tx.state):  # each attempt of the rollback may have made one
-        if pin.occasion == "rollback" and pin.revision_id == left.id:
-            note_success(tx, pin.id)
-
-
-def is_abandoned(state: ClusterState, stack: Stack, now: Timestamp) -> bool:
-    """Whether a stack has a rollback that has replaced no data, and that the user has given up.
-
-    No client works on it, and the services that it had stopped were started or deployed again.
-    """
-    begun = stack.data_rollback
-    if begun is None or begun.is_of_leader:
-        return False
-    if begun.restore_version or held_lease(stack, now) is not None:
-        return False
-    services = services_of_stack(state, stack.name)
-    return all(service.lasting_spec is service.spec for service in services)
-
-
-def end_if_abandoned(tx: Transaction, name: str) -> None:
-    """End an abandoned rollback, and drop the pin for its undo, as there is nothing to undo."""
-    stack = tx.state.stack_by_name(name)
-    if stack is None or stack.data_rollback is None or not is_abandoned(tx.state, stack, tx.now):
-        return
-    tx.update(replace(stack, data_rollback=None))
-    undo = find_pin(tx.state, stack.data_rollback.undo_pin_id)
-    if undo is not None and undo.revision_id:  # a backup that is still running needs its pin
-        drop_pins(tx, [undo.id])
-
-
 def interrupted_findings(state: ClusterState, now: Timestamp) -> Iterator[Finding]:
     """Yield the stacks that an interrupted rollback has left stopped, or with uncertain data."""
     for stack in state.stacks:
-        begun = data_rollback_of(state, stack.name)
-        if begun is None or begun.is_of_leader:
-            continue
-        if held_lease(stack, now) is not None or is_abandoned(state, stack, now):
+        begun = interrupted_rollback(state, stack.name)
+        if begun is None or held_lease(stack, now) is not None:
             continue
         text = f"the rollback of stack {stack.name} with its data was interrupted"
         if begun.restore_version:

@@ -13,7 +13,6 @@ from cluster.features.backups.rules.data_rollbacks import services_to_stop
 from cluster.model.audit import CLUSTER_ITSELF
 from cluster.model.services.service import Service, ServiceSpec
 from cluster.store.audit_log import record
-from cluster.store.backup_pins import data_rollback_of
 from cluster.store.state import ClusterState
 from cluster.store.transaction import Transaction
 from stack.engine_api.extensions import dependencies_of
@@ -41,12 +40,6 @@ def stop_next(tx: Transaction, stack: str) -> None:
     """Stop the services that are `next_to_stop`."""
     for service in next_to_stop(tx.state, stack):
         tx.update(with_spec(tx, service, _stopped(service.spec)))
-
-
-def is_stopped_by_leader(state: ClusterState, stack: str) -> bool:
-    """Whether a leader has begun to stop a stack for a rollback, and has not decided that."""
-    begun = data_rollback_of(state, stack)
-    return begun is not None and begun.is_of_leader
 
 
 def give_up(tx: Transaction, name: str) -> bool:

@@ -8,8 +8,6 @@ from typing import Any
 
 import pytest
 
-from cluster.features.backups.leader import pinned_runs
-from stack.engine.client import EngineClient
 from tests.unit.stack.cli.command_line import Cli
 from tests.unit.stack.engine_server import Failure
 
@@ -158,17 +156,6 @@ def test_a_time_to_keep_without_a_unit_gets_a_warning(
     assert cli("backup", "run", "a", "--keep", keep) == "a: done\n"
     assert requests == [f"POST volumes/a/backup keep={seconds}"]
     assert (f"warning: --keep {keep} has no unit" in cli.err) == (keep == "7")
-
-
-@pytest.mark.parametrize("noticed", ["0.5.0", ""])
-def test_a_backup_run_has_one_note_on_downgrades(
-    cli: Cli, requests: list[str], monkeypatch: pytest.MonkeyPatch, noticed: str
-) -> None:
-    job = {"Steps": [pinned_runs._NO_DOWNGRADE], "Error": "", "IsDone": True}
-    monkeypatch.setattr(EngineClient, "volume_job", lambda *_: job)
-    monkeypatch.setattr(EngineClient, "new_oldest_release", lambda _: noticed)
-    said = cli("backup", "run", "a") + cli.err
-    assert said.count("cannot be downgraded") == 1
 
 
 def test_a_backup_run_asks_to_upgrade_an_older_leader(cli: Cli) -> None:

@@ -16,17 +16,15 @@ from cluster.commands.deployments.stacks import Deployment, WantedService, deplo
 from cluster.commands.services import drop_services
 from cluster.commands.stack_revisions import archive_if_empty, record_revision
 from cluster.errors import FailedPrecondition, NotFound
-from cluster.features.backups.rules import data_rollbacks, deployments, pins
+from cluster.features.backups.rules import data_rollbacks, deployments, pins, rollback_stops
 from cluster.features.backups.rules.retention import DAY_NS
-from cluster.model.ids import NodeId
 from cluster.model.services.container import FileTarget, SecretReference
 from cluster.model.services.secrets_configs import SecretSpec
 from cluster.model.services.timetable import Timetable
 from cluster.model.stack import KEPT_REVISIONS
 from cluster.model.tasks.task_state import TaskState
 from cluster.model.units import SECOND_NS, Timestamp
-from cluster.model.volumes.backup_pin import RESTING_PREFIX, BackupPin, Occasion
-from cluster.model.volumes.volume import VolumeBackup
+from cluster.model.volumes.backup_pin import RESTING_PREFIX, BackupPin, DataRollback, Occasion
 from cluster.store.backup_pins import data_rollback_of, pins_in
 from cluster.store.transaction import Transaction
 from stack.engine_api.well_known import INTERIM_STOP_LABEL, NAMESPACE_LABEL
@@ -103,7 +101,7 @@ class Shop:
             mode = make_service("shop_web", replicas=replicas).spec.mode
             spec = replace(service.spec, mode=mode, labels=all_labels)
             changed = replace(service, spec=spec, previous_spec=service.spec)
-            tx.update(replace(changed, spec_version=tx.revision))
+            tx.update(replace(changed, spec_version=service.spec_version + 1))
 
         self.write(work)
 
@@ -112,7 +110,6 @@ class Shop:
         self.now = Timestamp(self.now + duration_ns)
         for pin in deployments.newly_succeeded(self.state, self.now):
             self.write(partial(pins.note_success, pin_id=pin.id))
-        self.write(partial(data_rollbacks.end_if_abandoned, name="shop"))
 
     def put_other(self, image: str, replicas: int = 1, timetable: Timetable | None = None) -> None:
         """Deploy a second service, which has no task."""
@@ -126,13 +123,36 @@ class Shop:
 
         self.write(work)
 
-    def interrupt_rollback(self) -> None:
-        """Deploy a release, and roll it back until its data is backed up and it is stopped."""
+    def interrupt_rollback(self, *, has_undo: bool = True) -> None:
+        """Deploy a release, and store what a client left that had stopped it for a rollback."""
         self.deploy("new")
-        self.write(lambda tx: data_rollbacks.begin(tx, "shop", self.target(), "", self.new_id))
-        begun, _ = data_rollbacks.begun_target(self.state, "shop")
+        self._store_rollback(
+            DataRollback(left_revision=2, pin_id=self.target().pin.id, undo_pin_id="undo")
+        )
         self.scale(0, INTERIM_STOP_LABEL)
-        self.back_up("rollback", begun.undo_pin_id)
+        if has_undo:
+            self.back_up("rollback", "undo")
+
+    def restore_partly(self) -> None:
+        """Store that the interrupted rollback had begun to replace the data."""
+        begun = data_rollback_of(self.state, "shop")
+        [service] = self.state.services
+        self._store_rollback(replace(begun, restore_version=service.spec_version))
+        self.write(partial(pins.note_success, pin_id="undo"))
+
+    def _store_rollback(self, begun: DataRollback) -> None:
+        stack = replace(self.state.stack_by_name("shop"), data_rollback=begun)
+        self.write(lambda tx: tx.update(stack))
+
+    def take_over(self) -> None:
+        """Begin a rollback to revision 1, as the leader does."""
+
+        def work(tx: Transaction) -> None:
+            left = data_rollbacks.revision_to_leave(tx, "shop", self.new_id)
+            data_rollbacks.begin_on_leader(tx, left, self.target(1), self.new_id)
+            rollback_stops.stop_next(tx, "shop")
+
+        self.write(work)
 
     def findings(self) -> list[str]:
         return [one.text for one in data_rollbacks.interrupted_findings(self.state, self.now)]
@@ -203,37 +223,6 @@ def test_a_release_that_has_not_run_steadily_is_retried(shop: Shop, course: str)
     assert shop.target().revision.number == 1
 
 
-@pytest.mark.parametrize(
-    ("is_dump", "changes", "expected"),
-    [
-        (True, [(0, INTERIM_STOP_LABEL)], "made"),
-        (False, [(0, INTERIM_STOP_LABEL)], "needed"),
-        (True, [], "needed"),
-        (True, [(0, INTERIM_STOP_LABEL), (1,), (0,)], "needed"),
-        (True, [(replicas, INTERIM_STOP_LABEL) for replicas in (0, 1, 0)], "needed"),
-    ],
-    ids=["stopped", "files", "still running", "started and stopped", "scaled up and down"],
-)
-def test_a_dump_is_not_repeated_if_its_database_has_stayed_stopped(
-    shop: Shop, is_dump: bool, changes: list[tuple[Any, ...]], expected: str
-) -> None:
-    shop.deploy("new")
-    target = shop.target()
-    shop.write(lambda tx: data_rollbacks.begin(tx, "shop", target, "", shop.new_id))
-    begun, _ = data_rollbacks.begun_target(shop.state, "shop")
-    shop.back_up("rollback", begun.undo_pin_id)
-    backup = VolumeBackup(
-        volume="shop_data", id="undo", generation=1, taken_at=shop.now, is_dump=is_dump
-    )
-    shop.write(lambda tx: tx.update(replace(tx.state.node(NodeId("a")), backups=(backup,))))
-    for change in changes:
-        shop.scale(*change)
-    assert data_rollbacks.undo_state(shop.state, "shop", target) == expected
-    shop.write(lambda tx: data_rollbacks.begin(tx, "shop", target, "", shop.new_id))
-    again, _ = data_rollbacks.begun_target(shop.state, "shop")
-    assert (again.undo_pin_id == begun.undo_pin_id) == (expected == "made")
-
-
 def test_a_cron_run_during_the_backup_is_no_successful_release(shop: Shop) -> None:
     shop.put_other("cron", timetable=Timetable())
     good = shop.state.revisions_of("shop")[-1]
@@ -265,55 +254,41 @@ def test_a_service_that_is_deployed_without_replicas_prevents_no_success(shop: S
     assert shop.has_succeeded()
 
 
-@pytest.mark.parametrize("way", ["start", "the same files", "other files"])
-def test_a_rollback_ends_if_the_user_goes_on_before_its_restore(shop: Shop, way: str) -> None:
-    shop.interrupt_rollback()
-    shop.pass_time(SECOND_NS)
-    assert shop.findings(), "the service is still stopped"
-    if way == "start":
-        shop.scale(1)
-    elif way == "other files":
-        shop.set_image("fixed", TaskState.RUNNING)
-    else:
-        [web] = shop.state.services
-        same = WantedService(service_id=web.id, version=web.meta.version, spec=web.lasting_spec)
-        shop.write(lambda tx: deploy_stack(tx, "shop", Deployment(services=(same,)), shop.new_id))
-    assert not shop.findings()
-    shop.pass_time(SECOND_NS)
-    assert data_rollback_of(shop.state, "shop") is None
-    assert [pin.occasion for pin in pins_in(shop.state)] == ["deploy"], "nothing was rolled back"
-    shop.pass_time(40 * DAY_NS)
-    assert pins.expired_pins(shop.state, shop.now)
-    shop.scale(0)
-    assert not shop.findings()
-    with pytest.raises(FailedPrecondition, match="name a revision"):
-        shop.target()
-
-
-@pytest.mark.parametrize("way", ["a plain rollback", "a start after two attempts"])
+@pytest.mark.parametrize("way", ["a plain rollback", "a deployment"])
 def test_a_rollback_that_was_given_up_does_not_count_as_done(shop: Shop, way: str) -> None:
     shop.interrupt_rollback()
+    assert shop.findings()
     if way == "a plain rollback":
         shop.roll_back(2)
     else:
-        shop.write(lambda tx: data_rollbacks.begin(tx, "shop", shop.target(), "", shop.new_id))
-        shop.back_up("rollback", data_rollback_of(shop.state, "shop").undo_pin_id)
-        shop.scale(1)
-    shop.pass_time(SECOND_NS)
+        shop.set_image("good", TaskState.RUNNING)
+    assert not shop.findings()
     assert data_rollback_of(shop.state, "shop") is None
     assert shop.target().revision.number == 1
     assert shop.target(2).pin.occasion == "rollback", "its backup can still be named"
 
 
-def test_a_rollback_does_not_end_while_its_client_holds_the_lease(shop: Shop) -> None:
-    shop.deploy("new")
-    shop.write(lambda tx: data_rollbacks.begin(tx, "shop", shop.target(), "", shop.new_id))
+def test_a_rollback_is_no_finding_while_a_client_holds_the_lease(shop: Shop) -> None:
+    shop.interrupt_rollback()
     lock = partial(take_lease, name="shop", holder="", token="", seconds=60, new_id=shop.new_id)
     shop.write(lock)
-    shop.pass_time(SECOND_NS)
-    assert data_rollback_of(shop.state, "shop") is not None
+    assert not shop.findings()
     shop.pass_time(60 * SECOND_NS)
-    assert data_rollback_of(shop.state, "shop") is None
+    assert shop.findings()
+
+
+@pytest.mark.parametrize(
+    ("has_undo", "is_started", "expected"),
+    [(True, False, "made"), (False, False, "impossible"), (True, True, "needed")],
+)
+def test_partly_restored_data_is_backed_up_only_if_services_have_run_on_it(
+    shop: Shop, has_undo: bool, is_started: bool, expected: str
+) -> None:
+    shop.interrupt_rollback(has_undo=has_undo)
+    shop.restore_partly()
+    if is_started:
+        shop.scale(1)
+    assert data_rollbacks.undo_state(shop.state, "shop", shop.target()) == expected
 
 
 @pytest.mark.parametrize("is_begun_again", [False, True])
@@ -321,10 +296,11 @@ def test_a_start_on_partly_restored_data_leaves_the_decision_to_the_user(
     shop: Shop, is_begun_again: bool
 ) -> None:
     shop.interrupt_rollback()
-    shop.write(lambda tx: data_rollbacks.note_restore(tx, "shop"))
-    shop.scale(1)
+    shop.restore_partly()
+    shop.scale(2)  # no revision may record that, as a new one would end the rollback's record
     if is_begun_again:
-        shop.write(lambda tx: data_rollbacks.begin(tx, "shop", shop.target(), "", shop.new_id))
+        shop.take_over()
+        shop.write(partial(rollback_stops.give_up, name="shop"))
     shop.pass_time(20 * DAY_NS)
     [finding] = shop.findings()
     assert "partly restored" in finding
@@ -415,20 +391,14 @@ def test_an_unfinished_rollback_keeps_its_backups_and_records_no_stopped_state(s
     def stop(tx: Transaction) -> None:
         [service] = tx.state.services
         stopped = make_service("shop_web", replicas=0).spec.mode
-        spec = replace(service.spec, mode=stopped)
+        spec = replace(service.spec, mode=stopped, labels={NAMESPACE_LABEL: "shop"})
         tx.update(replace(service, spec=spec, spec_version=tx.revision))
 
-    shop.deploy("new")
+    shop.interrupt_rollback()
     target = shop.target()
-    shop.write(lambda tx: data_rollbacks.begin(tx, "shop", target, "", shop.new_id))
-    begun, _ = data_rollbacks.begun_target(shop.state, "shop")
     shop.write(stop)
-    shop.back_up("rollback", begun.undo_pin_id)
     assert data_rollbacks.undo_state(shop.state, "shop", target) == "needed", "nothing is restored"
-    cluster = shop.state.cluster
-    shop.write(lambda tx: data_rollbacks.note_restore(tx, "shop"))
-    assert shop.state.cluster == cluster, "a deploy token may not change it"
-    shop.write(lambda tx: data_rollbacks.note_undo_backups(tx, "shop"))
+    shop.restore_partly()
     assert shop.target() == target
     assert data_rollbacks.undo_state(shop.state, "shop", target) == "made"
     removal = Deployment(giving_way=("shop_web",))
@@ -453,10 +423,7 @@ def test_an_unfinished_rollback_keeps_its_backups_and_records_no_stopped_state(s
         ("POST", "/stacks/shop/backups", "blog_data"),
         ("POST", "/stacks/blog/backups", "shop_data"),
         ("GET", "/stacks/blog/data-rollback", ""),
-        ("POST", "/stacks/blog/data-rollback", ""),
         ("POST", "/stacks/blog/data-rollback/job", ""),
-        ("POST", "/stacks/blog/data-rollback/backup", ""),
-        ("POST", "/stacks/blog/data-rollback/restore", ""),
     ],
 )
 async def test_a_token_reaches_no_backup_of_another_stack(

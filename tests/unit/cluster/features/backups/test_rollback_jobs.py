@@ -23,7 +23,7 @@ from cluster.engine.delivery_records import record_beside
 from cluster.errors import ClusterError, DiskFull, FailedPrecondition
 from cluster.features.backups.leader.rollbacks import RollbackOrder
 from cluster.features.backups.restore_steps import RESTING_FEATURE, MeasureRoom
-from cluster.features.backups.rules import data_rollbacks, pins
+from cluster.features.backups.rules import data_rollbacks, pins, rollback_stops
 from cluster.features.backups.rules.restore_plan import USUAL_OPTIONS
 from cluster.features.backups.rules.undo import plan_undo
 from cluster.features.volumes.asides import asides_on, expired_asides
@@ -31,10 +31,11 @@ from cluster.features.volumes.leader.cancellation import Cancellation, of_job
 from cluster.features.volumes.node.files import room_at
 from cluster.features.volumes.node.handlers import plain
 from cluster.model.audit import CLUSTER_ITSELF
+from cluster.model.messages.diagnosis import Finding
 from cluster.model.services.service import Service, UpdateConfig
 from cluster.model.tasks.task_state import TaskState
 from cluster.model.units import Timestamp
-from cluster.model.volumes.backup_pin import BackupPin
+from cluster.model.volumes.backup_pin import BackupPin, DataRollback
 from cluster.model.volumes.room import MIN_RESERVE_BYTES
 from cluster.store.backup_pins import data_rollback_of, pins_in
 from cluster.store.formats import FORMAT_FEATURES
@@ -91,6 +92,31 @@ class Site:
         await self.deploy("V=2")
         self.file.write_text("bad")
 
+    async def interrupt_rollback(self) -> None:
+        """Store what a client left that had backed revision 2 up, and half restored revision 1."""
+        lab = self.lab
+        assert await lab.back_up() == ""
+        taken_at = max(backup.taken_at for _, backup in lab.backups())
+        left = lab.store.view().revisions_of("shop")[-1]
+
+        def work(tx: Transaction) -> None:
+            undo = BackupPin(id="undo", occasion="rollback", made_at=1, until=0, stack="shop")
+            pins.pin_volumes(tx, undo, ["data"], taken_at)
+            pins.complete_pin(tx, undo.id, left.id)
+            pins.note_success(tx, undo.id)
+            rollback_stops.stop_next(tx, "shop")
+            begun = DataRollback(
+                left_revision=2, pin_id="pin", undo_pin_id="undo", restore_version=tx.revision
+            )
+            tx.update(replace(tx.state.stack_by_name("shop"), data_rollback=begun))
+
+        await lab.store.update(work)
+        self.file.write_text("half")
+
+    @property
+    def findings(self) -> list[Finding]:
+        return list(data_rollbacks.interrupted_findings(self.lab.store.view(), Timestamp(0)))
+
     def target(self, number: int) -> data_rollbacks.Target:
         return data_rollbacks.choose_target(self.lab.store.view(), "shop", number, Timestamp(0))
 
@@ -101,7 +127,7 @@ class Site:
             lab.store.view().revisions_of("shop")[-1],
             lambda tx: roll_back_stack(tx, "shop", number, lab.new_id, author="", lease=""),
             GuardedStore(lab.store, CLUSTER_ITSELF, "stack rollback", None, None),
-            can_be_undone=True,
+            data_rollbacks.undo_state(lab.store.view(), "shop", self.target(number)),
         )
         await lab.control.rollbacks.roll_back(order, report)
 
@@ -229,6 +255,37 @@ async def test_the_next_leader_starts_what_a_dead_one_has_stopped(site: Site) ->
     assert site.state == ("stopped", "bad")
     async with beside(site.lab.control.rollbacks.run()):
         await until(lambda: site.state == ("V=2", "bad"))
+
+
+async def test_the_leader_finishes_a_rollback_that_a_client_has_left(site: Site) -> None:
+    await site.release()
+    await site.interrupt_rollback()
+    [finding] = site.findings
+    assert "finish it with `stack rollback shop --with-data`" in finding.remedy
+    await site.roll_back(site.target(0).revision.number)
+    assert site.state == ("V=1", "good")
+    assert not site.findings
+    await site.roll_back(2)
+    assert site.state == ("V=2", "bad"), "the undo must not have the partly restored data"
+
+
+async def test_a_failed_attempt_starts_nothing_on_partly_restored_data(site: Site) -> None:
+    job = Cancellation()
+
+    def interrupt(text: str) -> None:
+        site.lab.said.append(text)
+        if text.startswith("replacing"):
+            job.request()
+
+    await site.release()
+    await site.interrupt_rollback()
+    of_job.set(job)
+    with pytest.raises(FailedPrecondition):
+        await site.roll_back(1, interrupt)
+    assert "still unfinished" in site.lab.said[-1]
+    assert site.state == ("stopped", "half")
+    [finding] = site.findings
+    assert "partly restored" in finding.text
 
 
 @pytest.mark.parametrize("is_retried", [False, True])
