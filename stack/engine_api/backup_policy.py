@@ -12,14 +12,10 @@ import msgspec
 BACKUPS_LABEL: Final = "com.stackyard.copies"
 
 KEEP_LABEL: Final = "com.stackyard.keep-days"
-"""Holds `keep_days`, which must not be in the policy's own label.
-
-A node of an earlier release ignores a policy with an unknown member. It would then run a container
-without the lease, the expiring permission to run on which failover relies.
-"""
+"""Holds `keep_days`, which stored services have apart from the policy's own label."""
 
 BEFORE_DEPLOY_LABEL: Final = "com.stackyard.before-deploy"
-"""Is set for `before_deploy`, which has a label of its own for the same reason."""
+"""Is set for `before_deploy`, which is not in the policy's own label either."""
 
 DEFAULTS_LABEL: Final = "com.stackyard.volume-defaults"
 """On a service: the whole policy of its stack, for anonymous volumes, which no spec names."""
@@ -68,7 +64,7 @@ FORMER_KEYS: Final = {
     "verify": "prove",
     "verify_at": "prove_at",
 }
-"""The older spellings of compose keys. They stay valid, and the label keeps them."""
+"""The names of some compose keys in the stored label; a compose file may not use these."""
 
 
 class BackupPolicy(

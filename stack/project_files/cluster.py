@@ -45,7 +45,6 @@ class Cluster(Protocol):
         Returns None if no node has the volume, or if the deploy token may not ask.
 
         Raises:
-            CannotCompare: its node or the leader is too old.
             NodeAway: its node does not answer.
         """
         ...

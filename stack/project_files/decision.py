@@ -21,8 +21,6 @@ import posixpath
 from collections import Counter
 from typing import Final
 
-from msgspec.structs import replace
-
 from stack.compose.tree import fail
 from stack.engine_api.host_paths import is_within
 from stack.engine_api.project_files import MOST_BYTES, Entry
@@ -32,7 +30,7 @@ from stack.project_files.content import LARGE_READ_ONLY, READ_ONLY, WRITABLE
 from stack.project_files.deliveries import plan_deliveries
 from stack.project_files.facts import Node
 from stack.project_files.ignored_files import check_read_only
-from stack.project_files.layout import IF_ON_HOSTS, InVolume, Layout, OnHost, in_format_1, some
+from stack.project_files.layout import IF_ON_HOSTS, InVolume, Layout, OnHost, some
 from stack.project_files.line_ends import say_broken_scripts
 from stack.project_files.mounting import archive_bytes
 from stack.project_files.recorded import keep_recorded
@@ -266,19 +264,14 @@ def _place_read_only(layout: Layout, use: Use) -> None:
     layout.say_left_out(use, content)
     say_broken_scripts(layout, use, content)
     entries = content.entries or (Entry(layout.relative(local), "", "directory"),)
-    if layout.facts.archive_format < 2:
-        entries = tuple(replace(in_format_1(one), is_private=False) for one in entries)
     layout.sent[local] = entries
 
 
 def _place_large(layout: Layout, local: str) -> None:
-    """Give a large read-only path a volume on each node, or a single volume if it is huge.
-
-    It also gets a single volume if some nodes cannot read archives of format 2.
-    """
+    """Give a large read-only path a volume on each node, or a single volume if it is huge."""
     path = layout.relative(local)
     is_file = layout.disk.kind(local) == "file"
-    if layout.facts.archive_format >= 2 and not layout.read(local, LARGE_READ_ONLY).is_large:
+    if not layout.read(local, LARGE_READ_ONLY).is_large:
         layout.data[local] = layout.copy_for(path, is_file=is_file)
     else:
         held = layout.volume_for(path, is_file=is_file)
@@ -291,7 +284,7 @@ def _make_room(layout: Layout) -> None:
     Deliveries get the room that is left. They do not count here, because they are sent only when
     they have changed, and a read-only path must stay what it is from one deployment to the next.
     """
-    if not layout.sent or layout.facts.archive_format < 2:
+    if not layout.sent:
         return
     sizes = {
         local: sum(len(one.content) + len(one.path) for one in entries)

@@ -32,7 +32,7 @@ from stack.engine_api.project_files import (
     Overwrite,
     pack_archive,
 )
-from stack.project_files.cluster import CannotCompare, NodeAway
+from stack.project_files.cluster import NodeAway
 from stack.project_files.content import LARGE, LARGE_READ_ONLY, WRITABLE, Content, Limits
 from stack.project_files.facts import Fill
 from stack.project_files.ignored_files import check_read_only, check_removed
@@ -40,7 +40,6 @@ from stack.project_files.layout import (
     Delivery,
     InVolume,
     Layout,
-    in_format_1,
     some,
     without_content,
 )
@@ -114,10 +113,7 @@ class _Plan:
             content = self._as_committed()
         else:
             content = self._only_source() if self._is_beside_data else self._deliverable()
-        entries = layout.with_mount_points(self._local, content.entries)
-        if layout.facts.archive_format < 2:
-            return tuple(in_format_1(one) for one in entries)
-        return entries
+        return layout.with_mount_points(self._local, content.entries)
 
     def _is_data_file(self) -> bool:
         """Whether the path is a single file with containers' data, which the volume takes over.
@@ -232,11 +228,7 @@ class _Plan:
     def _read_with(self, small: Limits, large: Limits) -> Content:
         """Read the path within the `small` limits, and again within the `large` ones if needed."""
         content = self._layout.read(self._local, small)
-        if (
-            content.is_large
-            and not (content.problem or content.is_database)
-            and self._layout.facts.archive_format >= 2
-        ):
+        if content.is_large and not (content.problem or content.is_database):
             return self._layout.read(self._local, large)
         return content
 
@@ -288,8 +280,6 @@ class _Plan:
 
     def deliver(self, parts: _Parts, services: Sequence[str]) -> None:
         """Record in the layout which archive the services that mount these parts get, if any."""
-        if self._layout.facts.archive_format < 2:
-            parts = ()
         entries = tuple(one for one in self._entries if _is_seen(one.path, parts))
         overwrite = self._overwrite
         if overwrite and not any(_is_seen(one, parts) for one in overwrite.paths):
@@ -330,12 +320,7 @@ class _Plan:
         is_same = bool(running) and all(self._has_same_bytes(one, archive) for one in running)
         if is_same and not (self._known and self._known.has_data):
             return running, None
-        try:
-            comparison = self._compare(archive)
-        except CannotCompare:
-            if not is_same:
-                self._say_too_old()
-            return running, None
+        comparison = self._compare(archive)
         if is_same:
             return running, None
         archive = _bound_to(archive, comparison)
@@ -352,7 +337,7 @@ class _Plan:
     def _check_copy(self, archive: Archive) -> None:
         """Ask a node with a copy of a large read-only path which ignored files it would lose."""
         listed = replace(archive, entries=tuple(map(without_content, archive.entries)))
-        with contextlib.suppress(CannotCompare, NodeAway):
+        with contextlib.suppress(NodeAway):
             if found := self._layout.cluster.compare(self._held.name, self._path, listed):
                 check_read_only(self._layout, self._use, self._local, found.removed, self._entries)
 
@@ -366,10 +351,10 @@ class _Plan:
             return True
         if fill.secret in self._layout.facts.arriving:
             return False  # its archive may yet change the files that were compared
-        is_of_0_4_0 = digest is None
-        # Earlier releases have left the changed files of an unused directory out of the digest.
+        has_no_digest = digest is None  # a secret that 0.4.0 has stored
+        # A stored digest may lack the changed files of an unused directory.
         may_lack_files = self._is_unused and comparison.content == "written"
-        may_differ = is_of_0_4_0 or may_lack_files or bool(comparison.withheld)
+        may_differ = has_no_digest or may_lack_files or bool(comparison.withheld)
         return may_differ and _changes_nothing(comparison)
 
     def _is_needless(self, archive: Archive, comparison: Comparison) -> bool:
@@ -406,8 +391,7 @@ class _Plan:
         layout = self._layout
         if not any(one.stored for one in archive.entries):
             content = pack_archive(archive)
-            can_store = layout.facts.archive_format >= 2 and bool(archive.entries)
-            if len(content) <= layout.room_bytes or not can_store:
+            if len(content) <= layout.room_bytes or not archive.entries:
                 layout.room_bytes -= len(content)
                 return Delivery(key, content, labels)
             archive = replace(archive, entries=tuple(map(without_content, archive.entries)))
@@ -541,14 +525,6 @@ class _Plan:
             self._layout.say("note", self._use, text, instead, news=not is_mounted)
         else:
             self._layout.say("warning", self._use, text, instead, harmless=has_data)
-
-    def _say_too_old(self) -> None:
-        text = (
-            f"changes in {self._layout.shown(self._local)} will not arrive, as the cluster has an"
-            " older release, which would mix them with what containers have written"
-        )
-        self._layout.say("warning", self._use, text, "run `stack cluster upgrade`")
-        self._layout.withheld[self._held.name] = (self._layout.shown(self._local),)
 
     def _shown(self, paths: Iterable[str]) -> list[str]:
         """Return paths in the volume as users write them."""

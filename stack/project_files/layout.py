@@ -291,7 +291,7 @@ class Layout:
         return self.facts.volumes.get(held.name)
 
     def keeps_bind(self, use: Use) -> bool:
-        """Whether a running service keeps a read-only bind mount from an early release."""
+        """Whether a running service has a path as a read-only bind mount, and keeps that."""
         if use.path.is_on_hosts is not None or self.choices.take_over:
             return False
         binds = (one for one in self.facts.binds if one.service == use.service.name)
@@ -368,11 +368,6 @@ def in_few_lines(notes: Sequence[Note]) -> list[Note]:
             text = f"{paths} {note.kind}, which `stack status` lists with their owners"
             merged.append(note._replace(text=text))
     return merged
-
-
-def in_format_1(entry: Entry) -> Entry:
-    """Return an entry without what nodes of 0.4.0 cannot read."""
-    return msgspec.structs.replace(entry, origin="", mode=None, owner=None, is_deployers=False)
 
 
 def without_content(entry: Entry) -> Entry:

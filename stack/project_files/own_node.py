@@ -14,7 +14,7 @@ from msgspec.structs import replace
 from stack.engine_api.host_paths import may_hold_data, overlap
 from stack.engine_api.project_files import Archive
 from stack.project_files import two_places
-from stack.project_files.cluster import CannotCompare, NodeAway
+from stack.project_files.cluster import NodeAway
 from stack.project_files.content import LARGE, WRITABLE, Content
 from stack.project_files.facts import Node
 from stack.project_files.layout import InVolume, Layout, OnHost, Taken, some
@@ -116,7 +116,7 @@ def is_as_given(layout: Layout, local: str, held: InVolume) -> bool:
     archive = Archive(entries=entries)
     try:
         found = layout.cluster.compare(held.name, layout.relative(local), archive)
-    except (CannotCompare, NodeAway):
+    except NodeAway:
         return False
     if found is None or found.content != "given" or not entries:
         return False

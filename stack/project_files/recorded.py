@@ -1,7 +1,7 @@
 """Keeps the paths of a project on the data that the cluster has recorded for them.
 
-The data is in a volume, or in a bind mount that an earlier release has made. A bind mount stays
-until the user asks for a volume. That volume then takes the directory over: it uses it in place.
+The data is in a volume, or in a bind mount, which 0.4.0 stored for a relative path. A bind mount
+stays until the user asks for a volume. That volume then takes the directory over, in place.
 
 `local` is an absolute path on this machine, and `held` the volume that stands for it. A path
 "travels" if its files are sent read-only in a secret.

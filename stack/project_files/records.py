@@ -2,8 +2,7 @@
 
 The table records whether each mounted path of a stack is read-only files, a volume or a bind mount.
 A volume is named after its path, so missing records can be derived from the cluster's volumes. That
-is needed after ``stack run``, after a client of an earlier release, and after a deployment that
-ended before it wrote the table.
+is needed after ``stack run``, and after a deployment that ended before it wrote the table.
 """
 
 from collections.abc import Iterator
@@ -12,8 +11,8 @@ from msgspec.structs import replace
 
 from stack.engine_api.host_paths import is_within
 from stack.engine_api.path_records import PathRecord
+from stack.project_files.bind_matching import bind_record, former_binds
 from stack.project_files.layout import InVolume, Layout, OnHost
-from stack.project_files.legacy_binds import bind_record, former_binds
 
 
 def read_records(layout: Layout) -> dict[str, PathRecord]:
@@ -73,10 +72,10 @@ def _updated_record(before: PathRecord, held: OnHost | InVolume | None) -> PathR
 
 
 def _held_binds(layout: Layout) -> Iterator[PathRecord]:
-    """Yield records for the bind mounts that a client of 0.4.0 has made without recording them.
+    """Yield records for the bind mounts that a client of 0.4.0 has stored without records.
 
     Such a mount is tied to a node by a label, and its target is one at which the project mounts a
-    path now.
+    path now. Without a record, the service would begin with an empty volume.
     """
     if layout.facts.records is None:
         return

@@ -595,6 +595,14 @@ def test_a_laptop_converts_bind_mounts_in_place(shop: Shop, keys: dict[str, Any]
     assert shop.files(DATA) == {"rows": "3", "more": "2"}
 
 
+def test_a_bind_mount_that_the_table_lacks_keeps_its_data(shop: Shop) -> None:
+    shop.deploy(web=["./logs:/logs"])
+    shop.deploy_as_0_4_0("db", "h3", "./data:/data")
+    shop.move("laptop")
+    assert "./data stays " in shop.deploy(db=["./data:/data"])
+    assert (shop.mounts("db"), shop.nodes("db")) == ({"/data": "/first/data"}, {"h3"})
+
+
 def test_adding_ro_to_a_bound_file_lets_it_travel(shop: Shop) -> None:
     shop.write({"nginx.conf": "n"})
     shop.deploy_as_0_4_0("web", "h3", "./nginx.conf:/n")

@@ -132,7 +132,7 @@ def _paths_of(service: str, paths: list[OwnedPath]) -> dict[str, object]:
 
 
 def _domains(client: EngineClient, services: set[str]) -> Iterator[str]:
-    with suppress(EngineError):  # Docker Swarm and the first releases have no reverse proxy
+    with suppress(EngineError):  # Docker Swarm has no reverse proxy
         proxy = client.proxy()
         for route in (one for one in proxy["Routes"] if one["Service"] in services):
             if not proxy["Nodes"]:

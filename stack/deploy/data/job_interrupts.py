@@ -12,7 +12,6 @@ from urllib.parse import quote
 
 from stack.deploy.poller import Poller
 from stack.engine.client import EngineClient
-from stack.engine_api.docker_phrases import PAGE_NOT_FOUND
 from stack.errors import EngineUnreachable, NotFound, StackError
 
 _WINDING_UP_S: Final = 30.0
@@ -59,8 +58,6 @@ def _cancel(client: EngineClient, job_id: str) -> Outcome:
     try:
         job = client.request("POST", f"/stackyard/volume-jobs/{quote(job_id, safe='')}/cancel")
     except StackError as error:
-        if PAGE_NOT_FOUND in str(error):
-            return Outcome(f"it goes on, as older managers cannot cancel it: {_LOOK}")
         reason = "the leader has changed" if isinstance(error, NotFound) else error
         return Outcome(f"it could not be cancelled ({reason}): {_LOOK}")
     if not job["IsDecided"]:

@@ -25,7 +25,7 @@ _FORBIDDEN = 403
 
 
 def record_former_paths(client: EngineClient, wanted: StackSpec) -> None:
-    """Store what the migration of an earlier release's stack has found, before anything changes."""
+    """Store the paths of a stack that is not in the table yet, before anything changes."""
     table = wanted.path_table
     if table is not None and table.stored is None and table.before:
         _store(client, wanted.name, table.before)
@@ -59,7 +59,7 @@ def take_over(client: EngineClient, wanted: StackSpec, lease_token: str) -> Iter
         with _explained(takeover):
             body = _request(wanted, takeover) | {"Lease": lease_token}
             answer = client.request("POST", _route(takeover), body=body)
-        for aside in answer.get("SetAside") or ():
+        for aside in answer["SetAside"]:
             kept_as = f"{aside['Name']} on {aside['Node']}"
             yield f"the former data of {takeover.volume} is kept as {kept_as}"
 

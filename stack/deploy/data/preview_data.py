@@ -14,8 +14,7 @@ from stack.deploy.lease import StackLease
 from stack.deploy.planning.plan import Step, make_plan
 from stack.deploy.planning.stack_reader import read_stack
 from stack.engine.client import EngineClient
-from stack.engine_api.docker_phrases import PAGE_NOT_FOUND
-from stack.errors import NotFound, StackError
+from stack.errors import StackError
 from stack.translate.stack_spec import StackSpec
 
 
@@ -58,12 +57,7 @@ def try_copy(client: EngineClient, wanted: StackSpec, source: str) -> list[str]:
     observed = read_stack(client, wanted, is_dry=True, beside_compose=True)
     steps = make_plan(wanted, observed, prune=False)
     body = deployment_request(steps, {}) | named_services(wanted, prune=False)
-    try:
-        tried = client.request("POST", f"{_path(name, source)}/try", body=body)
-    except NotFound as error:
-        if PAGE_NOT_FOUND not in str(error):
-            raise
-        return [f"the backups of {source} were not checked, as that needs a newer stackd"]
+    tried = client.request("POST", f"{_path(name, source)}/try", body=body)
     if not tried["Volumes"]:
         return [_kept_data(name, source, tried["KeepsDataFrom"]).message]
     volumes = ", ".join(tried["Volumes"])

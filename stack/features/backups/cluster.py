@@ -83,13 +83,7 @@ def write_backup(
 )
 @offsite.passphrase_option
 @offsite.credential_options
-@click.option(
-    "--snapshot",
-    "--generation",
-    default="",
-    metavar="ID",
-    help="With --from: the snapshot to use. Default: the newest.",
-)
+@text_option("--snapshot ID", "With --from: the snapshot to use. Default: the newest.")
 @click.option(
     "--keep-root",
     is_flag=True,
@@ -141,8 +135,6 @@ def restore(  # noqa: PLR0913 - one for each option
     client.is_pinned = True
     passphrase = offsite.read_passphrase(passphrase_file)
     request: Json = {"Passphrase": passphrase, **node}
-    if not node["DataPathAddr"]:
-        del request["DataPathAddr"]  # unknown to earlier releases
     if keep_root:
         request["KeepRoot"] = True
     if source:

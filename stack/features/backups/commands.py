@@ -13,14 +13,14 @@ from urllib.parse import quote
 
 import click
 
-from stack.console.command_context import if_unsupported, pass_client, print_warnings
+from stack.console.command_context import pass_client, print_warnings
 from stack.console.confirmation import confirm, yes_option
 from stack.console.duration_type import read_lifetime
 from stack.console.output.tables import Listing, list_options
 from stack.console.terminal import say
 from stack.console.volume_jobs import follow_job
 from stack.engine.client import EngineClient
-from stack.engine_api.backup_policy import CAN_KEEP, LONGEST_KEEP_S, RATE_LABEL, rate_of
+from stack.engine_api.backup_policy import LONGEST_KEEP_S, RATE_LABEL, rate_of
 from stack.errors import NotFound, StackError, UsageError
 from stack.features.backups.cluster import cluster
 from stack.features.backups.offsite import offsite
@@ -60,7 +60,7 @@ def ls(client: EngineClient, names: tuple[str, ...], *, listing: Listing) -> Non
     of them, with their IDs.
     """
     answer = client.volumes()
-    listed = [one for one in answer.get("Copies", ()) if not names or one["Name"] in names]
+    listed = [one for one in answer["Copies"] if not names or one["Name"] in names]
     if unknown := sorted(set(names) - {one["Name"] for one in listed}):
         raise NotFound(
             HTTPStatus.NOT_FOUND, f"volume {unknown[0]} has no backups: see 'stack backup ls'"
@@ -98,24 +98,15 @@ def run(client: EngineClient, names: tuple[str, ...], *, keep_s: float | None) -
 
 def run_backups(client: EngineClient, names: Sequence[str], *, keep_s: float | None) -> None:
     """Back up volumes to other nodes, and print the steps; `keep_s` is None for the default."""
-    too_old = "this cluster cannot start a backup run by hand: upgrade stackd on the managers"
-    with if_unsupported(StackError(too_old)):
-        can_keep = CAN_KEEP in client.volumes()
-    cannot_keep = "the managers cannot keep a backup until you upgrade stackd there"
-    if keep_s and not can_keep:
-        raise StackError(f"--keep: {cannot_keep}")
-    query = {"keep": None if keep_s is None else str(math.ceil(keep_s))}
-    waiting = list(dict.fromkeys(names))
-    while waiting:  # older managers take one volume at a time
-        name, *others = waiting
-        query["with"] = ",".join(others) or None
-        path = f"/stackyard/volumes/{quote(name, safe='')}/backup"
-        with if_unsupported(StackError(too_old)):
-            job = client.request("POST", path, query)
-        follow_job(client, name, job["ID"])
-        waiting = [other for other in others if other not in job.get("Volumes", ())]
-    if keep_s is None and not can_keep:
-        print_warnings([f"the next backup may replace this one, as {cannot_keep}"])
+    if not names:
+        return
+    name, *others = dict.fromkeys(names)
+    query = {
+        "keep": None if keep_s is None else str(math.ceil(keep_s)),
+        "with": ",".join(others) or None,
+    }
+    job = client.request("POST", f"/stackyard/volumes/{quote(name, safe='')}/backup", query)
+    follow_job(client, name, job["ID"])
 
 
 @backup.command("verify")
@@ -131,19 +122,14 @@ def verify(client: EngineClient, name: str, *, is_offsite: bool) -> None:
     backups. Then it starts the service on a clone of the newest backup, without a network, and
     waits until it is healthy. The exit code is 1 if the test fails.
     """
-    with if_unsupported(
-        StackError("this cluster has no such test: upgrade stackd on the managers")
-    ):
-        job_id = client.start_volume_job(name, "verify-offsite" if is_offsite else "prove")
+    job_id = client.start_volume_job(name, "verify-offsite" if is_offsite else "prove")
     follow_job(client, name, job_id)
 
 
 def _remove_one(client: EngineClient, name: str, backup_id: str) -> list[str]:
     """Remove a backup, and return the nodes that had it."""
     path = f"/stackyard/volumes/{quote(name, safe='')}/backups/{quote(backup_id)}"
-    too_old = "this cluster keeps no older backups: upgrade stackd on the managers"
-    with if_unsupported(StackError(too_old)):
-        return list(client.request("DELETE", path)["Nodes"])
+    return list(client.request("DELETE", path)["Nodes"])
 
 
 @backup.command("rm")
@@ -161,15 +147,15 @@ def rm(
     """
     if backup_id and (stale or len(names) > 1):
         raise UsageError("--id names one backup: give one volume, and leave out --stale")
-    remove_backups(client, names, only_stale=stale, yes=yes, backup_id=backup_id)
+    _remove_backups(client, names, only_stale=stale, yes=yes, backup_id=backup_id)
 
 
-def remove_backups(
-    client: EngineClient, names: Sequence[str], *, only_stale: bool, yes: bool, backup_id: str = ""
+def _remove_backups(
+    client: EngineClient, names: Sequence[str], *, only_stale: bool, yes: bool, backup_id: str
 ) -> None:
     """Remove as many backups of volumes as possible, and fail if some are left."""
     answer = client.volumes()
-    backups_of = {copies["Name"]: all_backups(copies) for copies in answer.get("Copies", ())}
+    backups_of = {copies["Name"]: all_backups(copies) for copies in answer["Copies"]}
     with_data = {
         volume["Name"]
         for volume in answer["Volumes"]
@@ -184,9 +170,7 @@ def remove_backups(
 
     descriptions = {}
     for name in names:
-        chosen = [
-            one for one in backups_of.get(name, ()) if one.get("ID", "").startswith(backup_id)
-        ]
+        chosen = [one for one in backups_of.get(name, ()) if one["ID"].startswith(backup_id)]
         if only_stale:
             chosen = [one for one in chosen if not (one["IsRenewed"] or one.get("KeptUntil"))]
         if not chosen:

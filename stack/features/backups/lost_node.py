@@ -8,7 +8,6 @@ from collections.abc import Sequence
 from typing import NamedTuple
 from urllib.parse import quote
 
-from stack.console.command_context import if_unsupported
 from stack.console.terminal import one_line, say
 from stack.console.volume_jobs import data_job, print_steps
 from stack.deploy.poller import Poller
@@ -37,7 +36,7 @@ def choose_sources(client: EngineClient, listed: Json, node_id: str) -> dict[str
     """Return a source for each volume of a dead node that has one: a node, or else off-site."""
     lost = volumes_at_home(listed, node_id)
     sources = {}
-    for backups in listed.get("Copies", ()):
+    for backups in listed["Copies"]:
         name = backups["Name"]
         if name not in lost or lost[name].get("IsRenewable"):
             continue
@@ -90,10 +89,8 @@ class LostVolumes:
         if not names:
             return
         request = self._request_for(names, source)
-        too_old = StackError("the managers are too old for it: run 'stack cluster upgrade' first")
         try:
-            with if_unsupported(too_old):
-                plan = slow_request(client, "GET", request.plan_path, request.query)
+            plan = slow_request(client, "GET", request.plan_path, request.query)
         except NotFound:
             if len(names) == 1:
                 raise

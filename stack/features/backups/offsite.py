@@ -9,7 +9,7 @@ from typing import Any
 
 import click
 
-from stack.console.command_context import if_unsupported, pass_client, print_warnings
+from stack.console.command_context import pass_client, print_warnings
 from stack.console.confirmation import confirm, read_secret, yes_option
 from stack.console.files import read_text
 from stack.console.option_groups import option_group
@@ -18,7 +18,7 @@ from stack.console.terminal import say
 from stack.console.volume_jobs import follow_job
 from stack.engine.client import EngineClient
 from stack.engine.payloads import Json
-from stack.errors import StackError, UsageError
+from stack.errors import UsageError
 
 OFFSITE_PATH = "/stackyard/elsewhere"
 PASSPHRASE_VARIABLE = "STACK_BACKUP_PASSPHRASE"  # noqa: S105 - its variable
@@ -162,7 +162,7 @@ def ls(client: EngineClient, *, listing: Listing) -> None:
     rows = [_row(saved, is_paused=answer["IsPaused"]) for saved in answer["Saved"]]
     listing.show(rows, _COLUMNS, "Volume")
     if not listing.quiet:
-        print_warnings(answer.get("Warnings", ()))
+        print_warnings(answer["Warnings"])
 
 
 def _row(saved: Json, *, is_paused: bool) -> Json:
@@ -191,8 +191,7 @@ def run(client: EngineClient, names: tuple[str, ...]) -> None:
     The backup goes on if this command is interrupted.
     """
     job = ask_destination(client, "POST", "/save", {"volumes": ",".join(names), "job": 1})
-    if job is not None:  # earlier releases respond when they are done
-        follow_job(client, "off-site", job["ID"])
+    follow_job(client, "off-site", job["ID"])
     say("saved")
 
 
@@ -236,9 +235,7 @@ def delete(
     which = "all off-site snapshots" if is_all else f"off-site snapshot {', '.join(ids)}"
     confirm(f"Delete {which} of {name or 'the cluster'}?", yes=yes)
     query = {"volume": name, "generations": ",".join(ids) or None, "all": 1 if is_all else None}
-    too_old = "this cluster cannot delete snapshots: upgrade stackd on the managers"
-    with if_unsupported(StackError(too_old)):
-        job = client.request("DELETE", f"{OFFSITE_PATH}/generations", query)
+    job = client.request("DELETE", f"{OFFSITE_PATH}/generations", query)
     follow_job(client, name or "cluster", job["ID"])
 
 

@@ -4,7 +4,7 @@ import shlex
 from collections.abc import Collection
 from typing import Final
 
-from stack.console.command_context import if_unsupported, print_warnings
+from stack.console.command_context import print_warnings
 from stack.console.terminal import say
 from stack.console.volume_jobs import follow_job
 from stack.deploy.options import WaitOptions
@@ -21,8 +21,7 @@ _DUMP_TIMEOUT_S: Final = 24 * 3600.0  # as long as a dump may take to write
 
 def rehearse(client: EngineClient, request: Json) -> None:
     """Have a spare host test all that a destination has, and print the steps."""
-    with if_unsupported(StackError("--rehearse needs this release of stackd on the spare host")):
-        job = ask_destination(client, "POST", "/rehearsal", body=request)
+    job = ask_destination(client, "POST", "/rehearsal", body=request)
     follow_job(client, "rehearsal", job["ID"], f"{OFFSITE_PATH}/restore-cluster")
     say("The cluster can be restored from this destination. This host is in no cluster.")
 
@@ -30,8 +29,6 @@ def rehearse(client: EngineClient, request: Json) -> None:
 def restore_cluster(client: EngineClient, request: Json) -> str:
     """Restore the cluster from a destination, and print the steps; return the manager's ID."""
     job = ask_destination(client, "POST", "/restore-cluster", {"job": 1}, request)
-    if isinstance(job, str):  # earlier releases respond when they are done
-        return job
     if not job["IsNew"]:
         say("An earlier command has begun this restore.")
     follow_job(client, "cluster", job["ID"], f"{OFFSITE_PATH}/restore-cluster")
@@ -50,7 +47,7 @@ def finish_restore(client: EngineClient, node_id: str, *, is_all_lost: bool) -> 
     away = [node_name(one) for one in client.nodes({}) if one["Status"]["State"] == "down"]
     if away and restored:
         print_warnings([f"nodes that are not back may have newer data: {', '.join(sorted(away))}"])
-    for gap in client.request("GET", OFFSITE_PATH).get("NotSaved", ()):
+    for gap in client.request("GET", OFFSITE_PATH)["NotSaved"]:
         _settle_gap(client, gap, node_id, is_all_lost=is_all_lost)
     if is_all_lost:
         client.request("POST", f"{OFFSITE_PATH}/resume")
@@ -60,7 +57,7 @@ def finish_restore(client: EngineClient, node_id: str, *, is_all_lost: bool) -> 
     if awaited:
         reasons = "".join(f"\n  {one['Volume']}: {one['Error']}" for one in awaited)
         raise StackError(f"services wait for these volumes, which are tried again:{reasons}")
-    _wait_for_dumps(client, {one["DumpReader"] for one in restored if one.get("DumpReader")})
+    _wait_for_dumps(client, {one["DumpReader"] for one in restored if one["DumpReader"]})
 
 
 def _wait_for_volumes(client: EngineClient) -> list[Json]:
@@ -89,7 +86,7 @@ def _tell_arrival(saved: Json) -> None:
         say(f"{name}: no task had made it, so there is nothing to restore")
         return
     say(f"{name}: back as of {saved['Time']}")
-    if newer := saved.get("NewerTime"):
+    if newer := saved["NewerTime"]:
         text = (
             f"{name} has a newer snapshot, of {newer}, which other volumes lack: if they need not"
             f" match, choose it in `stack backup offsite snapshots {name}`, and run"

@@ -30,7 +30,7 @@ def show_backups(listing: Listing, answer: Json, now_s: float) -> None:
     """Print a row for each backup, and one for each volume that has none yet."""
     tests = {volume["Name"]: volume["Proof"] for volume in answer["Volumes"] if "Proof" in volume}
     rows = []
-    for backups in answer.get("Copies", ()):
+    for backups in answer["Copies"]:
         test = tests.get(backups["Name"]) if backups.get("IsVerified", True) else None
         entries = _entries(backups, verified_text(test, now_s), now_s)
         if listing.quiet:  # it prints each volume's name once

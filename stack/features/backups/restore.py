@@ -10,7 +10,7 @@ from urllib.parse import quote
 
 import click
 
-from stack.console.command_context import if_unsupported, pass_client
+from stack.console.command_context import pass_client
 from stack.console.confirmation import can_ask, confirm, yes_option
 from stack.console.option_groups import option_group, text_option
 from stack.console.site_waits import wait_for_sites
@@ -41,7 +41,6 @@ class _Choice(NamedTuple):
     backup_id: str
     keeper: str
     is_offsite: bool
-    snapshot: str
     is_undo: bool
     target: str | None
     node: str
@@ -55,7 +54,6 @@ class _Request(NamedTuple):
     plan_path: str
     begin_path: str
     query: Json
-    ability: str  # what a cluster without these routes cannot do
 
 
 _choice_options = option_group(
@@ -71,20 +69,18 @@ _choice_options = option_group(
         "Restore the backup with this ID in 'stack backup ls', or the snapshot with this ID in "
         "'stack backup offsite snapshots VOLUME'."
     ),
-    text_option("--from-node, --from NODE", "Use the backup on this node.", "keeper"),
+    text_option("--from-node NODE", "Use the backup on this node.", "keeper"),
     click.option(
         "--offsite",
         "is_offsite",
         is_flag=True,
         help="Restore from an off-site snapshot; without --id, from the newest.",
     ),
-    click.option("--snapshot", "--generation", default="", hidden=True),
     click.option(
         "--undo", "is_undo", is_flag=True, help="Bring back the data that a restore replaced."
     ),
     click.option(
         "--to-volume",
-        "--to",
         "target",
         metavar="VOLUME",
         help="Fill this volume from the backup instead.",
@@ -146,36 +142,21 @@ def restore(
     which is created if necessary. VOLUME and its services are left alone. If the other volume
     exists, a script needs --yes.
     """
-    if _is_id_of_snapshot(client, choice):
-        choice = choice._replace(is_offsite=True, snapshot=choice.backup_id, backup_id="")
+    if not choice.is_offsite and _is_id_of_snapshot(client, choice.backup_id):
+        choice = choice._replace(is_offsite=True)
     _check(names, choice)
     request = _request_for(names, choice)
     query = {name: value or None for name, value in request.query.items()}
     query |= {name: 1 for name in ("no_backup", "allow_damaged") if getattr(choice, name)}
-    too_old = StackError(
-        f"this cluster cannot {request.ability}, and nothing was changed: upgrade stackd on the"
-        " managers"
-    )
-    plan: Json = {"Volumes": names, "Consequences": []}
-    try:
-        with if_unsupported(too_old):
-            plan = slow_request(client, "GET", request.plan_path, query)
-    except StackError as error:
-        # Older managers restore snapshots, but show no plan for that.
-        if error is not too_old or dry_run or request.plan_path != _OFFSITE_PATH:
-            raise
+    plan = slow_request(client, "GET", request.plan_path, query)
     for sentence in plan["Consequences"]:
         say(sentence)
     if dry_run:
         return
-    node_means_keeper = not choice.is_offsite and choice.target is None
-    if node_means_keeper and "Choice" not in plan:  # so older managers keep to their plan
-        query["node"] = plan["NodeID"]
     query |= _confirmed(plan, choice, yes=yes)
 
     def begin() -> str:
-        with if_unsupported(too_old):
-            return str(slow_request(client, "POST", request.begin_path, query)["ID"])
+        return str(slow_request(client, "POST", request.begin_path, query)["ID"])
 
     subject = choice.target or ", ".join(names)
     with data_job(client, subject, begin) as job_id:
@@ -205,17 +186,16 @@ def _status_commands(client: EngineClient, names: Sequence[str]) -> list[str]:
     return sorted(commands)
 
 
-def _is_id_of_snapshot(client: EngineClient, choice: _Choice) -> bool:
-    """Whether --id names an off-site snapshot. Without --offsite, a backup on a node wins."""
-    if not choice.backup_id or choice.snapshot:
-        return False
-    if choice.is_offsite:
-        return True
-    if not _SNAPSHOT_ID.fullmatch(choice.backup_id):
+def _is_id_of_snapshot(client: EngineClient, backup_id: str) -> bool:
+    """Whether --id names an off-site snapshot although --offsite is missing.
+
+    A backup on a node with such an ID wins.
+    """
+    if not _SNAPSHOT_ID.fullmatch(backup_id):
         return False
     return not any(
-        backup.get("ID", "").startswith(choice.backup_id)
-        for backups in client.volumes().get("Copies", ())
+        backup["ID"].startswith(backup_id)
+        for backups in client.volumes()["Copies"]
         for backup in all_backups(backups)
     )
 
@@ -226,14 +206,10 @@ def _check(names: Sequence[str], choice: _Choice) -> None:
     has_source = any((choice.backup_id, choice.keeper, choice.is_offsite, choice.allow_damaged))
     if choice.is_undo and (has_source or has_target or choice.is_stack):
         raise UsageError("--undo takes the data that was set aside: name only that volume")
-    if choice.backup_id and choice.snapshot:
-        raise UsageError("--id and --snapshot both choose the backup: give only --id")
     if choice.is_offsite and (choice.keeper or choice.allow_damaged):
         raise UsageError(
             "--allow-damaged and --from-node are for backups on nodes, not for off-site snapshots"
         )
-    if choice.snapshot and not choice.is_offsite:
-        raise UsageError("--snapshot requires --offsite")
     if choice.node and not (choice.is_offsite or has_target):
         raise UsageError("--node requires --offsite or --to-volume")
     if choice.is_stack and (has_target or choice.keeper or len(names) > 1):
@@ -242,7 +218,8 @@ def _check(names: Sequence[str], choice: _Choice) -> None:
         )
     if len(names) > 1 and has_target:
         raise UsageError("--to-volume takes the backup of one volume: name one VOLUME")
-    if len(names) > 1 and (choice.backup_id or choice.is_undo):
+    is_backup_on_node = bool(choice.backup_id) and not choice.is_offsite
+    if len(names) > 1 and (is_backup_on_node or choice.is_undo):
         raise UsageError("name one volume: the other volumes of its services are restored with it")
     if choice.target is not None and not _VOLUME_NAME.fullmatch(choice.target):
         raise UsageError(
@@ -254,27 +231,27 @@ def _request_for(names: Sequence[str], choice: _Choice) -> _Request:
     subject = quote(",".join(names), safe="")
     volume = f"/stackyard/volumes/{subject}"
     source = {
-        "id": choice.backup_id or choice.snapshot,
+        "id": choice.backup_id,
         "from": choice.keeper,
         "offsite": int(choice.is_offsite),
         "node": choice.node,
     }
     if choice.is_undo:
-        return _Request(f"{volume}/undo", f"{volume}/undo", {}, "undo a restore")
+        return _Request(f"{volume}/undo", f"{volume}/undo", {})
     if choice.is_stack:
         path = f"/stackyard/stack-restores/{subject}"
-        return _Request(path, path, source, "restore a whole stack")
+        return _Request(path, path, source)
     if choice.target is not None:
         path = f"{volume}/restore-to/{quote(choice.target, safe='')}"
-        return _Request(path, path, source, "restore a backup into another volume")
+        return _Request(path, path, source)
     if choice.is_offsite:
-        query = {"volumes": ",".join(names), "generation": choice.snapshot, "node": choice.node}
-        return _Request(_OFFSITE_PATH, _OFFSITE_PATH, query, "plan an off-site restore")
+        query = {"volumes": ",".join(names), "generation": choice.backup_id, "node": choice.node}
+        return _Request(_OFFSITE_PATH, _OFFSITE_PATH, query)
     keeper = {"node": choice.keeper}
     if choice.backup_id:
         path = f"{volume}/backups/{quote(choice.backup_id)}"
-        return _Request(path, f"{path}/restore", keeper, "restore older backups")
-    return _Request(f"{volume}/recovery", f"{volume}/recover", keeper, "restore backups")
+        return _Request(path, f"{path}/restore", keeper)
+    return _Request(f"{volume}/recovery", f"{volume}/recover", keeper)
 
 
 def _confirmed(plan: Json, choice: _Choice, *, yes: bool) -> Json:
@@ -288,7 +265,6 @@ def _confirmed(plan: Json, choice: _Choice, *, yes: bool) -> Json:
         if plan["ReplacesData"]:
             confirm(f"Replace all data in volume {volumes}?", yes=yes)
         return {"replace": 1} if yes or (plan["ReplacesData"] and can_ask()) else {}
-    there = plan.get("Target", plan.get("Node"))
-    confirm(f"Restore {volumes} on {there}?" if there else f"Restore {volumes}?", yes=yes)
+    confirm(f"Restore {volumes} on {plan['Target']}?", yes=yes)
     # While a person thinks, a newer backup may be made of data that is already damaged.
-    return {"choice": plan.get("Choice")} if can_ask() and not yes else {}
+    return {"choice": plan["Choice"]} if can_ask() and not yes else {}

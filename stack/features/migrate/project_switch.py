@@ -30,8 +30,6 @@ from stack.features.migrate.images import StoredImages, store_images
 from stack.features.migrate.network_names import networks_of
 from stack.features.migrate.plan import anonymous_volumes, data_files, make_plan, needs_of
 from stack.features.migrate.record import (
-    FORMAT,
-    FORMAT_WITHOUT_SHARING,
     Record,
     enter_phase,
 )
@@ -144,7 +142,6 @@ class ProjectSwitch:
         partners = tuple(name for name in self._server.projects if name != self._project)
         names = networks_of(facts.compose)
         return Record(
-            format=FORMAT if partners or self._shared else FORMAT_WITHOUT_SHARING,
             project=self._project,
             directory=facts.directory,
             home=self._loaded.environment["HOME"],

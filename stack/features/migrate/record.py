@@ -28,9 +28,6 @@ RUNS: Final = Path("/run/stackyard-migrate")
 FORMAT: Final = 2
 """The newest format of a record. The user's machine and the server may have different releases."""
 
-FORMAT_WITHOUT_SHARING: Final = 1
-"""That of a project which shares nothing, so that release 0.5.0 can end its migration too."""
-
 _PRIVATE: Final = 0o700
 
 T = TypeVar("T")

@@ -14,7 +14,7 @@ from stack.features.migrate.record import RUNS, lock_of
 from stack.hosts.host import Host, HostError
 
 TO_COMPOSE: Final = "to-compose"
-"""The action that returns stacks to Compose. Releases up to 0.6.0 do not have it."""
+"""The action that returns stacks to Compose."""
 
 _LONGEST_RUN_S: Final = 24 * 3600
 """A run may have to move large volumes."""
@@ -23,11 +23,8 @@ _ERRORS: Final = {one.exit_code: one for one in (UsageError, RolledBack)}
 _ERROR: Final = "error: "
 _REMARKS: Final = ("warning: ", "note: ")
 
-# $2 is what the usage line of the command must have.
 _START: Final = """
-stack system migrate --help 2>/dev/null | grep -qF "$2" ||
-    fail "its release of Stackyard cannot migrate these projects: run 'stack cluster upgrade'"
-mkdir -p -m 700 "$1"; run=$(mktemp -d "$1/run.XXXXXX"); shift 2
+mkdir -p -m 700 "$1"; run=$(mktemp -d "$1/run.XXXXXX"); shift
 : >"$run/log"
 DOCKER_HOST=unix:///run/stackyard/stackd.sock setsid sh -c '
     stack system migrate "$@"; echo $? >"$0/ended"; mv "$0/ended" "$0/code"
@@ -69,10 +66,7 @@ def run_on_server(host: Host, action: list[str], group: Sequence[str], shown: se
         StackError: it has failed, with this message and exit code.
         ConnectionLost: its end is not known.
     """
-    usage = "PROJECT..." if len(group) > 1 else "PROJECT"
-    if action[0] == TO_COMPOSE:
-        usage = TO_COMPOSE
-    directory, process_id = host.run(_START, str(RUNS), usage, *action, *group).split()
+    directory, process_id = host.run(_START, str(RUNS), *action, *group).split()
     output = _Output(shown)
     state = "running"
     while state == "running":

@@ -24,7 +24,6 @@ from stack.engine_api.host_paths import PATH_LABEL, normal_path
 from stack.engine_api.project_files import shown_path
 from stack.engine_api.spare_volumes import Listed, unused_volumes
 from stack.errors import NotFound, StackError, UsageError
-from stack.features.backups.commands import remove_backups
 from stack.features.backups.output import add_backups, backup_warnings, size_text, verified_text
 from stack.features.volumes.aside_notes import note_asides
 from stack.features.volumes.transfers import is_path, load, move, save
@@ -93,7 +92,7 @@ def ls(client: EngineClient, *, size: bool, node: str, listing: tables.Listing) 
         columns = {**columns, "AsideAt": "SET ASIDE"}
         for row, one in zip(rows, found, strict=True):
             row["AsideAt"] = tables.age(one.get("AsideAt", ""), client.now_s())
-    backups = [] if listing.quiet else answer.get("Copies", [])
+    backups = [] if listing.quiet else answer["Copies"]
     if backups:
         columns = {**columns, "Copies": "BACKUPS"}
         blank = dict.fromkeys((*columns, "Size", "Labels", "Holds"), "")
@@ -168,19 +167,9 @@ def inspect(client: EngineClient, names: tuple[str, ...], *, form: str) -> None:
 @volume.command("rm")
 @click.argument("names", nargs=-1, required=True, metavar="VOLUME...")
 @node_option
-@click.option("--copies", "backups", is_flag=True, hidden=True)
-@click.option("--old-copies", "stale_backups", is_flag=True, hidden=True)
 @yes_option
 @pass_client
-def rm(
-    client: EngineClient,
-    names: tuple[str, ...],
-    *,
-    node: str,
-    backups: bool,
-    stale_backups: bool,
-    yes: bool,
-) -> None:
+def rm(client: EngineClient, names: tuple[str, ...], *, node: str, yes: bool) -> None:
     """Remove volumes with their data, from all nodes or from one.
 
     Fails if a container uses the volume, unless its task has ended. Backups are kept, and so is a
@@ -189,11 +178,6 @@ def rm(
     If you pass the path of a bind mount that no service uses any more, the cluster forgets which
     node has it. The files are not deleted.
     """
-    if backups or stale_backups:  # the former way to write `stack backup rm`
-        if node:
-            raise UsageError("backups are removed from all nodes: leave out --node")
-        remove_backups(client, names, only_stale=stale_backups, yes=yes)
-        return
     found = [one for name in names for one in _find(client, name, node=node)]
     if volumes := [one for one in found if not is_path(one["Name"])]:
         confirm(_question(volumes), yes=yes)

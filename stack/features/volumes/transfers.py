@@ -35,7 +35,6 @@ from stack.deploy.poller import INTERVAL_S, Poller
 from stack.engine.client import EngineClient
 from stack.engine.engine_volumes import engine_archives
 from stack.engine.payloads import Json
-from stack.engine_api.docker_phrases import PAGE_NOT_FOUND
 from stack.engine_api.volume_archive import (
     END_OF_TAR,
     NO_CHECKSUM,
@@ -311,7 +310,8 @@ def load(
         chunks = plain_chunks(file) if plain else saved_chunks(file)
         try:
             first = next(chunks, b"")
-            _say_consequences(client, name, node)
+            for sentence in client.load_consequences(name, node):
+                say(sentence)
             if dry_run:
                 return
             if source is not None:
@@ -323,17 +323,6 @@ def load(
                 wait_for_sites(client, [name])
         except DamagedArchive as error:
             raise StackError(f"volume {name} was not loaded: {error}") from None
-
-
-def _say_consequences(client: EngineClient, name: str, node: str) -> None:
-    try:
-        sentences = client.load_consequences(name, node)
-    except NotFound as error:
-        if PAGE_NOT_FOUND not in str(error):
-            raise
-        sentences = [f"Any data in volume {name} is deleted: older managers set nothing aside."]
-    for sentence in sentences:
-        say(sentence)
 
 
 CHUNK_BYTES = 4 * 1024 * 1024

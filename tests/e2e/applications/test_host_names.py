@@ -40,7 +40,7 @@ def test_a_host_name_outlives_a_rename_and_comes_with_copies_of_the_data(cluster
         own_name = staging.inside("broker", "hostname")
         assert own_name != name
         staging.type("stack volume save staging_data -o own.tar")
-        cluster.stack("backup", "restore", "shop_data", "--to", "staging_data", "--yes")
+        cluster.stack("backup", "restore", "shop_data", "--to-volume", "staging_data", "--yes")
         assert staging.inside("broker", "hostname") == name
         staging.type("stack volume load staging_data -i own.tar")
         assert staging.inside("broker", "hostname") == own_name

@@ -153,7 +153,9 @@ def test_a_large_file_is_stored_by_its_changes_and_every_reader_gets_it_whole(
 
     verified = cluster.stack("backup", "verify", "kept_rows")
     assert "healthy on a clone" in verified.stdout + verified.stderr
-    cluster.stack("backup", "restore", "kept_rows", "--to", "other", "--node", f"h{task.host}")
+    cluster.stack(
+        "backup", "restore", "kept_rows", "--to-volume", "other", "--node", f"h{task.host}"
+    )
     assert (soak.docker_dir(task.host) / "volumes/other/_data/rows").read_bytes() == rows
     cluster.stack("volume", "rm", "--yes", "other")
     cluster.remove_services()

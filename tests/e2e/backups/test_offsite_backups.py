@@ -188,7 +188,16 @@ def test_a_destroyed_cluster_comes_back_on_other_hosts(
     outlast_the_client(cluster, "backup", "offsite", "run", "shop_rows")
     wait_for("the snapshot", lambda: listed("snapshots", "shop_rows")[-1] not in before, pause_s=2)
     stack("backup", "offsite", "run", "shop_uploads")  # an earlier run may have come too soon
-    stack("backup", "restore", "--offsite", "shop_uploads", "--to", "copy_uploads", "--node", "h2")
+    stack(
+        "backup",
+        "restore",
+        "--offsite",
+        "shop_uploads",
+        "--to-volume",
+        "copy_uploads",
+        "--node",
+        "h2",
+    )
     large = (b"video\n" * LARGE_BYTES)[:LARGE_BYTES]
     copied = lab.engine(OLD_WORKER, "GET", "/volumes/copy_uploads")
     assert lab.path_in(OLD_WORKER, f"{copied['Mountpoint']}/file").read_text() == "photo\n"

@@ -56,7 +56,7 @@ def lost_keys(plan: StackPlan, replica: Replica) -> Iterator[str]:
 
 
 def _next_alias(plan: StackPlan, replica: Replica) -> str:
-    """Return the alias after a service's name, where releases up to 0.7.0 put a container_name."""
+    """Return the alias after a service's name, where 0.7.0 has stored a container_name."""
     for _, attachment in plan.networks_of(replica):
         aliases = attachment.get("Aliases") or []
         if replica.short_name in aliases[:-1]:

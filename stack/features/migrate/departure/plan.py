@@ -122,7 +122,7 @@ def make_plan(
 
 
 def attachments_of(spec: Json) -> list[Json]:
-    """Return the networks of a service's spec, in which old clients give them another place."""
+    """Return the networks of a service's spec, which older Docker clients put in another place."""
     return list(spec["TaskTemplate"].get("Networks") or spec.get("Networks") or ())
 
 

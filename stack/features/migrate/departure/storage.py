@@ -131,7 +131,7 @@ def _of_path(facts: ClusterFacts, volume: Storage, stack: str, path: str) -> Sto
     is_file = volume.volume in {scoped(stack, key), scoped(stack, COPY + key)}
     found = volume._replace(path=path, place=_place_of(path), is_file=is_file)
     home = volume.home
-    if home is None or volume.volume.startswith(scoped(stack, COPY)):  # it may be of an old release
+    if home is None or volume.volume.startswith(scoped(stack, COPY)):  # a copy may be outdated
         return found._replace(kind="sent", home=None)
     if facts.is_here(home) and home.get("Directory"):
         return found._replace(kind="in place", place=home["Directory"])

@@ -1,4 +1,4 @@
-"""``stack backup`` and its former names, against an Engine API on a real socket."""
+"""``stack backup``, against an Engine API on a real socket."""
 
 from __future__ import annotations
 
@@ -9,11 +9,10 @@ from typing import Any
 import pytest
 
 from tests.unit.stack.cli.command_line import Cli
-from tests.unit.stack.engine_server import Failure
 
 AT = "2020-01-01T00:00:00Z"
 KEPT = {"Node": "h3", "NodeID": "id-h3", "NodeState": "ready", "Size": 2_000_000, "TakenAt": AT}
-KEPT |= {"IsDump": False, "IsDamaged": False, "IsRenewed": True}
+KEPT |= {"IsDump": False, "IsDamaged": False, "IsRenewed": True, "ID": "k" * 25}
 OFFSITE = {"TakenAt": AT, "Size": 1000, "Trouble": "", "Error": ""}
 TEST = {"At": AT, "WorkedAt": AT, "Reached": "healthy", "Error": ""}
 LISTED = {
@@ -28,7 +27,7 @@ LISTED = {
     "Unreported": [],
 }
 PLAN = {"Consequences": ["h3 has it"], "Volumes": ["data"], "Node": "h3", "NodeID": "id-h3"}
-PLAN |= {"ReplacesData": False}
+PLAN |= {"ReplacesData": False, "Target": "h3", "Choice": "digest"}
 
 
 @pytest.fixture
@@ -53,9 +52,9 @@ def test_each_backup_has_a_row(cli: Cli, requests: list[str]) -> None:
     table = re.sub(r"\d+ weeks ago", "AGE", cli("backup", "ls"))
     assert [re.split(" {2,}", line) for line in table.splitlines()] == [
         ["VOLUME", "LOCATION", "TAKEN", "SIZE", "STATE", "VERIFIED", "ID", "KEPT AS"],
-        ["data", "h3", "AGE", "2 MB", "ok", "AGE"],
+        ["data", "h3", "AGE", "2 MB", "ok", "AGE", "k" * 12],
         ["data", "off-site", "AGE", "1 kB", "ok"],
-        ["gone", "h3", "AGE", "2 MB", "stale"],
+        ["gone", "h3", "AGE", "2 MB", "stale", "k" * 12],
         ["new", "none yet"],
     ]
     assert cli.err == "warning: volume new has no backup: no room\n"
@@ -71,112 +70,72 @@ def test_the_json_of_volume_ls_keeps_its_words(cli: Cli, requests: list[str]) ->
 
 
 @pytest.mark.parametrize(
-    ("line", "former", "sent"),
+    ("line", "sent"),
     [
-        ("verify data", "volume prove data", "POST volumes/data/prove"),
-        ("restore data -y", "volume recover data -y", "POST volumes/data/recover node=id-h3"),
+        ("verify data", "POST volumes/data/prove"),
+        ("restore data -y", "POST volumes/data/recover"),
+        ("restore data --from-node h3 -y", "POST volumes/data/recover node=h3"),
         (
-            "restore --offsite a b --snapshot 1f --node h2 -y",
-            "volume restore a b --generation=1f --node h2 -y",
+            "restore --offsite a b --id 1f --node h2 -y",
             "POST elsewhere/restore volumes=a,b generation=1f node=h2",
         ),
-        ("rm data -y", "volume rm data --copies -y", "DELETE volumes/data/copies"),
-        ("rm gone --stale", "volume rm --old-copies gone", "DELETE volumes/gone/copies old=1"),
-        (
-            "offsite run data",
-            "cluster elsewhere save data",
-            "POST elsewhere/save volumes=data job=1",
-        ),
-        ("offsite pause", "cluster elsewhere pause", "POST elsewhere/pause"),
-        ("offsite unset -y", "backup offsite rm -y", "DELETE elsewhere"),
-        ("offsite unset -y", "cluster elsewhere rm -y", "DELETE elsewhere"),
-        (
-            "offsite delete a --all -y",
-            "backup offsite forget a --all -y",
-            "DELETE elsewhere/generations volume=a all=1",
-        ),
+        ("rm data -y", "DELETE volumes/data/copies"),
+        ("rm gone --stale", "DELETE volumes/gone/copies old=1"),
+        ("offsite run data", "POST elsewhere/save volumes=data job=1"),
+        ("offsite pause", "POST elsewhere/pause"),
+        ("offsite unset -y", "DELETE elsewhere"),
+        ("offsite delete a --all -y", "DELETE elsewhere/generations volume=a all=1"),
         (
             "restore a --from-node h3 --to-volume b -y",
-            "backup restore a --from h3 --to b -y",
             "POST volumes/a/restore-to/b from=h3 replace=1",
         ),
-        (
-            "restore a --offsite --id 1f -y",
-            "backup restore a --offsite --snapshot 1f -y",
-            "POST elsewhere/restore volumes=a generation=1f",
-        ),
-        (
-            "restore a b --id 0123abcd -y",
-            "backup restore a b --offsite --snapshot 0123abcd -y",
-            "POST elsewhere/restore volumes=a,b generation=0123abcd",
-        ),
-        (
-            "restore --stack shop --id 0123abcd -y",
-            "backup restore --stack shop --offsite --snapshot 0123abcd -y",
-            "POST stack-restores/shop id=0123abcd offsite=1",
-        ),
+        ("restore a --offsite --id 1f -y", "POST elsewhere/restore volumes=a generation=1f"),
+        ("restore a b --id 0123abcd -y", "POST elsewhere/restore volumes=a,b generation=0123abcd"),
+        ("restore --stack shop --id 0123abcd -y", "POST stack-restores/shop id=0123abcd offsite=1"),
     ],
 )
-def test_a_command_and_its_former_name_do_the_same(cli, requests, line, former, sent) -> None:
-    assert cli("backup", *line.split()) == cli(*former.split())
-    assert requests == [sent, sent]
+def test_a_command_sends_its_request(cli, requests, line, sent) -> None:
+    cli("backup", *line.split())
+    assert requests == [sent]
 
 
 def test_an_id_that_begins_a_backup_on_a_node_is_no_snapshot(cli, requests, monkeypatch) -> None:
     monkeypatch.setitem(LISTED["Copies"][0], "Older", [{**KEPT, "ID": "a" * 25}])
     cli("backup", "restore", "data", "--id", "aaaaaaaa", "-y")
-    assert requests == ["POST volumes/data/backups/aaaaaaaa/restore node=id-h3"]
+    assert requests == ["POST volumes/data/backups/aaaaaaaa/restore"]
 
 
 def test_each_volume_is_backed_up_once(cli: Cli, requests: list[str]) -> None:
-    assert cli("backup", "run", "a", "b", "a") == "a: done\nb: done\n"
-    assert requests == ["POST volumes/a/backup with=b", "POST volumes/b/backup"]
+    assert cli("backup", "run", "a", "b", "a") == "a: done\n"
+    assert requests == ["POST volumes/a/backup with=b"]
 
 
-def test_the_time_to_keep_a_backup_reaches_only_a_leader_that_follows_it(
-    cli: Cli, requests: list[str], monkeypatch: pytest.MonkeyPatch
-) -> None:
-    cli("backup", "run", "a", "--keep", "2d", code=1)
-    assert requests == []
-    cli("backup", "run", "a")
-    assert "the next backup may replace this one" in cli.err
-    monkeypatch.setitem(LISTED, "CanKeep", True)
+def test_the_time_to_keep_a_backup_is_checked_and_sent(cli: Cli, requests: list[str]) -> None:
     for wrong in ("2y", "400d", "-1"):
         cli("backup", "run", "a", "--keep", wrong, code=2)
     for keep in ("2d", "0"):
         cli("backup", "run", "a", "--keep", keep)
-    assert requests[1:] == ["POST volumes/a/backup keep=172800", "POST volumes/a/backup keep=0"]
+    assert requests == ["POST volumes/a/backup keep=172800", "POST volumes/a/backup keep=0"]
 
 
 @pytest.mark.parametrize(("keep", "seconds"), [("7", 7), ("7s", 7), ("0", 0), ("2 days", 172800)])
 def test_a_time_to_keep_without_a_unit_gets_a_warning(
-    cli: Cli, requests: list[str], monkeypatch: pytest.MonkeyPatch, keep: str, seconds: int
+    cli: Cli, requests: list[str], keep: str, seconds: int
 ) -> None:
-    monkeypatch.setitem(LISTED, "CanKeep", True)
     assert cli("backup", "run", "a", "--keep", keep) == "a: done\n"
     assert requests == [f"POST volumes/a/backup keep={seconds}"]
     assert (f"warning: --keep {keep} has no unit" in cli.err) == (keep == "7")
-
-
-def test_a_backup_run_asks_to_upgrade_an_older_leader(cli: Cli) -> None:
-    def answer(*_: Any) -> None:
-        raise Failure(404, "page not found")
-
-    cli.engine.answer = answer
-    cli("backup", "run", "data", code=1)
-    assert "upgrade stackd on the managers" in cli.err
 
 
 @pytest.mark.parametrize(
     "words",
     [
         "a b --id c",
-        "a --snapshot 1f",
         "a --node h2",
         "a --offsite --allow-damaged",
-        "a --offsite --from h2",
+        "a --offsite --from-node h2",
         "a --undo --id b",
-        "a --stack --to c",
+        "a --stack --to-volume c",
     ],
 )
 def test_a_restore_with_options_of_the_other_kind_changes_nothing(cli, requests, words) -> None:
@@ -189,7 +148,8 @@ def test_older_backups_are_listed_restored_and_removed_by_their_id(cli, requests
     monkeypatch.setitem(LISTED["Copies"][0], "Older", [older])
     rows = json.loads(cli("backup", "ls", "data", "--json"))
     assert [(one["ID"], one["KeptAs"]) for one in rows if one["ID"]] == [
-        ("a" * 12, "daily, verified")
+        ("k" * 12, ""),
+        ("a" * 12, "daily, verified"),
     ]
     assert "2 MB; 1 older; off-site" in cli("volume", "ls")
     cli("backup", "restore", "data", "--id", "aaa", "-y")
@@ -198,8 +158,8 @@ def test_older_backups_are_listed_restored_and_removed_by_their_id(cli, requests
     for words, code in ((("rm", "data", "--id", "b"), 1), (("rm", "data", "--id", ""), 2)):
         cli("backup", *words, "-y", code=code)
     assert requests == [
-        "POST volumes/data/backups/aaa/restore node=id-h3",
-        "POST volumes/data/backups/aaa/restore node=id-h3 no_backup=1",
+        "POST volumes/data/backups/aaa/restore",
+        "POST volumes/data/backups/aaa/restore no_backup=1",
         "DELETE volumes/data/backups/aaa",
     ]
 

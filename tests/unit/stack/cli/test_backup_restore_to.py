@@ -1,4 +1,4 @@
-"""``stack backup restore --to`` never turns into a restore of the volume itself."""
+"""``stack backup restore --to-volume`` never turns into a restore of the volume itself."""
 
 from __future__ import annotations
 
@@ -12,7 +12,7 @@ from tests.unit.stack.engine_server import Failure
 
 @pytest.fixture
 def requests(cli: Cli) -> list[str]:
-    """The requests to a manager that does not know the option."""
+    """The requests to a manager that has no such backup."""
     found: list[str] = []
 
     usual = cli.engine.answer
@@ -21,28 +21,22 @@ def requests(cli: Cli) -> list[str]:
         if "/stackyard/" not in path:
             return usual(method, path, *rest)
         found.append(f"{method} {path.partition('/stackyard/')[2]}")
-        raise Failure(404, "page not found")
+        raise Failure(404, "volume data has no backup")
 
     cli.engine.answer = answer
     return found
 
 
 @pytest.mark.parametrize("options", ["", "--id abc", "--offsite"])
-def test_an_older_manager_gets_no_request_that_it_knows(cli, requests, options: str) -> None:
-    cli("backup", "restore", "data", "--to", "copy", "--yes", *options.split(), code=1)
-    assert "upgrade stackd on the managers" in cli.err
+def test_a_refused_plan_is_followed_by_no_other_request(cli, requests, options: str) -> None:
+    cli("backup", "restore", "data", "--to-volume", "copy", "--yes", *options.split(), code=1)
+    assert "volume data has no backup" in cli.err
     assert requests == ["GET volumes/data/restore-to/copy"]
 
 
 @pytest.mark.parametrize(
     "words",
-    [
-        "a --id abc --to=",
-        "a --to ..",
-        "a b --to c",
-        "a --to c --snapshot 1f",
-        "a --to c --offsite --id abc --snapshot 1f",
-    ],
+    ["a --id abc --to-volume=", "a --to-volume ..", "a b --to-volume c"],
 )
 def test_wrong_usage_sends_nothing(cli, requests, words: str) -> None:
     cli("backup", "restore", "--yes", *words.split(), code=2)

@@ -10,7 +10,7 @@ from stack.features.volumes import transfers
 from tests.unit.stack.engine_server import Failure
 
 RUNNING = {"Steps": [], "Error": "", "IsDone": False}
-PLAN = {"Consequences": [], "Volumes": ["data"], "Choice": "1", "Copies": []}
+PLAN = {"Target": "h1", "Consequences": [], "Volumes": ["data"], "Choice": "1", "Copies": []}
 RESTORE = ("backup", "restore", "data")
 MOVE = ("volume", "move", "data", "h2")
 LOAD = ("volume", "load", "data", "--plain", "-i", "data.tar")
@@ -68,7 +68,6 @@ def test_a_late_interrupt_prints_the_undo(interrupted):
 @pytest.mark.parametrize(
     ("status", "message", "expected"),
     [
-        (404, "page not found", "it goes on, as older managers cannot cancel it"),
         (404, "no such job", "could not be cancelled (the leader has changed)"),
         (503, "no leader", "could not be cancelled (no leader)"),
     ],

@@ -1,4 +1,4 @@
-"""Off-site saves with managers of both kinds, and the advice about the remembered manager."""
+"""Off-site saves, and the advice about the remembered manager."""
 
 from __future__ import annotations
 
@@ -14,15 +14,14 @@ from tests.unit.stack.cli.command_line import Cli
 from tests.unit.stack.engine_server import Failure
 
 
-@pytest.mark.parametrize(("job", "said"), [({"ID": "1"}, "off-site: uploading a\n"), (None, "")])
-def test_a_save_is_followed_as_a_job_unless_the_manager_is_older(
-    cli: Cli, job: object, said: str
-) -> None:
+def test_a_save_is_followed_as_a_job(cli: Cli) -> None:
+    job = {"ID": "1"}
+
     def answer(method: str, *_: Any) -> Any:
         return job if method == "POST" else {"Steps": ["uploading a"], "Error": "", "IsDone": True}
 
     cli.engine.answer = answer
-    assert cli("backup", "offsite", "run") == f"{said}saved\n"
+    assert cli("backup", "offsite", "run") == "off-site: uploading a\nsaved\n"
 
 
 @pytest.mark.parametrize(

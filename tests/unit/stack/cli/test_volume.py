@@ -55,7 +55,7 @@ def test_volumes_are_listed_by_node(cli: Cli, volumes: Volumes) -> None:
 
 def test_backups_are_listed_with_their_volume_or_alone(cli: Cli, volumes: Volumes) -> None:
     copy = {"Node": "h3", "NodeID": "id-h3", "NodeState": "ready", "Size": 2_000_000}
-    copy |= {"TakenAt": "2020-01-01T00:00:00Z", "IsDump": False, "IsDamaged": False}
+    copy |= {"TakenAt": "2020-01-01T00:00:00Z", "IsDump": False, "IsDamaged": False, "ID": "a"}
     trouble = {"Trouble": "has only backups that are too old", "Error": "no room"}
     volumes.backups = [
         {"Name": "data", "Kept": [{**copy, "IsRenewed": True}], **trouble},
@@ -196,7 +196,7 @@ def test_several_volumes_are_saved_into_a_directory_or_not_at_all(cli, volumes) 
     Path("backup").mkdir()
     cli("volume", "save", "data", "files", "-o", "file.tar", code=2)
     assert "several volumes need a directory" in cli.err
-    cli("volume", "save", "data", "files", "-o", "backup", code=1)  # an older leader sends one
+    cli("volume", "save", "data", "files", "-o", "backup", code=1)  # only one archive arrives
     assert not list(Path("backup").iterdir())
     inner = ArchiveWriter()
     content = b"x" * 512 + volumes.archive  # a volume that holds a backup

@@ -13,13 +13,13 @@ import pytest
 from msgspec.structs import replace
 
 from cluster.features.backups.leader.pinned_runs import PinnedRuns
-from cluster.features.backups.rules import data_rollbacks, pins
+from cluster.features.backups.rules import pins
 from cluster.features.backups.rules.deployments import STEADY_NS
 from cluster.model.tasks.task_state import TaskState
 from cluster.model.units import Timestamp
 from cluster.model.volumes.backup_pin import BackupPin, Occasion
 from cluster.model.volumes.volume import VolumeBackup
-from cluster.store.backup_pins import data_rollback_of, pins_in
+from cluster.store.backup_pins import pins_in
 from tests.support.manual_clock import START, ManualClock
 from tests.unit.stack.cli.released_shop import DEPLOY, Shop, shop
 from tools.support.builders import counting_ids, make_node
@@ -86,11 +86,3 @@ async def test_the_leader_records_that_a_release_has_succeeded(shop: Shop) -> No
     web = store.view().service_by_name("shop_web")
     shop.node.memory.put(replace(web, meta=replace(web.meta, updated_at=START), update_status=None))
     await lead_until(shop, lambda: pins_in(store.view())[0].has_succeeded)
-
-
-async def test_the_leader_ends_an_abandoned_rollback(shop: Shop) -> None:
-    await release(shop)
-    store = shop.node.store()
-    target = data_rollbacks.choose_target(store.view(), "shop", 0, START)
-    await store.update(lambda tx: data_rollbacks.begin(tx, "shop", target, "", counting_ids()))
-    await lead_until(shop, lambda: data_rollback_of(store.view(), "shop") is None)

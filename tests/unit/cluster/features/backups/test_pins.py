@@ -73,19 +73,6 @@ async def test_a_manual_backup_is_kept_for_the_stated_time(
 
 @needs_root
 @pytest.mark.slow
-async def test_only_the_backup_that_prevents_a_downgrade_says_so(
-    lab: Lab, pinned: PinnedRuns
-) -> None:
-    lab.store.put(replace(lab.store.view().cluster, stored_format=pins.FORMAT - 1))
-    for keep_s, has_note in ((0, False), (None, True), (None, False)):
-        lab.said.clear()
-        await reporting(lab, pinned.run_manual(["data"], keep_s, lab.said.append))
-        assert any("cannot be downgraded" in line for line in lab.said) == has_note
-        assert (lab.store.view().cluster.stored_format == pins.FORMAT) == (keep_s is None)
-
-
-@needs_root
-@pytest.mark.slow
 async def test_a_pinned_backup_stays_on_a_node_that_gets_no_new_ones(
     lab: Lab, days: Days, pinned: PinnedRuns
 ) -> None:

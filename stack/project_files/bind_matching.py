@@ -1,4 +1,4 @@
-"""Works out which paths of the project the bind mounts of an older stack stand for.
+"""Works out which paths of the project the bind mounts of a stored stack stand for.
 
 Releases up to 0.4.0 made bind mounts of relative paths and kept only the absolute sources. The
 project may be at another place now, so the end of a source has to tell its path, and what comes
@@ -7,8 +7,6 @@ made once, as `records` stores the result, and the deployment is refused where i
 
 The table of paths is the cluster's record of what each mounted path has become. This module is used
 only for a stack that is not in that table yet. `local` is an absolute path on this machine.
-
-The module can be removed once the stacks of those releases need not be supported any more.
 """
 
 import posixpath
