@@ -13,12 +13,13 @@ from tests.simulation.shop_checkouts import Shop, shop
 
 __all__ = ["shop"]
 
-DATA = "shop_data"
+DATA = "shop_dir-data"  # only the volume of a path has real files here
 
 
 def release(shop: Shop, image: str, code: int = 0) -> str:
     keys = {"backups": 1, "before_deploy": True, "verify": False}
-    shop.describe({"data": {"x-stack": keys}}, db={"image": image, "volumes": ["data:/data"]})
+    mount = {"type": "bind", "source": "./data", "target": "/data", "x-stack": keys}
+    shop.describe(db={"image": image, "volumes": [mount]})
     return shop.deploy(code=code)
 
 
