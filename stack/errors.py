@@ -86,6 +86,10 @@ class EngineUnreachable(StackError):
     """The Engine API cannot be reached."""
 
 
+class ServerTooOld(StackError):
+    """The server runs a release with which this client does not work."""
+
+
 class NotConverged(StackError):
     """The cluster has accepted the stack, but does not run it as requested."""
 

@@ -25,9 +25,9 @@ from cluster.model.nodes.node import Availability, ManagerStatus, Node, NodeSpec
 from cluster.model.units import Timestamp
 from cluster.runtime.clock import Clock
 from cluster.store.audit_log import record, record_old_certificate
-from cluster.store.encryption import refuse_old_manager
-from cluster.store.formats import refuse_older_reader
+from cluster.store.reached_release import refusal_of
 from cluster.store.transaction import ClusterStore, Transaction
+from stack.engine_api.releases import OLDEST_RELEASE
 
 _LONGEST_ADDRESS: Final = 45  # characters of an IPv6 address; an error repeats no more
 
@@ -56,7 +56,8 @@ class CertificateIssuer:
         availability: Availability,
         manager_addr: str,
         network_addr: str = "",
-        newest_format: int = 1,
+        *,
+        version: str,
     ) -> Issued:
         """Create a node and its certificate; the token determines the role.
 
@@ -69,12 +70,12 @@ class CertificateIssuer:
             availability: initial availability of the node.
             manager_addr: address (host:port) of the node as a manager.
             network_addr: its IP address for the traffic of networks, "" if it does not say.
-            newest_format: the newest format of the stored state that the node can read.
+            version: that of its stackd, "" if it does not say.
 
         Raises:
             InvalidArgument: the join token or the request is invalid; nothing was changed.
-            FailedPrecondition: the other nodes have addresses of the other family, or the
-                release of a manager is too old for this cluster.
+            FailedPrecondition: the other nodes have addresses of the other family, or the node's
+                release is too old for this cluster.
             NotLeader: this manager is not the leader.
         """
 
@@ -83,15 +84,13 @@ class CertificateIssuer:
             role = role_for(
                 token, worker_token=cluster.worker_token, manager_token=cluster.manager_token
             )
+            _check_release(tx, version)
             _check_family(tx, network_addr)
             node_id = NodeId(self._new_id())
             manager_status = None
             if role == "manager":
                 if not manager_addr:
                     raise InvalidArgument("manager_addr: a manager must send its address")
-                if not network_addr:  # every release that supports encrypted networks sends it
-                    refuse_old_manager(tx.state, "this node")
-                refuse_older_reader(tx.state, "this node", newest_format)
                 manager_status = ManagerStatus(raft_id=next_raft_id(tx), addr=manager_addr)
             node = Node(
                 id=node_id,
@@ -170,6 +169,14 @@ def next_raft_id(tx: Transaction) -> int:
     raft_id = cluster.last_raft_id + 1
     tx.update(msgspec.structs.replace(cluster, last_raft_id=raft_id))
     return raft_id
+
+
+def _check_release(tx: Transaction, version: str) -> None:
+    way = "install the managers' release here, or add this host with 'stack node add'"
+    if not version:  # 0.7.0 names none, so it cannot be told from the releases before it
+        raise FailedPrecondition(f"this host has {OLDEST_RELEASE} or an older release: {way}")
+    if refusal := refusal_of(tx.state, "this host", version, way):
+        raise FailedPrecondition(refusal)
 
 
 def _check_family(tx: Transaction, address: str) -> None:

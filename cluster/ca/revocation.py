@@ -159,8 +159,7 @@ def revoke_manager_certificates(
 def with_fork(cluster: Cluster, fork: tuple[int, int]) -> Cluster:
     """Return the cluster with a record of its generation's fork, as term and index.
 
-    The record is an entry of `removed_nodes`, because managers of earlier releases preserve that
-    list unchanged.
+    The record is an entry of `removed_nodes`, as the stored format has no member for it.
     """
     term, index = fork
     mark = RemovedNode(id=NodeId(f"{_FORK} {cluster.generation}: {term} {index}"), until=_FOR_EVER)

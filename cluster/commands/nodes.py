@@ -8,11 +8,9 @@ import msgspec
 from cluster.commands.lookup import find_node
 from cluster.errors import FailedPrecondition
 from cluster.locality.restored import check_no_choice
-from cluster.model.networks.encryption import FEATURE
 from cluster.model.nodes.node import NodeSpec
 from cluster.orchestrator.node_removal import drop_node
-from cluster.store.encryption import refuse_old_manager
-from cluster.store.formats import newest_format_of, refuse_older_reader
+from cluster.store.reached_release import member_refusal
 from cluster.store.transaction import Transaction
 
 
@@ -33,10 +31,9 @@ def update_node(tx: Transaction, node_text: str, version: int, spec: NodeSpec) -
         managers = sum(1 for n in tx.state.nodes if n.spec.role == "manager")
         if spec.role == "worker" and managers == 1:
             raise FailedPrecondition("attempting to demote the last manager of the swarm")
-        if spec.role == "manager" and node.description and not node.supports(FEATURE):
-            refuse_old_manager(tx.state, f"node {node.shown_name}")
-        if spec.role == "manager":
-            refuse_older_reader(tx.state, f"node {node.shown_name}", newest_format_of(node))
+        refusal = member_refusal(tx.state, node, node.stackd_version) if node.description else ""
+        if spec.role == "manager" and refusal:
+            raise FailedPrecondition(refusal)
     tx.update(msgspec.structs.replace(node, spec=spec), expected_version=version)
 
 

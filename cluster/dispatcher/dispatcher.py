@@ -183,6 +183,7 @@ class Dispatcher:
 
         Raises:
             PermissionDenied: the node is not in the cluster.
+            FailedPrecondition: its release is too old.
             NotFound: the session was replaced, or the node was silent for too long.
         """
         if self._term is None and request.unreached_leader:
@@ -192,18 +193,15 @@ class Dispatcher:
         term = self._leading()
         session = await term.register(caller.node_id, request)
         sent: SessionMessage | None = None
-        try:
-            while True:
-                session.node_changed.clear()
-                session.check()
-                orders = term.queries.orders_of(caller.node_id)
-                message = session_message(self._store.view(), session, orders)
-                if has_changed(sent, message):
-                    sent = message
-                    yield message
-                await session.node_changed.wait()
-        finally:
-            term.note_hangup(session)
+        while True:
+            session.node_changed.clear()
+            session.check()
+            orders = term.queries.orders_of(caller.node_id)
+            message = session_message(self._store.view(), session, orders)
+            if has_changed(sent, message):
+                sent = message
+                yield message
+            await session.node_changed.wait()
 
     async def assignments(
         self, caller: NodeIdentity, request: AssignmentsRequest

@@ -8,7 +8,6 @@ that a change concerns.
 from __future__ import annotations
 
 import asyncio
-import contextlib
 from collections.abc import Awaitable, Callable, Iterable
 from typing import Final
 
@@ -29,16 +28,17 @@ from cluster.dispatcher.node_status import (
     is_restarting,
     readable_note,
     update_with_retries,
+    with_refusal,
     with_silence,
     with_status,
 )
 from cluster.dispatcher.session import Session, spread_s
 from cluster.dispatcher.size_limits import check_description
 from cluster.dispatcher.status_writer import StatusWriter
-from cluster.errors import ClusterError, NotFound, NotLeader
+from cluster.errors import ClusterError, FailedPrecondition, NotFound, NotLeader
 from cluster.model.cluster import DEFAULT_HEARTBEAT_PERIOD_NS, Cluster
 from cluster.model.ids import NetworkId, NewId, NodeId
-from cluster.model.nodes.node import ANNOUNCES_RESTART, Node
+from cluster.model.nodes.node import Node
 from cluster.model.services.service import Service
 from cluster.model.tasks.task import Task
 from cluster.model.units import SECOND_NS
@@ -52,6 +52,7 @@ from cluster.runtime.log import log
 from cluster.store.change import Change, Deleted
 from cluster.store.deployed_services import changed_owners
 from cluster.store.encryption import with_own_key
+from cluster.store.reached_release import member_refusal
 from cluster.store.state import ClusterState
 from cluster.store.transaction import ClusterStore, Committed, Subscription, Transaction
 from stack.engine_api.extensions import routes_of
@@ -88,9 +89,7 @@ class LeaderTerm:
     ) -> None:
         self.statuses = StatusWriter(store)
         self.restarts = restarts.Restarts(
-            responds,
-            begin_grace=self.await_restart,
-            end_grace=lambda node_id: self.mark_down([node_id], DOWN_MESSAGE),
+            responds, end_grace=lambda node_id: self.mark_down([node_id], DOWN_MESSAGE)
         )
         self.hosts = LiveHosts(responds, clock)
         self.views = NetworkViews(start)
@@ -123,8 +122,6 @@ class LeaderTerm:
                 self._grant_restart(node)
                 continue
             self._expect_return(node_id, spread_s(self._store.view(), node))
-            if node is not None and node.manager_status is not None:  # it may have led
-                self._suspect_restart(node)
 
     def end(self) -> None:
         """End every session; the nodes look for the new leader."""
@@ -141,7 +138,11 @@ class LeaderTerm:
         return -self._clock.monotonic_s() % tick_s  # the time until the next multiple of the tick
 
     async def register(self, node_id: NodeId, request: SessionRequest) -> Session:
-        """Open a session for a node, in place of its earlier one."""
+        """Open a session for a node, in place of its earlier one.
+
+        Raises:
+            FailedPrecondition: its release is too old. With `Removed` it would stop its containers.
+        """
         check_address(request.addr)
         check_description(request)
         session = Session(node_id, self._new_id(), self._new_id())
@@ -150,10 +151,13 @@ class LeaderTerm:
             now_s = self._clock.monotonic_s()
             self._heartbeats.open_session(node_id, session.id, now_s, self._beat_period_s())
 
-        def work(tx: Transaction) -> int:
+        def work(tx: Transaction) -> int | FailedPrecondition:
             node = tx.state.node(node_id)
             if node is None:
                 raise not_a_member(node_id)
+            if refusal := member_refusal(tx.state, node, request.description.stackd_version):
+                tx.update(with_refusal(node, request.description, refusal))
+                return FailedPrecondition(refusal)  # raising it would undo the change
             if node.description is None:
                 node = drop_former_nodes(tx, node, request.description.hostname)
             start_deadline()  # so that the node is not marked down during the write
@@ -169,7 +173,10 @@ class LeaderTerm:
             )
             return keep_tasks(tx, node_id, request.running) if node.status.state == "down" else 0
 
-        if kept := await self._store.update(work):
+        kept = await self._store.update(work)
+        if isinstance(kept, FailedPrecondition):
+            raise kept
+        if kept:
             log.info("node keeps tasks that ran while it was down", node=node_id, tasks=kept)
         drained = map(self._store.view().task, self._draining.drained_on(node_id))
         session.drained = frozenset(task.id for task in drained if task and not task.is_serving)
@@ -196,13 +203,6 @@ class LeaderTerm:
             self._grant_restart(node)
             if await update_with_retries(self._store, work):
                 log.info("waiting for a node's stackd to start again", node=node_id)
-
-    def note_hangup(self, session: Session) -> None:
-        """Note that a node has closed its session's stream, perhaps because stackd restarts."""
-        node = self._store.view().node(session.node_id)
-        with contextlib.suppress(NotFound):  # this manager has ended it
-            if node is not None and self.session_of(node.id, session.id):
-                self._suspect_restart(node)
 
     def has_session(self, node_id: NodeId) -> bool:
         """Whether a node has a session, as far as this manager knows."""
@@ -417,12 +417,7 @@ class LeaderTerm:
         """Extend a node's deadline to the grace period of a restart, and probe its host."""
         period_s = max(self._beat_period_s(), restarts.GRACE_S / RETURN_FACTOR)
         self._heartbeats.expect_return(node.id, self._clock.monotonic_s(), period_s)
-        self.restarts.watch(node, has_grace=True)
-
-    def _suspect_restart(self, node: Node) -> None:
-        """Probe the host of a node that is too old to announce a restart of its stackd."""
-        if not node.supports(ANNOUNCES_RESTART):
-            self.restarts.watch(node, has_grace=False)
+        self.restarts.watch(node)
 
     def _adopt_period(self) -> None:
         """Extend the deadlines when the period becomes longer, as nodes follow it at once."""

@@ -9,7 +9,7 @@ import msgspec
 
 from cluster.errors import InvalidArgument, NotLeader, Unavailable
 from cluster.model.networks.reach import Silence
-from cluster.model.nodes.node import Node, NodeState, NodeStatus
+from cluster.model.nodes.node import Node, NodeDescription, NodeState, NodeStatus
 from cluster.model.units import SECOND_NS, Timestamp
 from cluster.rpc.messages import SessionRequest
 from cluster.runtime.log import log
@@ -62,6 +62,19 @@ def with_status(
         may_serve=may_serve,
     )
     return msgspec.structs.replace(node, status=status)
+
+
+def with_refusal(node: Node, reported: NodeDescription, refusal: str) -> Node:
+    """Return a node whose session is refused, with its version and the reason.
+
+    Its state stays: like any node without a session, it goes down at its deadline.
+    """
+    known = node.description or NodeDescription(hostname=reported.hostname)
+    return msgspec.structs.replace(
+        node,
+        description=msgspec.structs.replace(known, stackd_version=reported.stackd_version),
+        status=msgspec.structs.replace(node.status, message=refusal),
+    )
 
 
 def with_silence(node: Node, request: SessionRequest, now: Timestamp) -> Node:

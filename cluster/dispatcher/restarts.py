@@ -1,10 +1,9 @@
 """Decides how long the dispatcher waits for a node whose ``stackd`` restarts.
 
 The node's containers keep running meanwhile, so nothing should replace them. A ``stackd`` that is
-told to stop announces that, and gets `GRACE_S` to register again. Earlier releases stop without an
-announcement, and get the same time if their host responds. The wait ends early when a host that has
-responded stops doing so; a host behind a firewall may never respond at all. `host_check` probes the
-hosts.
+told to stop announces that, and gets `GRACE_S` to register again. The wait ends early when a host
+that has responded stops doing so; a host behind a firewall may never respond at all. `host_check`
+probes the hosts.
 """
 
 import asyncio
@@ -29,30 +28,21 @@ async def never_responds(_address: str) -> bool:
 
 
 class Restarts:
-    """The nodes without a session whose ``stackd`` may be restarting."""
+    """The nodes without a session whose ``stackd`` restarts."""
 
     def __init__(
-        self,
-        responds: HostResponds,
-        *,
-        begin_grace: Callable[[NodeId], Awaitable[None]],
-        end_grace: Callable[[NodeId], Awaitable[None]],
+        self, responds: HostResponds, *, end_grace: Callable[[NodeId], Awaitable[None]]
     ) -> None:
-        """Start without nodes.
-
-        `begin_grace` is called when the host of a node without a grace period responds. `end_grace`
-        is called when a host that has responded stops doing so.
-        """
+        """Start without nodes; `end_grace` is called when a host stops responding."""
         self._responds = responds
-        self._begin_grace = begin_grace
         self._end_grace = end_grace
         self._watched: dict[NodeId, object] = {}  # one token for each absence
-        self._new: asyncio.Queue[tuple[Node, object, bool]] = asyncio.Queue()
+        self._new: asyncio.Queue[tuple[Node, object]] = asyncio.Queue()
 
-    def watch(self, node: Node, *, has_grace: bool) -> None:
+    def watch(self, node: Node) -> None:
         """Watch a node's host until `forget`."""
         absence = self._watched[node.id] = object()
-        self._new.put_nowait((node, absence, has_grace))
+        self._new.put_nowait((node, absence))
 
     def is_watched(self, node_id: NodeId) -> bool:
         """Whether a node is still expected back."""
@@ -66,11 +56,11 @@ class Restarts:
         """Ask the hosts until cancelled."""
         async with TaskGroup() as group:
             while True:
-                node, absence, has_grace = await self._new.get()
+                node, absence = await self._new.get()
                 if node.address:
-                    group.create_task(self._follow(node, absence, has_grace=has_grace))
+                    group.create_task(self._follow(node, absence))
 
-    async def _follow(self, node: Node, absence: object, *, has_grace: bool) -> None:
+    async def _follow(self, node: Node, absence: object) -> None:
         has_responded = False
         while self._watched.get(node.id) is absence:
             responds = await self._responds(node.address)
@@ -78,7 +68,5 @@ class Restarts:
                 break
             if has_responded and not responds:
                 await self._end_grace(node.id)
-            elif responds and not has_grace:
-                await self._begin_grace(node.id)  # this calls `watch`, which ends this loop
             has_responded = responds
             await asyncio.sleep(_PROBE_EVERY_S)

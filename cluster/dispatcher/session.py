@@ -22,7 +22,6 @@ from cluster.model.messages.usage import UsageOrder
 from cluster.model.nodes.node import Node
 from cluster.model.units import SECOND_NS
 from cluster.rpc.messages import LineOrder, ManagerAddress, SessionMessage
-from cluster.store.formats import newest_format_of
 from cluster.store.state import ClusterState
 
 CROWDED_NODES: Final = 100
@@ -31,8 +30,6 @@ CROWDED_NODES: Final = 100
 RETURNS_A_SECOND: Final = 12
 """The rate at which the nodes of such a cluster return to a new leader; it takes half of a core."""
 
-_FORMAT_OF_PATIENT_MANAGERS: Final = 3
-"""Managers that read this format wait for nodes that spread their return; older ones do not."""
 
 Order = DiagnosisOrder | CountersOrder | ImagesOrder | PathsOrder | UsageOrder | LineOrder
 """What a node is told in its session's messages, until it has responded."""
@@ -149,9 +146,6 @@ def session_message(
 def spread_s(state: ClusterState, node: Node | None = None) -> float:
     """Return how long a node may delay its return to a new leader; the leader allows for that."""
     if len(state.nodes) <= CROWDED_NODES or (node and node.manager_status):
-        return 0.0
-    managers = state.nodes.each("manager", "")
-    if any(newest_format_of(manager) < _FORMAT_OF_PATIENT_MANAGERS for manager in managers):
         return 0.0
     return len(state.nodes) // RETURNS_A_SECOND
 

@@ -19,7 +19,7 @@ from cluster.model.ids import NodeId
 from cluster.model.nodes.node import Node, NodeStatus
 from cluster.model.tasks.task_state import TaskState
 from cluster.model.units import Timestamp
-from cluster.model.volumes.volume import FEATURE, HomeDoubt, VolumeHome
+from cluster.model.volumes.volume import HomeDoubt, VolumeHome
 from cluster.orchestrator.node_removal import drop_node
 from cluster.store.state import ClusterState
 from cluster.store.transaction import Transaction
@@ -70,13 +70,11 @@ def _restore_node(tx: Transaction, node: Node, *, has_data: bool) -> None:
 
 
 def _as_down_and_unreported(node: Node, now: Timestamp, *, has_left: bool) -> Node:
-    """Return a node marked as down, and as unreported if its release reports volumes."""
+    """Return a node marked as down, and as unreported."""
     status = NodeStatus(
         state="down", message=RESTORED, addr=node.status.addr, since=now, has_left=has_left
     )
-    # the first release reports no volumes, and none can be moved there
-    reports = node.volumes is not None or node.description is None or node.supports(FEATURE)
-    return replace(node, status=status, is_unreported=reports)
+    return replace(node, status=status, is_unreported=True)
 
 
 def _in_doubt(home: VolumeHome, now: Timestamp) -> VolumeHome:

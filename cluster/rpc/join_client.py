@@ -20,6 +20,7 @@ from cluster.rpc.settings import JOIN_SERVER_NAME
 from cluster.rpc.tls_context import client_context, unverified_client_context
 from cluster.runtime.task_group import unavailable_after
 from cluster.store.formats import NEWEST_FORMAT
+from stack.version import package_version
 
 Response = TypeVar("Response", bound=join_messages.JoinResponse)
 
@@ -74,7 +75,7 @@ async def request_certificate(
 
     Raises:
         InvalidArgument: "invalid join token": it is not one of this cluster.
-        FailedPrecondition: the cluster uses addresses of the other family.
+        FailedPrecondition: the cluster uses addresses of the other family, or a newer release.
         LeaderRedirect: the cluster has no leader.
         Unauthenticated: the manager's certificate is not valid in the cluster.
         Unavailable: it cannot be reached, or there were too many failed attempts.
@@ -86,6 +87,7 @@ async def request_certificate(
         manager_addr=manager_addr,
         network_addr=network_addr,
         newest_format=NEWEST_FORMAT,
+        version=package_version(),
     )
     context = client_context(root_ca_pem)
     for _ in range(_REDIRECTS):

@@ -30,8 +30,9 @@ class IssueCertificate(ObjectStruct, frozen=True, kw_only=True, gc=False, tag="i
     csr_pem: str
     availability: Availability = "active"
     manager_addr: str = ""  # host:port for other nodes, if the node becomes a manager
-    network_addr: str = ""  # IP address for the traffic of networks; earlier releases send none
-    newest_format: int = 1  # of the cluster's state that the node reads
+    network_addr: str = ""  # IP address for the traffic of networks
+    newest_format: int = 1  # that the node reads, for a leader of 0.7.0
+    version: str = ""  # of its stackd
 
     def __repr__(self) -> str:
         """Leave the token out."""

@@ -110,7 +110,7 @@ class JoinServer:
                 request.availability,
                 request.manager_addr,
                 request.network_addr,
-                request.newest_format,
+                version=request.version,
             )
         except InvalidArgument as error:
             self._limit.failed(address, now_s)

@@ -87,9 +87,9 @@ class SessionMessage(ObjectStruct, frozen=True, kw_only=True, gc=False):
     `counters` to report its network counters, `images` to count or remove its images, `usage` to
     report what it uses, `paths` to look for paths, `lines` to open lines to managers, once for each
     ID. `generation` is that of the cluster: a node ignores managers of an older generation than it
-    knows. `heartbeat_key` is the secret for `cluster.rpc.heartbeat_connection`, "" from earlier
-    releases. With `is_crowded` the node opens no second connection for its assignments. If the
-    leader is lost, the node waits for a random part of `spread_s` before it registers again.
+    knows. `heartbeat_key` is the secret for `cluster.rpc.heartbeat_connection`. With
+    `is_crowded` the node opens no second connection for its assignments. If the leader is lost, the
+    node waits for a random part of `spread_s` before it registers again.
     """
 
     session_id: str
@@ -187,7 +187,7 @@ class TaskStatusUpdate(ObjectStruct, frozen=True, kw_only=True, gc=False):
 class UpdateTaskStatusRequest(ObjectStruct, frozen=True, kw_only=True, gc=False):
     """Reports statuses of the node's own tasks; others are refused.
 
-    `sent_at` is the node's time, which may differ from the leader's; 0 from earlier releases.
+    `sent_at` is the node's time, which may differ from the leader's.
     """
 
     session_id: str
@@ -415,8 +415,7 @@ class ForwardRequest(ObjectStruct, frozen=True, kw_only=True, gc=False):
 
     `caller` is the client that sent it to the forwarding manager, `origin` the client's address. A
     deploy token stays in the headers and is checked by the leader. `newest` is the newest version
-    of the API that the forwarding manager serves, which depends on its engine; older managers send
-    "".
+    of the API that the forwarding manager serves, which depends on its engine.
     """
 
     method: str
@@ -448,7 +447,7 @@ class ForwardPart(ObjectStruct, frozen=True, kw_only=True, gc=False):
 class BlobRequest(ObjectStruct, frozen=True, kw_only=True, gc=False):
     """Requests a blob of a pushed image, by its digest, from `offset` on.
 
-    With `is_image` the digest must be that of a whole image. Managers of older releases ignore it.
+    With `is_image` the digest must be that of a whole image.
     """
 
     digest: str

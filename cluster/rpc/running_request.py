@@ -12,7 +12,6 @@ from cluster.errors import ClusterError, DiskFull, FailedPrecondition, PauseTime
 from cluster.model.ids import NodeId
 from cluster.model.messages.container_request import ContainerRequest
 from cluster.model.messages.node_step import NodeStep
-from cluster.model.volumes.volume import MAX_PAUSE_HINT
 from cluster.rpc.bounded_stream import BoundedStream
 from cluster.rpc.error_status import error_of_kind
 from cluster.rpc.messages import RequestPart, ResponsePart
@@ -130,6 +129,4 @@ class RunningRequest:
         text = part.error.removesuffix(f": {part.hint}") if part.hint else part.error
         sent = error_of_kind(part.kind, part.error, "")
         kind = type(sent) if isinstance(sent, DiskFull | PauseTimeout) else FailedPrecondition
-        if part.hint == MAX_PAUSE_HINT:  # nodes up to 0.6.0 send no kind for it
-            kind = PauseTimeout
         return kind(f"node {self.node_name}: {text}", part.hint)

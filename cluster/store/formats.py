@@ -11,10 +11,7 @@ from msgspec.structs import replace
 
 from cluster.errors import FailedPrecondition, Unavailable
 from cluster.model.cluster import Cluster
-from cluster.model.networks.encryption import encrypts_all
-from cluster.model.networks.ipv6 import has_ipv6
 from cluster.model.nodes.node import Node
-from cluster.model.tasks.hooks import extensions_of
 from cluster.store.state import ClusterState, Writer
 
 NEWEST_FORMAT: Final = 4
@@ -91,27 +88,6 @@ def refuse_older_reader(state: ClusterState, name: str, newest: int) -> None:
             f"{name} has a release that cannot read the state of this cluster, which has stored"
             f" {cluster.format_reason}: upgrade stackd there before it becomes a manager"
         )
-
-
-def needs_of(state: ClusterState) -> tuple[int, str] | None:
-    """Return the format that a release must read to run the cluster, and for which feature.
-
-    None if every release can. Some features need format 2 here although they are stored in format
-    1: releases of format 1 can read their settings, but do not implement them.
-    """
-    cluster = state.cluster
-    if cluster is not None and cluster.stored_format > 1:
-        return cluster.stored_format, cluster.format_reason
-    if cluster is not None and encrypts_all(cluster.spec.labels):
-        return 2, "encryption of all networks"
-    for network in state.networks:
-        if network.is_encrypted or has_ipv6(network):
-            what = "encryption" if network.is_encrypted else "IPv6"
-            return 2, f"{what} in network {network.spec.name}"
-    for service in state.services:
-        if any(port.allow for port in extensions_of(service.spec.task_template).ports):
-            return 2, f"x-allow in service {service.spec.name}"
-    return None
 
 
 def _managers(state: ClusterState) -> list[Node]:

@@ -45,16 +45,8 @@ def api_client(ctx: click.Context) -> EngineClient:
     """
     client = new_client(ctx)
     ctx.call_on_close(client.close)
-    ctx.call_on_close(lambda: _note_prevented_downgrade(client))
     ctx.meta[_CLIENT] = client
     return client
-
-
-def _note_prevented_downgrade(client: EngineClient) -> None:
-    """Say so if the cluster has moved to a newer stored format during the command."""
-    if release := client.new_oldest_release():
-        note = f"the cluster now uses a feature of {release}, and cannot be downgraded below that"
-        say(f"note: {one_line(note)}", err=True)
 
 
 def cluster_in_use() -> str:

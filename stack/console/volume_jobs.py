@@ -7,7 +7,6 @@ from stack.console.terminal import say
 from stack.deploy.data.job_interrupts import Outcome, cancelled_by_interrupt
 from stack.deploy.poller import INTERVAL_S, Poller
 from stack.engine.client import EngineClient
-from stack.engine_api.phrases import NO_DOWNGRADE
 from stack.errors import StackError
 
 
@@ -44,8 +43,6 @@ def print_steps(client: EngineClient, name: str, job_id: str, path: str = "") ->
     while True:
         job = client.request("GET", f"{path}/{job_id}") if path else client.volume_job(job_id)
         for step in job["Steps"][shown:]:
-            if NO_DOWNGRADE.is_in(step) and client.new_oldest_release():
-                continue  # `command_context` says so when the command ends
             say(f"{name}: {step}")
         shown = len(job["Steps"])
         if job["Error"]:

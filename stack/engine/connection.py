@@ -1,7 +1,8 @@
 """Keeps a connection to an Engine API over a unix socket, TCP, TLS or SSH.
 
-It negotiates the API version, and raises the errors of `stack.errors` for error responses. The
-docker SDK is not used because importing it takes a third of a second.
+It negotiates the API version, refuses a server that is too old, and raises the errors of
+`stack.errors` for error responses. The docker SDK is not used because importing it takes a third
+of a second.
 
 This module matches text of Docker Swarm.
 """
@@ -31,13 +32,14 @@ from stack.engine.endpoint import (
 from stack.engine.http_connection import HttpError, Response, exchange
 from stack.engine.transport import TIMEOUT_S, open_socket
 from stack.engine_api.docker_phrases import OUT_OF_SEQUENCE, PAGE_NOT_FOUND
-from stack.engine_api.well_known import OLDEST_RELEASE_HEADER
+from stack.engine_api.releases import BY_WAY_OF_OLDEST, RELEASE_HEADER, is_too_old, too_old
 from stack.errors import (
     Conflict,
     EngineError,
     EngineUnreachable,
     NotFound,
     OutOfSequence,
+    ServerTooOld,
     Unavailable,
     reason_of,
 )
@@ -80,7 +82,7 @@ class Connection:
         self._offered_version: str | None = None  # the newest version in the server's last response
         self._date = ""  # of the server's last response
         self._date_at_s = 0.0  # when that arrived, by this process's monotonic clock
-        self._oldest_releases: list[str] = []  # that responses have named; `another` shares it
+        self._may_be_older = False  # the last response was of a cluster, and named no release
         self._socket: socket | None = None
         self._lock = RLock()
         self.default_headers: Mapping[str, str] = {}
@@ -129,15 +131,6 @@ class Connection:
         except ValueError:  # the server sends no time: this machine's has to do
             return time.time()  # noqa: TID251
         return sent_at_s + time.monotonic() - self._date_at_s
-
-    def new_oldest_release(self) -> str:
-        """Return the oldest release that can run the cluster, if it has risen since the beginning.
-
-        A manager that lags behind may still name the former one.
-        """
-        named = self._oldest_releases
-        highest = max(named, key=lambda text: [*map(int, re.findall(r"\d+", text))], default="")
-        return highest if named and highest != named[0] else ""
 
     def request(
         self,
@@ -249,13 +242,34 @@ class Connection:
         """Return the path prefix of the newest common API version; pings the server if unknown."""
         if not self._prefix:
             self._exchange("GET", "/_ping", None, None)
-            self._prefix = _common_version(self._offered_version)
+            prefix = _common_version(self._offered_version)
+            if prefix and self._may_be_older:
+                self._refuse_older_server(prefix)
+            self._prefix = prefix
         if not self._prefix:
             raise EngineUnreachable(
                 f"the server at {self.endpoint.url} is not an Engine API: set another address "
                 "with -H or DOCKER_HOST"
             )
         return self._prefix
+
+    def _refuse_older_server(self, prefix: str) -> None:
+        """Refuse a stackd before the oldest release, which would ignore what it does not know.
+
+        Raises:
+            ServerTooOld: the server is one.
+        """
+        components = self._exchange("GET", f"{prefix}/version", None, None).get("Components") or ()
+        version = next((one["Version"] for one in components if one["Name"] == "stackd"), "")
+        if not version:  # a Docker Engine, or the first release, which differs by its routes
+            try:
+                self._exchange("GET", f"{prefix}/stackyard/audit?limit=1", None, None)
+            except NotFound:
+                return
+            except EngineError:
+                pass
+        if is_too_old(version):
+            raise ServerTooOld(too_old(self.endpoint.url, version, BY_WAY_OF_OLDEST))
 
     def _adopt_offered_version(self, version: str, status: int) -> bool:
         """Switch to the server's current API version, if `version` may have caused a failure.
@@ -288,9 +302,8 @@ class Connection:
         self._offered_version = response.headers.get("api-version")
         self._date = response.headers.get("date", "")
         self._date_at_s = time.monotonic()
-        oldest_release = response.headers.get(OLDEST_RELEASE_HEADER.lower())
-        if oldest_release and oldest_release not in self._oldest_releases:
-            self._oldest_releases.append(oldest_release)
+        names_release = RELEASE_HEADER.lower() in response.headers
+        self._may_be_older = "swarm" in response.headers and not names_release
         if response.status >= HTTPStatus.BAD_REQUEST:
             raise _error(response.status, data)
         return _decode(response.headers.get("content-type", ""), data)
@@ -358,8 +371,7 @@ def _target(path: str, query: Mapping[str, object] | None) -> str:
     """Return a path with its query.
 
     Raises:
-        NotFound: a name in the path is empty. The server would take that for another route, or for
-            one that only a newer release has.
+        NotFound: a name in the path is empty. The server would take that for another route.
     """
     if "" in path.partition("?")[0].split("/")[1:]:
         raise NotFound(
@@ -407,7 +419,7 @@ def _error(status: int, data: bytes) -> EngineError:
     message = re.sub(_GRPC_PREFIX, "", str(message))
     message = re.sub(_ADVICE, lambda found: f'"stack {_COMMANDS[found[1]]}', message)
     if message == PAGE_NOT_FOUND:
-        message += ": not supported by Docker Swarm, nor by older releases of stackd"
+        message += ": not supported by Docker Swarm"
     if OUT_OF_SEQUENCE in message:
         return OutOfSequence(status, message)
     return _ERRORS.get(status, EngineError)(status, message)

@@ -13,9 +13,11 @@ from urllib.parse import urlsplit
 from stack.engine import dial
 from stack.engine.docker_contexts import DEFAULT, config_directory, current_context, read_context
 from stack.engine.own_cluster import IN_HELPER, KnownManagers, known_managers, own_cluster
+from stack.engine_api.releases import CLIENT_PRODUCT
 from stack.engine_api.well_known import TOKEN_PORT
 from stack.errors import UsageError
 from stack.user_files import is_present
+from stack.version import VERSION
 
 _HOST_PORT: Final = 2375
 _HOST_TLS_PORT: Final = 2376
@@ -66,7 +68,7 @@ class Endpoint(NamedTuple):
     def headers(self) -> dict[str, str]:
         """The headers of every request to it."""
         login = {"Authorization": f"Bearer {self.token}"} if self.token else {}
-        return {"Host": "stack", "User-Agent": "stackyard", **login}
+        return {"Host": "stack", "User-Agent": CLIENT_PRODUCT + VERSION, **login}
 
     def __repr__(self) -> str:
         """Omit the token."""

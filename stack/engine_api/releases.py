@@ -55,7 +55,7 @@ def is_too_old(version: str) -> bool:
 def too_old(who: str, version: str, way: str, needed: str = OLDEST_RELEASE) -> str:
     """Return the refusal of a program that is older than `needed`, with the way forward."""
     shown = version[:_MAX_SHOWN] if version and version.isprintable() else "an early release"
-    return f"{who} runs {shown}, but {needed} or newer is needed: {way}"
+    return f"{who} has {shown}, but {needed} or newer is needed: {way}"
 
 
 def upgrade_refusal(nodes: Iterable[Mapping[str, Any]]) -> str:

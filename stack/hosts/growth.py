@@ -9,8 +9,9 @@ from collections.abc import Iterator, Sequence
 from typing import Final, NamedTuple
 
 from stack.engine.payloads import Json, Node, node_name
+from stack.engine_api.releases import is_older
 from stack.hosts.destination import SSH_LABEL
-from stack.hosts.upgrade_order import is_older, member_of
+from stack.hosts.upgrade_order import member_of
 
 SAFE_MANAGERS: Final = 3
 """The fewest managers that keep a majority when one of them is lost."""
@@ -96,7 +97,7 @@ def _obstacle(worker: Node, managers: Sequence[Node]) -> str:
     member = member_of(worker)
     if worker["Status"]["State"] != "ready":
         return f"{member.name} is not ready: bring it back, or add another host"
-    # An older release may be unable to read the cluster's state.
+    # A manager with an older release would take the whole cluster back to it.
     if all(is_older(member.version, member_of(manager).version) for manager in managers):
         return f"{member.name} runs an older release than the managers: run 'stack cluster upgrade'"
     return ""

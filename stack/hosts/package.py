@@ -15,6 +15,7 @@ from collections.abc import Sequence
 from pathlib import Path
 from typing import Final, NamedTuple, Self
 
+from stack.engine_api.releases import is_too_old, too_old
 from stack.errors import UsageError
 from stack.hosts.building.cache import users_cache
 from stack.hosts.building.errors import BuildError
@@ -60,7 +61,7 @@ class Package(NamedTuple):
     digest: str  # of its list of contents
     size_bytes: int  # unpacked
     stored_format: int  # the newest format of a cluster's state that it reads
-    code: str  # the checksum of Stackyard's own files; packages before 0.5.0 have none
+    code: str  # the checksum of Stackyard's own files
 
     @property
     def directory(self) -> str:
@@ -104,10 +105,10 @@ class Packages:
 
     @property
     def codes(self) -> set[str]:
-        """The checksums of Stackyard's own files in them; empty for releases before 0.5.0."""
+        """The checksums of Stackyard's own files in them."""
         if self._may_build:
             return {self._code.digest}
-        return {package.code for package in self._packages if package.code}
+        return {package.code for package in self._packages}
 
     def fitting(self, host: Host) -> Package:
         """Return the package that runs on a host; changes nothing.
@@ -194,8 +195,10 @@ def _read(path: Path) -> Package:
         glibc = str(release["glibc"])
         if not re.fullmatch(r"[\w.+]+", version):
             raise ValueError(version)
-        stored_format = int(release.get("format", 1))
-        code = str(release.get("code", ""))
+        if is_too_old(version):
+            raise UsageError(too_old(f"--package {path}", version, "name a newer package"))
+        stored_format = int(release["format"])
+        code = str(release["code"])
         digest = hashlib.sha256(files["CONTENTS"]).hexdigest()
     except OSError as error:
         raise UsageError(f"--package {path}: {error.strerror or error}") from None

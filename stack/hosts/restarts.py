@@ -72,10 +72,6 @@ class NodeHosts:
         """Get the key of autolock, with which managers are unlocked from now on."""
         self._unlock_key = self._client.unlock_key()
 
-    def limit_waits(self, timeout_s: float) -> None:
-        """Let no further wait last longer than this."""
-        self._timeout_s = min(self._timeout_s, timeout_s)
-
     def silent_managers(self) -> dict[str, str]:
         """Return why managers do not answer, by ID."""
         reasons = {one.id: self.why_silent(one) for one in self._managers}

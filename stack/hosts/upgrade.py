@@ -4,13 +4,12 @@
 them. Nothing is remembered between runs: a node is due if it has other code, or is unhealthy.
 """
 
-import contextlib
-import time
-from collections.abc import Collection, Iterator
+from collections.abc import Collection
 from typing import Final
 
 from stack.engine.client import EngineClient
 from stack.engine.payloads import Node
+from stack.engine_api.releases import is_older
 from stack.engine_api.user_chain import rules_that_begin_to_count
 from stack.errors import StackError
 from stack.hosts.destination import SSH_LABEL
@@ -20,23 +19,14 @@ from stack.hosts.restarts import AGAIN, NodeHosts
 from stack.hosts.upgrade_order import (
     Member,
     has_other_code,
-    is_older,
     member_of,
     reason_to_wait,
     steps,
 )
 from stack.hosts.user_rules import read_listings
 
-HEARTBEAT_LABEL: Final = "com.stackyard.upgrade.heartbeat"
-"""On the cluster while heartbeats are rarer: their usual period, which any later run restores."""
-
 _FIRST_WITH_OWNERS_RULES: Final = "0.8.0.dev"
 """From this release on, the rules in DOCKER-USER count for published ports."""
-
-_SECOND_NS: Final = 10**9
-_LONG_PERIOD_NS: Final = 10 * _SECOND_NS
-_GIVING_UP_S: Final = 15.0
-"""After a failure or Ctrl-C, restoring the period of heartbeats is tried only for so long."""
 
 
 class Upgrade:
@@ -138,35 +128,6 @@ class Upgrade:
             for one in group:
                 del self._due[one.id]
 
-    @contextlib.contextmanager
-    def rarer_heartbeats(self, *, is_needed: bool) -> Iterator[None]:
-        """Lengthen the period of heartbeats within the block, if `is_needed`.
-
-        Otherwise a leader of an early release would take a restarting node for down, and replace
-        its tasks. Afterwards the usual period is restored, even if an earlier run has lengthened
-        it.
-
-        Raises:
-            StackError: it cannot be changed.
-        """
-        try:
-            usual_ns = self._set_heartbeat_period(is_long=True) if is_needed else 0
-            if usual_ns:
-                time.sleep(2 * usual_ns / _SECOND_NS)  # nodes learn it with a heartbeat
-            yield
-        except BaseException as error:  # also Ctrl-C
-            self._hosts.limit_waits(_GIVING_UP_S)
-            try:
-                self._set_heartbeat_period(is_long=False)
-            except StackError:
-                if is_needed and isinstance(error, StackError):
-                    raise StackError(
-                        f"{error}. Failed nodes are noticed after 40 s until it has run again; if"
-                        " this manager stays away, name another with -H"
-                    ) from error
-            raise
-        self._set_heartbeat_period(is_long=False)
-
     def _difference(self, one: Member) -> str:
         """Return how a node's release differs from that of the packages, "" if it does not."""
         if one.version != self._packages.version:
@@ -214,37 +175,6 @@ class Upgrade:
         if not any(one.is_manager for one in self._due.values()):
             return {}
         return self._hosts.silent_managers()
-
-    def _set_heartbeat_period(self, *, is_long: bool) -> int:
-        """Lengthen or restore the period of heartbeats.
-
-        Returns the former period in nanoseconds, or 0 if nothing had to change.
-        """
-        before_ns = 0
-
-        def change() -> str:
-            nonlocal before_ns
-            cluster = self._client.cluster()
-            spec = cluster["Spec"]
-            labels = spec["Labels"] = dict(spec.get("Labels") or {})
-            period_ns = (spec.get("Dispatcher") or {}).get("HeartbeatPeriod", 0)
-            if is_long and period_ns < _LONG_PERIOD_NS:
-                labels[HEARTBEAT_LABEL] = str(period_ns)
-                new_ns = _LONG_PERIOD_NS
-            elif not is_long and HEARTBEAT_LABEL in labels:
-                usual = labels.pop(HEARTBEAT_LABEL)
-                is_ours = period_ns == _LONG_PERIOD_NS and usual.isdecimal()
-                new_ns = int(usual) if is_ours else period_ns
-            else:
-                return ""
-            before_ns = period_ns or _SECOND_NS
-            spec["Dispatcher"] = {"HeartbeatPeriod": new_ns}
-            self._client.update_cluster(cluster["Version"]["Index"], spec)
-            return ""
-
-        if reason := self._hosts.wait(change):
-            raise StackError(f"cannot change the period of heartbeats: {reason}; {AGAIN}")
-        return before_ns
 
 
 def _names(members: list[Member]) -> str:

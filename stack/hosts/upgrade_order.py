@@ -1,20 +1,10 @@
 """Decides which nodes `stack.hosts.upgrade` and `stack.hosts.reboot` restart next, and when."""
 
-import re
 from collections.abc import Collection, Iterable, Mapping, Sequence
-from typing import Final, NamedTuple
+from typing import NamedTuple
 
 from stack.engine.payloads import Json, Node, node_name
 from stack.engine_api.code_feature import reported_code
-
-_STAGES: Final = {"dev": -4, "a": -3, "b": -2, "rc": -1}
-"""The ranks of versions before a release, which has the rank 0."""
-
-_RELEASE_COMMITS: Final = {"gf05db08": "0.2.0", "g1492e12": "0.3.0"}
-"""These releases called themselves ``0.1.1.devN+gCOMMIT``, where N counts the commits."""
-
-_COMMITS_IN_0_2: Final = 1146
-_COMMITS_IN_0_3: Final = 1685
 
 
 class Member(NamedTuple):
@@ -124,33 +114,7 @@ def obstacle(members: Sequence[Member], manager: Member, skipped: Collection[str
     return ""
 
 
-def is_older(version: str, other: str) -> bool:
-    """Return whether a version precedes another, as 0.2.0.dev7+g6ad1bf7 does 0.2.0."""
-    return _rank(version) < _rank(other)
-
-
 def _role(manager_status: Json) -> str:
     if not manager_status:
         return "worker"
     return "leader" if manager_status.get("Leader") else "manager"
-
-
-def _rank(version: str) -> list[int]:
-    """Return a key that sorts versions: 0.2.0.dev7 has [0, 2, 0, -4, 7, 0], 0.2.0 [0, 2, 0, 0]."""
-    public, _, commit = version.partition("+")
-    for release_commit, release in _RELEASE_COMMITS.items():
-        if commit.startswith(release_commit):
-            public = release
-    words = re.findall(r"\d{1,12}|dev|a|b|rc", public)
-    parts = [_STAGES[word] if word in _STAGES else int(word) for word in words]
-    if parts[:4] == [0, 1, 1, _STAGES["dev"]]:
-        parts[1] = _next_minor_release(commits=parts[-1])
-        parts[2] = 0
-    return [*parts, 0]
-
-
-def _next_minor_release(commits: int) -> int:
-    """Return the minor release that a version ``0.1.1.devN`` with so many commits led up to."""
-    if commits <= _COMMITS_IN_0_2:
-        return 2
-    return 3 if commits <= _COMMITS_IN_0_3 else 4

@@ -102,6 +102,7 @@ from cluster.runtime.extension_point import ExtensionPoint
 from cluster.store.formats import FORMAT_FEATURES
 from cluster.store.state import ClusterState
 from cluster.store.transaction import ClusterStore
+from stack.version import VERSION
 from tests.support.memory_store import MemoryStore
 from tools.support.identities import cluster_object
 
@@ -124,6 +125,7 @@ def node(node_id: NodeId, hostname: str, *, is_manager: bool = False) -> Node:
         spec=NodeSpec(role="manager" if is_manager else "worker"),
         role="manager" if is_manager else "worker",
         description=NodeDescription(
+            stackd_version=VERSION,
             hostname=hostname,
             platform=Platform(architecture="x86_64", os="linux"),
             resources=Resources(nano_cpus=2_000_000_000, memory_bytes=8 << 30),
@@ -401,7 +403,10 @@ class MemoryNode:
 
 
 def named_node(node_id: NodeId, hostname: str, state: str) -> Node:
-    description, status = NodeDescription(hostname=hostname), NodeStatus(state=state)
+    description, status = (
+        NodeDescription(hostname=hostname, stackd_version=VERSION),
+        NodeStatus(state=state),
+    )
     return Node(
         id=node_id,
         meta=Meta(),

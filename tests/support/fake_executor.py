@@ -15,6 +15,7 @@ from cluster.model.services.endpoint import PortConfig
 from cluster.model.tasks.observed_container import PortState
 from cluster.model.tasks.task import Checks, Task
 from stack.engine_api.extensions import Hook
+from stack.version import VERSION
 
 Phase = Literal["created", "running", "ended", "removed"]
 Health = Literal["none", "starting", "healthy", "unhealthy"]
@@ -42,7 +43,7 @@ class FakeExecutor:
     """Containers that live in a dictionary and outlive the controllers, as an engine's do."""
 
     def __init__(self) -> None:
-        self.description = NodeDescription(hostname="fake")
+        self.description = NodeDescription(hostname="fake", stackd_version=VERSION)
         self.containers: dict[TaskId, FakeContainer] = {}
         self.calls: list[tuple[str, TaskId]] = []
         self.is_away = False

@@ -38,6 +38,7 @@ from cluster.store.change import Created, StoredObject
 from cluster.store.formats import FORMAT_FEATURES
 from cluster.store.state import ClusterState
 from stack.engine_api.extensions import ContainerExtensions, DeviceRequest, PreStartStep
+from stack.version import VERSION
 
 GIB = 1 << 30
 CPU = 1_000_000_000
@@ -74,6 +75,7 @@ def make_node(
     generic: tuple[Any, ...] = (),
     arch: str = "x86_64",
     since: float = 0,
+    version: str = VERSION,
     features: Sequence[str] = (
         FEATURE,
         "project files",
@@ -94,6 +96,7 @@ def make_node(
                 nano_cpus=round(cpus * CPU), memory_bytes=memory, generic_resources=generic
             ),
             engine=EngineDescription(labels=engine_labels),
+            stackd_version=version,
             features=tuple(features),
         ),
         status=NodeStatus(state=state, addr=addr, since=seconds(since)),

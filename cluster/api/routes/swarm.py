@@ -21,7 +21,7 @@ from cluster.ca.node_lock import new_unlock_key
 from cluster.ca.root_rotation import begin
 from cluster.commands.cluster import check_cluster_spec, the_cluster, update_cluster
 from cluster.errors import InvalidArgument, Unavailable
-from cluster.store.formats import needs_of
+from cluster.store.reached_release import reached_release
 from cluster.store.transaction import Transaction
 from stack.engine_api.well_known import RESTORE_HEADER
 
@@ -35,8 +35,9 @@ async def inspect(api: RequestContext, request: ApiRequest) -> web.StreamRespons
     cluster = the_cluster(api.state)
     await api.record_read(api.action)
     shown = swarm_json(cluster, issuer_info(cluster.signing_root.cert_pem))
-    if needs := needs_of(api.state):  # no member of Docker's; its clients pass over it
-        shown["StackyardNeeds"] = {"Format": needs[0], "Feature": needs[1]}
+    # These are no members of Docker's; its clients pass over them.
+    shown["StackyardNeeds"] = {"Format": cluster.stored_format, "Feature": cluster.format_reason}
+    shown["StackyardRelease"] = reached_release(api.state)
     return json_response(shown)
 
 

@@ -4,8 +4,8 @@ A client does not notice where which part of its request is handled. For each re
 
 1. identifies the caller (`authentication`). An unauthenticated client gets a 401, whatever else is
    wrong with its request.
-2. checks the API version, and adapts the request if the local engine is older than the client
-   (`engine_compatibility`).
+2. checks the client's release and API version, and adapts the request if the local engine is older
+   than the client (`engine_compatibility`).
 3. finds the route (`routing`). Without one, a path of the cluster is a 404, and every other path
    goes to the local engine (`passthrough`).
 4. waits until this manager's copy of the state is current, if the route reads it.
@@ -27,7 +27,7 @@ connections never reach this module: `client_connection` relays them to the engi
 
 import asyncio
 from collections.abc import Callable, Sequence
-from contextlib import AbstractContextManager, nullcontext, suppress
+from contextlib import AbstractContextManager, nullcontext
 from http import HTTPStatus
 from pathlib import Path
 
@@ -54,7 +54,7 @@ from cluster.api.error_response import (
     without_values_in,
 )
 from cluster.api.forwarding import forward_to_leader, is_forwarded
-from cluster.api.local_node import CertificateExpired, LeaderRequired, LocalNode
+from cluster.api.local_node import CertificateExpired, LeaderRequired
 from cluster.api.passthrough import pass_through
 from cluster.api.request import ApiRequest
 from cluster.api.routes import (
@@ -108,10 +108,10 @@ from cluster.model.token import DeployToken
 from cluster.model.units import QUOTED_CHARACTERS
 from cluster.runtime.computation import compute
 from cluster.runtime.log import log
-from cluster.store.formats import FIRST_RELEASES, format_of
 from stack.engine_api.docker_phrases import PAGE_NOT_FOUND
 from stack.engine_api.phrases import MANAGER_EXPIRED
-from stack.engine_api.well_known import OLDEST_RELEASE_HEADER
+from stack.engine_api.releases import CLIENT_PRODUCT, RELEASE_HEADER, is_too_old, too_old
+from stack.version import package_version
 
 CORE_ROUTES = (
     *system.ROUTES,
@@ -179,6 +179,7 @@ class RequestHandler:
                 if caller.person is not None and is_dashboard_file(http.rel_url.raw_path):
                     return self._dashboard.answer(http)  # for `stack dashboard` on the token port
                 request.headers = await _common_headers(engine, str(offered))
+                _check_client(http.headers.get("User-Agent", ""))
                 await self._settle_version(request, offered)
                 with self._watching_person(request, caller):
                     response = await self._answer(request, caller)
@@ -422,7 +423,7 @@ class RequestHandler:
         node = context.node
         for _ in range(_FORWARD_ATTEMPTS):
             try:
-                return _with_oldest_release(await handler(context, request), node)
+                return await handler(context, request)
             except LeaderRequired:
                 if is_forwarded(request):  # never twice
                     raise NotLeader("the leader changed during the request: try again") from None
@@ -447,13 +448,15 @@ def _without_names(error: NotLeader) -> NotLeader:
     return NotLeader("this manager has no leader")
 
 
-def _with_oldest_release(response: web.StreamResponse, node: LocalNode) -> web.StreamResponse:
-    """Add the header by which a client notices that its command has prevented a downgrade."""
-    with suppress(ClusterError):  # this node has no state
-        state = node.replica().view()
-        if state.cluster is not None and not response.prepared:
-            response.headers[OLDEST_RELEASE_HEADER] = FIRST_RELEASES[format_of(state)]
-    return response
+def _check_client(user_agent: str) -> None:
+    """Refuse a `stack` that names a release before the oldest one.
+
+    Raises:
+        InvalidArgument: it does.
+    """
+    version = user_agent.removeprefix(CLIENT_PRODUCT)
+    if version != user_agent and is_too_old(version):
+        raise InvalidArgument(too_old("this client", version, f"install {package_version()}"))
 
 
 def _match_for_token(
@@ -500,4 +503,5 @@ async def _common_headers(engine: EngineClient, offered: str) -> dict[str, str]:
         "Docker-Experimental": "false",
         "Ostype": "linux",
         "Server": f"Docker/{await engine.release() or 'unknown'} (linux)",
+        RELEASE_HEADER: package_version(),
     }

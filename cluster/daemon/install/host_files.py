@@ -68,7 +68,7 @@ class HostFiles:
         return [file.path for file in wanted if self._is_foreign(file)]
 
     def write(self, wanted: Iterable[HostFile]) -> list[Path]:
-        """Write what is missing or differs, and remove what earlier releases had in addition.
+        """Write what is missing or differs, and remove what the last installation had besides.
 
         Returns:
             The paths that were changed. Foreign files stay.

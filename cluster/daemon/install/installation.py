@@ -6,6 +6,7 @@ import os
 import shlex
 import sys
 from collections.abc import Sequence
+from http import HTTPStatus
 from pathlib import Path
 from typing import Final
 
@@ -14,7 +15,6 @@ import click
 from cluster.daemon.install import services
 from cluster.daemon.install.host_check import Problem, host_problems
 from cluster.daemon.install.host_files import HostFiles
-from cluster.daemon.install.legacy_leader import time_to_restart
 from cluster.daemon.install.network_leftovers import (
     remove_gateway_bridge,
     remove_iptables_rules,
@@ -30,9 +30,11 @@ from cluster.daemon.install.package_files import (
 from cluster.daemon.membership.state_dir import StateDir
 from cluster.daemon.settings.config import DEFAULT_NETWORK_SOCKET, DEFAULT_SOCKET, DEFAULT_STATE_DIR
 from cluster.daemon.settings.options import Settings, command_arguments, config_of, parse_settings
-from cluster.errors import FailedPrecondition
+from cluster.engine.client import EngineClient
+from cluster.errors import ClusterError, FailedPrecondition
 from cluster.network.firewall.host_firewall import saved_rules
 from stack.engine_api.phrases import PACKAGE_STAYS, PURGE_DELETES
+from stack.engine_api.releases import upgrade_refusal
 from stack.engine_api.user_chain import (
     CONSENT_VARIABLE,
     HOW_RULES_COUNT,
@@ -42,6 +44,9 @@ from stack.engine_api.user_chain import (
 from stack.version import package_version
 
 PLUGIN_SOCKET: Final = Path("/run/docker/plugins/stackyard.sock")
+
+_NODES_TIMEOUT_S: Final = 15.0
+"""A manager without a leader has given up waiting for one by then."""
 
 _MEMBER: Final = (
     "this node is in a cluster: run 'stack cluster leave' first, which removes the containers of"
@@ -95,9 +100,11 @@ class Installation:
             )
         version = package_version()
         is_new_version = self._files.record.version != version
-        is_member = state_dir.load() is not None
+        membership = state_dir.load()
+        is_member = membership is not None
         _report(asyncio.run(host_problems(config, programs, is_member=is_member)))
-        if is_member and is_new_version:
+        if membership is not None and is_new_version:
+            asyncio.run(_check_other_nodes(config.socket, membership.node_id))
             _check_owners_rules()
         if not (has_systemd and services.is_started("stackd")):
             with state_dir.lock():
@@ -122,11 +129,9 @@ class Installation:
             for name in services.SERVICES
             if is_new_version or any(path.name == f"{name}.service" for path in changed)
         ]
-        is_restart = is_member and "stackd" in restarted
-        with time_to_restart(config.socket) if is_restart else contextlib.nullcontext():
-            services.start(restarted, config.state_dir)
-            self._files.remember(version, settings)
-            asyncio.run(services.wait_for_daemon(config.socket))
+        services.start(restarted, config.state_dir)
+        self._files.remember(version, settings)
+        asyncio.run(services.wait_for_daemon(config.socket))
         click.echo(f"stackd {version} is running")
         if not is_member:
             click.echo(
@@ -208,6 +213,24 @@ def _report(problems: Sequence[Problem]) -> None:
         click.echo(f"{'error' if problem.is_error else 'warning'}: {problem.text}", err=True)
     if any(problem.is_error for problem in problems):
         raise FailedPrecondition("nothing was installed")
+
+
+async def _check_other_nodes(socket: Path, own_id: str) -> None:
+    """Refuse to upgrade a manager that would then refuse the other nodes of its cluster.
+
+    Only a manager that runs can list them. Workers need no check, as they are upgraded later.
+
+    Raises:
+        FailedPrecondition: another node is too old.
+    """
+    try:
+        async with EngineClient(socket) as client:
+            response = await client.request("GET", "/nodes", timeout_s=_NODES_TIMEOUT_S)
+    except ClusterError:
+        return
+    nodes = response.json() if response.status == HTTPStatus.OK else ()
+    if refusal := upgrade_refusal(node for node in nodes if node["ID"] != own_id):
+        raise FailedPrecondition(f"nothing was installed, as {refusal}")
 
 
 def _check_owners_rules() -> None:

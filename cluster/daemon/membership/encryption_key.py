@@ -90,7 +90,7 @@ class EncryptionKey:
         except (TimeoutError, Unavailable):
             if self._process.is_available():
                 asyncio.get_running_loop().call_later(TIMEOUT_S, self._on_change)
-        except ClusterError as error:  # an earlier release, or a full disk
+        except ClusterError as error:  # such as a full disk
             log.warning("stack-netd takes no key for WireGuard", error=str(error))
         return self._known
 

@@ -15,10 +15,10 @@ from cluster.ca.identity import NodeIdentity
 from cluster.daemon.roles.leave import LEADER_TIMEOUT_S, RETRY_S
 from cluster.dispatcher.dispatcher import LINE_TIMEOUT_S, Dispatcher
 from cluster.dispatcher.node_requests import NodeRequests
-from cluster.errors import FailedPrecondition, NotLeader, Unavailable, Unimplemented
+from cluster.errors import NotLeader, Unavailable
 from cluster.model.audit import AuditedChange, Author
 from cluster.model.ids import NewId, NodeId
-from cluster.model.messages.container_request import FEATURE, ContainerRequest
+from cluster.model.messages.container_request import ContainerRequest
 from cluster.model.nodes.node import Node
 from cluster.replication.replicated_store import ReplicatedStore
 from cluster.rpc import methods
@@ -66,15 +66,6 @@ class RemoteContainers:
         self, node: Node, request: ContainerRequest
     ) -> AbstractAsyncContextManager[RunningRequest]:
         """Send a request to a node; raises as the port says."""
-        leader = self._leader()
-        is_known = node.supports(FEATURE) or node.status.state == "down"
-        if leader and leader.id != node.id and not (is_known or leader.supports(FEATURE)):
-            # An older leader does not store all that an upgraded node reports of itself.
-            raise FailedPrecondition(
-                f"the leader {leader.hostname} has an older release of stackd, and until it is "
-                f"upgraded no manager reaches the containers of node {node.shown_name}: "
-                f"upgrade stackd on {leader.hostname}"
-            )
         return self.requests.open(node, request)
 
     async def record(self, author: Author, action: str, stack: str, change: AuditedChange) -> None:
@@ -122,7 +113,6 @@ class RemoteContainers:
         """Call `handler` if this manager leads, else `method` on the leader; retry in elections.
 
         Raises:
-            FailedPrecondition: the leader runs an older release.
             ClusterError: what the call raises.
         """
         deadline_s = asyncio.get_running_loop().time() + LEADER_TIMEOUT_S
@@ -134,13 +124,6 @@ class RemoteContainers:
                 if leader is None:
                     raise NotLeader("the cluster has no leader at the moment: try again")
                 return await leader.call(method, request, timeout_s=timeout_s)
-            except Unimplemented as error:
-                leader_node = self._leader()
-                name = f" {leader_node.hostname}" if leader_node is not None else ""
-                raise FailedPrecondition(
-                    f"the leader{name} does not support requests for containers of other nodes: "
-                    "upgrade stackd there"
-                ) from error
             except (NotLeader, NotConnected):
                 if asyncio.get_running_loop().time() > deadline_s:
                     raise

@@ -2,8 +2,7 @@
 
 A former manager steps down unless it is a leader or has log entries that the new cluster lacks. In
 those cases the former managers were only cut off, and a person has to choose a side. The managers
-of the new cluster tell this from the Raft messages that they refuse, so it also works if the former
-managers run an earlier release.
+of the new cluster tell this from the Raft messages that they refuse.
 
 `--force-new-cluster` begins a new generation of the cluster. Its fork is the term and index of the
 last log entry that it took over from the old generation. A rival is a manager of the other

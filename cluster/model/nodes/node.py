@@ -73,8 +73,8 @@ class NodeDescription(SpecStruct, frozen=True, kw_only=True, gc=False):
     resources: Resources = always(Resources())
     engine: EngineDescription = always(EngineDescription())
     tls_info: TlsInfo = msgspec.field(default_factory=TlsInfo, name="TLSInfo")
-    stackd_version: str = ""  # the release of stackd; older ones do not report it
-    features: tuple[str, ...] = ()  # what its stackd can do beyond the first release
+    stackd_version: str = ""  # of its stackd
+    features: tuple[str, ...] = ()  # see `Node.offers`
     full_disks: tuple[str, ...] = ()  # a directory on each disk that is nearly full
     network_mounts: tuple[str, ...] = ()  # the directories that are on network file systems
     routes: tuple[str, ...] = ()  # the private IPv4 networks to which its host has routes

@@ -176,13 +176,8 @@ def init(  # noqa: PLR0913 - one for each option
     if mask_length:
         request["SubnetSize"] = mask_length
     if depose_managers:
-        request["DeposeManagers"] = True  # unknown to earlier releases
+        request["DeposeManagers"] = True
     node_id = client.init_cluster(request)
-    if encrypt and not any(one.get("Encryption") for one in client.networks({"scope": ["swarm"]})):
-        raise StackError(
-            "the cluster was initialized, but this server does not encrypt: run 'stack cluster"
-            " leave --force', upgrade stackd, and initialize it again"
-        )
     if force_new_cluster:
         # A restore is refused until the lost nodes count as down. It says so if this wait fails.
         with suppress(StackError):

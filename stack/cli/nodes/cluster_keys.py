@@ -179,8 +179,6 @@ def encryption(client: EngineClient, *, rotate: bool, port: int | None) -> None:
     """
     if (rotate or port) and client.endpoint.token and not client.endpoint.is_personal:
         raise StackError("a deploy token may not change the encryption: ask an administrator")
-    if (rotate or port) and not any(map(_key_of, client.nodes())):
-        raise StackError("no node reports a key for WireGuard: upgrade stackd on the leader")
     if port:
         found = client.cluster()
         labels = {**(found["Spec"].get("Labels") or {}), ENCRYPTION_PORT_LABEL: str(port)}

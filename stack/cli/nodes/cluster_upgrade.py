@@ -2,7 +2,6 @@
 
 import time
 from collections.abc import Mapping, Sequence
-from contextlib import suppress
 from pathlib import Path
 from typing import Final
 
@@ -19,15 +18,26 @@ from stack.console.option_groups import repeated_option, text_option
 from stack.console.terminal import one_line, say
 from stack.engine.client import EngineClient
 from stack.engine.payloads import Node
+from stack.engine_api.proxy import INCOMPATIBLE, REPLACE_PROXY, is_incompatible_proxy
+from stack.engine_api.proxy import STACK as PROXY_STACK
+from stack.engine_api.releases import (
+    OLDEST_RELEASE,
+    is_older,
+    is_too_old,
+    release_of,
+    too_old,
+    upgrade_refusal,
+)
 from stack.engine_api.user_chain import HOW_RULES_COUNT, USER_CHAIN
-from stack.errors import NotFound, StackError, UsageError
+from stack.errors import StackError, UsageError
 from stack.features.backups.cluster import write_backup
 from stack.features.backups.offsite import passphrase_option
 from stack.features.proxy.commands import warn_if_outdated
 from stack.help_layout import SectionedCommand
 from stack.hosts.package import Packages
 from stack.hosts.upgrade import Upgrade
-from stack.hosts.upgrade_order import Member, is_older, member_of
+from stack.hosts.upgrade_order import Member, member_of
+from stack.translate.object_names import stack_label
 
 _RESTART_TIMEOUT_S: Final = 120
 """The default of --timeout for an upgrade, in which a node only has to restart its daemons."""
@@ -99,11 +109,12 @@ def upgrade(  # noqa: PLR0913
     nodes = client.nodes()
     skipped = {client.node(name)["ID"] for name in skip}
     with Packages(packages) as brought, open_fleet() as fleet:
-        _check_release(client, nodes, brought, is_named=bool(packages))
+        _check_cluster(client, nodes, skipped)
+        _check_release(client, nodes, skipped, brought, is_named=bool(packages))
         run = Upgrade(client, fleet, brought, batch=batch, timeout_s=timeout_s)
         steps = run.survey(nodes, skipped, user or client.endpoint.user)
         for number, group in enumerate(steps, 1):
-            shown = (f"{one.name} ({one.role}, {one.version or 'older'})" for one in group)
+            shown = (f"{one.name} ({one.role}, {one.version or 'unknown'})" for one in group)
             say(one_line(f"Step {number}: {', '.join(shown)}"))
         has_rules = _show_rules(steps, run.new_rules)
         if dry_run and steps:
@@ -120,29 +131,51 @@ def upgrade(  # noqa: PLR0913
                 file = backup or Path(time.strftime("stackyard-%Y%m%d-%H%M%S.backup"))
                 write_backup(client, file, passphrase_file, "Passphrase for the backup")
             run.bring()
-        # Leaders of the first releases take a node that restarts for one that is down.
-        has_older = brought.stored_format == 1 or not all(map(_waits_for_restarts, nodes))
         before = _running_tasks(client)
         if not dry_run:
-            with run.rarer_heartbeats(is_needed=has_older and bool(steps)):
-                run.restart_all()
+            run.restart_all()
     exceptions = f" but {', '.join(skip)}" if skip else ""
     say(f"All nodes{exceptions} run {brought.version}.")
     if steps:
         _warn_of_ended_tasks(client, before)
-    with suppress(NotFound):  # the --package may be a release without a proxy
-        warn_if_outdated(client.proxy())
+    warn_if_outdated(client.proxy())
+
+
+def _check_cluster(client: EngineClient, nodes: list[Node], skipped: set[str]) -> None:
+    """Refuse a cluster with a node or a proxy that would stop working under this release."""
+    if refusal := upgrade_refusal(nodes):
+        raise StackError(f"nothing was changed, as {refusal}")
+    if any(map(is_incompatible_proxy, client.services({"label": stack_label(PROXY_STACK)}))):
+        raise StackError(f"nothing was changed, as {INCOMPATIBLE}: {REPLACE_PROXY}")
+    left_out = (member_of(node) for node in nodes if node["ID"] in skipped)
+    for one in left_out:
+        if one.version and is_too_old(one.version):
+            way = "it gets no session until you have run this command again"
+            print_warnings([too_old(one.name, one.version, way)])
 
 
 def _check_release(
-    client: EngineClient, nodes: list[Node], packages: Packages, *, is_named: bool
+    client: EngineClient,
+    nodes: list[Node],
+    skipped: set[str],
+    packages: Packages,
+    *,
+    is_named: bool,
 ) -> None:
     """Refuse a release that cannot run the cluster, and going back by accident."""
-    needs = client.cluster().get("StackyardNeeds") or {}
+    cluster = client.cluster()
+    needs = cluster.get("StackyardNeeds") or {}
     if needs.get("Format", 1) > packages.stored_format:
         raise StackError(
             f"cannot go back to {packages.version}, which does not know {needs['Feature']}: the"
             " cluster needs a newer release, unless you restore a backup from before"
+        )
+    reached = cluster.get("StackyardRelease", OLDEST_RELEASE)  # a manager of 0.7.0 names none
+    managers = {node["ID"] for node in nodes if "ManagerStatus" in node}
+    if is_older(release_of(packages.version), reached) and managers <= skipped:
+        raise StackError(
+            f"cannot take only workers back to {packages.version}, as the managers would refuse"
+            " them: do not --skip all managers"
         )
     if is_named:  # a user who names a package may be downgrading on purpose
         return
@@ -164,12 +197,6 @@ def _show_rules(steps: Sequence[Sequence[Member]], rules: Mapping[str, Sequence[
     if members:
         say(HOW_RULES_COUNT)
     return bool(members)
-
-
-def _waits_for_restarts(node: Node) -> bool:
-    """Whether the node is a worker, or as the leader would wait for a restarting node."""
-    features = (node.get("Description") or {}).get("Features") or ()
-    return "ManagerStatus" not in node or "restart" in features
 
 
 def _warn_of_ended_tasks(client: EngineClient, before: set[str]) -> None:

@@ -99,7 +99,7 @@ def _notes_of(nodes: Iterable[Node]) -> Iterator[str]:
             for directory in (one.get("Description") or {}).get("FullDisks") or ():
                 yield f"{name}: the disk of {directory} is nearly full: see 'stack image prune'"
     if len(versions) > 1:
-        shown = (f"{text or 'older'} on {', '.join(names)}" for text, names in versions.items())
+        shown = (f"{text} on {', '.join(names)}" for text, names in versions.items())
         yield f"nodes run different releases of stackd: {'; '.join(shown)}"
 
 

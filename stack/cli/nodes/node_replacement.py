@@ -15,7 +15,7 @@ from typing import Final
 
 from msgspec.structs import replace
 
-from stack.console.command_context import if_unsupported, print_warnings
+from stack.console.command_context import print_warnings
 from stack.console.confirmation import can_ask, confirm
 from stack.console.node_options import DEFAULT_LISTEN_ADDR
 from stack.console.terminal import one_line, say
@@ -173,12 +173,7 @@ class Replacement:
 
     def _show_data(self, node: Node, listed: Json) -> list[str]:
         """Print what becomes of a dead node's data, and return that which does not come back."""
-        too_old = StackError(
-            "the managers are too old for --replace: use 'stack backup restore', 'stack node rm'"
-            " and 'stack node add'"
-        )
-        with if_unsupported(too_old):
-            forecast = self._client.request("GET", f"/stackyard/nodes/{node['ID']}/loss")
+        forecast = self._client.request("GET", f"/stackyard/nodes/{node['ID']}/loss")
         effects = [one for one in forecast["Effects"] if one["Kind"] in ("data", "backups")]
         lines = [f"{one['Name']}: {one['Text']}" for one in effects]
         lost = [one["Name"] for one in effects if one["Outcome"] in _WITHOUT_BACKUP]

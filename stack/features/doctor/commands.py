@@ -6,7 +6,7 @@ from urllib.parse import quote
 
 import click
 
-from stack.console.command_context import if_unsupported, pass_client
+from stack.console.command_context import pass_client
 from stack.console.option_groups import text_option
 from stack.console.output.rows import table_columns
 from stack.console.output.tables import Listing, list_options
@@ -69,8 +69,7 @@ def doctor(client: EngineClient, *, strict: bool, if_lost: str, listing: Listing
 
 
 def _show_loss(client: EngineClient, node: str, listing: Listing, *, is_strict: bool) -> None:
-    with if_unsupported(StackError("--if-lost: upgrade stackd on the managers first")):
-        answer = client.request("GET", f"/stackyard/nodes/{quote(node, safe='')}/loss")
+    answer = client.request("GET", f"/stackyard/nodes/{quote(node, safe='')}/loss")
     effects = answer["Effects"]
     problems = [one for one in effects if one["Severity"] != "note"]
     listing.show(problems if listing.quiet else effects, _LOSS_COLUMNS, "Name", sentences=2)

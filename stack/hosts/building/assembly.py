@@ -13,7 +13,7 @@ from stack.hosts.building.file_tree import File, Tree, below, checksums, tar
 from stack.hosts.building.interpreter import interpreter_files, pinned
 from stack.hosts.building.libraries import library_files
 from stack.hosts.building.own_code import OwnCode
-from stack.hosts.building.target import LIBRARY, PYTHON, SITE_PACKAGES
+from stack.hosts.building.target import PYTHON, SITE_PACKAGES
 
 TIME_WITHOUT_COMMIT: Final = 1_580_601_600
 """Files get this time where no commit gives one, as in the wheels of hatchling."""
@@ -35,8 +35,7 @@ def archive_for_hosts(code: OwnCode, lock: str, architecture: str, cache: Path) 
 
 def own_files(code: OwnCode) -> Tree:
     """Return Stackyard's files where the interpreter finds them."""
-    added = File(Path(__file__).with_name("legacy_sitecustomize.py").read_bytes())
-    return {**below(SITE_PACKAGES, code.files), f"{LIBRARY}/sitecustomize.py": added}
+    return below(SITE_PACKAGES, code.files)
 
 
 def completed(tree: Tree, code: OwnCode, architecture: str) -> Tree:

@@ -47,15 +47,13 @@ class OwnCode(NamedTuple):
 
     @property
     def stored_format(self) -> int:
-        """The newest format of the stored state that it reads; the first releases knew only one."""
-        if _FORMATS not in self.files:
-            return 1
+        """The newest format of the stored state that it reads."""
         source = self.files[_FORMATS].content.decode()  # which the client must not import
         return int(re.findall(r"(?m)^NEWEST_FORMAT\b.*= (\d+)$", source)[0])
 
     @property
     def lock(self) -> str:
-        """The text of requirements.lock, which wheels have since release 0.5.0."""
+        """The text of requirements.lock."""
         return self.metadata("extra_metadata/requirements.lock")
 
     def metadata(self, name: str) -> str:

@@ -64,6 +64,7 @@ class EngineServer:
         self.kept: Any = None  # what the last manager leaves behind
         self.components: list[Json] = []  # of the server's version
         self.release = "20.10.24"
+        self.headers: dict[str, str] = {}  # further ones of each response
         self.api_version = "1.41"  # the newest that is served
         self.requests: list[str] = []
         self.filters: list[dict[str, list[str]]] = []  # of lists, as asked for
@@ -427,6 +428,8 @@ def serving(engine: EngineServer, directory: Path) -> Iterator[str]:
                 body = json.dumps(found).encode()
             self.send_response(status)
             self.send_header("Api-Version", engine.api_version)
+            for name, value in engine.headers.items():
+                self.send_header(name, value)
             self.send_header("Content-Type", "application/json")
             self.send_header("Content-Length", str(len(body)))
             self.end_headers()

@@ -6,7 +6,6 @@ run their checks at the same time, because they answer each other's packets.
 """
 
 import re
-from collections import Counter
 from collections.abc import Iterator, Mapping, Sequence
 from shlex import quote
 from typing import Final
@@ -26,6 +25,7 @@ from cluster.features.doctor.findings.connections import (
 )
 from cluster.features.doctor.findings.disks import aside_findings, disk_findings
 from cluster.features.doctor.findings.fronts import front_findings
+from cluster.features.doctor.findings.releases import UPGRADE_OR_REMOVE, release_findings
 from cluster.features.doctor.findings.rollbacks import rollback_findings
 from cluster.features.doctor.findings.services import (
     database_findings,
@@ -66,6 +66,7 @@ from cluster.model.nodes.manager_lag import ManagerLag
 from cluster.model.nodes.node import Node
 from cluster.model.units import SECOND_NS, Timestamp
 from cluster.raft.quorum import majority
+from cluster.store.reached_release import member_refusal
 from cluster.store.state import ClusterState
 
 TIMEOUT_S: Final = 30.0
@@ -80,7 +81,7 @@ _SAFE_MANAGERS: Final = 3  # the fewest that survive the loss of one
 RENEWAL_OVERDUE: Final = 1 / 6
 """A certificate is overdue when less than this part of its lifetime is left: 15 of 90 days.
 
-Nodes renew much earlier, but those of 0.5.0 may wait until a fifth is left.
+Nodes renew much earlier.
 """
 
 FIREWALLS: Final = {
@@ -190,7 +191,7 @@ def findings(
         else:
             found += _absence(node, state, now, responds=hosts.get(node.id))
     responses = responses or {}
-    found += _versions(state)
+    found += release_findings(state)
     found += _crashing_engines(state)
     found += _few_managers(state)
     found += _backups_without_state(state)
@@ -356,6 +357,8 @@ def _absence(
         remedy = "wait a few seconds"
     elif any(other.address == node.address for other in namesakes):
         remedy = old_entry
+    elif node.description and member_refusal(state, node, node.stackd_version):
+        remedy = f"it gets no session with its release: {UPGRADE_OR_REMOVE}"
     elif node.status.has_outage:
         remedy = (
             "start the Docker Engine there; 'journalctl -u docker' says why it stopped; if it runs,"
@@ -447,20 +450,6 @@ def _backups_without_state(state: ClusterState) -> Iterator[Finding]:
         f" neither decides alone: {promotion}"
     )
     yield finding("note", "quorum", None, text, remedy)
-
-
-def _versions(state: ClusterState) -> Iterator[Finding]:
-    """Name the nodes whose stackd is of another release than on most nodes."""
-    ready = [node for node in state.nodes if node.status.state == "ready"]
-    known = Counter(node.stackd_version for node in ready if node.stackd_version)
-    if not known:
-        return
-    [(usual, _)] = known.most_common(1)
-    for node in ready:
-        if node.stackd_version != usual:
-            text = f"runs stackd {node.stackd_version or 'of an older release'}, others {usual}"
-            remedy = "finish the upgrade: install the same release on all nodes"
-            yield finding("warning", "versions", node, text, remedy)
 
 
 def _crashing_engines(state: ClusterState) -> Iterator[Finding]:

@@ -30,7 +30,6 @@ from cluster.orchestrator.update_failures import is_in_progress
 from cluster.store.outages import live_tasks, up_since, working_tasks
 from cluster.store.state import ClusterState
 from stack.engine_api import docker_phrases, phrases
-from stack.engine_api.log_search import FEATURE as KEPT_LOGS
 from stack.engine_api.rollout_rules import (
     LOST_WITH_ENGINE,
     MOST_CRASHES,
@@ -296,7 +295,7 @@ def _logs_command(state: ClusterState, facts: ServiceFacts, text: str) -> str:
     """Return the command that shows why tasks fail: the first failure, where nodes keep it."""
     tasks = filter(None, (state.task(TaskId(task.id)) for task in facts.failed))
     nodes = [state.node(task.node_id) for task in tasks]
-    keep_logs = bool(nodes) and all(node is not None and node.supports(KEPT_LOGS) for node in nodes)
+    keep_logs = bool(nodes) and None not in nodes
     if keep_logs and docker_phrases.NON_ZERO_EXIT in text:
         return f"stack logs --first-failure {facts.name}"
     return f"stack logs {facts.name}"

@@ -1,7 +1,7 @@
 """Finds storage that is split between nodes, has other options or has a second writer; pure.
 
 `cluster.locality.storage` says which services need which storage on one node. The scheduler keeps
-new tasks together, but it moves no running task. So the tasks of an earlier release, and the
+new tasks together, but it moves no running task. So tasks that were placed before, and the
 replicas of one service, may be apart.
 
 *Storage* is a volume or the path of a bind mount. A mount is *binding* if its task must run on the
@@ -135,7 +135,7 @@ def _beside_volume(state: ClusterState, path: Storage, user: _User) -> Iterator[
 def _stands_for(state: ClusterState, path: Storage, relative: str) -> bool:
     """Whether a bind mount is the one that the project's path `relative` has become.
 
-    Stacks of earlier releases have no record of that, so the end of the path is compared.
+    A stack that was stored before format 4 has no record of that, so the path's end is compared.
     """
     records = state.cluster.project_paths.get(path.stack) if state.cluster else None
     if records is None:

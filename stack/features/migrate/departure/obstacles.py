@@ -4,12 +4,12 @@ from collections.abc import Collection, Iterator, Sequence
 
 from stack.engine_api import proxy
 from stack.engine_api.previews import PREVIEW_LABEL
+from stack.engine_api.releases import is_older
 from stack.engine_api.wording import format_size
 from stack.features.migrate.departure.facts import ClusterFacts, ServerFacts, node_names, stack_of
 from stack.features.migrate.departure.plan import StackPlan, attachments_of
 from stack.features.migrate.departure.storage import Storage
 from stack.features.migrate.plan import is_device_of_host
-from stack.hosts.upgrade_order import is_older
 from stack.translate.json_members import member_at
 from stack.version import VERSION
 

@@ -1,39 +1,46 @@
-"""Whichever command moves the cluster to a newer stored format says so, and no other does."""
+"""The client and stackd name their releases, and stackd refuses a client that is too old."""
 
 from __future__ import annotations
 
 import asyncio
 from pathlib import Path
 
+import aiohttp
 import pytest
-from msgspec.structs import replace
 
-from cluster.store.formats import FIRST_RELEASES, NEWEST_FORMAT
-from stack.cli.main import run
-from tests.compat.memory_node import MemoryNode
+from stack.engine.connection import Connection
+from stack.engine_api.releases import RELEASE_HEADER
+from stack.version import VERSION, package_version
 from tests.unit.cluster.api.api_client import Client
 
 
-def test_each_format_has_its_release() -> None:
-    assert list(FIRST_RELEASES) == list(range(1, NEWEST_FORMAT + 1))
-
-
-@pytest.mark.with_features
-async def test_only_the_first_use_of_a_newer_feature_gets_a_note(
-    manager: Client, local_node: MemoryNode, tmp_path: Path, capsys: pytest.CaptureFixture[str]
+@pytest.mark.parametrize(
+    ("agent", "status"),
+    [
+        (f"stackyard/{VERSION}", 200),
+        ("stackyard/0.7.0", 200),
+        ("stackyard", 200),
+        ("Docker-Client/0.1.0 (linux)", 200),
+        ("stackyard/0.6.0", 400),
+    ],
+)
+@pytest.mark.usefixtures("manager")
+async def test_only_a_client_that_names_an_older_release_is_refused(
+    tmp_path: Path, agent: str, status: int
 ) -> None:
-    async def errors_of(line: str) -> str:
-        words = ["-H", f"unix://{tmp_path}/stackd.sock", *line.split()]
-        code = await asyncio.to_thread(run, words)
-        errors = capsys.readouterr().err
-        assert code == 0, errors
-        return errors
+    connector = aiohttp.UnixConnector(str(tmp_path / "stackd.sock"))
+    async with aiohttp.ClientSession(connector=connector) as session:
+        response = await session.get("http://stack/nodes", headers={"User-Agent": agent})
+        assert response.status == status
+        assert response.headers[RELEASE_HEADER] == package_version()
+        assert (f"install {package_version()}" in await response.text()) == (status == 400)
 
-    await local_node.store().update(
-        lambda tx: tx.update(replace(tx.state.cluster, stored_format=3))
-    )
-    assert "downgraded" not in await errors_of("backup rate 10")
-    assert "feature of 0.5.0, and cannot be downgraded" in await errors_of(
-        "cluster logs limit --max-age 3d"
-    )
-    assert "downgraded" not in await errors_of("cluster logs limit --max-age 4d")
+
+async def test_the_client_sends_its_version_and_needs_no_further_request(
+    manager: Client, tmp_path: Path
+) -> None:
+    with Connection.at(f"unix://{tmp_path}/stackd.sock") as connection:
+        assert connection.endpoint.headers["User-Agent"] == f"stackyard/{VERSION}"
+        # This node has no engine, so a question for its /version would fail.
+        cluster = await asyncio.to_thread(connection.request, "GET", "/swarm")
+    assert cluster == (await manager("GET", "/swarm"))[1]

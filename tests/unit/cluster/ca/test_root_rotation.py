@@ -24,6 +24,7 @@ from cluster.model.units import SECOND_NS, Timestamp
 from cluster.runtime.clock import SystemClock
 from cluster.store.change import Created, Updated
 from cluster.store.state import ClusterState
+from stack.version import VERSION
 from tests.support.manual_clock import ManualClock
 from tests.support.memory_store import MemoryStore
 from tools.support.identities import CLUSTER_ID, cluster_object
@@ -61,7 +62,9 @@ class Rig:
 
     async def join(self) -> NodeId:
         key, csr = new_key_and_request()
-        issued = await self.issuer.admit(self.cluster.worker_token, csr, "active", "")
+        issued = await self.issuer.admit(
+            self.cluster.worker_token, csr, "active", "", version=VERSION
+        )
         self._hold(issued, key)
         self.report(issued.node_id, "ready")
         return issued.node_id

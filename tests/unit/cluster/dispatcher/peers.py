@@ -29,6 +29,7 @@ from cluster.rpc.messages import (
     TaskStatusUpdate,
     UpdateTaskStatusRequest,
 )
+from stack.version import VERSION
 from tests.support.memory_store import MemoryStore
 from tests.support.virtual_time import VirtualClock, run_virtual
 
@@ -73,11 +74,14 @@ class Peer:
         )
         self.session_id = ""
         self.features: tuple[str, ...] = ()
+        self.version = VERSION
         self.running: frozenset[TaskId] = frozenset()
         self.hostname = hostname or f"host-{name}"
 
     def open(self, addr: str = "10.0.0.5"):
-        description = NodeDescription(hostname=self.hostname, features=self.features)
+        description = NodeDescription(
+            hostname=self.hostname, stackd_version=self.version, features=self.features
+        )
         request = SessionRequest(description=description, addr=addr, running=self.running)
         return self.dispatcher.session(self.caller, request)
 

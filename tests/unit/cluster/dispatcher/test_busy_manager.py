@@ -11,10 +11,8 @@ import pytest
 from cluster.dispatcher.dispatcher import Dispatcher
 from cluster.dispatcher.heartbeats import GRACE_FACTOR, SPARE_PERIODS
 from cluster.dispatcher.session import CROWDED_NODES
-from cluster.model.nodes.node import ManagerStatus, NodeDescription
 from cluster.model.tasks.task_state import TaskState
 from cluster.rpc.messages import RestartRequest
-from cluster.store.formats import FORMAT_FEATURES
 from tests.support.memory_store import MemoryStore
 from tests.support.virtual_time import VirtualClock, in_virtual_time, jump
 from tests.unit.cluster.dispatcher.peers import CLUSTER, Peer, new_dispatcher, node, task
@@ -167,17 +165,6 @@ async def test_a_new_leader_waits_as_long_as_nodes_may_put_off_their_return() ->
         assert down(store) == ["w0"]
         await asyncio.sleep(SPARE_PERIODS)
         assert last.caller.node_id in down(store)
-
-
-@pytest.mark.parametrize(("features", "spread_s"), [(FORMAT_FEATURES, 16), (("format 2",), 0)])
-@in_virtual_time
-async def test_nodes_put_off_their_return_only_if_every_manager_would_wait(
-    features: tuple[str, ...], spread_s: float
-) -> None:
-    async with cluster(200) as (store, (peer, *_)):
-        status = ManagerStatus(raft_id=1, addr="m1:1")
-        store.put(node("m1", manager_status=status, description=NodeDescription(features=features)))
-        assert (await peer.register()).spread_s == spread_s
 
 
 @pytest.mark.parametrize(("nodes", "groups"), [(CROWDED_NODES, {12}), (2000, {3, 4})])

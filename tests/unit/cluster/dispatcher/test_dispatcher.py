@@ -38,6 +38,7 @@ from cluster.rpc.messages import (
 from cluster.rpc.multiplexer import open_multiplexer
 from cluster.rpc.server import RpcServer
 from cluster.runtime.clock import SystemClock
+from stack.version import VERSION
 from tests.support.memory_store import MemoryStore
 from tests.support.virtual_time import VirtualClock, jump, run_virtual
 from tests.unit.cluster.dispatcher.peers import (
@@ -434,7 +435,9 @@ async def manager(store: MemoryStore):
 
 async def test_a_session_works_over_real_sockets() -> None:
     store = MemoryStore(CLUSTER, node("w1"), task("a"), clock=SystemClock())
-    request = SessionRequest(description=NodeDescription(hostname="h"), addr="10.0.0.5")
+    request = SessionRequest(
+        description=NodeDescription(hostname="h", stackd_version=VERSION), addr="10.0.0.5"
+    )
     async with (
         manager(store) as addr,
         NodeChannel(addr, credentials("w1", "worker")) as channel,

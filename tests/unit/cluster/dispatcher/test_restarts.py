@@ -12,7 +12,7 @@ import pytest
 
 from cluster.dispatcher.dispatcher import Dispatcher
 from cluster.errors import NotFound
-from cluster.model.nodes.node import ANNOUNCES_RESTART, ManagerStatus
+from cluster.model.nodes.node import ManagerStatus
 from cluster.rpc.messages import RestartRequest
 from tests.support.memory_store import MemoryStore
 from tests.support.virtual_time import VirtualClock, run_virtual
@@ -40,9 +40,7 @@ class Bench:
         async with asyncio.TaskGroup() as group:
             duty = group.create_task(dispatcher.run())
             await asyncio.sleep(0.001)
-            peer = Peer(dispatcher, "n")
-            peer.features = (ANNOUNCES_RESTART,)
-            yield peer
+            yield Peer(dispatcher, "n")
             duty.cancel()
 
     async def state_after(self, seconds: float) -> str:
@@ -106,30 +104,6 @@ async def test_a_stackd_that_is_killed_after_a_restart_gets_the_usual_time(bench
         await peer.register()
         assert await bench.state_after(3) == "ready"
         assert await bench.state_after(1.1) == "down"
-
-
-@on_bench
-async def test_an_earlier_release_is_waited_for_only_if_its_host_responds(bench: Bench) -> None:
-    async with bench.term() as peer:
-        peer.features = ()
-        await peer.register()
-        assert await bench.state_after(29) == "unknown"
-        assert await bench.state_after(2) == "down"
-        bench.is_host_on = False
-        await peer.register()
-        assert await bench.state_after(4.1) == "down"
-
-
-@on_bench
-async def test_a_leader_of_an_earlier_release_is_waited_for_by_the_next(bench: Bench) -> None:
-    async with bench.term() as peer:
-        peer.features = ()
-        stream = peer.open()
-        await anext(stream)
-    await stream.aclose()
-    async with bench.term():
-        assert await bench.state_after(29) == "unknown"
-        assert await bench.state_after(2) == "down"
 
 
 def seconds_until_down(*, is_host_on):

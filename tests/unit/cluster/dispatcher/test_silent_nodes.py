@@ -9,6 +9,7 @@ from cluster.model.networks.reach import BadPath, Reach
 from cluster.model.nodes.node import NodeDescription
 from cluster.model.units import SECOND_NS
 from cluster.rpc.messages import OutageRequest, SessionRequest
+from stack.version import VERSION
 from tests.unit.cluster.dispatcher.peers import Peer, leading, node
 
 
@@ -35,7 +36,9 @@ async def test_only_bad_paths_to_other_members_are_stored(store, dispatcher):
 async def test_stalls_and_silences_are_recorded_and_reboots_are_not(store, dispatcher):
     async def silences_after(away_s, **request):
         await asyncio.sleep(away_s)
-        asked = SessionRequest(description=NodeDescription(), addr="10.0.0.5", **request)
+        asked = SessionRequest(
+            description=NodeDescription(stackd_version=VERSION), addr="10.0.0.5", **request
+        )
         async with aclosing(dispatcher.session(Peer(dispatcher, "w1").caller, asked)) as stream:
             await anext(stream)
         return [silence.is_stall for silence in store.view().node("w1").silences]

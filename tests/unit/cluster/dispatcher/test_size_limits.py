@@ -18,6 +18,7 @@ from cluster.model.tasks.task_state import TaskState
 from cluster.model.units import Timestamp
 from cluster.rpc.messages import PlainContainersRequest, SessionRequest, TaskStatusUpdate
 from cluster.store.transaction import Transaction
+from stack.version import VERSION
 from tests.support.memory_store import MemoryStore
 from tests.unit.cluster.dispatcher.peers import leading, node
 from tests.unit.cluster.dispatcher.task_reports import task, written
@@ -53,7 +54,9 @@ async def test_a_description_that_is_too_large_is_refused(store, dispatcher) -> 
     caller = credentials("w1", "worker").identity
     for count, is_fair in ((2000, True), (5000, False)):
         labels = {f"label-{n}": "x" * 64 for n in range(count)}
-        description = NodeDescription(engine=EngineDescription(labels=labels))
+        description = NodeDescription(
+            engine=EngineDescription(labels=labels), stackd_version=VERSION
+        )
         stream = dispatcher.session(caller, SessionRequest(description=description))
         if is_fair:
             assert (await anext(stream)).node.description == description

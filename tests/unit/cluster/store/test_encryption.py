@@ -6,24 +6,20 @@ from msgspec.structs import replace
 from cluster.allocator.ports import with_ports
 from cluster.allocator.subnets import restored
 from cluster.api.payloads.swarm import with_defaults
-from cluster.ca.authority import new_key_and_request
-from cluster.ca.issuer import CertificateIssuer
 from cluster.ca.wireguard_key import new_node_key
 from cluster.commands.cluster import check_encryption_port, the_cluster, update_cluster
 from cluster.commands.networks import create_network
-from cluster.commands.nodes import update_node
 from cluster.errors import FailedPrecondition, InvalidArgument
 from cluster.model.cluster import ClusterSpec
 from cluster.model.ids import NetworkId
-from cluster.model.networks.encryption import ENCRYPTED_VNI, FEATURE, WireGuardInfo
+from cluster.model.networks.encryption import ENCRYPTED_VNI, WireGuardInfo
 from cluster.model.networks.network import Network, NetworkSpec
 from cluster.model.nodes.node import NETWORK_PLUGIN, EngineDescription, Node, NodeDescription
 from cluster.model.services.endpoint import EndpointSpec, PortConfig
-from cluster.runtime.clock import SystemClock
 from cluster.store.encryption import encryption_warnings, refuse_tunnel_ports, with_own_key
 from stack.engine_api.well_known import ENCRYPT_LABEL, ENCRYPTION_PORT_LABEL
 from tests.support.memory_store import MemoryStore
-from tools.support.builders import counting_ids, make_network, make_node, make_service, make_state
+from tools.support.builders import make_network, make_node, make_service, make_state
 from tools.support.identities import cluster_object
 
 ALL = {ENCRYPT_LABEL: "true"}
@@ -154,27 +150,3 @@ def test_a_key_that_is_another_nodes_or_invalid_is_dropped(
     claim = NodeDescription(wireguard=WireGuardInfo(**{claimed: key}))
     assert with_own_key(claim, thief, state).wireguard is None
     assert (with_own_key(claim, owner, state) == claim) == (key == KEY)
-
-
-def test_a_cluster_that_encrypts_all_promotes_no_old_node() -> None:
-    store = cluster_with(ALL)
-    store.put(make_node("old"), make_node("new", features=[FEATURE]))
-
-    def promote(name: str) -> None:
-        node = store.view().node(name)
-        spec = replace(node.spec, role="manager")
-        store.commit(lambda tx: update_node(tx, name, node.meta.version, spec))
-
-    promote("new")
-    with pytest.raises(FailedPrecondition, match="node old has a release without encryption"):
-        promote("old")
-
-
-async def test_a_cluster_that_encrypts_all_admits_an_old_node_as_a_worker_only() -> None:
-    store = cluster_with(ALL)
-    issuer = CertificateIssuer(store, clock=SystemClock(), new_id=counting_ids())
-    cluster, (_, csr) = the_cluster(store.view()), new_key_and_request()
-    await issuer.admit(cluster.worker_token, csr, "active", "")
-    await issuer.admit(cluster.manager_token, csr, "active", "192.0.2.1:2377", "192.0.2.1")
-    with pytest.raises(FailedPrecondition, match="this node has a release without encryption"):
-        await issuer.admit(cluster.manager_token, csr, "active", "192.0.2.2:2377")

@@ -7,32 +7,23 @@ from collections.abc import Iterator
 import pytest
 from msgspec.structs import replace
 
-from cluster.ca.authority import new_key_and_request
-from cluster.ca.issuer import CertificateIssuer
 from cluster.commands.cluster import the_cluster
-from cluster.commands.nodes import update_node
 from cluster.errors import FailedPrecondition, Unavailable
-from cluster.model.networks.encryption import ENCRYPTED_VNI
 from cluster.model.nodes.node import Node
 from cluster.model.volumes.volume import AnonymousVolume, NodeVolume
-from cluster.runtime.clock import SystemClock
 from cluster.store import added_members
 from cluster.store.codec import decode_snapshot, encode_entry, encode_snapshot
-from cluster.store.formats import can_use_format, format_of, needs_of, use_format
+from cluster.store.formats import can_use_format, format_of, use_format
 from cluster.store.transaction import Transaction
 from stack.engine_api.path_records import PathRecord
-from tests.support.memory_store import MemoryStore
 from tools.support.builders import (
-    counting_ids,
     make_cluster,
-    make_network,
     make_node,
     make_service,
     make_state,
     make_task_spec,
     seconds,
 )
-from tools.support.identities import cluster_object
 
 NEW = make_node("new", role="manager")
 OLD = make_node("old", role="manager", features=())
@@ -76,15 +67,6 @@ def test_a_manager_that_may_not_read_it_is_named(
     with pytest.raises(error, match=said):
         use_format(tx, 2, "schedules")
     assert not tx.changes
-
-
-def test_an_old_worker_is_promoted_only_before_the_format_is_raised() -> None:
-    promoted = replace(OLD_WORKER.spec, role="manager")
-    update_node(begin(NEW, OLD_WORKER), "worker", 0, promoted)
-    tx = begin(NEW, OLD_WORKER)
-    use_format(tx, 2, "schedules")
-    with pytest.raises(FailedPrecondition, match=r"node worker .* has stored schedules: upgrade"):
-        update_node(tx, "worker", 0, promoted)
 
 
 @pytest.fixture
@@ -134,25 +116,3 @@ def test_an_added_member_or_kind_needs_its_format_without_a_call() -> None:
         mixed.create(OLD_WORKER)
     upgraded.update(spread)
     assert encode_entry(upgraded.changes, upgraded.state)[0] == 2
-
-
-async def test_an_old_node_joins_a_cluster_of_format_2_as_a_worker_only() -> None:
-    store = MemoryStore(cluster_object())
-    issuer = CertificateIssuer(store, clock=SystemClock(), new_id=counting_ids())
-    cluster, (_, csr) = the_cluster(store.view()), new_key_and_request()
-    store.commit(lambda tx: use_format(tx, 2, "schedules"))
-    await issuer.admit(cluster.worker_token, csr, "active", "")
-    await issuer.admit(cluster.manager_token, csr, "active", "192.0.2.1:2377", "192.0.2.1", 2)
-    with pytest.raises(FailedPrecondition, match="this node has a release that cannot read"):
-        await issuer.admit(cluster.manager_token, csr, "active", "192.0.2.2:2377", "192.0.2.2")
-
-
-def test_what_keeps_a_cluster_from_going_back_is_named() -> None:
-    tx = begin(NEW)
-    tx.create(make_network("plain", subnet="10.1.0.0/24"))
-    tx.create(make_service("web"))
-    assert needs_of(tx.state) is None
-    tx.create(make_network("secret", subnet="10.0.0.0/24", vni=0x100000 | ENCRYPTED_VNI))
-    assert needs_of(tx.state) == (2, "encryption in network secret")
-    use_format(tx, 2, "schedules")
-    assert needs_of(tx.state) == (2, "schedules")

@@ -2,7 +2,6 @@
 
 from __future__ import annotations
 
-import itertools
 from typing import Any
 
 import pytest
@@ -10,7 +9,8 @@ from msgspec.structs import replace
 
 from cluster.api.convert.nodes import node_json
 from cluster.model.nodes.node import NETWORK_PLUGIN, EngineDescription, ManagerStatus
-from stack.hosts.upgrade_order import Member, is_older, member_of, obstacle, steps
+from stack.hosts.upgrade_order import Member, member_of, obstacle, steps
+from stack.version import VERSION
 from tools.support.builders import make_node
 
 
@@ -59,18 +59,6 @@ def test_a_node_is_well_if_it_is_ready_and_has_networks() -> None:
         shown: Any = node_json(node, is_leader=True)
         return member_of(shown)
 
-    assert read("ready", NETWORK_PLUGIN) == Member("a", "a", "leader", "", "")
+    assert read("ready", NETWORK_PLUGIN) == Member("a", "a", "leader", VERSION, "")
     assert read("down", NETWORK_PLUGIN).trouble == "is down"
     assert "stack-netd" in read("ready").trouble
-
-
-def test_versions_are_ordered_by_their_numbers() -> None:
-    versions = ["0.1.0", "0.1.1.dev9+gff", "0.1.1.dev1146+gf05db087", "0.1.1.dev1200+gab"]
-    versions += ["0.1.1.dev1+g1492e12", "0.1.1.dev2000+g05", "0.4.0rc1", "0.4.0"]
-    versions += ["0.5.0.dev1799999999+gff", "0.5.0.dev1800000000+gaa", "0.5.0", "0.10.0"]
-    assert is_older("0.2.0", "0.1.1.dev1685+g1492e12b")
-    assert not is_older("0.1.1.dev1685+g1492e12b", "0.3.0")
-    for older, newer in itertools.combinations(versions, 2):
-        assert is_older(older, newer)
-        assert not is_older(newer, older)
-    assert not is_older("0.1.1.dev9+gff", "0.1.1.dev9+gff.dirty")

@@ -9,7 +9,6 @@ from typing import Any
 
 import pytest
 
-from stack.cli.nodes.cluster_upgrade import _check_release
 from stack.errors import StackError
 from stack.hosts import restarts, upgrade
 from stack.hosts.fleet import Fleet
@@ -105,7 +104,7 @@ def test_a_manager_that_is_elected_while_others_are_asked_comes_last(
 def test_another_build_of_the_same_version_is_replaced(monkeypatch: pytest.MonkeyPatch) -> None:
     managers = Managers()
     managers.versions = dict.fromkeys("abc", "2")
-    managers.features = {"a": ["restart", "code-old"], "b": ["code-new"], "c": ["restart"]}
+    managers.features = {"a": ["code-old"], "b": ["code-new"], "c": []}
     run(managers, monkeypatch)
     assert managers.restarted == ["a"]
 
@@ -123,11 +122,3 @@ def test_no_manager_restarts_while_another_is_dead_and_still_listed_as_ready(
     with pytest.raises(StackError, match="stopped, as manager a does not answer"):
         run(managers, monkeypatch)
     assert managers.restarted == ["b"]
-
-
-def test_an_older_client_goes_back_only_with_a_named_package() -> None:
-    managers: Any = Managers()
-    older: Any = SimpleNamespace(version="0.9", stored_format=1)
-    _check_release(managers, managers.nodes(), older, is_named=True)
-    with pytest.raises(StackError, match="node a runs 1, which is newer than this command"):
-        _check_release(managers, managers.nodes(), older, is_named=False)

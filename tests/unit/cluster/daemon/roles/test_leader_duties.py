@@ -8,14 +8,19 @@ import weakref
 from typing import Any
 
 import pytest
+from msgspec.structs import replace
 
 from cluster.daemon.roles.leader_duties import run_duties
 from cluster.errors import NotLeader
 from cluster.runtime.task_group import TaskGroup
+from cluster.store.formats import format_of
+from tests.support.memory_store import MemoryStore
+from tools.support.builders import make_cluster
 
 
-class Leadership:
+class Leadership(MemoryStore):
     def __init__(self) -> None:
+        super().__init__(make_cluster())
         self.leads, self.has_ended = asyncio.Event(), asyncio.Event()
         self.leads.set()
         self.wait_leader, self.wait_not_leader = self.leads.wait, self.has_ended.wait
@@ -65,4 +70,17 @@ async def test_a_former_leader_keeps_nothing_of_its_duties_in_memory() -> None:
     gc.collect()
     assert len(held) == 0
     assert not task.done()
+    task.cancel()
+
+
+async def test_duties_begin_on_a_migrated_state() -> None:
+    store: Any = Leadership()
+    store.put(replace(store.view().cluster, stored_format=1))
+    seen = asyncio.get_running_loop().create_future()
+
+    async def duty() -> None:
+        seen.set_result(format_of(store.view()))
+
+    task = asyncio.ensure_future(run_duties(store, lambda: [duty]))
+    assert await seen == 4
     task.cancel()

@@ -3,22 +3,18 @@
 from __future__ import annotations
 
 import asyncio
-from typing import Any, cast
+from typing import cast
 
 import pytest
-from msgspec.structs import replace
 
 from cluster.daemon.roles.leave import LEADER_TIMEOUT_S
 from cluster.daemon.roles.remote_containers import HASTY_S, HASTY_TIMEOUT_S, RemoteContainers
 from cluster.dispatcher.dispatcher import Dispatcher
-from cluster.errors import ClusterError, FailedPrecondition
+from cluster.errors import ClusterError
 from cluster.model.audit import AuditedChange, Author
-from cluster.model.messages.container_request import ContainerRequest
-from cluster.model.nodes.node import ManagerStatus
 from cluster.replication.replicated_store import ReplicatedStore
 from tests.support.memory_store import MemoryStore
 from tests.support.virtual_time import in_virtual_time
-from tools.support.builders import make_node
 
 
 @in_virtual_time
@@ -52,27 +48,3 @@ async def test_only_the_first_record_waits_for_a_leader() -> None:
     await containers.record(author, "exec", "", change)
     store.is_leader = False
     assert await record() >= LEADER_TIMEOUT_S, "there was one in between"
-
-
-async def test_a_manager_that_must_be_upgraded_is_named() -> None:
-    """A leader of the first release stores no features, also not those of upgraded nodes."""
-    leader = make_node("n1", role="manager", hostname="h1", features=())
-    leader = replace(leader, manager_status=ManagerStatus(raft_id=7, addr="a:1"))
-    worker = make_node("n2", hostname="h2", features=())
-    store: Any = MemoryStore()
-    await store.update(lambda tx: (tx.create(leader), tx.create(worker)))
-    store.leader = 7
-    containers = RemoteContainers(
-        store,
-        cast("Dispatcher", None),
-        lambda: "id",
-        own_addr="",
-        channel_to_leader=cast("Any", None),
-    )
-    for node, named in (
-        (worker, "upgrade stackd on h1"),
-        (leader, "node h1 .* upgrade stackd there"),
-    ):
-        with pytest.raises(FailedPrecondition, match=named):
-            async with containers.open(node, ContainerRequest(method="GET", action="json")):
-                pass

@@ -182,17 +182,6 @@ def test_a_node_that_cannot_report_its_volumes_is_an_error() -> None:
     assert found(replace(said, content=content), response(reach(1))) == [("error", "volumes", "a")]
 
 
-def test_a_different_release_of_stackd_is_found() -> None:
-    def running(one: Node, version: str) -> Node:
-        return replace(one, description=replace(one.description, stackd_version=version))
-
-    third = running(node("c", 3), "2.0")
-    state = make_state(cluster_object(), running(A, "2.0"), running(B, ""), third)
-    [finding] = [f for f in findings(state, {}, NOW) if f.check == "versions"]
-    assert (finding.severity, finding.node) == ("warning", "b")
-    assert finding.text == "runs stackd of an older release, others 2.0"
-
-
 @pytest.mark.parametrize(("version", "is_named"), [("26.1.2", True), ("26.1.3", False)])
 def test_engines_that_do_not_resolve_names_in_internal_networks_are_errors(
     version: str, *, is_named: bool

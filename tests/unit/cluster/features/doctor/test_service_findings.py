@@ -93,7 +93,7 @@ def test_a_crash_loop_is_found_between_two_crashes() -> None:
     crashes = [failed(f"t{i}", NOW - 100 + i, error) for i in range(3)]
     waiting = make_task("t9", WEB, node="n2", state=TaskState.READY, at=NOW, made_at=NOW)
     assert found(WEB, *crashes, waiting) == [
-        ("error", "h2", f"service web: 0 of 1 tasks run: {error}", "stack logs web")
+        ("error", "h2", f"service web: 0 of 1 tasks run: {error}", "stack logs --first-failure web")
     ]
     [(severity, node, text, _)] = found(WEB, *crashes, running())
     assert (severity, node) == ("warning", "h2")
