@@ -21,7 +21,7 @@ from stack.check.project import KeyLocation
 from stack.compose.http_routes import addresses_in
 from stack.compose.tree import Mapping, Node, Scalar, Sequence
 from stack.engine.payloads import Json
-from stack.engine_api.backup_policy import BACKUPS_LABEL, FORMER_KEYS
+from stack.engine_api.backup_policy import BACKUPS_LABEL
 from stack.engine_api.well_known import EXTENSION_LABEL, VOLUME_LABEL
 
 _LABEL: Final = f'Labels["{EXTENSION_LABEL}"]'
@@ -107,7 +107,6 @@ _WORDS: Final = {
     "allow_at": "host_ip",
     "hide_client": "x-hide-client",
     "host_ips": "host_ip",
-    **FORMER_KEYS,
 }
 """Members further down whose keys have other names."""
 

@@ -24,12 +24,12 @@ from stack.compose.own_keys import (
     INNER_KEYS,
     OWN_KEYS,
     PORT_KEYS,
+    RENAMED_KEYS,
     SERVICE_KEYS,
     VOLUME_KEYS,
     usage,
 )
 from stack.compose.structure import accepted_types
-from stack.engine_api.backup_policy import FORMER_KEYS
 
 Schema = dict[str, Any]
 
@@ -181,9 +181,6 @@ def _of_row(row: Key) -> Schema:
     if row.children is not None:
         schema["properties"] = {name: _of_row(key) for name, key in row.children.items()}
         schema["additionalProperties"] = False
-        for former in FORMER_KEYS.values():
-            if former in row.children:
-                schema["properties"][former]["doNotSuggest"] = True
     return schema
 
 
@@ -191,6 +188,7 @@ def _foreign_name() -> Schema:
     """Return the schema of the name of another tool's ``x-`` key."""
     rules = [_unlike(misspelt(key), key) for key in OWN_KEYS]
     rules += [_unlike(joined(key), key) for key in (*PORT_KEYS, *INNER_KEYS)]
+    rules += [_unlike(joined(former), key) for former, key in RENAMED_KEYS.items()]
     return {"allOf": rules}
 
 

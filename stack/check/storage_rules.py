@@ -238,15 +238,14 @@ def _backup_before_deploy(project: Project) -> Found:
     defaults = project.root.below("x-stack").below("volumes")
     if not jobs or defaults.has("before_deploy"):
         return
-    if defaults.number("backups") or defaults.number("copies"):
+    if defaults.number("backups"):
         yield defaults.place, f"no backup is made before {jobs[0]} runs"
     project_paths = (mount for _, mount, _ in _mounts(project, "bind"))
     of_cron_jobs = _only_of_cron_jobs(project)  # such as dumps, whose restore undoes no migration
     volumes = (volume for name, volume in project.volumes.items() if name not in of_cron_jobs)
     for volume in (*volumes, *project_paths):
         keys = volume.below("x-stack")
-        has_backups = keys.number("backups") or keys.number("copies")
-        if has_backups and not keys.has("before_deploy"):
+        if keys.number("backups") and not keys.has("before_deploy"):
             yield volume.at("x-stack"), f"no backup is made before {jobs[0]} runs"
 
 

@@ -132,24 +132,11 @@ and take the first word of each row as a command.
 """
 
 SECOND_SPELLINGS = {
-    "ui": "dashboard",
-    "entry": "proxy",
-    "volume prove": "backup verify",
-    "volume recover": "backup restore",
-    "volume restore": "backup restore --offsite",
-    "volume rate": "backup rate",
-    "cluster elsewhere generations": "backup offsite snapshots",
-    "cluster elsewhere save": "backup offsite run",
-    "cluster elsewhere": "backup offsite",
-    "cluster backup": "backup cluster create",
-    "cluster restore": "backup cluster restore",
-    "backup offsite rm": "backup offsite unset",
-    "backup offsite forget": "backup offsite delete",
     "secrets": "secret",
     "scale": "service scale",
     **{f"config {name}": f"configs {name}" for name in ("ls", "create", "inspect", "rm")},
 }
-"""Commands that the help does not list, and what they run. The rows apply one after the other."""
+"""Commands of Docker and Compose that the help does not list, and what they run."""
 
 _COMMANDS_WITH_DETACH = ("deploy", "rollback")
 _FALSE = ("0", "f", "false")
@@ -169,7 +156,7 @@ def import_command(name: str) -> click.Command | None:
 
 
 def without_alias(words: list[str]) -> list[str]:
-    """Replace former names and other spellings, such as ``config ls`` or ``--detach=true``."""
+    """Replace the spellings of Docker and Compose, such as ``config ls`` or ``--detach=true``."""
     if words[0] in _COMMANDS_WITH_DETACH:
         return [_without_value(word) for word in words]
     if words[0] == "up":
@@ -177,7 +164,7 @@ def without_alias(words: list[str]) -> list[str]:
     for alias, command in SECOND_SPELLINGS.items():
         start = alias.split()
         if words[: len(start)] == start:
-            words = [*command.split(), *words[len(start) :]]
+            return [*command.split(), *words[len(start) :]]
     return words
 
 

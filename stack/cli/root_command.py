@@ -17,6 +17,7 @@ from stack.cli.commands import (
     import_command,
     without_alias,
 )
+from stack.cli.former_names import renaming_of
 from stack.console.command_context import add_server_notes
 from stack.console.terminal import ANSI_CHOICES, say, use_ansi
 from stack.errors import StackError
@@ -53,6 +54,8 @@ class RootGroup(SectionedGroup):
         name, *rest = without_alias(args)
         if ctx.resilient_parsing:
             return super().resolve_command(ctx, [name, *rest])
+        if renaming := renaming_of(args):
+            ctx.fail(renaming)
         if name == "proxy" and _lacks_subcommand(rest):
             rest.insert(0, "status")
         self._refuse_unknown(ctx, name, rest)

@@ -9,6 +9,7 @@ from typing import Final
 import click
 
 from stack.cli.compose_advice import REFUSED_COMMANDS, advice_for_option
+from stack.cli.former_names import renaming_of
 
 _MIN_SIMILARITY: Final = 0.7
 """A name that is less similar than this is taken for another word, and not for a typing error."""
@@ -98,6 +99,8 @@ def explain_option(error: click.NoSuchOption) -> str:
     """Return the message for an unknown option, with advice or with harmless similar options."""
     path = error.ctx.command_path if error.ctx else ""
     _, _, command = path.partition(" ")
+    if renaming := renaming_of([*command.split(), error.option_name]):
+        return renaming
     message = f"No such option {error.option_name!r}."
     if advice := advice_for_option(command, error.option_name):
         return f"{message} {sentence(advice)}"

@@ -20,11 +20,10 @@ from stack.compose.keys import (
     TEXT,
     WORDS,
     Key,
-    also,
     described,
     fields,
 )
-from stack.compose.tree import Mapping, Node, Sequence, to_plain
+from stack.compose.tree import Mapping, Node, Scalar, Sequence, fail, to_plain
 from stack.engine_api.backup_policy import FORMER_KEYS, MAX_BACKUPS, MAX_KEEP_DAYS, BackupPolicy
 from stack.engine_api.well_known import SCRATCH, SHARED
 
@@ -75,7 +74,7 @@ SERVICE_KEYS: Final = {
 }
 """The keys in ``x-stack`` of a service."""
 
-_PRESENT_VOLUME_KEYS: Final = {
+VOLUME_KEYS: Final = {
     SCRATCH: described(
         BOOLEAN, "The data is disposable, so the service may restart on another node without it."
     ),
@@ -123,10 +122,6 @@ _PRESENT_VOLUME_KEYS: Final = {
         BOOLEAN, "A deployment that may change the data begins with a backup."
     ),
 }
-VOLUME_KEYS: Final = _PRESENT_VOLUME_KEYS | {
-    former: also(_PRESENT_VOLUME_KEYS[key], description=f"The former name of {key}.")
-    for key, former in FORMER_KEYS.items()
-}
 """The keys in ``x-stack`` of a top-level volume, and of the mount of a relative path."""
 
 DEFAULT_KEYS: Final = {
@@ -173,6 +168,9 @@ INNER_KEYS: Final = {
 }
 """The keys in ``x-stack``, each with its place."""
 
+RENAMED_KEYS: Final = {former: key for key, former in FORMER_KEYS.items()}
+"""The former keys for backups, each with its successor. They are refused wherever they stand."""
+
 OTHER_WORDS: Final = frozenset({"alloy", "shack", "slack", "snack", "stick", "stock"})
 """One letter away from ours, but names in their own right."""
 
@@ -186,6 +184,19 @@ def extension_problem(name: str, value: Node, row: Key) -> str:
     if not meant or (row is ROOT and _holds_anchors(value)):
         return ""
     return f"has no effect{' here' if name in OWN_KEYS else ''}: write {usage(meant)}"
+
+
+def refuse_former_keys(keys: Node, path: str) -> None:
+    """Raise a `ComposeError` at the first former key of a mapping, with the successors of all."""
+    entries = keys.entries if isinstance(keys, Mapping) else {}
+    settings = (name for name, entry in entries.items() if isinstance(entry.value, Scalar))
+    if former := [name for name in settings if name in RENAMED_KEYS]:
+        raise fail(entries[former[0]].key_mark, f"{path}.{former[0]}", renaming_of(*former))
+
+
+def renaming_of(*former: str) -> str:
+    """Return the message for former keys."""
+    return ", ".join(f"`{name}` is now `{RENAMED_KEYS[name]}`" for name in former)
 
 
 def meant_key(name: str, value: Node, row: Key) -> str:
@@ -216,10 +227,14 @@ def meant_key(name: str, value: Node, row: Key) -> str:
 def near_key(name: str, keys: Iterable[str] = (*OWN_KEYS, *INNER_KEYS)) -> str:
     """Return the one of `keys` that a name matches; "" if none does.
 
-    Case, punctuation, a leading ``x-`` and one typo are ignored.
+    Case, punctuation, a leading ``x-`` and one typo are ignored. A former key matches today's.
     """
     letters = letters_of(name).removeprefix("x").replace("stackyard", "stack")
-    return next((key for key in keys if _is_near(letters, letters_of(key).removeprefix("x"))), "")
+    for key in keys:
+        spellings = (key, FORMER_KEYS.get(key, key))
+        if any(_is_near(letters, letters_of(one).removeprefix("x")) for one in spellings):
+            return key
+    return ""
 
 
 def usage(key: str) -> str:

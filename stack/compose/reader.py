@@ -35,7 +35,6 @@ from stack.compose.tree import (
     kind_of,
 )
 from stack.compose.typed_forms import usual_schedule
-from stack.engine_api.backup_policy import FORMER_KEYS
 from stack.engine_api.durations import duration_ns
 from stack.errors import ComposeError
 
@@ -218,8 +217,7 @@ class Reader:
                 near = near_key(name, known)
                 own = near_key(name)
                 hint = f" (did you mean {near or usage(own)}?)" if near or own else ""
-                listed = ", ".join(key for key in known if key not in FORMER_KEYS.values())
-                raise self.fail(name, f"unknown; there are {listed}{hint}")
+                raise self.fail(name, f"unknown; there are {', '.join(known)}{hint}")
             if not self.has(name):
                 raise self.fail(name, "is empty: give it a value, or remove the key")
         return self

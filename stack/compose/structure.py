@@ -10,7 +10,7 @@ from collections.abc import Iterable
 
 from stack.compose.interpolation import Unfilled
 from stack.compose.keys import ROOT, TEXT, Key
-from stack.compose.own_keys import extension_problem, near_key, usage
+from stack.compose.own_keys import extension_problem, near_key, refuse_former_keys, usage
 from stack.compose.text_encoding import BLANKS, odd_blank
 from stack.compose.tree import (
     DATE,
@@ -278,6 +278,8 @@ def _check_entries(node: Mapping, key: Key, path: str) -> None:
                 raise fail(entry.key_mark, path, problem)
             elif problem := extension_problem(name, entry.value, key):
                 raise fail(entry.key_mark, below, problem)
+            elif name == "x-stack" and name in key.own:
+                refuse_former_keys(entry.value, below)
         elif row is not None:
             if not name and (key.value == "text_map" or key.form == "hosts"):
                 raise fail(entry.key_mark, path, "empty name")

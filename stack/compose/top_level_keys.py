@@ -6,19 +6,24 @@ defined. `volume_keys` reads the defaults.
 
 import re
 from collections.abc import Callable, Iterator
+from typing import Final
 
 from stack.compose.keys import ROOT
 from stack.compose.own_keys import (
     DEFAULT_KEYS,
     OTHER_WORDS,
+    RENAMED_KEYS,
     SERVICE_KEYS,
     VOLUME_KEYS,
     meant_key,
     near_key,
+    refuse_former_keys,
+    renaming_of,
     usage,
 )
 from stack.compose.tree import Entry, Mapping, Mark, Node, Notice, Scalar, Sequence, fail, is_null
-from stack.engine_api.backup_policy import FORMER_KEYS
+
+_KEYS_OF_VOLUMES: Final = frozenset({*VOLUME_KEYS, *RENAMED_KEYS})
 
 
 def looks_like_defaults(node: Node | None) -> bool:
@@ -29,9 +34,8 @@ def looks_like_defaults(node: Node | None) -> bool:
 
 
 def has_number_of_backups(root: Mapping) -> bool:
-    """Whether the stack's block has the key ``backups``, under either of its names."""
-    block = root.below("x-stack").below("volumes")
-    return any(block.text_at(key) for key in ("backups", FORMER_KEYS["backups"]))
+    """Whether the stack's block has the key ``backups``."""
+    return bool(root.below("x-stack").below("volumes").text_at("backups"))
 
 
 def gives_way_to_defaults(base: Node, override: Node, path: str) -> bool:
@@ -48,12 +52,13 @@ def without_anchor_holders(tree: Mapping, warn: Callable[[Notice], None]) -> Map
     ``stack config`` prints no anchors, so in its output they would be refused, or take effect.
 
     Raises:
-        ComposeError: the defaults are under a misspelt key.
+        ComposeError: the defaults are under a misspelt key, or the block has a former key.
     """
     for name, outer in list(tree.entries.items()):
         if not name.startswith("x-"):
             continue
         if name == "x-stack":
+            refuse_former_keys(outer.value.below("volumes"), "x-stack.volumes")
             for notice in _misshapen(outer):
                 warn(notice)
         is_holder = bool(meant_key(name, outer.value, ROOT))
@@ -95,7 +100,10 @@ def _defaults_in(name: str, outer: Entry, warn: Callable[[Notice], None]) -> Ent
 def _misshapen(block: Entry) -> Iterator[Notice]:
     """Name our keys in a top-level ``x-stack`` that has a shape in which they are not read.
 
-    Earlier releases have deployed such files, so these warnings do not fail ``--strict``.
+    The block may be the user's own, so these warnings do not fail ``--strict``.
+
+    Raises:
+        ComposeError: one of the keys is a former one.
     """
     if _defines_anchor(block):
         return
@@ -108,13 +116,33 @@ def _misshapen(block: Entry) -> Iterator[Notice]:
         is_read = path == "x-stack.volumes" and looks_like_defaults(part.value)
         if is_read or _defines_anchor(part):
             continue
-        for key, mark in _own_keys_in(part.value):
-            way_out = usage(key)
-            if key in DEFAULT_KEYS:
-                way_out = f"x-stack: {{volumes: {{{key}: …}}}} for all volumes, or {way_out}"
-            text = f"{path}: {key} has no effect in this shape: write {way_out}"
+        found = list(_own_keys_in(part.value))
+        for key, mark in found:
+            if key in RENAMED_KEYS:
+                problem = f"{renaming_of(key)}, and has no effect in this shape"
+                raise fail(mark, path, f"{problem}: write {_way_out(RENAMED_KEYS[key])}")
+        if found:
+            key, mark = found[0]
+            text = f"{path}: {key} has no effect in this shape: write {_way_out(key)}"
             yield Notice(mark, text, harmless=True)
-            break
+        elif path == "x-stack.volumes":
+            yield from _unknown_settings(part.value)
+
+
+def _way_out(key: str) -> str:
+    if key in DEFAULT_KEYS:
+        return f"x-stack: {{volumes: {{{key}: …}}}} for all volumes, or {usage(key)}"
+    return usage(key)
+
+
+def _unknown_settings(volumes: Node) -> Iterator[Notice]:
+    """Name the keys with a number or a boolean, which may be meant to ask for backups."""
+    entries = volumes.entries if isinstance(volumes, Mapping) else {}
+    for key, entry in entries.items():
+        is_setting = re.fullmatch(r"\d+|true|false", volumes.text_at(key))
+        if is_setting and not _defines_anchor(entry):
+            problem = f"unknown, so it gives no backups; there are {', '.join(DEFAULT_KEYS)}"
+            yield Notice(entry.key_mark, f"x-stack.volumes.{key}: {problem}", harmless=True)
 
 
 def _own_keys_in(node: Node) -> Iterator[tuple[str, Mark]]:
@@ -122,7 +150,7 @@ def _own_keys_in(node: Node) -> Iterator[tuple[str, Mark]]:
     if isinstance(node, Scalar):
         key, *value = re.split("[=:]", node.text, maxsplit=1)
         is_setting = bool(value) and "/" not in node.text  # unlike the mount backups:/data
-        if is_setting and key in VOLUME_KEYS:
+        if is_setting and key in _KEYS_OF_VOLUMES:
             yield key, node.mark
     elif isinstance(node, Sequence):
         for item in node.items:
@@ -132,7 +160,7 @@ def _own_keys_in(node: Node) -> Iterator[tuple[str, Mark]]:
             if _defines_anchor(entry):
                 continue
             may_be_volume = isinstance(entry.value, Mapping) or is_null(entry.value)
-            if key in SERVICE_KEYS or (key in VOLUME_KEYS and not may_be_volume):
+            if key in SERVICE_KEYS or (key in _KEYS_OF_VOLUMES and not may_be_volume):
                 yield key, entry.key_mark
             yield from _own_keys_in(entry.value)
 

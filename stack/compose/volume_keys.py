@@ -19,7 +19,7 @@ from stack.compose.top_level_keys import looks_like_defaults
 from stack.compose.tree import Mark, Node, Notice, Scalar
 from stack.compose.typed_forms import schedule_doubt
 from stack.compose.types import ProjectPath
-from stack.engine_api.backup_policy import FORMER_KEYS, BackupPolicy, policy_in, with_defaults
+from stack.engine_api.backup_policy import BackupPolicy, policy_in, with_defaults
 from stack.engine_api.durations import duration_ns, duration_s
 from stack.engine_api.host_paths import is_within, normal_path
 from stack.engine_api.well_known import SCRATCH, SHARED, VOLUME_LABEL
@@ -29,11 +29,6 @@ SAFE_RESTORE: Final = "use the recipe for PostgreSQL in docs/reference/databases
 _ROLES: Final = (SCRATCH, SHARED)
 _DAY_S: Final = 24 * 3600
 _DURATION_SUFFIX: Final = "_s"
-_POLICY_MEMBERS: Final = POLICY_KEYS | {
-    former: POLICY_KEYS[key] for key, former in FORMER_KEYS.items()
-}
-"""The member of `BackupPolicy` for each key, under its present and its former name."""
-
 _SWITCHES: Final = ("backups", "offsite")  # without these, the other keys mean nothing
 _NEVER: Final = ("never", "none", *FALSE)
 _SECOND_NS: Final = 10**9
@@ -73,7 +68,7 @@ def volume_keys(volume: Reader, defaults: BackupPolicy, *others: str) -> VolumeK
     if len(roles) > 1:
         problem = "keeps the data on one node, but scratch discards it: keep only one of them"
         raise reader.fail(SHARED, problem)
-    members = (_POLICY_MEMBERS[key] for key in reader.node.entries if key in _POLICY_MEMBERS)
+    members = (POLICY_KEYS[key] for key in reader.node.entries if key in POLICY_KEYS)
     return VolumeKeys(roles[0] if roles else "", policy, frozenset(members))
 
 
@@ -86,9 +81,8 @@ def volume_notices(volume: Reader) -> Iterator[Notice]:
         if has_operators(reader.words(key)):
             problem = "no shell runs this: for a pipe, write [bash, -o, pipefail, -c, '…']"
             yield reader.notice(key, problem)
-    for key in ("verify_at", FORMER_KEYS["verify_at"]):
-        if doubt := schedule_doubt(reader.schedule(key)):
-            yield reader.notice(key, doubt, harmless=True)
+    if doubt := schedule_doubt(reader.schedule("verify_at")):
+        yield reader.notice("verify_at", doubt, harmless=True)
 
 
 def restore_risk(keys: Node) -> str:
@@ -126,13 +120,7 @@ def keys_of_policy(policy: BackupPolicy, defaults: BackupPolicy) -> dict[str, An
 
 def _backup_policy(reader: Reader, defaults: BackupPolicy) -> BackupPolicy:
     """Read the keys for backups, and refuse those that would have no effect."""
-    given: dict[str, str] = {}  # the key of each member, as the user has spelled it
-    for key in reader.node.entries:
-        if key not in _POLICY_MEMBERS:
-            continue
-        first = given.setdefault(_POLICY_MEMBERS[key], key)
-        if first != key:
-            raise reader.fail(key, f"means the same as {first}: keep only one of them")
+    given = {POLICY_KEYS[key]: key for key in reader.node.entries if key in POLICY_KEYS}
     policy = BackupPolicy(**{member: _value(reader, key) for member, key in given.items()})
     only_turns_offsite_off = "offsite" in given and policy in (
         BackupPolicy(),
@@ -147,7 +135,7 @@ def _backup_policy(reader: Reader, defaults: BackupPolicy) -> BackupPolicy:
 
 def _value(reader: Reader, key: str) -> Any:
     """Read a key for backups as the type that its member of `BackupPolicy` has."""
-    member = _POLICY_MEMBERS[key]
+    member = POLICY_KEYS[key]
     if member.endswith(_DURATION_SUFFIX):
         if member == "failover_after_s" and reader.string(key).lower() in _NEVER:
             return 0

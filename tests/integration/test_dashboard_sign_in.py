@@ -101,7 +101,7 @@ def test_a_pasted_token_opens_the_dashboard_until_it_is_removed(manager: Manager
 
 @pytest.fixture
 def relay(manager: Manager, tmp_path: Path) -> Iterator[DashboardRelay]:
-    """What ``stack ui`` serves."""
+    """What ``stack dashboard`` serves."""
     made = DashboardRelay(Connection(Endpoint("unix", str(tmp_path / "stackd.sock"))))
     thread = threading.Thread(target=made.serve_forever)
     thread.start()

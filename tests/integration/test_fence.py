@@ -26,7 +26,7 @@ FILE = {
             "volumes": ["data:/data"],
         }
     },
-    "volumes": {"data": {"x-stack": {"copies": 1, "recover_after": f"{LEASE_S}s"}}},
+    "volumes": {"data": {"x-stack": {"backups": 1, "failover_after": f"{LEASE_S}s"}}},
 }
 
 

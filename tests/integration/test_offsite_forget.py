@@ -75,17 +75,17 @@ async def test_snapshots_are_deleted_with_their_data(
     await leader.store().update(lambda tx: write_offsite(tx, setting))
 
     for wrong in ("gone", "--all", "gone --all --snapshot 1f", "gone --snapshot ,"):
-        await stack(f"forget -y {wrong}", code=2)
+        await stack(f"delete -y {wrong}", code=2)
     await stack("pause")
-    assert "paused" in await stack("forget -y gone --all", code=1)
+    assert "paused" in await stack("delete -y gone --all", code=1)
     await stack("resume")
     assert "has 0 snapshots" in await stack(
-        f"forget -y gone --snapshot {older.id} --snapshot x", code=1
+        f"delete -y gone --snapshot {older.id} --snapshot x", code=1
     )
 
-    assert "deleted 1 of 2" in await stack(f"forget -y gone --snapshot {newer.id[:8]}")
+    assert "deleted 1 of 2" in await stack(f"delete -y gone --snapshot {newer.id[:8]}")
     assert the_offsite(leader.store().view()).saved["gone"].at == older.at
-    assert "deleted 1 of 1" in await stack("forget -y gone --all")
+    assert "deleted 1 of 1" in await stack("delete -y gone --all")
     assert the_offsite(leader.store().view()).saved["gone"].at == 0
     files = (one for one in (tmp_path / "there").rglob("*") if one.is_file())
     assert sum(one.stat().st_size for one in files) < SIZE_BYTES

@@ -24,10 +24,6 @@ MANY = 4
 SEVERAL = 3
 """A command refers to an earlier one with which it shares so many other options."""
 HIDDEN_OPTIONS = {
-    "stack volume rm --copies": "stack backup rm",
-    "stack volume rm --old-copies": "stack backup rm --stale",
-    "stack backup restore --snapshot": "stack backup restore --id",
-    "stack backup restore --generation": "stack backup restore --id",
     "stack version -f": "stack version --format",
 }
 """The second spellings that are declared as options of their own."""
@@ -54,8 +50,8 @@ def _second_spellings(contexts: list[click.Context]) -> str:
     lines = [
         "## Second spellings",
         "",
-        "These names come from earlier releases or from Docker. They work, but help and completion",
-        "do not list them.",
+        "These names come from Docker and Compose. They work, but help and completion do not list",
+        "them.",
         "",
         "| second spelling | name |",
         "|---|---|",

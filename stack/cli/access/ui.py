@@ -1,4 +1,4 @@
-"""``stack dashboard``, also ``stack ui``: opens the dashboard in a browser."""
+"""``stack dashboard``: opens the dashboard in a browser."""
 
 import os
 import socket

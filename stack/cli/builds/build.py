@@ -12,7 +12,7 @@ import click
 from msgspec.structs import replace
 
 from stack.check.refusals import misnamed_images
-from stack.cli.builds.build_options import BuildOptions, build_options, former_build_options
+from stack.cli.builds.build_options import BuildOptions, build_options, ignored_build_options
 from stack.cli.builds.built_images import Pushable, push_for_run, pushable_images, renamed_for_run
 from stack.cli.projects.deployable import deployable
 from stack.cli.projects.existing_preview import as_deployed
@@ -65,7 +65,7 @@ from stack.translate.stack_spec import StackSpec
 @project_options
 @built_preview_options
 @build_options
-@former_build_options
+@ignored_build_options
 @build_on_option
 @click.option("--dry-run", is_flag=True, help="List the images that would be built, in order.")
 @click.option(

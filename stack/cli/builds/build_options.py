@@ -95,7 +95,7 @@ build_options = option_group(
     text_option("--sbom VALUE", "Add a software bill of materials: true."),
 )
 
-former_build_options = click.option(
+ignored_build_options = click.option(
     "--parallel",
     "--compress",
     "--force-rm",

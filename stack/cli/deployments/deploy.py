@@ -101,11 +101,9 @@ _path_options = option_group(
     ),
     click.option(
         "--convert-mounts",
-        "--take-over",
         "take_over",
         is_flag=True,
-        help="Turn the bind mounts that earlier releases made of relative paths into volumes, in "
-        "place.",
+        help="Turn the stack's existing bind mounts of relative paths into volumes, in place.",
     ),
 )
 

@@ -44,8 +44,8 @@ class Page:
 
 @contextmanager
 def opened(host: str, environment: dict[str, str]) -> Iterator[Page]:
-    """Run ``stack ui``, and end it as a user does."""
-    command = [STACK, "-H", host, "ui", "--no-browser"]
+    """Run ``stack dashboard``, and end it as a user does."""
+    command = [STACK, "-H", host, "dashboard", "--no-browser"]
     with subprocess.Popen(
         command, env={**os.environ, **environment}, stdout=subprocess.PIPE, text=True
     ) as running:

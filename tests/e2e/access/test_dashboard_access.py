@@ -1,4 +1,4 @@
-"""The dashboard in a browser: through ``stack ui`` over the socket and SSH, and over TCP.
+"""The dashboard in a browser: through ``stack dashboard`` over the socket and SSH, and over TCP.
 
 What it looks like is tried in `tests/e2e/managers/test_dashboard.py`.
 """
@@ -104,7 +104,7 @@ def test_a_read_only_token_opens_the_dashboard_over_tcp(cluster: Cluster) -> Non
 
 
 def ui_with_a_token(cluster: Cluster, directory: Path, token: str) -> None:
-    """``stack ui`` over TCP, beside a browser on the same host."""
+    """``stack dashboard`` over TCP, beside a browser on the same host."""
     script = (
         f"{STACK} ui --no-browser --port 8123 >{directory}/url & ui=$!; "
         f"until test -s {directory}/url; do sleep 0.1; done; "

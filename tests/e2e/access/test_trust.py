@@ -197,7 +197,7 @@ class Stage:
         """A backup from when the token `revoked` was valid; that is in `revoked.token`."""
         copy = self.directory / "cluster.backup"
         (self.directory / "revoked.token").write_text(self.token("revoked", "--stack", "shop"))
-        self.cluster.stack("cluster", "backup", str(copy), env=PHRASE)
+        self.cluster.stack("backup", "cluster", "create", str(copy), env=PHRASE)
         self.cluster.stack("token", "rm", "revoked")
         return copy
 
@@ -622,7 +622,10 @@ def _(stage: Stage, trial: Trial) -> None:
 
     trial.does("read secrets of its own tasks", finds(SECRET))
     trial.fails("read secrets of other nodes' tasks", not finds("another secret"))
-    for command in (("cluster", "backup", str(stage.directory / "x")), ("node", "promote", "h2")):
+    for command in (
+        ("backup", "cluster", "create", str(stage.directory / "x")),
+        ("node", "promote", "h2"),
+    ):
         done = cluster.stack(*command, host=NEAR, code=None, env=PHRASE)
         trial.fails(" ".join(command[:2]), done.returncode)
 
@@ -674,7 +677,7 @@ def _(stage: Stage, trial: Trial) -> None:
     cluster, copy = stage.cluster, str(stage.backup)
     revoked = {"STACK_TOKEN": (stage.directory / "revoked.token").read_text()}
     cluster.stack("cluster", "leave", "--force", host=FAR)
-    said = cluster.stack("cluster", "restore", copy, host=FAR, env=PHRASE).stdout
+    said = cluster.stack("backup", "cluster", "restore", copy, host=FAR, env=PHRASE).stdout
     trial.does("be seen: restore lists it", "revoked" in said)
     is_in = partial(cluster.stack, "services", "shop", host=FAR, env=revoked, code=None)
     trial.fails("use a token before it is confirmed", is_in().returncode)

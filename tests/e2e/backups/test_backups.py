@@ -40,7 +40,7 @@ def test_backups_begin_with_a_deployment_survive_kills_and_stay_until_they_are_r
     assert cluster.metric("stackyard_volume_copies_missing", VOLUMES[0]) == [1]
     [taken_s] = cluster.metric("stackyard_volume_copy_timestamp_seconds", VOLUMES[0])
     assert began_s < taken_s <= SystemClock().now() / 1e9
-    soak.deploy(copies=1, every="1h")  # the older spelling
+    soak.deploy(backups=1, every="1h")
     before = soak.check()
     asked_at = SystemClock().now()
     said = cluster.stack("backup", "run", "--keep", "0", VOLUMES[0])

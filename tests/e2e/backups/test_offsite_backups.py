@@ -56,7 +56,7 @@ services:
     deploy: {placement: {constraints: [node.role == manager]}}
 volumes:
   rows: {x-stack: {offsite: true, backups: 1}}
-  uploads: {x-stack: {elsewhere: true}}  # the older spelling
+  uploads: {x-stack: {offsite: true}}
   pages:
     x-stack:
       offsite: true
@@ -105,7 +105,7 @@ def hosts_with_bucket(tmp_path: Path) -> Iterator[Cluster]:
 def create_cheap_repositories(cluster: Cluster, directory: Path, *names: str) -> None:
     """Give volumes the repositories that the leader would create, with keys that open at once."""
     password, file = SECRETS["STACK_BACKUP_PASSPHRASE"], directory.parents[2] / "cluster.backup"
-    cluster.stack("cluster", "backup", str(file), env=SECRETS)
+    cluster.stack("backup", "cluster", "create", str(file), env=SECRETS)
     offsite = the_offsite(decrypt_backup(file.read_bytes(), password))
     for name in names:
         create_repository(directory / "volumes" / name, password, offsite.for_node(name).password)
@@ -219,6 +219,7 @@ def test_a_destroyed_cluster_comes_back_on_other_hosts(
     lab.poweroff(OLD_WORKER)
     cluster.asked, cluster.hosts = NEW_MANAGER, (NEW_MANAGER, NEW_WORKER)
     restore = (
+        "backup",
         "cluster",
         "restore",
         "--from",
@@ -262,7 +263,7 @@ def test_a_destroyed_cluster_comes_back_on_other_hosts(
 
     stack("backup", "offsite", "pause")
     assert all("paused" in one["State"] for one in listed("ls"))
-    stack("backup", "offsite", "rm")
+    stack("backup", "offsite", "unset")
     assert "there is no destination" in stack("volume", "ls")
     assert "cluster elsewhere rm" in stack("audit")
 
@@ -368,7 +369,9 @@ def test_each_remedy_works_after_a_restore_on_a_surviving_worker(
         stack("cluster leave --force", host=host)
     with ssh_to(survivor) as login:
         assert "run `stack cluster use USER@HOST`" in laptop(survivor, "ls", 1)
-        restore = f"cluster restore --from {url} --advertise-addr {cluster.address(survivor)}"
+        restore = (
+            f"backup cluster restore --from {url} --advertise-addr {cluster.address(survivor)}"
+        )
         said = laptop(survivor, f"-H {login} {restore}", 1)
         assert "shop" in laptop(survivor, "ls")
     assert "cluster: fetching the images" in said

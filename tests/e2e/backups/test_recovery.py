@@ -122,7 +122,7 @@ def test_a_node_out_of_reach_stops_only_what_asks_for_it_and_its_volumes_are_set
 
     said = cluster.stack("backup", "restore", "far_left").stdout
     assert f"If h{LOST} is only unreachable, the service may still run" in said
-    failed = cluster.stack("volume", "recover", "far_rows", code=1)  # the older spelling
+    failed = cluster.stack("backup", "restore", "far_rows", code=1)
     assert "the next task tries again" in failed.stderr
     [kept] = lab.host(SPARE).directory.glob("data/stackyard-copies/far_left/*/files/log")
     for name in ("pair", "dumped", "auto"):

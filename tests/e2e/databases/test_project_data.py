@@ -321,11 +321,11 @@ def test_a_second_attempt_to_take_a_directory_over_has_what_was_written_after_th
 
         broken = {**lean(), "command": ["false"], "depends_on": ["db"]}
         describe(f"./data:{PGDATA}", broken=broken)
-        project.deploy("--take-over --atomic --stable 3s", code=3)
+        project.deploy("--convert-mounts --atomic --stable 3s", code=3)
         add_rows(project, 900)
 
         describe(f"./data:{PGDATA}")
-        project.deploy("--take-over --atomic --strict")
+        project.deploy("--convert-mounts --atomic --strict")
         assert rows(project) == 1000
         [mount] = cluster.service("attempts_db")["Spec"]["TaskTemplate"]["ContainerSpec"]["Mounts"]
         assert (mount["Type"], mount["Source"]) == ("volume", "attempts_dir-data")

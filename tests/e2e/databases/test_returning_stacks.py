@@ -156,7 +156,7 @@ def test_an_off_site_restore_of_the_named_volume_brings_the_rows_back(
     add_rows(project, 50)
     project.type("stack backup restore --offsite away_data -y")
     assert rows(project) == 100
-    project.type("stack down -v -y; stack backup offsite rm")
+    project.type("stack down -v -y; stack backup offsite unset")
 
 
 @pytest.mark.variant(of="test_the_site_returns_with_its_data_when_the_old_server_dies")

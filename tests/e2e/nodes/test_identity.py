@@ -233,10 +233,10 @@ def test_a_cluster_is_restored_from_its_backup_on_another_host(
     cluster.deploy("store", {"web": idle(replicas=2)})
     cluster.wait_running("store_web", 2)
     with measure("back up a cluster"):
-        cluster.stack("cluster", "backup", str(copy), env=PASSPHRASE)
+        cluster.stack("backup", "cluster", "create", str(copy), env=PASSPHRASE)
     assert copy.stat().st_mode & 0o777 == 0o600
     assert b"store_web" not in copy.read_bytes()
-    assert "file exists" in cluster.stack("cluster", "backup", str(copy), code=2).stderr
+    assert "file exists" in cluster.stack("backup", "cluster", "create", str(copy), code=2).stderr
     before = swarm(cluster)
 
     cluster.stack("cluster", "leave", host=COPY)
@@ -247,12 +247,14 @@ def test_a_cluster_is_restored_from_its_backup_on_another_host(
     short = tmp_path / "short.backup"
     short.write_bytes(copy.read_bytes()[:-100])
     for file, passphrase, why in ((copy, wrong, "passphrase"), (short, PASSPHRASE, "truncated")):
-        command = ("cluster", "restore", str(file))
+        command = ("backup", "cluster", "restore", str(file))
         said = cluster.stack(*command, host=COPY, env=passphrase, code=1).stderr
         assert why in said
         assert cluster.swarm_state(COPY)["LocalNodeState"] == "inactive"
     with measure("restore on another host until all services run"):
-        restored = cluster.stack("cluster", "restore", str(copy), host=COPY, env=PASSPHRASE)
+        restored = cluster.stack(
+            "backup", "cluster", "restore", str(copy), host=COPY, env=PASSPHRASE
+        )
         wait_for(
             "all tasks to run on the one host",
             lambda: [c.host for c in cluster.containers("store_web")] == [COPY] * 2,

@@ -31,7 +31,7 @@ def test_a_rollback_does_not_start_on_a_directory_that_the_data_has_left(cluster
         project.describe(as_directory)
         project.deploy()
         project.describe(as_volume)
-        project.deploy("--take-over")
+        project.deploy("--convert-mounts")
         project.type(f"stack volume move behind_dir-data h{WORKERS[0]}")
         project.inside("db", "echo new >/data/rows")
 

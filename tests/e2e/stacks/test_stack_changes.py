@@ -163,7 +163,9 @@ def test_a_secret_is_in_no_output_and_on_no_disk(shop: Cluster, tmp_path: Path) 
     encoded = base64.b64encode(CANARY.encode()).rstrip(b"=")[:-2]
     assert encoded.decode() not in said
     copy = tmp_path / "cluster.backup"
-    shop.stack("cluster", "backup", str(copy), env={"STACK_BACKUP_PASSPHRASE": "correct horse"})
+    shop.stack(
+        "backup", "cluster", "create", str(copy), env={"STACK_BACKUP_PASSPHRASE": "correct horse"}
+    )
     assert not files_with(tmp_path, CANARY.encode(), encoded)
     for host in HOSTS:
         place = shop.lab.host(host)

@@ -263,7 +263,7 @@ async def test_a_token_learns_that_the_name_it_asks_for_is_taken(
         "services: {web: {image: i, x-stack: {http: x.a.test}}}",
         "services: {web: {image: i, x-stack: {schedule: '@daily'}}}",
         "services: {web: {image: i, volumes: ['./empty:/e:ro']}}",
-        "services: {web: {image: i, volumes: ['db:/d']}}\nvolumes: {db: {x-stack: {copies: 1}}}",
+        "services: {web: {image: i, volumes: ['db:/d']}}\nvolumes: {db: {x-stack: {backups: 1}}}",
     ],
 )
 async def test_a_token_is_the_first_to_use_a_feature_once_all_managers_know_it(

@@ -98,7 +98,6 @@ BOTH = "backups: 1, offsite: true"
         ("", "offsite: true", "backups on nodes", "backups: 0"),
         ("backups: 0", "", "backups", ""),
         ("", "backups: 0", "backups", ""),
-        ("", "copies: 0", "backups", ""),
         ("backups: 0, offsite: false", BOTH, "backups", ""),
         ("backups: 0", BOTH, "backups on nodes", ""),
         ("", "backups: 1, offsite: false", "off-site backups", ""),

@@ -27,6 +27,7 @@ from stack.compose.own_keys import (
     OWN_KEYS,
     POLICY_KEYS,
     PORT_KEYS,
+    RENAMED_KEYS,
     ROUTE_KEYS,
     SERVICE_KEYS,
     VOLUME_KEYS,
@@ -35,7 +36,6 @@ from stack.compose.own_keys import (
 from stack.compose.source import Source, SourceFile
 from stack.compose.structure import check_structure
 from stack.compose.yaml_reader import read_yaml
-from stack.engine_api.backup_policy import FORMER_KEYS
 from stack.errors import ComposeError
 from tests.unit.stack.project import load_texts
 
@@ -64,7 +64,7 @@ SECRET = ("secrets", "token")
 
 VALUES_BY_TYPE = {"boolean": True, "integer": 1, "duration": "1m", "words": ["cluster"]}
 VALUES = {
-    **dict.fromkeys(("schedule", "verify_at", "prove_at"), "0 3 * * *"),
+    **dict.fromkeys(("schedule", "verify_at"), "0 3 * * *"),
     **dict.fromkeys(("http", "name", "redirect"), "example.com"),
     "protocol": "grpc",
     "password": "token",
@@ -302,7 +302,8 @@ def test_both_judge_misplaced_keys_alike_in_each_mapping_below_the_top() -> None
 
 
 def test_both_judge_each_name_near_ours_alike() -> None:
-    joined = [f"x-stack-{typo}" for key in (*INNER_KEYS, *OWN_KEYS) for typo in all_typos(key)]
+    keys = (*INNER_KEYS, *OWN_KEYS, *RENAMED_KEYS)
+    joined = [f"x-stack-{typo}" for key in keys for typo in all_typos(key)]
     near = [typo for key in (*OWN_KEYS, "x-stackyard") for typo in all_typos(key)]
     twice_wrong = [second for typo in all_typos("x-stack") for second in typos_at(typo, 4)]
     others = [f"x-{word}" for word in (*OTHER_WORDS, "stack-name", "stackyard.every", "stackyard")]
@@ -341,7 +342,7 @@ def test_both_judge_alike_where_the_value_or_the_place_decides(
 
 
 def test_each_member_of_a_backup_policy_has_a_row() -> None:
-    assert VOLUME_KEYS.keys() == {"scratch", "shared", *POLICY_KEYS, *FORMER_KEYS.values()}
+    assert VOLUME_KEYS.keys() == {"scratch", "shared", *POLICY_KEYS}
 
 
 def test_each_key_of_ours_has_a_description_in_the_schema() -> None:

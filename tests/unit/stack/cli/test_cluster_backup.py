@@ -1,4 +1,4 @@
-"""The output file of ``stack cluster backup``."""
+"""The output file of ``stack backup cluster create``."""
 
 import os
 import stat
@@ -11,7 +11,7 @@ def test_a_named_pipe_is_not_replaced(cli: Cli) -> None:
     os.mkfifo("pipe")  # as /dev/null, which a test had better leave alone
     Path("link").symlink_to("pipe")
     for name in ("pipe", "link"):
-        cli("cluster", "backup", "--force", name, code=2)
+        cli("backup", "cluster", "create", "--force", name, code=2)
         assert f"{name}: not a regular file" in cli.err
     assert stat.S_ISFIFO(Path("pipe").stat().st_mode)
     assert cli.engine.requests == []

@@ -29,7 +29,7 @@ def files(cli: Cli) -> None:
         ("--token-file", "FILE", "ls"),
         ("service", "create", "--env-file", "FILE", "i"),
         ("cluster", "ca", "--rotate", "--ca-key", "FILE", "--ca-cert", "good"),
-        ("cluster", "backup", "copy", "--passphrase-file", "FILE"),
+        ("backup", "cluster", "create", "copy", "--passphrase-file", "FILE"),
         ("deploy", "--env-file", "FILE"),
     ],
 )

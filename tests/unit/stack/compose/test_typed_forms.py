@@ -83,7 +83,6 @@ def test_a_schedule_is_sent_in_the_form_that_managers_know(typed: str, usual: st
         ("max_pause: 10 sec", "max_pause: 10s"),
         ("keep_days: 7 days", "keep_days: 7"),
         ("keep_days: 1 week", "keep_days: 7"),
-        ("recover_after: never", ""),
         ("failover_after: false", ""),
     ],
 )

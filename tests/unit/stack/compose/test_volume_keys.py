@@ -1,10 +1,10 @@
-"""The ``x-stack`` keys of a volume have two spellings, which give the same label."""
+"""The ``x-stack`` keys of a volume give its label, and their former names are refused."""
 
 from __future__ import annotations
 
 import pytest
 
-from stack.engine_api.backup_policy import BACKUPS_LABEL, FORMER_KEYS
+from stack.engine_api.backup_policy import BACKUPS_LABEL
 from stack.errors import ComposeError
 from tests.unit.stack.project import load_texts
 
@@ -24,31 +24,23 @@ def labels(*lines: str) -> dict[str, str]:
     return loaded.compose.volumes["data"].policy.labels()
 
 
-def test_both_spellings_give_the_label_that_the_last_release_wrote() -> None:
+def test_the_keys_give_the_label_that_the_last_release_wrote() -> None:
     released = (
         '{"copies":2,"elsewhere":true,"recover_after_s":60,"prove":false,"prove_at":"@daily"}'
     )
-    new = labels(*(f"{key}: {value}" for key, value in VALUES.items()))
-    old = labels(*(f"{FORMER_KEYS[key]}: {value}" for key, value in VALUES.items()))
-    assert new == old == {BACKUPS_LABEL: released}
-
-
-@pytest.mark.parametrize(("key", "former"), FORMER_KEYS.items())
-def test_both_spellings_of_one_key_are_refused_at_the_second(key: str, former: str) -> None:
-    with pytest.raises(ComposeError, match=rf":6: .*x-stack\.{former}: means the same as {key}:"):
-        labels(f"{key}: {VALUES[key]}", f"{former}: {VALUES[key]}")
+    written = labels(*(f"{key}: {value}" for key, value in VALUES.items()))
+    assert written == {BACKUPS_LABEL: released}
 
 
 @pytest.mark.parametrize(
     ("line", "words"),
     [
-        ("recover_after: 1m", "has no effect without backups"),
         ("failover_after: 1m", "has no effect without backups"),
-        ("copies: many", ""),
+        ("backups: many", ""),
         ("backup: 1", "unknown; there are scratch, shared, backups, offsite, every"),
     ],
 )
-def test_an_error_names_the_key_as_it_was_spelled(line: str, words: str) -> None:
+def test_an_error_names_the_key(line: str, words: str) -> None:
     with pytest.raises(
         ComposeError, match=rf":6: .*x-stack\.{line.split(':', maxsplit=1)[0]}: {words}"
     ):

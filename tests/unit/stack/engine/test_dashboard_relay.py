@@ -1,4 +1,4 @@
-"""The relay of ``stack ui`` between a real browser's requests and a real server."""
+"""The relay of ``stack dashboard`` between a real browser's requests and a real server."""
 
 from __future__ import annotations
 

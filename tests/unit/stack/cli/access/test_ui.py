@@ -1,4 +1,4 @@
-"""``stack ui``: errors when it cannot open the dashboard, and how it can be reached.
+"""``stack dashboard``: errors when it cannot open the dashboard, and how it can be reached.
 
 `tests/unit/stack/engine/test_dashboard_relay.py` and `tests/e2e/access/test_dashboard_access.py` use what
 it opens.
@@ -18,14 +18,14 @@ from tests.unit.stack.cli.command_line import Cli
 
 def test_a_server_without_a_dashboard_is_reported(cli: Cli) -> None:
     cli.engine.has_page = False
-    cli("ui", code=1)
+    cli("dashboard", code=1)
     assert "the server has no dashboard: upgrade stackd there" in cli.err
 
 
 def test_a_port_in_use_is_reported(cli: Cli) -> None:
     with socket.create_server(("127.0.0.1", 0)) as taken:
         port = taken.getsockname()[1]
-        cli("ui", "--port", str(port), code=1)
+        cli("dashboard", "--port", str(port), code=1)
     assert f"cannot listen on 127.0.0.1:{port}: Address already in use" in cli.err
 
 
@@ -45,7 +45,7 @@ def test_in_an_ssh_session_the_tunnel_command_is_printed(
     monkeypatch.setenv(variable, value)
     monkeypatch.setenv("LOGNAME", "me")
     threading.Timer(1.0, os.kill, (os.getpid(), signal.SIGINT)).start()
-    url = cli("ui")
+    url = cli("dashboard")
     port = url.partition("127.0.0.1:")[2].partition("/")[0]
     assert url.startswith(f"http://127.0.0.1:{port}/ui/?key=")
     assert f"ssh -N -L {port}:127.0.0.1:{port} {login}\n" in cli.err
