@@ -132,16 +132,6 @@ def refusal_of(wanted: StackSpec, kind: str, name: str, member: str, text: str) 
     """Return the managers' message about an object or the stack, with its place in the files."""
     if wanted.tree is None or kind not in _requests(wanted):
         return text
-    if member.endswith(".shared_volumes"):  # only a release without the member refuses it
-        text = (
-            "a volume has x-stack: {shared: true}, which the managers' release does not know: "
-            "upgrade them with `stack cluster upgrade`, or remove the key"
-        )
-    if member.endswith(".time_limit_ns"):  # `stack` has applied the rules for its value already
-        text = (
-            "the managers' release knows no time limits: upgrade them with "
-            "`stack cluster upgrade`, or remove the key"
-        )
     for words in _OF_THE_API:
         text = text.replace(words, "")
     named = (one for one in _requests(wanted)[kind] if one["Name"] == name)

@@ -70,7 +70,7 @@ def sarif_report(findings: Sequence[Finding], rules: Sequence[Rule], version: st
 
 
 def _semantic(version: str) -> str:
-    """Convert a version of Python, such as 0.1.1.dev5, to Semantic Versioning: 0.1.1-dev5."""
+    """Convert a version of Python, such as 1.2.0.dev5, to Semantic Versioning: 1.2.0-dev5."""
     return re.sub(r"^(\d+\.\d+\.\d+)\.?(?=[a-z])", r"\1-", version)
 
 

@@ -63,9 +63,6 @@ RULES = (
     *FILE_RULES,
 )
 
-_RETIRED_IDS = frozenset({"healthcheck-backups"})
-"""Rules of earlier releases, which scripts may still ignore."""
-
 _MARK = re.compile(r":(\d+)(?::(\d+))?: ")
 _STEP = re.compile(r"\[(\d+)\]|([^.\[\]]+)")
 _PATH = re.compile(r"(?:([\w.\[\]-]+): )?(.*)", re.DOTALL)
@@ -75,7 +72,7 @@ def check_ignored(ignored: Iterable[str], command: str) -> None:
     """Raise a `UsageError` if a value of a command's --ignore is not the ID of a rule."""
     known = {rule.id for rule in RULES}
     for rule_id in ignored:
-        if rule_id not in known | _RETIRED_IDS:
+        if rule_id not in known:
             raise UsageError(
                 f"Invalid value for --ignore: unknown rule {rule_id!r}: expected one of"
                 f" {', '.join(sorted(known))} (see 'stack {command} --help')"

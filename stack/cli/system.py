@@ -152,8 +152,6 @@ def _server_rows(client: EngineClient) -> list[Row]:
     found = client.version()
     components = {one["Name"]: one["Version"] for one in found.get("Components") or ()}
     daemon = components.get("stackd")
-    if daemon is None and client.is_stackd():
-        daemon = "0.1.0"  # the only release that does not report its version
     engine = {"Name": "engine", "Version": found["Version"], "ApiVersion": found["ApiVersion"]}
     if daemon is None:
         return [engine]

@@ -47,7 +47,7 @@ from stack.compose.named_files import NamedFile, named_files
 from stack.compose.normalise import with_image_names
 from stack.compose.path_choices import PathChoices
 from stack.compose.reader import Reader
-from stack.compose.resolve import Options, Resolved, project_name, resolve
+from stack.compose.resolve import Options, Resolved, resolve
 from stack.compose.service_reader import LoadContext, read_mounts, read_service
 from stack.compose.shell_words import has_operators
 from stack.compose.source import Source
@@ -57,7 +57,6 @@ from stack.compose.tree import Mapping, Notice, fail, is_null
 from stack.compose.types import (
     Compose,
     FileObject,
-    FormerReading,
     Ipam,
     IpamConfig,
     Network,
@@ -65,7 +64,6 @@ from stack.compose.types import (
 )
 from stack.compose.unsupported import check_keys, cluster_driver
 from stack.compose.volume_keys import device_path, volume_defaults, volume_keys, volume_notices
-from stack.errors import UsageError
 
 
 class Loaded(msgspec.Struct, frozen=True):
@@ -119,11 +117,9 @@ def load(
     defaults = volume_defaults(Reader(root, "", ROOT))
     context = LoadContext(environment, source.read_file, notices.append, source.directory, defaults)
     compose = _project(root, resolved.name, context)
-    former = _former_reading(source, stack)
     others = Reader(resolved.whole, "", ROOT).below("services")
     compose = msgspec.structs.replace(
         compose,
-        former=former,
         disabled=resolved.disabled,
         profile_images=_profile_images(resolved),
         of_other_profiles=tuple(
@@ -164,18 +160,6 @@ def _no_services(profiles: tuple[str, ...]) -> str:
         "the project has no services, as all have profiles and none of these is enabled: "
         f"choose {names} with --profile or COMPOSE_PROFILES"
     )
-
-
-def _former_reading(source: Source, stack: str) -> FormerReading | None:
-    """Return the name that earlier releases gave the project, if they read it differently."""
-    former = source.former
-    if former is None:
-        return None
-    try:
-        name = stack or project_name(Source(source.files, former.directory, former.environment))
-    except UsageError:  # then an earlier release cannot have deployed the project
-        return None
-    return FormerReading(name=name, cause=former.cause)
 
 
 def _project(root: Mapping, name: str, context: LoadContext) -> Compose:

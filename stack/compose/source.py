@@ -34,7 +34,7 @@ OWN_OVERRIDES = (
 )  # fmt: skip
 """All its names, of which the first that exists counts.
 
-Release 0.6.0 has passed over all but the first, so the others must not fail ``--strict``.
+The warning that one is not read fails ``--strict`` only for `OWN_OVERRIDE`.
 """
 
 
@@ -87,17 +87,6 @@ def _reporting(path: str) -> Iterator[None]:
         raise ComposeError(f"{path}: {problem}") from None
 
 
-class FormerSource(msgspec.Struct, frozen=True):
-    """The directory and variables that earlier releases used for the same command.
-
-    An existing stack may have got its name from them.
-    """
-
-    directory: str
-    environment: Mapping[str, str]
-    cause: str  # continues "earlier releases …"
-
-
 class EnvFile(msgspec.Struct, frozen=True):
     """A file whose variables are used for interpolation."""
 
@@ -122,7 +111,6 @@ class Source(msgspec.Struct, frozen=True):
     home: str = ""
     read_file: Callable[[str], bytes | None] = read_from_disk
     notices: tuple[Notice, ...] = ()  # about the choice of files, and those with variables
-    former: FormerSource | None = None  # if it differs
     env_files: tuple[EnvFile, ...] = ()
     has_chosen_env_files: bool = False  # the user has named them, in place of .env
 
@@ -168,13 +156,6 @@ def read_source(
     if not env_files and (is_other_directory or not first_files):
         environment, more = _environment(_default_env_file(project, shell), first, notices.append)
         read += more
-    former = None
-    if is_other_directory and names[0] == STDIN:
-        cause = "took the current directory as the project's when the first file was standard input"
-        former = _former(start, first, cause, reads_env=not env_files and _uses_env_file(shell))
-    elif is_other_directory and not env_files and first != shell:
-        cause = f"did not use the variables of {os.path.join(start, '.env')}"
-        former = _former(project, shell, cause, reads_env=_uses_env_file(shell))
     home = shell.get("HOME", "")
     return Source(
         files,
@@ -182,7 +163,6 @@ def read_source(
         environment,
         home,
         notices=tuple(notices),
-        former=former,
         env_files=tuple(read),
         has_chosen_env_files=bool(env_files),
     )
@@ -196,18 +176,6 @@ def _unread_override(directory: str, names: tuple[str, ...]) -> list[Notice]:
         return []
     problem = "not read, so the stack does not get its backups and domains: add it with another -c"
     return [Notice(Mark(path), problem, harmless=name != OWN_OVERRIDE)]
-
-
-def _former(
-    directory: str, given: Mapping[str, str], cause: str, *, reads_env: bool
-) -> FormerSource | None:
-    path = os.path.join(directory, ".env")
-    env_files = (path,) if reads_env and os.path.isfile(path) else ()  # they read no pipes
-    try:
-        environment, _ = _environment(env_files, given, lambda _: None)
-    except ComposeError:  # then an earlier release cannot have deployed the project
-        return None
-    return FormerSource(directory, environment, cause)
 
 
 def _current_directory() -> str:

@@ -1,7 +1,7 @@
 """Normalizes the schedules that people write for our own keys, such as "every 1 hour".
 
-The result is a form that managers of every release accept. A text that they accept already is not
-changed, so that no service is updated. Neither is a text that is not understood, so that the error
+The result is a form that the managers accept. A text that they accept already is not changed,
+so that no service is updated. Neither is a text that is not understood, so that the error
 shows what the user wrote.
 """
 

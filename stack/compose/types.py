@@ -328,13 +328,6 @@ class FileObject(DeclaredObject, frozen=True, kw_only=True):
         return f"FileObject({self.key!r})"  # never the content
 
 
-class FormerReading(_Part, frozen=True, kw_only=True):
-    """The name that earlier releases gave the stack, by other variables or another directory."""
-
-    name: str
-    cause: str  # continues "earlier releases …"
-
-
 class Compose(_Part, frozen=True, kw_only=True):
     """A whole project; `networks` holds those that services join, "default" included."""
 
@@ -350,7 +343,6 @@ class Compose(_Part, frozen=True, kw_only=True):
     disabled: tuple[str, ...] = ()  # the services whose profiles are not enabled
     profile_images: tuple[str, ...] = ()  # of all services with a profile
     of_other_profiles: tuple[Service, ...] = ()  # those services, with nothing but their mounts
-    former: FormerReading | None = None
     preview_lifetime_s: float = 0  # after each deployment; 0 unless it is rewritten as a preview
 
     @property

@@ -54,11 +54,11 @@ def remove_stacks(
                 timeout_s=timeout_s,
                 report=say,
                 poller=lease.poller,
-                at_once=lease.can_remove,
+                at_once=lease.is_kept,
             )
         if not found:
             say(f"Nothing found in stack: {stack}", err=True)
-        with suppress(EngineError):  # older servers keep no removed stacks
+        with suppress(EngineError):  # the stack is removed in any case
             if found and lease.is_kept and client.stack_history(stack):
                 say(_way_back(stack, keeps_data=keeps_data), err=True)
 

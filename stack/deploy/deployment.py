@@ -351,8 +351,7 @@ class Deployment:
         except StackError as error:
             self._add_all_refusals(found, error)
             self._add_removal_advice(found.observed, error)
-            knows_message = lease.can_hand_over  # earlier leaders would roll back to the failure
-            if isinstance(error, NotConverged) and knows_message:
+            if isinstance(error, NotConverged):
                 was_undone = isinstance(error, RolledBack) and not self._options.stack.atomic
                 self._accept_rollback(lease.token, may_save=was_undone)
             raise
@@ -388,7 +387,7 @@ class Deployment:
         """Send the changes, in one step if the server can."""
         is_exact = self._options.plan is not None
         if not lease.is_kept:
-            writers = self._warn_of_replaced_writers(lease, found)
+            writers = self._warn_of_replaced_writers(found)
             self._removal(self._options.waiting.timeout_s).stop_services(writers)
             applied = self._apply_each(found, exact=is_exact)
         else:
@@ -418,10 +417,9 @@ class Deployment:
         ends_lease = not has_more_to_do
         is_pruned_after_success = self._waiting is not None or self._managers_prune
         outgoing: frozenset[str] = frozenset()
-        if lease.can_hand_over and is_pruned_after_success:
+        if is_pruned_after_success:
             outgoing = outgoing_services(found.steps, found.removals)
         removed_now = services_to_remove_first(found.steps, found.removals) - outgoing
-        removed_now |= {step.object_id for step in self._warn_of_replaced_writers(lease, found)}
         removed_later = [step for step in found.removals if step.object_id not in removed_now]
         about = {
             "Lease": lease.token,
@@ -440,14 +438,12 @@ class Deployment:
             lease.is_held = False  # the server has released it with the deployment
         return applied
 
-    def _warn_of_replaced_writers(self, lease: StackLease, found: Comparison) -> list[Step]:
+    def _warn_of_replaced_writers(self, found: Comparison) -> list[Step]:
         """Warn of services that are no longer in the files and write where another service will.
 
-        Returns the steps that remove them if the deployment prunes. Does nothing if the server
-        finds such services by itself.
+        Returns the steps that remove them if the deployment prunes. This is for Docker Swarm, as
+        stackd finds such services by itself.
         """
-        if lease.can_keep_writers_apart:
-            return []
         writers = list(replaced_writers(found.steps, found.observed))
         for step, text in writers:
             if self._prunes:
@@ -529,7 +525,7 @@ class Deployment:
         if not removals:
             return
         timeout_s = self._waiting.timeout_s if self._waiting else _PRUNE_TIMEOUT_S
-        self._removal(timeout_s).remove(removals, at_once=lease.can_remove)
+        self._removal(timeout_s).remove(removals, at_once=lease.is_kept)
         if lease.is_kept:
             request = {"Lease": lease.token, "Author": author(), "Message": PRUNED}
             self._client.deploy_stack(self._wanted.name, request)

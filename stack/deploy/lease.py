@@ -43,9 +43,6 @@ class StackLease:
         self._renewed = 0.0
         self.is_held = False  # false also once the server has released it with a deployment
         self.token = ""  # proves the lease to the server; "" if it keeps no stacks
-        self.can_remove = False  # the server removes many objects with one request
-        self.can_hand_over = False  # a service can wait for the published port of another
-        self.can_keep_writers_apart = False  # the server finds renamed services by their storage
         self.was_waited_for = False  # another client held the lease first
 
     @classmethod
@@ -86,9 +83,6 @@ class StackLease:
                 poller.sleep(_POLL_S)
             else:
                 lease.token = granted["Token"]
-                lease.can_remove = granted.get("CanRemove", False)
-                lease.can_hand_over = granted.get("CanHandOver", False)
-                lease.can_keep_writers_apart = granted.get("CanKeepWritersApart", False)
                 lease.is_held = True
                 client.use_lease(lease.token)
                 break

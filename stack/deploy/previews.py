@@ -99,7 +99,7 @@ def lifetime_of(client: EngineClient, stack: str) -> float:
 
 
 def check_kind(compose: Compose, connect: Callable[[], EngineClient]) -> None:
-    """Refuse the plain files for a preview, and a preview for managers that would never remove it.
+    """Refuse the plain files for a preview, and a preview for a server that would never remove it.
 
     Raises:
         UsageError: the stack is a preview, and the project was not loaded as one.
@@ -107,10 +107,9 @@ def check_kind(compose: Compose, connect: Callable[[], EngineClient]) -> None:
     """
     name = compose.name
     if compose.is_preview:
-        if not connect().has_previews(name):
+        if not connect().keeps_stacks(name):
             raise StackError(
-                f"--preview: the server would never remove {name}, as previews need this release"
-                " on all managers: run `stack cluster upgrade`"
+                f"--preview: the server would never remove {name}, as previews need stackd"
             )
         return
     lifetime_s = 0.0

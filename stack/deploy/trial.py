@@ -21,7 +21,7 @@ from stack.errors import EngineError, StackError
 from stack.translate.stack_spec import StackSpec
 
 _NOT_ASKED = (
-    "the managers have not tried the deployment, as that needs a newer stackd and permission to "
+    "the managers have not tried the deployment, as that needs stackd and permission to "
     "deploy: they may still refuse it for ports or subnets in use, or for a deploy token's limits"
 )
 
@@ -37,7 +37,7 @@ class Verdict(msgspec.Struct, frozen=True):
     """What the managers would refuse, each with its place, and what they would warn of.
 
     `lacks` has the paths and devices that nodes lack. `data_warnings` has those of the warnings
-    that are about data; it is None if the managers do not tell them apart, or were not asked.
+    that are about data; it is None if the managers were not asked.
     """
 
     refusals: tuple[str, ...] = ()
@@ -159,5 +159,5 @@ def try_steps(
         warnings=tuple(answer["Warnings"]),
         lacks=tuple(lacks),
         is_tried=True,
-        data_warnings=tuple(answer["DataWarnings"]) if "DataWarnings" in answer else None,
+        data_warnings=tuple(answer["DataWarnings"]),
     )

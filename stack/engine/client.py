@@ -125,8 +125,8 @@ class EngineClient(Connection):
     ) -> Json:
         """Return what the cluster knows of an image for a stack, or else the image's registry.
 
-        `is_built` says that the stack's files can build the image. With `is_pushed` no registry is
-        asked, unless the server is of an older release.
+        `is_built` says that the stack's files can build the image. With `is_pushed` stackd asks no
+        registry.
 
         Raises:
             EngineError: the registry rejected the request, or does not respond.
@@ -262,7 +262,7 @@ class EngineClient(Connection):
         return self.request("GET", f"/stacks/{quote(stack, safe='')}")
 
     def stack_images(self, stack: str) -> Json:
-        """Return a stack's DataImages and ProfileImages; earlier releases have neither member."""
+        """Return a stack's DataImages and ProfileImages; {} from Docker Swarm."""
         try:
             return self.request("GET", f"/stacks/{quote(stack, safe='')}", {"images": "true"})
         except NotFound:
@@ -306,16 +306,12 @@ class EngineClient(Connection):
             if not self.request("GET", path, {"try": "true"}).get("CanTry"):
                 return None
             return self.request("POST", f"{path}/try", query, request)
-        except NotFound:  # also from an older leader behind this manager
+        except NotFound:  # from Docker Swarm
             return None
 
-    def has_project_files(self, stack: str) -> bool:
-        """Whether all managers take files of a project; Docker Swarm does not."""
-        return self._has_ability(stack, "CanTakeFiles")
-
-    def has_previews(self, stack: str) -> bool:
-        """Whether all managers know previews; others would deploy an ordinary stack."""
-        return self._has_ability(stack, "CanPreview")
+    def keeps_stacks(self, stack: str) -> bool:
+        """Whether the server is stackd. Unlike `is_stackd`, this asks what a deploy token may."""
+        return bool(self._abilities(stack))
 
     def hides_values(self, stack: str) -> bool:
         """Whether this client's access is read-only, so that it gets placeholders for values."""
@@ -328,9 +324,6 @@ class EngineClient(Connection):
                 f"cannot {purpose} with read-only access, which shows no values of variables, no"
                 " commands and no contents of files: ask somebody who may deploy it"
             )
-
-    def _has_ability(self, stack: str, member: str) -> bool:
-        return bool(self._abilities(stack).get(member))
 
     def _abilities(self, stack: str) -> Json:
         try:
@@ -478,7 +471,7 @@ class EngineClient(Connection):
                 "GET", "/stackyard/entry", query={"on": "\n".join(constraints) or None}
             )
         except NotFound:
-            text = f"{self.endpoint} has no reverse proxy: it is Docker, or stackd needs an upgrade"
+            text = f"{self.endpoint} has no reverse proxy: it is Docker, not stackd"
             raise NotFound(HTTPStatus.NOT_FOUND, text) from None
 
     def network_counters(self, network_id: str) -> Json:

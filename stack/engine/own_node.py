@@ -17,9 +17,8 @@ from stack.errors import NotFound
 class OwnNode(NamedTuple):
     """The node with this machine's host name, and the paths that are the `same` there as here.
 
-    It has not answered for the `unknown` paths. The node may be down, run an older release or
-    forbid host-binds, the path may be on a mount that does not respond, or the deploy token may not
-    use bind mounts on it.
+    It has not answered for the `unknown` paths. The node may be down or forbid host-binds, the path
+    may be on a mount that does not respond, or the deploy token may not use bind mounts on it.
     """
 
     id: str
@@ -31,7 +30,7 @@ class OwnNode(NamedTuple):
 def own_node(client: EngineClient, paths: Iterable[str]) -> OwnNode | None:
     """Ask about absolute paths; one that is missing is judged by the nearest directory above it.
 
-    Returns None if no node has this machine's host name, or if the managers are too old to ask.
+    Returns None if no node has this machine's host name, or if the server is not stackd.
     """
     try:
         boot_id = Path("/proc/sys/kernel/random/boot_id").read_text(encoding="ascii")

@@ -18,7 +18,7 @@ SLOT_LABEL: Final = "com.stackyard.anonymous.slot"
 UNADOPTED_LABEL: Final = "com.stackyard.anonymous.unadopted"
 """In a node's report of such a volume: its files are still in the engine's own anonymous volume.
 
-A container of an earlier release still runs with that anonymous volume. The named volume gets the
+A container still runs with that anonymous volume. The named volume gets the
 files when the container stops, so until then it cannot be saved, backed up or moved.
 """
 

@@ -30,7 +30,7 @@ _LONGEST_TAG: Final = 128
 def run_name(image: str) -> str:
     """Return the name of an image that is built for ``stack run``, such as web:stack-run-latest.
 
-    No deployment looks an image up by that name, not even with a manager of an earlier release.
+    No deployment looks an image up by that name.
     """
     directory, slash, last = image.partition("@")[0].rpartition("/")
     name, _, tag = last.partition(":")

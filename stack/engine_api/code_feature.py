@@ -1,7 +1,7 @@
 """Tells builds of one version apart, by an entry in the features that a node reports.
 
 The entry has the checksum of Stackyard's own files in the node's package. A node that was installed
-with pip, or has a release before 0.5.0, reports none.
+with pip reports none.
 """
 
 from collections.abc import Iterable

@@ -3,8 +3,8 @@
 A duration is written as in Go, with days and weeks too ("1d12h"), or in words ("2 days", "daily").
 A number without a unit is no duration here: only `option_s` takes it for seconds.
 
-Older releases read fewer forms, so a duration is sent and stored as a number. The exception is the
-interval of a schedule, which managers read with `stored_interval_s`.
+A duration is sent and stored as a number. The exception is the interval of a schedule, which
+managers read with `stored_interval_s`.
 """
 
 import re
@@ -100,9 +100,9 @@ def is_bare_number(text: str) -> bool:
 
 
 def stored_interval_s(text: str) -> int:
-    """Return the seconds after ``@every`` as managers of every release read them, or else 0.
+    """Return the seconds after ``@every`` as managers read them, or else 0.
 
-    The sum is one of floats, so that all releases round half a second in the same direction.
+    The sum is one of floats, so that a stored schedule keeps the way it rounds half a second.
     """
     if not re.fullmatch(r"(?:[0-9]{1,8}(?:\.[0-9]{1,8})?[dhms])+", text):
         return 0

@@ -157,7 +157,7 @@ class PortExtensions(ExtensionStruct, frozen=True, kw_only=True, gc=False):
 
     With `allow` only the node itself and these sources reach it: networks in CIDR notation,
     addresses, or `CLUSTER_SOURCE`.  Its addresses are then in `allow_at`, and `host_ips` is
-    `LOOPBACK_ONLY`, so that an older release, which ignores both members, keeps the port closed.
+    `LOOPBACK_ONLY`, so that a reader that ignores both members keeps the port closed.
     """
 
     target: int
@@ -249,7 +249,7 @@ class Extensions(ExtensionStruct, frozen=True, kw_only=True, gc=False):
     pre_stop: tuple[Hook, ...] = ()
     pull_policy: PullPolicy = ""
     schedule: str = ""
-    shared_volumes: bool = False  # makes an older leader refuse; the mounts' labels are what counts
+    shared_volumes: bool = False  # in stored labels; only the mounts' labels count
     time_limit_ns: int = 0  # of each run of the schedule; 0 is no limit
 
 

@@ -94,7 +94,7 @@ def held_paths_in(labels: Mapping[str, str] | None) -> Mapping[str, str]:
     text = (labels or {}).get(HELD_PATHS_LABEL)
     try:
         return msgspec.json.decode(text, type=dict[str, str]) if text else {}
-    except msgspec.DecodeError:  # earlier releases have stored any label unchecked
+    except msgspec.DecodeError:  # a stored label may be invalid
         return {}
 
 

@@ -94,7 +94,7 @@ LOST_WITH_ENGINE: Final = "stopped with its host or Docker Engine"
 
 COMPLETED_FOR_GOOD: Final = "finished for good"
 STOPPED_FROM_OUTSIDE: Final = "stopped from outside"
-"""Messages of complete tasks. Older nodes say only "finished".
+"""Messages of complete tasks. A stored task may say only "finished".
 
 The first is for a service with `MAY_COMPLETE_LABEL` whose container has ended by itself. With the
 second the container got a signal through its engine, or ended while its node could not watch.
@@ -162,7 +162,7 @@ class TaskFacts(NamedTuple):
     def is_silent_on(self, domain: DomainFacts) -> bool:
         """Whether the domain's port is closed, or has changed since the node's last report.
 
-        Older nodes report no ports. Others may leave out that of a domain that has never answered.
+        A report may have no ports yet, or leave out that of a domain that has never answered.
         """
         if domain.has_answered and (self.open_ports or self.closed_ports):
             return domain.port not in self.open_ports

@@ -1,6 +1,6 @@
 """Explains the error of a task to people: what has happened, and what comes next.
 
-The error itself keeps Docker's words, because scripts and older clients match them. The dashboard,
+The error itself keeps Docker's words, because scripts and clients match them. The dashboard,
 ``stack status`` and a failed deployment show its explanation, and the doctor gives the same advice.
 """
 

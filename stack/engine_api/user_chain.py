@@ -44,7 +44,7 @@ def owners_rules(listing: str) -> list[str]:
 
 
 def rules_that_begin_to_count(listing: str, listing6: str) -> list[str]:
-    """Return lines that show the owner's rules, if an earlier release lets ports pass them by."""
+    """Return lines that show the owner's rules, if 0.7.0 lets ports pass them by."""
     if set(FORMER_RULES).isdisjoint(listing.splitlines()):
         return []
     lines = []

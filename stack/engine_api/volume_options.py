@@ -84,10 +84,7 @@ def way_out(name: str) -> str:
 
 
 def _redacted(value: str, name: str) -> str:
-    """Return an option without passwords, even if a node has redacted it already.
-
-    Nodes of earlier releases report some passwords that they do not recognize.
-    """
+    """Return an option without passwords, even if a node has redacted it already."""
     return str(redacted_option(value.replace(HIDDEN, "\0"), name)).replace("\0", HIDDEN)
 
 

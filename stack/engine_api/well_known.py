@@ -37,7 +37,7 @@ NO_ENTRYPOINT: Final = ("",)
 """As the ``Command`` of a container: the image's entrypoint is cleared.
 
 An empty list cannot say so, as it means that the member is not set. The engine knows this value
-too, so older nodes and Docker Swarm clear the entrypoint as well.
+too, so Docker Swarm clears the entrypoint as well.
 """
 
 EARLY_CHECKS_LABEL: Final = "com.stackyard.early-checks"
@@ -105,7 +105,7 @@ TOKEN_PORT: Final = 2372
 """The TCP port on which managers accept remote tokens; 2373 to 2378 have other uses."""
 
 PERSONAL: Final = "personal"
-"""In ``Allow`` of a new token, it asks for a personal token. Older managers refuse the request."""
+"""In ``Allow`` of a new token, it asks for a personal token."""
 
 PERSON: Final = "person "
 """Precedes the name of a personal token's holder, in the audit log and in a stack's history."""

@@ -73,7 +73,7 @@ def with_changed_values(spec: Json, change: Change) -> Json:
 def with_running_templates(wanted: Json, running: Json) -> Json:
     """Return a spec in which each unchanged value stays a template if it runs as one.
 
-    Earlier releases sent a value such as ``{{ "x" }}`` as it is, and the service may rely on the
+    A stored spec may have a value such as ``{{ "x" }}`` unescaped, and the service may rely on the
     result.
     """
     unescaped: dict[str, str] = {}

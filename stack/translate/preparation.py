@@ -173,7 +173,7 @@ def _about_pull_policy(service: Service, *, is_built: bool) -> Iterator[Notice]:
     if not meant[0].startswith("every_"):  # a period is found among other text
         text += f", so {effect}"
     notice = _notice(service, "pull_policy", f"{text}: write {meant[0]}")
-    yield replace(notice, harmless=True)  # earlier releases have accepted it with --strict
+    yield replace(notice, harmless=True)  # Compose accepts it, so --strict does too
 
 
 def _notice(service: Service, key: str, text: str, *, in_deploy: bool = True) -> Notice:

@@ -7,7 +7,7 @@ import msgspec
 
 from stack.compose.tree import Mapping as Tree
 from stack.compose.tree import Notice
-from stack.compose.types import Compose, DeclaredObject, FormerReading
+from stack.compose.types import Compose, DeclaredObject
 from stack.engine.payloads import Json
 from stack.engine_api.built_images import MAX_IMAGE_LENGTH, MAX_PROFILE_IMAGES
 from stack.engine_api.path_records import PathRecord
@@ -52,8 +52,8 @@ class PathTable(msgspec.Struct, frozen=True, kw_only=True):
     """The records of what each mounted path of a project is: files, a volume or a bind mount.
 
     `stored` is what the cluster has, and `before` and `after` are the records before and after the
-    deployment. For a stack of an earlier release `stored` is None, and `before` is derived from its
-    bind mounts.
+    deployment. If the cluster has no table for the stack, `stored` is None, and `before` is derived
+    from its bind mounts.
     """
 
     stored: tuple[PathRecord, ...] | None
@@ -88,7 +88,6 @@ class StackSpec(msgspec.Struct, frozen=True):
     created_paths: frozenset[str] = frozenset()  # sources of bind mounts to create on this node
     seen_storage: frozenset[str] | None = None  # what was mounted when its paths were decided
     withheld: Mapping[str, tuple[str, ...]] = {}  # by volume, edited files that do not arrive
-    former: FormerReading | None = None
     preview_lifetime_s: float = 0  # as in `Compose`
     has_preview_begun: bool = False  # so a deployment must not begin another
     tree: Tree | None = None  # the merged files, where errors are to name lines
@@ -127,7 +126,6 @@ def stack_spec(compose: Compose, tree: Tree | None = None) -> StackSpec:
             scoped(compose.name, one.name) for one in compose.services if one.pre_deploy
         ),
         no_backups=without_backups(compose),
-        former=compose.former,
         preview_lifetime_s=compose.preview_lifetime_s,
         tree=tree,
     )

@@ -217,7 +217,7 @@ class _Writer:
     def _mount(self, mount: Json, spec: Json) -> Json:
         """Return the entry of a mount, and add its named volume to `sections`."""
         entry = mount_entry(mount)
-        with contextlib.suppress(msgspec.DecodeError):  # earlier releases have stored any label
+        with contextlib.suppress(msgspec.DecodeError):  # a stored label may be invalid
             is_same = normal_path(mount.get("Source", "")) in same_paths_in(spec.get("Labels"))
             if is_same and mount["Type"] == "bind":
                 entry["x-stack"] = {"same_on_all_nodes": True}

@@ -16,7 +16,7 @@ from typing import NamedTuple
 import pytest
 
 from cluster.dispatcher.node_status import DOWN_MESSAGE
-from stack.engine_api import docker_phrases, legacy_phrases, phrases, rollout_rules
+from stack.engine_api import docker_phrases, phrases, rollout_rules
 
 ROOT = Path(__file__).parents[2]
 DECLARATION = "This module matches text of"
@@ -154,13 +154,6 @@ def test_a_module_that_matches_words_says_whose_they_are() -> None:
 def test_scripts_look_for_the_words_that_are_written(file: str, copied: str) -> None:
     """They cannot import a constant, so each has a copy."""
     assert copied in (ROOT / file).read_text()
-
-
-def test_a_reworded_phrase_is_still_recognized_as_it_was_released() -> None:
-    phrase = phrases.Phrase("is at work", legacy_phrases.STEP_IS_RUNNING)
-    assert phrase.ends(f"pre_start[0] {phrase}")
-    assert phrase.ends("pre_start[0] is running")
-    assert not phrase.is_in("pre_start[0] has failed")
 
 
 def test_stored_messages_that_are_compared_as_a_whole_stay_as_they_were_released() -> None:

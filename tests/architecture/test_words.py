@@ -51,10 +51,10 @@ ALLOWED = (
     ),
     Allowed(
         r"\A(cluster elsewhere( \w+)?|volume (prove|recover|restore|rm --copies))\Z",
-        "stack/cli/commands.py|cluster/features/",
+        "cluster/features/",
         "the former names of commands, which are also the actions in the audit log",
     ),
-    Allowed(r"`stack volume recover", "stack/engine_api/legacy_phrases.py", "of older leaders"),
+    Allowed(r"(?s:.+)", "stack/cli/former_names.py", "the former names of commands"),
     Allowed(r"the entry", "docs/design/raft.md|cluster/raft/", "an entry of the Raft log"),
     Allowed(r"the entry", "compose_examples/guestbook/", "an entry of the guestbook"),
     Allowed(

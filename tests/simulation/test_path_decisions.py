@@ -617,7 +617,7 @@ def test_what_a_release_before_that_has_deployed_is_unchanged(
 ) -> None:
     shop.write({"conf/a": "a", "conf/state/b": "b"})
     with monkeypatch.context() as earlier:
-        earlier.setattr(EngineClient, "has_project_files", lambda *_: False)
+        earlier.setattr(EngineClient, "keeps_stacks", lambda *_: False)
         web = with_replicas("./conf:/conf:ro", "./up:/up")
         said = shop.deploy("--strict", web=web, db=["./conf/state:/state", ".:/all:ro"])
     assert "relative paths stay bind mounts" in said

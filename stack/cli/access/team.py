@@ -5,7 +5,6 @@ stands for a person instead of a pipeline. The cluster stores nothing else about
 """
 
 import os
-import re
 
 import click
 
@@ -23,7 +22,7 @@ from stack.engine.own_cluster import IN_HELPER, cluster_file, known_managers, re
 from stack.engine.payloads import Json
 from stack.engine.personal_token import erase_token, helper_program, store_token
 from stack.engine_api.well_known import PAGE_HEADER, PERSON, PERSONAL
-from stack.errors import EngineError, StackError, UsageError
+from stack.errors import StackError, UsageError
 
 _COLUMNS = table_columns("Name", "Access", "Added", "Expires")
 
@@ -81,7 +80,7 @@ def add(
     }
     if expires is not None:
         request["Until"] = expiry(expires, client)
-    made = _create(client, request)
+    made = client.create_token(request)
     if not read_only:
         risk = "can read all secrets and start any container, which amounts to root on every node"
         print_warnings([f"{name} {risk}"])
@@ -189,7 +188,7 @@ def _remove_person(client: EngineClient, person: Json, *, with_tokens: bool) -> 
     """Remove a person, and name or remove the tokens whose secrets they have seen."""
     name = person["Name"]
     others = [token for token in client.tokens() if not token.get("Personal")]
-    issued = [token for token in others if token.get("IssuedBy") == f"{PERSON}{name}"]
+    issued = [token for token in others if token["IssuedBy"] == f"{PERSON}{name}"]
     if with_tokens:  # first, so that the command can be repeated, and people can remove themselves
         for token in issued:
             client.remove_token(token["ID"])
@@ -205,24 +204,12 @@ def _remove_person(client: EngineClient, person: Json, *, with_tokens: bool) -> 
         )
     if not person["ReadOnly"]:
         warnings.append(f"{name} still knows the secrets and join tokens that they have read")
-        if unrecorded := [token["Name"] for token in others if not token.get("IssuedBy")]:
+        if unrecorded := [token["Name"] for token in others if not token["IssuedBy"]]:
             warnings.append(
-                f"an earlier release has not recorded who made the tokens {', '.join(unrecorded)}:"
+                f"it is not recorded who made the tokens {', '.join(unrecorded)}:"
                 f" if {name} may have one, replace it with `stack token rotate NAME`"
             )
     print_warnings(warnings)
-
-
-def _create(client: EngineClient, request: Json) -> Json:
-    try:
-        return client.create_token(request)
-    except EngineError as error:
-        # Older managers miss the stacks of a deploy token, or refuse Allow beside ReadOnly.
-        if re.search(r"\b(Stacks|ReadOnly): ", str(error)):
-            raise StackError(
-                "'stack team' needs newer managers: run `stack cluster upgrade`"
-            ) from None
-        raise
 
 
 def _people(client: EngineClient) -> list[Json]:

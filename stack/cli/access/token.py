@@ -7,7 +7,7 @@ from urllib.parse import quote
 import click
 
 from stack.compose.quantities import size_bytes
-from stack.console.command_context import if_unsupported, pass_client, print_warnings
+from stack.console.command_context import pass_client, print_warnings
 from stack.console.duration_type import warn_of_bare_number
 from stack.console.option_groups import repeated_option
 from stack.console.output.rows import table_columns
@@ -18,7 +18,7 @@ from stack.engine.client import EngineClient
 from stack.engine.payloads import Json
 from stack.engine_api.durations import option_s
 from stack.engine_api.previews import LONGEST_LIFETIME_S, PREVIEWS_ONLY, lifetime_text
-from stack.errors import EngineError, StackError, UsageError
+from stack.errors import UsageError
 from stack.help_layout import SectionedCommand
 
 if TYPE_CHECKING:
@@ -175,10 +175,7 @@ def create(  # noqa: PLR0913 (one for each option)
         request |= {"Services": wanted.services, "Networks": networks + wanted.external_networks}
     if expires is not None:
         request["Until"] = expiry(expires, client)
-    made = _create(client, request)
-    if (remote or project.files) and "Fingerprint" not in made:
-        client.remove_token(name)
-        raise StackError("--remote and -c need newer managers: run `stack cluster upgrade`")
+    made = client.create_token(request)
     if project.files:
         allow = made["Allow"]
         say(f"Granted: {_as_options(made)}", err=True)
@@ -216,9 +213,7 @@ def grant(
     wanted = _planned(client, project, patterns[0]) if project.files and patterns else None
     if wanted is not None:
         request |= {"Services": wanted.services, "Networks": networks + wanted.external_networks}
-    too_old = StackError("'stack token grant' needs newer managers: run `stack cluster upgrade`")
-    with if_unsupported(too_old):
-        after = client.request("POST", f"{path}/grant", body=request)
+    after = client.request("POST", f"{path}/grant", body=request)
     say(f"Granted: {_as_options(after)}")
     added = [word for word in after["Allow"] if word not in before["Allow"]]
     _warn_of_risks(added, after, wanted)
@@ -253,9 +248,7 @@ def revoke(
         )
     path = f"/stackyard/tokens/{quote(name, safe='')}"
     request: Json = {"Stacks": stacks, "Allow": allow, "Networks": networks}
-    too_old = StackError("'stack token revoke' needs newer managers: run `stack cluster upgrade`")
-    with if_unsupported(too_old):
-        after = client.request("POST", f"{path}/revoke", body=request)
+    after = client.request("POST", f"{path}/revoke", body=request)
     say(f"Still granted: {_as_options(after)}")
 
 
@@ -384,17 +377,6 @@ def _size(option: str, text: str) -> int:
         return size_bytes(text)
     except ValueError as error:
         raise UsageError(f"{option}: {error}") from None
-
-
-def _create(client: EngineClient, request: Json) -> Json:
-    try:
-        return client.create_token(request)
-    except EngineError as error:
-        if repr(PREVIEWS_ONLY) in str(error):  # an older manager quotes the unknown permission
-            raise StackError(
-                "--previews needs newer managers: run `stack cluster upgrade`"
-            ) from None
-        raise
 
 
 def _scope(listed: Json) -> str:

@@ -37,10 +37,7 @@ def planned_stack(client: EngineClient, project: ProjectOptions, name: str) -> S
 
 
 def lines_that_need(permission: str, response: Json, wanted: StackSpec) -> list[str]:
-    """Return the places and settings for which the managers have granted a permission.
-
-    Managers of earlier releases give no reasons.
-    """
+    """Return the places and settings for which the managers have granted a permission."""
     reasons = (one for one in response.get("Reasons", ()) if one["Allow"] == permission)
     lines = (
         refusal_of(wanted, "service", reason["Name"], reason["Member"], reason["Message"])

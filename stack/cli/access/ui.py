@@ -40,7 +40,7 @@ def ui(client: EngineClient, *, port: int, no_browser: bool) -> None:
     except NotFound:
         raise NotFound(
             HTTPStatus.NOT_FOUND,
-            "the server has no dashboard: upgrade stackd there, or connect to an upgraded manager",
+            "the server has no dashboard: connect to stackd",
         ) from None
     try:
         relay = DashboardRelay(client, port)

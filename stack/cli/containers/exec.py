@@ -91,7 +91,7 @@ def _retry_while_paused(name: str, request: Callable[[], T]) -> T:
     """Send a request, and repeat it for two minutes while the container is paused.
 
     Nodes hold a command back during a short pause of their own. They refuse it during a long one,
-    after ``docker pause``, and up to release 0.6.0.
+    and after ``docker pause``.
     """
     for attempt in range(_PAUSED_TRIES):
         try:

@@ -234,9 +234,7 @@ def _show(client: EngineClient, targets: list[_Target], shown: _Format) -> None:
             _read_sources(client, sources, rest, printed, follows=True, left_s=left_s)
         return
     if shown.first_failure:
-        raise StackError(
-            "--first-failure: a manager has an older release: upgrade stackd on the managers"
-        )
+        raise StackError("--first-failure: the server keeps no logs: connect to stackd")
     if missing := next((target.missing for target in targets if target.missing), None):
         raise missing
     if shown.index:

@@ -15,7 +15,6 @@ from stack.console.terminal import say
 from stack.engine.client import EngineClient
 from stack.engine.raw_stream import RawStream
 from stack.engine_api.docker_phrases import PAGE_NOT_FOUND
-from stack.engine_api.legacy_phrases import NO_PORT_FORWARDING
 from stack.errors import StackError, UsageError
 
 _MAX_PORT: Final = 65535
@@ -38,8 +37,8 @@ def port_forward(client: EngineClient, name: str, ports: str) -> None:
     try:
         client.request("POST", f"/containers/{target.container}/port-forward", {"port": port})
     except StackError as error:
-        if PAGE_NOT_FOUND in str(error) or NO_PORT_FORWARDING in str(error):
-            error.add_note("the manager or the task's node is too old: run 'stack cluster upgrade'")
+        if PAGE_NOT_FOUND in str(error):
+            error.add_note("the server forwards no ports: connect to stackd")
         raise
 
     def serve(accepted: socket.socket) -> None:

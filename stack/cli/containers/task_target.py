@@ -114,8 +114,7 @@ def _note_unreachable_node(client: EngineClient, target: Target, error: NotFound
     if asked != node:
         error.add_note(
             f"{target.name} runs on {node}, and {asked} reaches only its own containers, "
-            f"as Docker Swarm and older releases of stackd do: upgrade stackd on {asked}, "
-            f"or connect to {node}"
+            f"as Docker Swarm does: connect to {node}"
         )
 
 

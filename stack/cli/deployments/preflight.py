@@ -96,8 +96,8 @@ def _check_data(verdict: Verdict) -> None:
     """Refuse a deployment of which the managers say that it endangers data, or cannot tell."""
     if verdict.data_warnings is None:
         raise StackError(
-            "--protect-data: the managers cannot check this deployment's data: run"
-            " 'stack cluster upgrade', or leave out --protect-data"
+            "--protect-data: the managers cannot check this deployment's data, as that needs stackd"
+            " and permission to deploy: leave out --protect-data"
         )
     if verdict.data_warnings:
         error = StackError("\n".join(verdict.data_warnings))

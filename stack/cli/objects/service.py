@@ -104,7 +104,7 @@ def _scale(client: EngineClient, name: str, replicas: int) -> None:
     spec["Mode"]["Replicated"] = {"Replicas": replicas}
     warnings = client.update_service(found["ID"], found["Version"]["Index"], spec)
     print_warnings(warnings)
-    if replicas > 1 and not any(map(NOT_SHARED.is_in, warnings)):  # older servers do not warn
+    if replicas > 1 and not any(map(NOT_SHARED.is_in, warnings)):  # Docker Swarm does not warn
         print_warnings(
             f"tasks of {name} do not share {volume}: each node has its own, which begins empty. "
             f"If they need the same data, go back: stack service scale {name}=1"

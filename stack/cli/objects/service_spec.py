@@ -441,7 +441,7 @@ def _with_file_ids(client: EngineClient, spec: Json) -> Json:
 
 def _with_network_names(client: EngineClient, spec: Json) -> Json:
     """Replace network IDs by names in place, so that options can name them. The API takes both."""
-    spec.pop("Networks", None)  # old clients repeat the task's networks here
+    spec.pop("Networks", None)  # some of Docker's clients repeat the task's networks here
     networks = spec["TaskTemplate"].get("Networks") or []
     names = {one["Id"]: one["Name"] for one in client.networks()} if networks else {}
     for attachment in networks:

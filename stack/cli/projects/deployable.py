@@ -25,13 +25,13 @@ from stack.errors import ComposeError, EngineUnreachable, StackError
 from stack.translate.object_names import full_name, scoped, stack_label
 from stack.translate.stack_spec import PathTable, StackSpec
 
-_FORMER_SERVICE_NAME_LENGTH: Final = 63
-_FORMER_FILE_NAME_LENGTH: Final = 64
+_SWARM_SERVICE_NAME_LENGTH: Final = 63
+_SWARM_FILE_NAME_LENGTH: Final = 64
 """The longest names of services, and of secrets and configs, that Docker Swarm accepts."""
 
-_NEWER_NAME = (
-    "with the stack's prefix, Docker Swarm and managers of earlier releases allow a service 63 "
-    "characters without dots, and a secret or config 64: rename it, or run `stack cluster upgrade`"
+_NAME_BEYOND_SWARM = (
+    "with the stack's prefix, Docker Swarm allows a service 63 characters without dots, and a "
+    "secret or config 64: rename it"
 )
 
 
@@ -67,7 +67,7 @@ def stack_of(loaded: Loaded, connect: Callable[[], EngineClient], *, strict: boo
         StackError: the stack is a preview and the project is not, or the server has no previews.
     """
     check_kind(loaded.compose, connect)
-    _refuse_newer_names(loaded, connect)
+    _refuse_names_beyond_swarm(loaded, connect)
     if any(os.path.realpath(file.path) != file.path for file in loaded.named_files):
         from stack.cli.projects.project_paths import (
             check_linked_files,  # other projects do not need it
@@ -120,7 +120,7 @@ def _table_of_selected(whole: StackSpec, used: set[str]) -> PathTable | None:
     A directory whose volume is not among the `used` names is not taken over now, so its path keeps
     the record that it had before.
 
-    To take a directory over is to turn an earlier release's bind mount into a volume.
+    To take a directory over is to turn its bind mount into a volume.
     """
     table = whole.path_table
     if table is None:
@@ -148,37 +148,36 @@ def _refused_there(client: EngineClient, wanted: StackSpec, found: list[Refusal]
     """Return those of the `found` refusals that hold for this server.
 
     Docker Swarm may accept what only stackd refuses. stackd tolerates settings that running
-    services have from an earlier release.
+    services already have.
     """
     components = {one["Name"] for one in client.version().get("Components") or ()}
-    if "stackd" not in components and not client.is_stackd():
+    if "stackd" not in components:
         return [one for one in found if not one.is_of_stackd]
     present = client.services({"label": stack_label(wanted.name)})
     return refusals(wanted, (one["Spec"] for one in present))
 
 
-def _refuse_newer_names(loaded: Loaded, connect: Callable[[], EngineClient]) -> None:
-    """Refuse names that only upgraded managers accept, unless the server is one of them."""
-    keys = _keys_with_newer_names(loaded)
+def _refuse_names_beyond_swarm(loaded: Loaded, connect: Callable[[], EngineClient]) -> None:
+    """Refuse names that only stackd accepts, if the server is Docker Swarm."""
+    keys = _keys_beyond_swarm(loaded)
     with contextlib.suppress(EngineUnreachable):  # that is reported after mistakes in the files
-        # The longer names came in the same release as the support for project files.
-        if keys and not connect().has_project_files(loaded.compose.name):
+        if keys and not connect().keeps_stacks(loaded.compose.name):
             from stack.check.compose_keys import place_of_key
 
-            lines = (f"{place_of_key(loaded.root, key).mark}: {key}: {_NEWER_NAME}" for key in keys)
-            raise ComposeError("\n".join(lines))
+            places = (f"{place_of_key(loaded.root, key).mark}: {key}" for key in keys)
+            raise ComposeError("\n".join(f"{place}: {_NAME_BEYOND_SWARM}" for place in places))
 
 
-def _keys_with_newer_names(loaded: Loaded) -> list[str]:
-    """Return the keys, such as "services.web.v2", whose names older servers refuse."""
+def _keys_beyond_swarm(loaded: Loaded) -> list[str]:
+    """Return the keys, such as "services.web.v2", whose names Docker Swarm refuses."""
     compose = loaded.compose
     keys = []
     for service in compose.services:
-        is_too_long = len(scoped(compose.name, service.name)) > _FORMER_SERVICE_NAME_LENGTH
+        is_too_long = len(scoped(compose.name, service.name)) > _SWARM_SERVICE_NAME_LENGTH
         if "." in service.name or is_too_long:
             keys.append(f"services.{service.name}")
     for section, files in (("secrets", compose.secrets), ("configs", compose.configs)):
         for key, file in files.items():
-            if len(full_name(compose.name, file)) > _FORMER_FILE_NAME_LENGTH:
+            if len(full_name(compose.name, file)) > _SWARM_FILE_NAME_LENGTH:
                 keys.append(f"{section}.{key}")
     return keys

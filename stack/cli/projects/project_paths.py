@@ -32,7 +32,7 @@ from stack.engine_api.host_paths import is_within, may_hold_data
 from stack.engine_api.packs import PACKS_LABEL
 from stack.engine_api.project_files import Archive, pack_archive
 from stack.errors import ComposeError, EngineError, NotFound, UsageError
-from stack.project_files.cluster import CannotCompare, NodeAway
+from stack.project_files.cluster import NodeAway
 from stack.project_files.content import Packed, Written
 from stack.project_files.decision import UNTRUSTED_LINK, decide
 from stack.project_files.disk import ProjectDisk
@@ -45,9 +45,7 @@ from stack.translate.object_names import scoped, stack_label
 from stack.translate.stack_spec import PathTable, StackSpec, TakeOver
 
 _FORBIDDEN = 403
-_TOO_OLD = 501
 _NODE_AWAY = 503
-_NEEDS_UPGRADE = "needs this release on all managers: run `stack cluster upgrade`"
 
 
 def stack_with_paths(
@@ -60,7 +58,7 @@ def stack_with_paths(
     Raises:
         ComposeError: a path cannot be deployed, or with `strict` there is a warning.
     """
-    if not client.has_project_files(loaded.compose.name):
+    if not client.keeps_stacks(loaded.compose.name):
         _warn_of_bind_mounts(loaded)
         return translated(loaded)
     layout = laid_out(loaded, client, is_remote=is_remote)
@@ -80,23 +78,12 @@ def stack_with_paths(
 
 
 def laid_out(loaded: Loaded, client: EngineClient, *, is_remote: bool = False) -> Layout:
-    """Decide what the paths of a project become in a deployment to this cluster.
-
-    Raises:
-        UsageError: an option about paths would have no effect.
-    """
+    """Decide what the paths of a project become in a deployment to this cluster."""
     facts = _facts(client, loaded.compose.name)
-    if loaded.choices.overwrite and facts.archive_format < 2:
-        raise UsageError("--overwrite needs this release on all nodes: run `stack cluster upgrade`")
     disk = ProjectDisk(loaded.directory, loaded.root.mark.file)
-    cluster = _Cluster(client, loaded.compose, facts, is_remote=is_remote)
+    cluster = _Cluster(client, loaded.compose, is_remote=is_remote)
     layout = Layout(loaded.compose, loaded.directory, disk, cluster, facts, loaded.choices)
     decide(layout)
-    for local, held in layout.volumes():
-        if held.taken is not None and not facts.has_table:
-            text = f"{layout.shown(local)} has data on a node, and taking it over {_NEEDS_UPGRADE}"
-            layout.notes = [one for one in layout.notes if one.level != "note"]
-            layout.say("error", layout.uses_of(local)[0], text)
     return layout
 
 
@@ -109,7 +96,7 @@ def check_linked_files(loaded: Loaded, client: EngineClient) -> None:
         ComposeError: the link leads out of a directory to which containers write.
     """
     written = {use.local for use in uses_in(loaded.compose) if use.is_written}
-    if client.has_project_files(loaded.compose.name):
+    if client.keeps_stacks(loaded.compose.name):
         written |= _facts(client, loaded.compose.name).written
     apart = Written(frozenset(one for one in written if not is_within(loaded.directory, one)))
     disk = ProjectDisk(loaded.directory, loaded.root.mark.file)
@@ -164,9 +151,7 @@ def _take_overs(layout: Layout) -> tuple[TakeOver, ...]:
     return tuple(found)
 
 
-def _table(layout: Layout) -> PathTable | None:
-    if not layout.facts.has_table:
-        return None
+def _table(layout: Layout) -> PathTable:
     before = tuple(sorted(layout.records.values(), key=lambda one: one.path))
     return PathTable(stored=layout.facts.records, before=before, after=new_records(layout))
 
@@ -184,7 +169,7 @@ def _warn_of_bind_mounts(loaded: Loaded) -> None:
     """
     uses = [one for one in uses_in(loaded.compose) if one.mount.project and not one.is_on_hosts]
     uses = [one for one in uses if one.is_enabled]
-    lack = "the server takes no files of a project, which needs this release on all managers"
+    lack = "the server takes no files of a project, as it is not stackd"
     if loaded.choices != PathChoices():
         raise UsageError(f"{lack}: leave out the options about mounted paths")
     for use in (one for one in uses if one.wants_volume or one.path.is_on_hosts is False):
@@ -203,7 +188,7 @@ def _facts(client: EngineClient, stack: str) -> Facts:
     volumes = client.volumes()
     facts = facts_of(stack, services, volumes)
     unheld = {one.source for one in facts.binds if not one.held_on} - facts.homes.keys()
-    if any(map(may_hold_data, unheld)):  # an older client may have sent a laptop's paths
+    if any(map(may_hold_data, unheld)):  # a stored service may mount a laptop's paths
         facts = facts_of(stack, services, volumes, client.tasks({"label": label}))
     if not any(one.secret for one in facts.fills):
         return facts
@@ -227,12 +212,9 @@ def _lacks_packs(client: EngineClient, labels: Mapping[str, str]) -> bool:
 class _Cluster:
     """Asks the managers; the methods are described in `stack.project_files.cluster.Cluster`."""
 
-    def __init__(
-        self, client: EngineClient, compose: Compose, facts: Facts, *, is_remote: bool
-    ) -> None:
+    def __init__(self, client: EngineClient, compose: Compose, *, is_remote: bool) -> None:
         self._client = client
         self._compose = compose
-        self._facts = facts
         self._is_not_a_node = is_remote  # a machine that is no node asks only once
         self._own_nodes: dict[str, Node | str] = {}
         self._inspect = functools.cache(client.node)
@@ -284,8 +266,6 @@ class _Cluster:
         return [one.get("Files") or {} for one in secrets if one["ID"] in used]
 
     def compare(self, volume: str, path: str, archive: Archive) -> Comparison | None:
-        if not self._facts.has_table:
-            raise CannotCompare
         body = {"Archive": base64.b64encode(zlib.compress(pack_archive(archive))).decode()}
         route = f"/stackyard/volumes/{volume}/compare"
         try:
@@ -295,8 +275,6 @@ class _Cluster:
         except NotFound:
             return None
         except EngineError as error:
-            if error.status == _TOO_OLD:
-                raise CannotCompare from None
             if error.status == _NODE_AWAY:
                 raise NodeAway from None
             if error.status == _FORBIDDEN:  # the node applies its rule all the same

@@ -272,7 +272,7 @@ def engine_lookup(client: EngineClient) -> Local:
                 pulls = (shown.get("Identity") or {}).get("Pull") or ()
                 origins = {short_name(pull["Repository"]) for pull in pulls}
                 return tuple(one for one in digests if short_name(one) in origins)
-        except EngineError:  # it has none, or a deploy token of an older server may not ask
+        except EngineError:  # it has none
             return None
         return digests
 

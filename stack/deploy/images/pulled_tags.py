@@ -1,8 +1,8 @@
 """Remembers on this machine which images with the tag ``latest`` ``stack pull`` has looked up.
 
 Compose's pull leaves the new image in the engine, where the next ``up`` finds it whatever the
-``pull_policy`` says. Here a pull changes nothing in the cluster, so it works with any token and any
-release of the managers. It leaves a note instead, with which the next deployment asks the registry.
+``pull_policy`` says. Here a pull changes nothing in the cluster, so it works with any token.
+It leaves a note instead, with which the next deployment asks the registry.
 
 A note names the outdated images that the stack ran at that time, and is not for a service that
 runs another one. Other tags get no note, as `pull_policy` protects databases with them.

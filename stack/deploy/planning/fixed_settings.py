@@ -41,8 +41,8 @@ def other_networks(
 def _is_encrypted(network: Json, is_stackd: Callable[[], bool]) -> bool:
     """Whether a network is encrypted.
 
-    On Docker Swarm the option proves it. Earlier releases of stackd stored the option without
-    encrypting, so on stackd only the member ``Encryption`` counts.
+    On Docker Swarm the option proves it. A stored network of stackd may have the option and no
+    encryption, so there only the member ``Encryption`` counts.
     """
     return bool(network.get("Encryption")) or (_has_encryption_option(network) and not is_stackd())
 

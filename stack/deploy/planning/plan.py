@@ -243,7 +243,7 @@ def replaced_writers(steps: Iterable[Step], observed: ObservedStack) -> Iterator
 
     The old service is no longer in the file, and a service in the file begins to write to the same
     volume or path. `stackd` finds such pairs itself (`cluster.commands.storage.second_writers`), so
-    this is for other and older servers.
+    this is for Docker Swarm.
     """
     named = {step.name: step for step in steps if step.kind == "service"}
     for name, old in observed.services.items():
@@ -368,7 +368,7 @@ def updated_spec(current: Service, spec: Json) -> Json:
     running = template.get("ContainerSpec", {}).get("Image", "")
     image = spec["TaskTemplate"]["ContainerSpec"]["Image"]
     pinned = pinned_image(image, running.partition("@")[2])
-    # by full names: earlier releases sent "docker.io/library/redis:8" as it was written
+    # by full names: a stored spec may have "docker.io/library/redis:8" as it was written
     if full_image(running) == full_image(image):
         spec["TaskTemplate"]["ContainerSpec"]["Image"] = running
     elif "@" not in image and full_image(running) == full_image(pinned):
@@ -383,9 +383,9 @@ def _drop_may_complete_label(wanted: Json, running: Json) -> None:
     """Remove `MAY_COMPLETE_LABEL` from `wanted` if the running service must keep restarting.
 
     A service whose file says nothing of restarts gets the label, and is then not restarted after a
-    successful exit. A service that an earlier release or Docker's client has created from such a
-    file is restarted after every exit, and may rely on that. So the label stays only if the running
-    spec has it, or if this update removes a restart policy.
+    successful exit. A stored service without the label, such as one of Docker's client, is
+    restarted after every exit, and may rely on that. So the label stays only if the running spec
+    has it, or if this update removes a restart policy.
     """
     had_policy = bool(running.get("TaskTemplate", {}).get("RestartPolicy"))
     has_policy = bool(wanted.get("TaskTemplate", {}).get("RestartPolicy"))

@@ -150,7 +150,7 @@ def _digest(wanted: StackSpec, salt: str) -> str:
     # machine, and plans travel; the data of a first fill is no part of a plan.
     described = {name: msgspec.to_builtins(getattr(wanted, name)) for name in _DESCRIBING}
     described["notes"] = [note.text for note in wanted.notes]  # without file and line
-    if wanted.preview_lifetime_s:  # so an earlier client, which has no previews, refuses the plan
+    if wanted.preview_lifetime_s:
         described["preview"] = True
     text = json.dumps(described, sort_keys=True).encode()
     digest = hashlib.scrypt(

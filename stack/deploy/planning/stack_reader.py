@@ -14,17 +14,12 @@ from stack.deploy.planning.fixed_settings import (
     other_volumes,
     volume_mounts,
 )
-from stack.deploy.planning.legacy_stack import (
-    other_mounts,
-    refuse_other_storage,
-    refuse_second_stack,
-)
 from stack.deploy.planning.plan import ObservedStack, Step
 from stack.deploy.planning.running_compose import project_of
 from stack.deploy.waiting.progress import is_given_up, may_resume
 from stack.engine.client import EngineClient
 from stack.engine.payloads import FileKind, Json, Named, Network, Service, Task
-from stack.engine_api.backup_policy import BACKUPS_LABEL, BEFORE_DEPLOY_LABEL, CAN_KEEP, KEEP_LABEL
+from stack.engine_api.backup_policy import BACKUPS_LABEL
 from stack.engine_api.docker_phrases import ONLY_LABELS
 from stack.engine_api.project_files import archived_paths
 from stack.engine_api.volume_archive import BEING_FILLED, FIRST_FILL_LABEL
@@ -40,33 +35,6 @@ from stack.translate.object_names import is_predefined, stack_label
 from stack.translate.stack_spec import StackSpec
 
 _FORBIDDEN = 403
-
-
-class _BackupFeature(NamedTuple):
-    """A feature of backups that older leaders lack."""
-
-    label: str  # of a mount that asks for it
-    member: str  # of the list of volumes, if the leader has the feature
-    complaint: str  # follows the name of the volume in the error
-
-
-_BACKUP_FEATURES = (
-    _BackupFeature(
-        label=BACKUPS_LABEL,
-        member="Copies",
-        complaint="asks for backups, which this cluster does not make",
-    ),
-    _BackupFeature(
-        label=KEEP_LABEL,
-        member="KeepDays",
-        complaint="has keep_days, which this cluster does not know",
-    ),
-    _BackupFeature(
-        label=BEFORE_DEPLOY_LABEL,
-        member=CAN_KEEP,
-        complaint="has before_deploy, which this cluster does not know",
-    ),
-)
 
 
 class _Unusable(NamedTuple):
@@ -106,19 +74,13 @@ def read_stack(
     Raises:
         MissingObject: an external network that a service joins cannot be used, or an external
             secret or config does not exist.
-        UsageError: the project exists under the name that earlier releases gave it.
         EngineError: the API refused, for example because the node is not a manager.
     """
     label = stack_label(wanted.name)
     services = client.services({"label": label}, status=True)
-    refuse_other_storage(wanted, services)
+    _refuse_other_storage(wanted, services)
     volumes = _volumes(client, wanted)
     _check_backups(client, wanted)
-    moved: tuple[str, ...] = ()
-    if wanted.former is not None:
-        if not services:
-            refuse_second_stack(client, wanted, wanted.former, volumes)
-        moved = tuple(other_mounts(wanted, wanted.former, services))
     own = {request["Name"] for request in wanted.networks}
     networks = [  # a node's local network cannot serve as a wanted one, despite its label
         network
@@ -163,7 +125,7 @@ def read_stack(
             *other_networks(wanted.networks, networks, client.is_stackd),
             *other_modes(wanted.services, services),
         ),
-        other_volumes=(*other_volumes(wanted.services, volumes), *moved),
+        other_volumes=tuple(other_volumes(wanted.services, volumes)),
         changed_policies=changed_policies(wanted.networks, networks),
         unfilled=tuple(
             fill
@@ -171,6 +133,21 @@ def read_stack(
             if not any(_has_data(one) for one in volumes if one["Name"] == fill.volume)
         ),
     )
+
+
+def _refuse_other_storage(wanted: StackSpec, services: Iterable[Service]) -> None:
+    """Check that no other deployment has placed data since the project's paths were decided.
+
+    Raises:
+        StackError: a service has a volume or path that `wanted` knows nothing of.
+    """
+    if wanted.seen_storage is None:
+        return
+    known = wanted.seen_storage | {mount.get("Source", "") for mount in _mounts(wanted.services)}
+    running = _mounts(service["Spec"] for service in services)
+    if new := {mount.get("Source", "") for mount in running} - known:
+        text = f"another deployment has mounted {max(new)} meanwhile, and nothing was changed"
+        raise StackError(f"{text}: deploy again to use its data")
 
 
 def _combined_error(wanted: StackSpec, unusable: list[_Unusable]) -> StackError:
@@ -217,31 +194,27 @@ def _volumes(client: EngineClient, wanted: StackSpec) -> list[Json]:
 
 
 def _check_backups(client: EngineClient, wanted: StackSpec) -> None:
-    """Refuse to deploy where the keys for backups would be stored, but no backup made."""
-    containers = (spec["TaskTemplate"]["ContainerSpec"] for spec in wanted.services)
-    mounts = [one for container in containers for one in container.get("Mounts") or ()]
-    for feature in _BACKUP_FEATURES:
-        asking = [mount for mount in mounts if _has_label(mount, feature.label)]
-        if not asking:
-            continue
-        with contextlib.suppress(NotFound):
-            if feature.member in client.volumes():
-                continue
+    """Refuse to deploy to Docker Swarm, which would store the keys for backups and make none."""
+    mounts = _mounts(wanted.services)
+    asking = [one for one in mounts if BACKUPS_LABEL in _volume_labels(one)]
+    if not asking:
+        return
+    try:
+        client.volumes()
+    except NotFound:
         raise StackError(
-            f"volume {asking[0]['Source']} {feature.complaint}: install this release of stackd on "
-            f"{_leader_name(client)}, or leave the key out"
-        )
+            f"volume {asking[0]['Source']} asks for backups, which this cluster does not make:"
+            " deploy to stackd, or leave the key out"
+        ) from None
 
 
-def _has_label(mount: Json, label: str) -> bool:
-    return label in (mount.get("VolumeOptions") or {}).get("Labels", ())
+def _volume_labels(mount: Json) -> Collection[str]:
+    return (mount.get("VolumeOptions") or {}).get("Labels") or ()
 
 
-def _leader_name(client: EngineClient) -> str:
-    for node in client.nodes():
-        if (node.get("ManagerStatus") or {}).get("Leader"):
-            return str(node["Description"]["Hostname"])
-    return "the managers"
+def _mounts(specs: Iterable[Json]) -> Iterator[Json]:
+    for spec in specs:
+        yield from spec["TaskTemplate"].get("ContainerSpec", {}).get("Mounts") or ()
 
 
 def _present_tasks(

@@ -2,7 +2,7 @@
 
 `stackd` removes services, secrets and configs with one request, and the networks with another when
 the tasks have left them.  It stops the services of one request in the reverse order of
-``depends_on`` by itself.  Docker Swarm and older releases get a request for each object.
+``depends_on`` by itself.  Docker Swarm gets a request for each object.
 """
 
 from collections.abc import Callable, Iterable, Sequence
@@ -123,8 +123,7 @@ class Removal:
                 self._stack, _ids_by_kind(steps), prune=not self._is_whole
             )
         except (EngineUnreachable, Unavailable, NotFound):
-            # Some objects may be gone already, which only single requests tolerate. Or the manager
-            # that was asked is older than its leader.
+            # Some objects may be gone already, which only single requests tolerate.
             self._remove_each(steps)
         except EngineError:
             if len(steps) == 1:

@@ -33,7 +33,7 @@ def remove_services(
     tasks = client.tasks({"service": [step.object_id for step in steps]})
     _record(client, stack, lease, "as it was found")
     removal = Removal(client, stack, timeout_s, lambda event: report(line_of(event)), lease.poller)
-    removal.remove(steps, at_once=lease.can_remove)
+    removal.remove(steps, at_once=lease.is_kept)
     if client.services({"label": stack_label(stack)}):  # else the managers keep it as removed
         _record(client, stack, lease, "services removed")
     removal.wait_for_tasks([task["ID"] for task in tasks], timeout_s * len(steps))

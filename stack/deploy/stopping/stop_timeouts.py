@@ -30,7 +30,7 @@ def stopping_within(
     With None they keep their stop grace period.
 
     Raises:
-        StackError: a manager or a node would ignore the time; nothing was changed.
+        StackError: the server is Docker Swarm; nothing was changed.
     """
     ids = [one["ID"] for one in services]
     if seconds is None or not ids:
@@ -43,8 +43,7 @@ def stopping_within(
         if PAGE_NOT_FOUND not in str(error):
             raise
         raise StackError(
-            "this server does not support -t, so nothing was stopped: leave out -t, or run"
-            " 'stack cluster upgrade'"
+            "this server does not support -t, so nothing was stopped: leave out -t"
         ) from None
     is_over = threading.Event()
     renewing = threading.Thread(target=_renew, args=(client.another, request, is_over), daemon=True)

@@ -51,8 +51,6 @@ def specs_of(services: Iterable[Mapping[str, Any]]) -> list[Json]:
 def wait_for_files(client: EngineClient, timeout_s: float, poller: Poller) -> list[str]:
     """Wait for the proxy; return the nodes that are down, where a replica may have older files.
 
-    Managers of earlier releases cannot tell what has arrived, so they are not waited for.
-
     Raises:
         TimedOut: a replica still has outdated files.
     """
@@ -62,7 +60,7 @@ def wait_for_files(client: EngineClient, timeout_s: float, poller: Poller) -> li
         nonlocal delivery
         try:
             delivery = client.request("GET", "/stackyard/entry", query={"delivery": 1})
-        except NotFound:
+        except NotFound:  # Docker Swarm has no proxy
             delivery = {}
         return not delivery.get("Behind")
 

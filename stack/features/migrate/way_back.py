@@ -83,7 +83,7 @@ def _empty_the_cluster(
                 timeout_s=timeout_s,
                 report=say,
                 poller=lease.poller,
-                at_once=lease.can_remove,
+                at_once=lease.is_kept,
             )
     for record in records:
         old_containers.wait_for_tasks_to_end(engine, record.project, timeout_s)

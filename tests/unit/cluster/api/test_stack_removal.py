@@ -68,7 +68,7 @@ class Cluster(HeaderClient):
                 StackLease.acquire(client, "shop", "me", wait_s=0, poller=Poller()) as lease,
             ):
                 say = self.lines.append
-                remove_stack(client, "shop", timeout_s=9, report=say, at_once=lease.can_remove)
+                remove_stack(client, "shop", timeout_s=9, report=say, at_once=lease.is_kept)
 
         await asyncio.to_thread(run)
 

@@ -173,12 +173,6 @@ def test_the_command_writes_json_and_sarif(
     assert place["artifactLocation"]["uri"] == f"file://{project}"
 
 
-def test_a_rule_of_an_earlier_release_can_still_be_ignored(tmp_path: Path) -> None:
-    file = tmp_path / "compose.yaml"
-    file.write_text("services: {web: {image: 'web:1'}}")
-    assert run(["check", "--offline", "--ignore", "healthcheck-backups", str(file)]) == 0
-
-
 def test_wrong_usage_has_exit_code_2(tmp_path: Path, capsys: pytest.CaptureFixture[str]) -> None:
     assert run(["check", str(tmp_path / "none.yml")]) == 2
     assert run(["check", "--ignore", "nonsense"]) == 2

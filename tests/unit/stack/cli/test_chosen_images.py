@@ -122,7 +122,7 @@ async def test_a_build_for_staging_does_not_become_that_of_production(cluster: C
 
 
 async def test_a_stack_that_builds_nothing_follows_the_one_that_does(cluster: Cluster) -> None:
-    await cluster.push("of an earlier release", stack="")
+    await cluster.push("of no stack", stack="")
     await cluster.deploy("jobs", ONLY_USES)
     for code in ("one", "two"):
         await cluster.release(code)

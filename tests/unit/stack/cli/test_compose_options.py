@@ -116,7 +116,7 @@ def test_wait_timeout_ends_the_wait(cli: Cli) -> None:
 
 @pytest.mark.parametrize(("pull", "digest"), [("always", NEW), ("missing", OLD), ("never", OLD)])
 def test_pull_decides_whether_a_moved_tag_is_followed(cli: Cli, pull: str, digest: str) -> None:
-    """The server ignores the query for pushed images, as an older manager does."""
+    """The server ignores the query for pushed images, as Docker Swarm does."""
     cli(*UP, "db")
     cli.engine.digests = {"i:latest": NEW}
     cli(*UP, "--pull", pull)
@@ -135,7 +135,7 @@ def test_pull_never_refuses_an_image_that_the_cluster_lacks(cli: Cli) -> None:
     "words",
     ["stop -t 5", "restart -t 5", "down -t 5", "up -d -t 5 --scale web=1", "down --rmi all"],
 )
-def test_an_older_server_changes_nothing_for_an_option_that_it_lacks(cli: Cli, words: str) -> None:
+def test_docker_swarm_changes_nothing_for_an_option_that_it_lacks(cli: Cli, words: str) -> None:
     cli(*UP)
     before = specs(cli)
     cli(*words.split(), code=1)

@@ -98,26 +98,30 @@ def test_a_waiting_client_lets_the_managers_prune_and_waits_for_the_removal(
 
 
 @pytest.mark.parametrize("waits", [(), ("--atomic", "--detach")])
-def test_a_service_whose_port_is_taken_over_is_removed_in_the_same_step(
+@pytest.mark.parametrize("mode", ["host", "ingress"])
+def test_a_service_whose_port_is_taken_over_makes_way_in_the_same_step(
     server: StacksServer,
     tmp_path: Path,
     capsys: pytest.CaptureFixture[str],
     waits: tuple[str, ...],
+    mode: str,
 ) -> None:
     Path("docker-compose.yml").write_text(
         'services: {new: {image: i, ports: ["8080:80", "8081:80/udp"]}}'
     )
     for number, (name, protocol) in enumerate((("a", "tcp"), ("b", "udp"))):
-        port = {"PublishedPort": 8080, "TargetPort": 80, "Protocol": protocol}
+        port = {"PublishedPort": 8080, "TargetPort": 80, "Protocol": protocol, "PublishMode": mode}
         spec = {"Name": f"shop_{name}", "Labels": LABELS, "Mode": {"Replicated": {"Replicas": 0}}, "TaskTemplate": {"ContainerSpec": {"Image": "i"}}, "EndpointSpec": {"Ports": [port]}}  # fmt: skip
         server.services[f"s{number}"] = {"ID": f"s{number}", "Version": {"Index": 1}, "Spec": spec}
     server.rollouts = [rollout("held")]
     with serving(server, tmp_path) as host:
         code = run(["-H", host, "deploy", "--prune", "--stable", "0", "--timeout", "9", *waits])
     assert code == 0, capsys.readouterr().err
-    assert server.deployments[0]["Remove"] == ["s0"]
+    removed, outgoing = (["s0"], []) if mode == "host" else ([], ["s0"])
+    assert server.deployments[0]["Remove"] == removed
+    assert server.deployments[0].get("Outgoing", []) == outgoing
     if waits:
-        assert server.deployments[0]["Atomic"]["PruneServices"] == ["s1"]
+        assert server.deployments[0]["Atomic"]["PruneServices"] == [*outgoing, "s1"]
         assert server.requests == []
 
 

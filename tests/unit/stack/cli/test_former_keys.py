@@ -92,7 +92,7 @@ def test_one_error_names_all_former_keys_of_a_block(cli: Cli) -> None:
     "text",
     [
         PLAIN + "x-stack: {copies: 1}",
-        PLAIN + "x-stack: {volumes: {copys: 1, copis: 1}}",
+        PLAIN + "x-stack: {volumes: {copis: 1}}",
         SERVICE + "volumes: {data: {x-stack: {Copies: 1}}}",
         SERVICE + "volumes: {data: {x-stack.copies: 1}}",
         SERVICE + "volumes: {data: {x-stak: {copies: 1}}}",

@@ -349,7 +349,7 @@ async def test_check_reports_the_obstacles_of_a_preview(cluster: Cluster) -> Non
 
 def test_a_server_without_previews_gets_nothing(cli: Cli) -> None:
     cli(*PREVIEW, "shop-pr-1", code=1)
-    assert "stack cluster upgrade" in cli.err
+    assert "previews need stackd" in cli.err
     assert cli.engine.requests == []
 
 

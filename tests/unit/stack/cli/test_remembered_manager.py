@@ -134,7 +134,7 @@ def test_a_read_is_repeated_at_the_next_manager_and_a_write_is_not(
     assert "may have been carried out" in capsys.readouterr().err
 
 
-def test_the_file_of_the_last_release_learns_the_managers(hosts: list[Manager], file: Path) -> None:
+def test_a_stored_file_with_one_host_learns_the_managers(hosts: list[Manager], file: Path) -> None:
     file.write_text(f'{{"host": "{H1}", "context": "default"}}\n')
     assert run(["ls"]) == 0
     hosts[0].switch_off()

@@ -1,4 +1,4 @@
-"""The client keeps writers apart where the server does not: Docker Swarm, or an older leader."""
+"""The client keeps writers apart where the server does not, as on Docker Swarm."""
 
 from __future__ import annotations
 

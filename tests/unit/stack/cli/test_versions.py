@@ -20,11 +20,6 @@ def test_a_docker_engine_has_no_stackd_version(cli: Cli) -> None:
     assert "this is a Docker Engine, not stackd" in cli.err
 
 
-def test_a_release_that_does_not_report_its_version_is_0_1_0(cli: Cli) -> None:
-    cli.engine.audit = []
-    assert "stackd 0.1.0" in cli("version", "--format", "{{.Name}} {{.Version}}")
-
-
 def test_the_version_of_the_client_is_shown_without_a_server(cli: Cli) -> None:
     cli.host = "unix:///nonexistent/engine.sock"
     assert package_version() in cli("version", code=1)

@@ -196,10 +196,8 @@ def test_standard_input_does_not_choose_the_directory_if_a_file_follows(
     monkeypatch.setattr("sys.stdin", io.TextIOWrapper(io.BytesIO(b"services: {}")))
     found = read_source(("-", "docker/compose.yaml"), {})
     assert (found.directory, found.environment["A"]) == (f"{top}/docker", "low")
-    assert found.former is not None
-    assert (found.former.directory, found.former.environment["A"]) == (str(top), "top")
     found = read_source(("-",), {})
-    assert (found.directory, found.environment["A"], found.former) == (str(top), "top", None)
+    assert (found.directory, found.environment["A"]) == (str(top), "top")
 
 
 @pytest.mark.parametrize(

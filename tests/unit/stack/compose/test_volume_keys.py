@@ -24,7 +24,7 @@ def labels(*lines: str) -> dict[str, str]:
     return loaded.compose.volumes["data"].policy.labels()
 
 
-def test_the_keys_give_the_label_that_the_last_release_wrote() -> None:
+def test_the_keys_give_the_label_with_its_stored_words() -> None:
     released = (
         '{"copies":2,"elsewhere":true,"recover_after_s":60,"prove":false,"prove_at":"@daily"}'
     )

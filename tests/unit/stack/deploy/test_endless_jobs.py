@@ -96,7 +96,7 @@ def test_only_a_service_that_may_be_a_job_may_complete() -> None:
 
 
 @pytest.mark.parametrize("policy", [{}, {"RestartPolicy": {"Condition": "none"}}])
-def test_a_running_service_of_an_earlier_release_is_not_changed(policy) -> None:
+def test_a_running_service_without_the_label_is_not_changed(policy) -> None:
     wanted = spec_of()
     wanted["TaskTemplate"] |= policy  # as of one whose completion another awaits
     earlier = copy.deepcopy(wanted)

@@ -32,7 +32,7 @@ S = VolumeSettings
             "o 'addr=a,password=(not shown)' instead of 'addr=b,password=(not shown)'",
         ),
         (S("", {"d": "//u:a@h"}, {}), S("", {"d": "//u:b@h"}, {}), "d with another secret"),
-        (  # as an earlier release reports it
+        (  # as a node reports it that has not recognized the password
             S("", {"d": "//u:(not shown)@ss@h"}, {}),
             S("", {"d": "//u:p@ss@i"}, {}),
             "d '//u:(not shown)@h' instead of '//u:(not shown)@i'",

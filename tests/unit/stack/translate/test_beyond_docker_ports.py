@@ -49,7 +49,7 @@ def test_an_unspecified_address_stands_for_its_version(unspecified: str, kept: l
     assert json.loads(made["Labels"][EXTENSION_LABEL])["ports"][0]["host_ips"] == kept
 
 
-def test_a_port_with_allowed_sources_is_on_the_loopback_for_older_releases() -> None:
+def test_a_port_with_allowed_sources_is_stored_as_one_on_the_loopback() -> None:
     made = translate(ports=(port(host_ip="192.0.2.1", allow=("cluster",)),))
     (said,) = json.loads(made["Labels"][EXTENSION_LABEL])["ports"]
     assert (said["host_ips"], said["allow_at"]) == (["127.0.0.1"], ["192.0.2.1"])

@@ -44,7 +44,7 @@ def test_a_container_on_an_unreachable_node_is_explained() -> None:
         raise missing
     [note] = missing.__notes__
     assert note.startswith("shop_web.2 runs on host-n2.example.net, and host-n1.example.net ")
-    assert "upgrade stackd on host-n1.example.net, or connect to host-n2" in note
+    assert "as Docker Swarm does: connect to host-n2" in note
     ended = NotFound(404, "No such container: abc")
     with pytest.raises(NotFound), reaching(api, find_target(api, "shop_web.3")):
         raise ended

@@ -78,7 +78,7 @@ OPTION = {"Options": {"encrypted": ""}}
     [
         (OPTION, {}, True, True),
         (OPTION, {}, False, True),
-        (OPTION, OPTION, True, True),  # an earlier release has only stored the option
+        (OPTION, OPTION, True, True),  # the option was stored, and never took effect
         (OPTION, OPTION, False, False),  # Docker Swarm
         ({"Options": {"encrypted": "true"}}, {**OPTION, "Encryption": "WireGuard"}, True, False),
         ({}, {**OPTION, "Encryption": "WireGuard"}, True, False),  # the cluster's default
