@@ -98,7 +98,7 @@ async def test_removing_a_person_names_the_tokens_that_they_have_seen(
     )
     await shell.stack("team", "rm", "alice")
     assert "`stack token rm made rotated`" in shell.err
-    assert "has not recorded who made the tokens old:" in shell.err
+    assert "it is not recorded who made the tokens old:" in shell.err
     await shell.stack("token", "rm", "made", "rotated")
 
 
