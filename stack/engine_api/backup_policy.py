@@ -28,9 +28,6 @@ ALL_VOLUMES: Final = "*"
 
 POLICY_LABELS: Final = frozenset({BACKUPS_LABEL, KEEP_LABEL, BEFORE_DEPLOY_LABEL})
 
-CAN_KEEP: Final = "CanKeep"
-"""The member in the list of volumes by which a leader says that it can keep chosen backups."""
-
 DEFAULT_KEEP_S: Final = 7 * 24 * 3600
 """How long a backup that a user has asked for is kept; a mistake may show only after a weekend."""
 

@@ -13,10 +13,6 @@ from stack.engine_api.project_files import Archive
 from stack.project_files.facts import Node
 
 
-class CannotCompare(Exception):
-    """The node of a volume runs a release that would mix the project's files with the data."""
-
-
 class NodeAway(Exception):
     """The node of a volume does not answer."""
 

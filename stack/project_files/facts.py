@@ -85,13 +85,10 @@ class KnownVolume(msgspec.Struct, frozen=True, kw_only=True):
 class Facts(msgspec.Struct, frozen=True, kw_only=True):
     """What the cluster knows of a stack; services are named without its prefix.
 
-    `records` is None for a stack that is not in the table of paths. Only managers with
-    `has_table` keep that table, take directories over and compare files.
+    `records` is None for a stack that is not in the table of paths.
     """
 
     records: tuple[PathRecord, ...] | None = None
-    has_table: bool = True
-    archive_format: int = 2  # the newest that all nodes read
     binds: tuple[Bind, ...] = ()
     fills: tuple[Fill, ...] = ()
     arriving: frozenset[str] = frozenset()  # the secrets that updates under way bring to tasks
@@ -147,8 +144,6 @@ def facts_of(
         written=frozenset(written),
         others_data=tuple(one for records in directories.values() for one in records),
         records=recorded_paths(stack, listing),
-        has_table="ProjectPaths" in listing,
-        archive_format=listing.get("ArchiveFormat", 1),
         binds=tuple(binds),
         fills=tuple(fills),
         arriving=frozenset(arriving),

@@ -612,7 +612,7 @@ def test_adding_ro_to_a_bound_file_lets_it_travel(shop: Shop) -> None:
     assert is_quiet(shop.deploy())
 
 
-def test_what_a_release_before_that_has_deployed_is_unchanged(
+def test_bind_mounts_that_no_label_holds_are_unchanged(
     shop: Shop, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     shop.write({"conf/a": "a", "conf/state/b": "b"})

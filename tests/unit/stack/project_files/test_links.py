@@ -49,7 +49,7 @@ def laid_out(
     compose = load(Source((file,), str(directory), {}, str(directory)), "new").compose
     record = {"Path": taken, "Kind": "volume", "Directory": f"{directory}/{taken}", "NodeID": "n1"}
     table = {"site": [record]} if taken else {}
-    facts = facts_of("new", [], {"Volumes": [], "ProjectPaths": table, "ArchiveFormat": 2})
+    facts = facts_of("new", [], {"Volumes": [], "ProjectPaths": table})
     compose = replace(compose, preview_lifetime_s=60 if is_preview else 0)
     disk = ProjectDisk(str(directory), "")
     choices = PathChoices(overwrite=overwrite)
