@@ -153,7 +153,7 @@ class AlreadyExists(ClusterError):
 
 
 class ContainerPaused(AlreadyExists):
-    """A container is frozen. The base class gives the engine's status 409, on older nodes too."""
+    """A container is frozen. The base class gives the engine's status 409."""
 
 
 class PermissionDenied(ClusterError):

@@ -9,7 +9,7 @@ from collections.abc import Callable
 from typing import Protocol
 
 from cluster.agent.session_times import SessionTimes
-from cluster.errors import ClusterError, Unavailable, Unimplemented
+from cluster.errors import ClusterError, Unavailable
 from cluster.model.nodes.node import NodeDescription
 from cluster.rpc import methods
 from cluster.rpc.channel import NodeChannel
@@ -106,8 +106,6 @@ class EngineWatch:
                 await link.call(
                     methods.REPORT_OUTAGE, request, timeout_s=self._times.outage_timeout_s
                 )
-        except Unimplemented:  # an older manager notices missing heartbeats
-            pass
         except ClusterError as error:
             return error
         self._reported_outage = reason

@@ -35,7 +35,7 @@ class SavedState(ObjectStruct, frozen=True, kw_only=True, gc=False):
     tasks: tuple[Task, ...] = ()
     statuses: tuple[TaskStatusUpdate, ...] = ()
     managers: tuple[ManagerAddress, ...] = ()
-    leaving: tuple[Task, ...] = ()  # no longer assigned, and being stopped; older releases skip it
+    leaving: tuple[Task, ...] = ()  # no longer assigned, and being stopped
 
 
 class LocalState:

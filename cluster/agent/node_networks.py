@@ -13,7 +13,7 @@ from collections.abc import Awaitable, Callable, Mapping
 from cluster.engine.network_process import NetworkProcessClient, NetworkProcessFailure
 from cluster.errors import ClusterError, FailedPrecondition, Unavailable
 from cluster.model.ids import NetworkId, TaskId
-from cluster.model.networks.network_view import INGRESS_LINKS, NetworkView, NodeView
+from cluster.model.networks.network_view import NetworkView, NodeView
 from cluster.model.networks.network_view_change import ViewChange, merge, only_adds_backends
 from cluster.model.networks.port_guard import ContainerGuards
 from cluster.model.tasks.hooks import extensions_of
@@ -124,9 +124,6 @@ class NodeNetworks:
     def is_ingress(self, network_id: NetworkId) -> bool:
         ingress = self.applied_view.ingress if self.applied_view is not None else None
         return ingress is not None and ingress.network.id == network_id
-
-    async def has_ingress_links(self) -> bool:
-        return INGRESS_LINKS in await self._process.features()
 
     async def wait_network(self, network_id: NetworkId) -> NetworkView:
         """Wait until a network is applied, and return it."""

@@ -20,8 +20,7 @@ from cluster.agent.engine_watch import Connect, DescribedNode, EngineOutage, Eng
 from cluster.agent.session_times import USUAL_TIMES, SessionTimes
 from cluster.agent.session_traffic import SessionEnded, SessionTraffic
 from cluster.agent.worker import Worker
-from cluster.errors import ClusterError, NotLeader, Removed, Unavailable, Unimplemented
-from cluster.model.nodes.generation import generation_of
+from cluster.errors import ClusterError, NotLeader, Removed, Unavailable
 from cluster.model.nodes.node import NodeDescription
 from cluster.model.units import SECOND_NS
 from cluster.rpc import methods
@@ -29,7 +28,6 @@ from cluster.rpc.channel import NodeChannel
 from cluster.rpc.error_status import LeaderRedirect, NotConnected
 from cluster.rpc.messages import (
     GoodbyeRequest,
-    HeartbeatRequest,
     RestartRequest,
     SessionMessage,
     SessionRequest,
@@ -123,7 +121,6 @@ class Session:
         self._opened_at_s: float | None = None  # when the last session began
         self._leader = ""  # the manager that has last led, or was last named as the leader
         self._unreached = ""  # that leader, if no connection to it could be opened since
-        self._is_outdated = False  # the known managers are of an older generation
         self._next_addr = ""
         self._addr_now = ""
         self._reported_leader = ""  # the address to which a manager redirected last
@@ -333,12 +330,8 @@ class Session:
         timeout_s = self._times.goodbye_timeout_s
         try:
             async with self._leaving:
-                try:
-                    request = RestartRequest(session_id=session_id)
-                    await link.call(methods.ANNOUNCE_RESTART, request, timeout_s=timeout_s)
-                except Unimplemented:  # an older manager waits four periods from now on
-                    beat = HeartbeatRequest(session_id=session_id)
-                    await link.call(methods.HEARTBEAT, beat, timeout_s=timeout_s)
+                request = RestartRequest(session_id=session_id)
+                await link.call(methods.ANNOUNCE_RESTART, request, timeout_s=timeout_s)
         except ClusterError as error:
             log.warning("cannot inform the managers that stackd stops", error=str(error))
 
@@ -479,34 +472,21 @@ class Session:
 
     def require_generation(self, generation: int) -> None:
         """Reject managers that are of an older generation from now on."""
-        if generation > self.generation:
-            self.generation = generation
-            self._is_outdated = True
+        self.generation = max(self.generation, generation)
 
     def _check_generation(self, message: SessionMessage) -> None:
-        """Adopt a newer generation, and reject managers of an older one, as after a restore.
-
-        Earlier releases do not send their generation. They are accepted if they made this node a
-        manager, or if a manager of the newest generation has named them.
-        """
-        status = message.node.manager_status
-        raft_id = status.raft_id if status is not None else 0
-        generation = max(message.generation, generation_of(raft_id))
-        if generation > self.generation and self.is_bound():
+        """Adopt a newer generation, and reject managers of an older one, as after a restore."""
+        if message.generation < self.generation:
+            raise Unavailable(
+                "this manager belongs to an older generation of the cluster: have that node leave"
+                " and join again"
+            )
+        if message.generation > self.generation and self.is_bound():
             raise Unavailable(
                 "this manager has begun the cluster anew, while this node still manages the former"
                 " one: see 'stack cluster doctor' here"
             )
-        if generation >= self.generation:
-            self.generation = generation
-            self._is_outdated = False
-            return
-        named = [manager.addr for manager in self._worker.managers]
-        if self._is_outdated or self._addr_now not in named:
-            raise Unavailable(
-                "this manager belongs to an older generation of the cluster: upgrade stackd there, "
-                "so that it steps down, or have that node leave and join again"
-            )
+        self.generation = message.generation
 
     def _handle_message(self, message: SessionMessage) -> None:
         self._check_generation(message)

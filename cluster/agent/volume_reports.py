@@ -2,23 +2,19 @@
 
 The leader lets a task go on without a volume that was reported as unwritten. So `task_runner`
 reports the end of a task only after `report_writes` has returned.
-
-Managers of the first release know nothing of volumes: they are tried again from time to time, as
-they may have been upgraded.
 """
 
 import asyncio
 import contextlib
-from collections.abc import AsyncIterator, Awaitable, Callable, Iterable, Mapping, Set
+from collections.abc import AsyncIterator, Awaitable, Callable, Mapping, Set
 from contextlib import AbstractAsyncContextManager
 from typing import Final, Protocol
 
 import msgspec
 from msgspec.structs import replace
 
-from cluster.agent.legacy_volume_orders import refuse_orders
 from cluster.agent.session import Session
-from cluster.errors import ClusterError, Unavailable, Unimplemented
+from cluster.errors import ClusterError, Unavailable
 from cluster.model.tasks.task import Task
 from cluster.model.volumes.volume import NodeVolume, VolumeBackup
 from cluster.model.volumes.volume_exchange import KEPT_UNTIL_LABEL, TOGETHER_LABEL
@@ -40,7 +36,6 @@ from stack.engine_api.well_known import NAMESPACE_LABEL, VOLUME_LABEL
 
 CALL_TIMEOUT_S: Final = 10.0
 RETRY_S: Final = 1.0
-OLD_MANAGER_RETRY_S: Final = 15.0
 REPORT_EVERY_S: Final = 120.0
 """A report is sent even without changes, as the leader records some volumes' nodes from it.
 
@@ -111,14 +106,12 @@ class VolumeReports:
         self._written: frozenset[str] = frozenset()  # in the last report that the leader has taken
         self._waiting: set[asyncio.Event] = set()  # for a report that has not been begun, or taken
         self._is_due = asyncio.Event()
-        self._has_new_session = asyncio.Event()
 
     def follow(self, session_id: str) -> None:
         """Report to a new leader at once, whose state may be older than the last report."""
         if session_id != self._session_id:
             self._session_id = session_id
             self._is_due.set()
-            self._has_new_session.set()
 
     def report_soon(self) -> None:
         """Report, as the backups or the files in a volume have changed."""
@@ -144,9 +137,6 @@ class VolumeReports:
         async with TaskGroup() as group:
             group.create_task(self._watch())
             group.create_task(self._report())
-            while await self._has_new_session.wait():
-                self._has_new_session.clear()
-                await refuse_orders(self._session)
 
     async def _watch(self) -> None:
         """Notice changes of the engine's volumes."""
@@ -183,18 +173,15 @@ class VolumeReports:
                 )
             except ClusterError as error:
                 self._is_due.set()
-                if isinstance(error, Unimplemented):
-                    _release(waiting)
-                    await asyncio.sleep(OLD_MANAGER_RETRY_S)
-                else:
-                    self._note_failure(error)
-                    await asyncio.sleep(RETRY_S)
+                self._note_failure(error)
+                await asyncio.sleep(RETRY_S)
             else:
                 self.error = ""
                 sent = request
                 self._removed.difference_update(removed)
                 self._written = frozenset(one.name for one in volumes if one.content == "written")
-                _release(waiting)
+                for is_reported in waiting:
+                    is_reported.set()
 
     def _note_failure(self, error: ClusterError) -> None:
         """Remember why a report has failed, and log each new reason."""
@@ -234,11 +221,6 @@ def _within(entries: Mapping[str, str], budget: int) -> Mapping[str, str]:
             break
         kept[name] = entries[name]
     return kept
-
-
-def _release(waiting: Iterable[asyncio.Event]) -> None:
-    for is_reported in waiting:
-        is_reported.set()
 
 
 async def _no_backups() -> tuple[VolumeBackup, ...]:

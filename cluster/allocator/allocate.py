@@ -20,7 +20,7 @@ from cluster.allocator.address_allocator import (
     NoFreeAddress,
     with_prefix_length,
 )
-from cluster.allocator.lasting_addresses import Inheritance, has_older_nodes, lasting_addresses
+from cluster.allocator.lasting_addresses import Inheritance, lasting_addresses
 from cluster.allocator.ports import with_ports
 from cluster.allocator.proxy_ports import all_waiting
 from cluster.allocator.service_networks import (
@@ -78,7 +78,6 @@ class Allocator:
     def __init__(self) -> None:
         self._cursors = AddressCursors()
         self._lowest_free = 1  # all node indexes below it are taken
-        self._had_older_nodes = False
 
     def keys_of(self, change: Change, state: ClusterState) -> Iterable[str]:
         is_gone = isinstance(change, Deleted)
@@ -92,10 +91,9 @@ class Allocator:
                 ]
             case Node() if is_gone:
                 self._lowest_free = 1
-                return self._keys_after_upgrade(state)
+                return ()
             case Node() as node:
-                keys = [NODES] if _is_incomplete(node, ingress_network(state)) else []
-                return [*keys, *self._keys_after_upgrade(state)]
+                return [NODES] if _is_incomplete(node, ingress_network(state)) else []
             case Service() as service:
                 keys = [] if is_gone else [_SERVICE + service.id]
                 keys += [_SERVICE + one.id for one in _affected_by_ports(state, service)]
@@ -111,14 +109,6 @@ class Allocator:
             case _:
                 return ()
 
-    def _keys_after_upgrade(self, state: ClusterState) -> list[str]:
-        """Return the keys of all services when the last older node goes, or the first one comes."""
-        before = self._had_older_nodes
-        self._had_older_nodes = has_older_nodes(state)
-        if before == self._had_older_nodes:
-            return []
-        return [_SERVICE + service.id for service in state.services]
-
     def _keys_of_task(self, task: Task, state: ClusterState, *, is_gone: bool) -> Iterable[str]:
         if not is_gone and not task.status.state.is_terminal:
             return (NEW_TASKS,) if task.status.state is TaskState.NEW else ()
@@ -133,7 +123,6 @@ class Allocator:
         return (*keys, *_keys_of_waiting(state))
 
     def all_keys(self, state: ClusterState) -> Iterable[str]:
-        self._had_older_nodes = has_older_nodes(state)
         return (
             *(_NETWORK + network.id for network in state.networks if network.allocation is None),
             NODES,
@@ -252,7 +241,7 @@ def _allocate_attachments(
         place = NetworkAttachment(
             network_id=network.id, address=with_prefix_length(network, address)
         )
-        if task.steps and state.tasks.count("network", place.key) and not has_older_nodes(state):
+        if task.steps and state.tasks.count("network", place.key):
             of_steps = addresses.allocate(network, f"task {task.name}")
             place = replace(place, step_address=with_prefix_length(network, of_steps))
         attachments.append(place)

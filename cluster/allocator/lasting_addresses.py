@@ -25,7 +25,7 @@ from cluster.locality.silent_tasks import serves_beside_successor
 from cluster.locality.task_places import TaskPlaces
 from cluster.model.ids import NodeId, ServiceId
 from cluster.model.networks.network import Network
-from cluster.model.services.endpoint import LASTING_ADDRESSES, LastingAddress
+from cluster.model.services.endpoint import LastingAddress
 from cluster.model.services.service import Service
 from cluster.model.tasks.task import Task
 from cluster.model.tasks.task_state import TaskState
@@ -37,15 +37,10 @@ MAX_FORMER_ADDRESSES: Final = 16
 """A service keeps this many named addresses without a replica in each network; the oldest go."""
 
 
-def has_older_nodes(state: ClusterState) -> bool:
-    """Whether a node could lose the route to an address that changes hands."""
-    return state.nodes.count("lacks", LASTING_ADDRESSES) > 0
-
-
 def keeps_addresses(state: ClusterState, service: Service) -> bool:
     """Whether the replicas of a service keep their addresses."""
     spec = service.spec
-    if spec.is_job or service.timetable is not None or has_older_nodes(state):
+    if spec.is_job or service.timetable is not None:
         return False
     if not is_deployed_by_stack(state, spec.name, spec.labels):
         return False

@@ -1,17 +1,15 @@
 """Forwards requests that only the leader can handle.
 
 A follower answers reads from its own copy of the state, once that is current. Requests that write,
-or that need connections which only the leader has, go to the leader, in a form that the leader's
-release accepts.
+or that need connections which only the leader has, go to the leader.
 
 On the leader `ForwardedRequests` sends a forwarded request to the node's own socket, like any
 client. So there is one way in which requests are handled, and `authentication` learns the original
 caller from headers. The header `FORWARDED` also keeps a request from being forwarded twice.
 """
 
-import re
 from collections.abc import AsyncGenerator, Callable
-from contextlib import aclosing, suppress
+from contextlib import aclosing
 from functools import partial
 from pathlib import Path
 from typing import Any, Final
@@ -31,22 +29,14 @@ from cluster.api.callers.authentication import (
     token_of,
 )
 from cluster.api.local_node import LocalNode
-from cluster.api.payloads.decoding import parse_body
-from cluster.api.payloads.swap import SWAP_SINCE, with_swap_in_label
 from cluster.api.request import ApiRequest
-from cluster.api.versions import NEWEST_OF_ALL_RELEASES
 from cluster.ca.identity import NodeIdentity
-from cluster.engine.api_version import split_path
-from cluster.errors import ClusterError, FailedPrecondition, NotFound, NotLeader, Unavailable
-from cluster.model.nodes.node import Node
-from cluster.model.volumes.volume import FEATURE as VOLUMES
+from cluster.errors import NotLeader, Unavailable
 from cluster.rpc import methods
 from cluster.rpc.messages import ForwardPart, ForwardRequest
 from cluster.rpc.server import RpcServer
-from stack.engine_api.docker_phrases import PAGE_NOT_FOUND
 from stack.engine_api.well_known import (
     LEASE_HEADER,
-    OLDEST_RELEASE_HEADER,
     PAGE_HEADER,
     REGISTRY_AUTH_HEADER,
 )
@@ -57,12 +47,8 @@ _FORWARDED_HEADERS: Final = (
     "accept",
     LEASE_HEADER.lower(),
 )
-_RETURNED_HEADERS: Final = ("content-type", "content-length", OLDEST_RELEASE_HEADER.lower())
+_RETURNED_HEADERS: Final = ("content-type", "content-length")
 _CHUNK_BYTES: Final = 256 * 1024
-_NOT_FOUND: Final = 404
-_VOLUME: Final = "/stackyard/volumes/"
-_SERVICE_SPEC: Final = re.compile(r"/services/(?:create|[^/]+/update)")
-_UNKNOWN_PAGE: Final = f'"{PAGE_NOT_FOUND}"'.encode()  # the leader has no such route
 
 
 def is_forwarded(request: ApiRequest) -> bool:
@@ -89,35 +75,24 @@ async def query_leader(node: LocalNode, request: ApiRequest, caller: Caller) -> 
 
 
 async def _forwarded(request: ApiRequest, caller: Caller) -> ForwardRequest:
-    """Return a request as it is sent to the leader, in a form that older releases accept."""
+    """Return a request as it is sent to the leader."""
     http = request.http
     headers = [(str(n), v) for n, v in http.headers.items() if n.lower() in _FORWARDED_HEADERS]
     if caller.credential is not None:  # from the header, or from the cookie of the dashboard
         headers.append(("Authorization", f"Bearer {token_of(http)}"))
     if caller.is_dashboard:
         headers.append((PAGE_HEADER, "1"))
-    target = http.raw_path
-    body = await request.body()
-    newest = max(request.newest, request.version)  # an older leader refuses versions above it
-    if request.version > NEWEST_OF_ALL_RELEASES:  # drop the version from the path
-        target = split_path(target)[1]
-        newest = request.version
-    has_spec = _SERVICE_SPEC.fullmatch(request.path) and request.query.get("rollback") != "previous"
-    if has_spec and request.version >= SWAP_SINCE:
-        body = await request.decoded(_with_swap_in_label)
+    # The leader takes this for the version of a request whose path names none.
+    newest = max(request.newest, request.version)
     return ForwardRequest(
         method=http.method,
-        target=target,
+        target=http.raw_path,
         caller=caller.name,
         origin=caller.origin.place,
         newest=str(newest),
         headers=tuple(headers),
-        body=body,
+        body=await request.body(),
     )
-
-
-def _with_swap_in_label(body: bytes) -> bytes:
-    return msgspec.json.encode(with_swap_in_label(parse_body(body)))
 
 
 async def forward_to_leader(
@@ -127,45 +102,18 @@ async def forward_to_leader(
 
     Raises:
         NotLeader: there is no leader; the request was not carried out.
-        NotFound: the leader is of a release that does not know the request.
-        FailedPrecondition: the leader is of a release that does not reach upgraded nodes' volumes.
         Unavailable: the leader failed; the request may have been carried out.
     """
-    leader = _leader(node)
-    # "use" only changes the state, and may be needed for a node that is lost meanwhile
-    needs_node = request.path.startswith(_VOLUME) and not request.path.endswith("/use")
-    if needs_node and leader is not None and not leader.supports(VOLUMES):
-        raise FailedPrecondition(
-            f"the leader {leader.hostname} has an older release of stackd: finish the upgrade there"
-            " before you work on volumes"
-        )
     async with aclosing(node.manager().forward(await _forwarded(request, caller))) as parts:
         if (head := await anext(parts, None)) is None:
             raise Unavailable("the leader stopped responding: check before you retry")
-        first = (await anext(parts, ForwardPart())).body if head.status == _NOT_FOUND else b""
-        if _UNKNOWN_PAGE in first:
-            name = f" {leader.hostname}" if leader is not None else ""
-            raise NotFound(
-                f"the leader{name} has an older release of stackd, which does not "
-                "support this: finish the upgrade first"
-            )
         response = web.StreamResponse(status=head.status, reason=head.reason or None)
         response.headers.update(dict(head.headers))
         await request.start(response)
-        if first:
-            await response.write(first)
         async for part in parts:
             await response.write(part.body)
         await response.write_eof()
     return response
-
-
-def _leader(node: LocalNode) -> Node | None:
-    """Return the leader, None if it is not known or has not described itself."""
-    with suppress(ClusterError):
-        leader = node.replica().view().nodes.get(node.leader_id() or "")
-        return leader if leader is not None and leader.hostname else None
-    return None
 
 
 class ForwardedRequests:

@@ -280,7 +280,6 @@ class RemoteContainers(Protocol):
         """Send a request to a node; leaving the context ends it there.
 
         Raises:
-            FailedPrecondition: the node, or the leader, runs an older release.
             Unavailable: the node cannot be reached.
         """
 
@@ -288,7 +287,7 @@ class RemoteContainers(Protocol):
         """Have the leader record who enters or changes a container, or has pushed an image.
 
         Raises:
-            ClusterError: there is no leader, or it runs an older release.
+            ClusterError: there is no leader.
         """
 
     async def record_refusal(self, author: Author, action: str, reason: str) -> None:

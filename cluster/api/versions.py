@@ -15,8 +15,6 @@ from cluster.errors import InvalidArgument
 NEWEST = ApiVersion(1, 52)
 """The newest version that is known here."""
 
-NEWEST_OF_ALL_RELEASES = ApiVersion(1, 50)
-"""The newest version that a leader of an earlier release takes in a path."""
 
 OLDEST = ApiVersion(1, 24)
 """The oldest version served."""

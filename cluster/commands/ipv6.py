@@ -4,36 +4,14 @@ from collections.abc import Iterator
 
 from msgspec.structs import replace
 
-from cluster.errors import FailedPrecondition
 from cluster.model.ids import NetworkId
-from cluster.model.networks.ipv6 import FEATURE, NAMED, canonical, has_ipv6
-from cluster.model.networks.network import Network, NetworkSpec
+from cluster.model.networks.ipv6 import NAMED, canonical, has_ipv6
+from cluster.model.networks.network import Network
 from cluster.model.services.service import ServiceSpec, TaskExtensions
 from cluster.rules.extensions import decode_extensions
 from cluster.rules.services import fixed_address_problem
 from cluster.store.state import ClusterState
 from stack.engine_api.well_known import EXTENSION_LABEL
-
-
-def check_managers(state: ClusterState, spec: NetworkSpec) -> None:
-    """Check that every manager could lead a cluster with this network.
-
-    Raises:
-        FailedPrecondition: the network has IPv6, which an older manager would turn off as leader.
-    """
-    if not spec.enable_ipv6 or spec.ingress:
-        return
-    for node in state.nodes:
-        if node.role == "manager" and node.description and not node.supports(FEATURE):
-            raise (
-                FailedPrecondition(
-                    f"network {spec.name}: manager {node.shown_name} does not support IPv6 in"
-                    " networks, and would turn it off as leader: upgrade stackd there, or leave"
-                    " enable_ipv6 out"
-                )
-                .at("EnableIPv6")
-                .about("network", spec.name)
-            )
 
 
 def with_named_addresses(state: ClusterState, spec: ServiceSpec) -> ServiceSpec:

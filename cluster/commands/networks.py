@@ -10,7 +10,6 @@ import msgspec
 
 from cluster.allocator.service_networks import ingress_network, joins_ingress
 from cluster.allocator.subnets import allocated
-from cluster.commands.ipv6 import check_managers
 from cluster.commands.lookup import find_network
 from cluster.errors import AlreadyExists, FailedPrecondition
 from cluster.model.ids import NetworkId
@@ -43,7 +42,6 @@ def create_network(tx: Transaction, spec: NetworkSpec, network_id: NetworkId) ->
     if other is not None:
         raise AlreadyExists(f"ingress network ({other.id}) is already present: remove it first")
     refuse(network_problems(spec))
-    check_managers(tx.state, spec)
     spec = msgspec.structs.replace(spec, labels=spec.labels or None, options=spec.options or None)
     tx.create(allocated(tx.state, Network(id=network_id, meta=Meta(), spec=spec)))
 

@@ -65,9 +65,6 @@ def _backups_warning(ended: EndedBackups) -> str:
 def _advice(ended: EndedBackups, declined: Declined) -> str:
     advice = "to keep them, deploy with the file that asks for them, such as compose.stackyard.yaml"
     if declined is None:
-        return (
-            f"{advice}, and upgrade this client, which may be too old to read it."
-            " To end them, write `backups: 0, offsite: false` for the volume"
-        )
+        return f"{advice}. To end them, write `backups: 0, offsite: false` for the volume"
     keys = ", ".join(ended.missing_keys)
     return f"{advice}. To end them, write `{keys}` where they were asked for"

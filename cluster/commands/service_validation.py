@@ -15,10 +15,9 @@ from cluster.commands.files import FILE_KINDS, files_of_kind, is_name_of, refere
 from cluster.commands.ipv6 import with_named_addresses
 from cluster.commands.limited_ports import as_written, limited
 from cluster.commands.lookup import find_network
-from cluster.errors import ClusterError, FailedPrecondition, InvalidArgument, NotFound
+from cluster.errors import ClusterError, InvalidArgument, NotFound
 from cluster.model.ids import NetworkId
 from cluster.model.networks.ipv6 import ipv6_subnet
-from cluster.model.networks.port_guard import FEATURE as PORTS
 from cluster.model.services.container import ContainerSpec
 from cluster.model.services.endpoint import EndpointSpec
 from cluster.model.services.service import (
@@ -32,9 +31,8 @@ from cluster.model.services.service import (
     numbers_of,
     task_extensions,
 )
-from cluster.model.tasks.hooks import FEATURE, extensions_of, has_hooks
 from cluster.rules.containers import CONTAINER
-from cluster.rules.extensions import PLACE, decode_extensions
+from cluster.rules.extensions import decode_extensions
 from cluster.rules.problem import refuse
 from cluster.rules.services import named_before, service_problems, subnet_problems
 from cluster.store.encryption import refuse_tunnel_ports
@@ -73,8 +71,6 @@ def validate_service_spec(
     template = replace(_with_network_ids(state, template), extensions=extensions)
     networks = template.networks if spec.networks else ()
     spec = limited(state, replace(spec, task_template=template, networks=networks), former)
-    _check_managers_support_hooks(state, template)
-    _check_guards(state, template)
     published = former.endpoint_spec.ports if former and former.endpoint_spec else ()
     refuse_tunnel_ports(state, spec.ports, published)
     check_fixed_addresses(state, spec)
@@ -225,29 +221,6 @@ def _network_id(state: ClusterState, text: str, place: str) -> str:
             "by publishing a port"
         ).at(place)
     return network.id
-
-
-def _check_managers_support_hooks(state: ClusterState, template: TaskSpec) -> None:
-    if not has_hooks(template):
-        return
-    for node in state.nodes:
-        if node.role == "manager" and node.description and not node.supports(FEATURE):
-            raise FailedPrecondition(
-                f"{PLACE}: manager {node.shown_name} does not support pre_start, "
-                "post_start and pre_stop, and would start tasks without them: upgrade stackd there"
-            ).at(f"{PLACE}.hooks")
-
-
-def _check_guards(state: ClusterState, template: TaskSpec) -> None:
-    """Refuse x-allow if an older manager would drop it from the stored service (decision 0030)."""
-    if not any(port.allow for port in extensions_of(template).ports):
-        return
-    for node in state.nodes:
-        if node.role == "manager" and node.description and not node.supports(PORTS):
-            raise FailedPrecondition(
-                f"{PLACE}: manager {node.shown_name} does not support x-allow, and would lose it"
-                " from a port in mode host: upgrade stackd there"
-            ).at(f"{PLACE}.ports")
 
 
 def check_fixed_addresses(state: ClusterState, spec: ServiceSpec) -> None:

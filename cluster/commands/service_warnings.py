@@ -14,7 +14,6 @@ from cluster.commands.storage.storage_warnings import spec_warnings
 from cluster.locality.fronts.warnings import placement_warnings
 from cluster.locality.mount_conflicts import other_writers
 from cluster.model.ids import NetworkId
-from cluster.model.networks.port_guard import FEATURE as PORTS
 from cluster.model.nodes.constraint import node_fits
 from cluster.model.nodes.engine_version import HAS_START_INTERVAL, release
 from cluster.model.services.container import Mount
@@ -39,7 +38,6 @@ def service_warnings(state: ClusterState, spec: ServiceSpec) -> tuple[str, ...]:
     """Return a sentence for each setting that calls for an action."""
     return (
         *unused_addresses(state, spec),
-        *_ports_on_older_nodes(state, spec),
         *_open_beside_restricted(spec),
         *_unencrypted_ingress(state, spec),
         *spec_warnings(state, spec),
@@ -98,18 +96,6 @@ def _ignored_network_settings(spec: ServiceSpec) -> Iterator[str]:
                 f"{place} is stored but has no effect in this version: the engine chooses MAC "
                 "addresses, and the order of networks"
             )
-
-
-def _ports_on_older_nodes(state: ClusterState, spec: ServiceSpec) -> Iterator[str]:
-    """Name the older nodes that do not support x-allow, and so keep such a port closed."""
-    guarded = any(port.allow for port in port_settings_of(spec.labels or {}))
-    nodes = state.nodes if guarded else ()
-    if older := sorted(n.shown_name for n in nodes if n.description and not n.supports(PORTS)):
-        yield (
-            f"service {spec.name}: ports with x-allow answer only on 127.0.0.1 of"
-            f" {name_some(older, _MAX_NAMED)}, whose release does not support it: upgrade stackd"
-            " there"
-        )
 
 
 def _open_beside_restricted(spec: ServiceSpec) -> Iterator[str]:

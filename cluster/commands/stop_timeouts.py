@@ -5,33 +5,24 @@ That is what ``stack stop -t`` asks for. The services stay as they are, so no ta
 """
 
 from collections.abc import Iterable
-from typing import Final
 
 from msgspec.structs import replace
 
-from cluster.errors import FailedPrecondition
 from cluster.model.ids import ServiceId
-from cluster.model.tasks.task import STOP_TIMEOUTS, StopTimeout, Task
+from cluster.model.tasks.task import StopTimeout, Task
 from cluster.model.units import SECOND_NS, after
 from cluster.store.state import ClusterState
 from cluster.store.transaction import Transaction
 from stack.engine_api.stop_timeouts import LIFETIME_S
-
-_ADVICE: Final = "leave out -t, or run 'stack cluster upgrade'"
 
 
 def set_stop_timeout(tx: Transaction, service_ids: Iterable[ServiceId], seconds: int) -> None:
     """Set or renew the time that the tasks of services get if they are stopped soon.
 
     It also applies to tasks that are stopping already, counted from now.
-
-    Raises:
-        FailedPrecondition: a manager would lose the time, or the node of a task would ignore it.
     """
-    tasks = _live_tasks(tx.state, service_ids)
-    _check_supported(tx.state, tasks)
     timeout = StopTimeout(grace_ns=seconds * SECOND_NS, until=after(tx.now, LIFETIME_S * SECOND_NS))
-    for task in tasks:
+    for task in _live_tasks(tx.state, service_ids):
         is_stopping_so = not task.is_wanted and task.stop_grace_ns == timeout.grace_ns
         if not is_stopping_so:
             tx.update(replace(task, stop_timeout=timeout))
@@ -47,15 +38,3 @@ def clear_stop_timeout(tx: Transaction, service_ids: Iterable[ServiceId]) -> Non
 def _live_tasks(state: ClusterState, service_ids: Iterable[ServiceId]) -> list[Task]:
     tasks = (task for one in service_ids for task in state.tasks_of_service(one))
     return [task for task in tasks if not task.status.state.is_terminal]
-
-
-def _check_supported(state: ClusterState, tasks: Iterable[Task]) -> None:
-    with_tasks = {task.node_id for task in tasks}
-    for node in state.nodes:
-        if node.description is None or node.supports(STOP_TIMEOUTS):
-            continue
-        has_tasks = node.id in with_tasks and node.status.state != "down"
-        if node.role == "manager" or has_tasks:
-            raise FailedPrecondition(
-                f"stackd on {node.shown_name} is too old for -t, so nothing was stopped: {_ADVICE}"
-            ).naming_no_others()

@@ -19,7 +19,7 @@ from cluster.errors import FailedPrecondition, InvalidArgument, NotFound, Permis
 from cluster.model.ids import NetworkId, NewId, NodeId, TaskId
 from cluster.model.meta import Meta
 from cluster.model.networks.attachment import Attachment, PlainEndpoint
-from cluster.model.networks.ipv6 import FEATURE, ipv6_subnet
+from cluster.model.networks.ipv6 import ipv6_subnet
 from cluster.model.networks.network import Network
 from cluster.model.units import SECOND_NS
 from cluster.rpc import methods
@@ -103,7 +103,7 @@ def attach(
         if request.address
         else addresses.allocate(network, whose)
     )
-    address6 = _ipv6_address(tx.state, network, node_id, request.address6, address)
+    address6 = _ipv6_address(tx.state, network, request.address6, address)
     attachment = Attachment(
         id=attachment_id,
         meta=Meta(),
@@ -120,17 +120,9 @@ def attach(
     )
 
 
-def _ipv6_address(
-    state: ClusterState, network: Network, node_id: NodeId, named: str, ipv4: str
-) -> str:
+def _ipv6_address(state: ClusterState, network: Network, named: str, ipv4: str) -> str:
     """Check that a new container can have its IPv6 address; return it if it is named."""
     ipv6 = ipv6_subnet(network)
-    node = state.node(node_id)
-    if ipv6 is not None and node is not None and node.description and not node.supports(FEATURE):
-        raise FailedPrecondition(
-            f"network {network.spec.name} has IPv6, which stackd on {node.shown_name} does not"
-            " support: upgrade it"
-        )
     if wanted := named or (ipv6 and ipv6.address_of(ipv4)):
         wanted = claim(users_of(state, network), network, wanted, "new", "a plain container")
     return wanted if named and wanted else ""

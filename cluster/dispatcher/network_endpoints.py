@@ -23,7 +23,6 @@ from cluster.model.networks.network_view import (
     ServiceEndpoint,
     TaskEndpoint,
 )
-from cluster.model.networks.port_guard import FEATURE as PORTS
 from cluster.model.nodes.node import Node
 from cluster.model.services.endpoint import NetworkAttachment
 from cluster.model.services.service import Service, ServiceSpec
@@ -235,8 +234,7 @@ def _with_ipv6(
 ) -> TaskEndpoint | None:
     """Give a task an IPv6 address in the ingress network, if its service asks for IPv6."""
     network = state.network(network_id)
-    node = state.node(task.node_id)
-    if not (endpoint and network and network.spec.ingress and node and node.supports(PORTS)):
+    if not (endpoint and network and network.spec.ingress):
         return endpoint
     if 0 < mtu_of(network) < MIN_IPV6_MTU:
         return endpoint
@@ -263,14 +261,6 @@ def _has_resolvers(task: Task) -> bool:
 
 
 def _aliases(service: Service, network_id: NetworkId) -> tuple[str, ...]:
-    """Return a service's aliases in a network, its name in its stack last.
-
-    Nodes recognize the stack by that last alias (`cluster.network.names.dns_records`).
-    """
+    """Return a service's aliases in a network."""
     networks = service.spec.task_template.networks
-    aliases = next((joined.aliases for joined in networks if joined.target == network_id), ())
-    stack = stack_of(service.spec.labels)
-    if not stack or len(aliases) < 2:
-        return aliases
-    own = service.spec.name.removeprefix(f"{stack}_")
-    return tuple(sorted(aliases, key=lambda alias: alias == own))
+    return next((joined.aliases for joined in networks if joined.target == network_id), ())

@@ -37,7 +37,6 @@ from cluster.dispatcher.network_endpoints import (
     task_endpoints,
 )
 from cluster.dispatcher.published_ports import guarded_ports_of, published_ports
-from cluster.locality.silent_tasks import knows_silent_tasks
 from cluster.model.ids import NetworkId, NodeId, ServiceId, TaskId
 from cluster.model.networks.attachment import Attachment
 from cluster.model.networks.encryption import encryption_port
@@ -55,7 +54,6 @@ from cluster.model.networks.network_view import (
     TaskEndpoint,
     neighbours,
 )
-from cluster.model.networks.reach import WATCHES_PATHS
 from cluster.model.nodes.node import Node
 from cluster.model.services.service import Service
 from cluster.model.spec_struct import ObjectStruct
@@ -434,7 +432,7 @@ def peer_of(node: Node | None) -> PeerNode | None:
         node_id=node.id,
         public_key=node.wireguard.public_key,
         next_public_key=node.wireguard.next_public_key,
-        is_watched=node.supports(WATCHES_PATHS),
+        is_watched=node.description is not None,
         standing=_standing(node),
     )
 
@@ -479,9 +477,6 @@ def _tasks_near_silent(
     """Return the tasks that may have become silent, or untried, as some others have changed."""
     if not (before.nodes.count("state", "down") or state.nodes.count("state", "down")):
         return {}
-    if knows_silent_tasks(before) != knows_silent_tasks(state):
-        down = state.nodes.each("state", "down")
-        tasks = [*tasks, *(task for node in down for task in state.tasks_of_node(node.id))]
     slots = {place_key(task.service_id, task.place) for task in tasks if task is not None}
     at_work = (task for slot in sorted(slots) for task in state.tasks.find("load", slot))
     return {task.id: task.node_id for task in at_work}

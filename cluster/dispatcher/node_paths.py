@@ -38,7 +38,7 @@ class NodePaths(NamedTuple):
         orders = {
             node.id: sent
             for node in nodes
-            if node.status.state == "ready" and node.supports(FEATURE)
+            if node.status.state == "ready" and node.offers(FEATURE)
             if node.role == "worker" or not is_for_workers
         }
         responses = await self.dispatcher.queries.run(orders, PathsReport, timeout_s=TIMEOUT_S)

@@ -21,9 +21,8 @@ import msgspec
 from cluster.ca.identity import NodeIdentity
 from cluster.errors import ClusterError, FailedPrecondition, NotFound, Unavailable
 from cluster.model.ids import NewId, NodeId
-from cluster.model.messages.container_request import FEATURE as CONTAINERS
 from cluster.model.messages.container_request import ContainerRequest
-from cluster.model.messages.node_step import NodeStep, check_release
+from cluster.model.messages.node_step import NodeStep
 from cluster.model.nodes.node import Node
 from cluster.rpc import methods
 from cluster.rpc.messages import Empty, RequestOrder, RequestPart, ResponsePart
@@ -105,7 +104,6 @@ class NodeRequests:
         """Send a request to a node; leaving the context ends it there.
 
         Raises:
-            FailedPrecondition: the node runs an older release.
             Unavailable: the node cannot be reached.
         """
         name = node.shown_name
@@ -114,15 +112,12 @@ class NodeRequests:
             raise Unavailable(f"node {name} was removed from the cluster")
         if known.status.state == "down":
             raise Unavailable(f"node {name} is down: {known.status.message}".rstrip(": "))
+        if known.description is None:
+            raise Unavailable(f"node {name} has not reported to the managers yet")
         if isinstance(request, ContainerRequest):
             is_bulk = request.action in _BULK
         else:
-            check_release(known)
             is_bulk = request.is_bulk
-        if not known.supports(CONTAINERS):
-            raise FailedPrecondition(
-                f"node {name} does not accept requests for its containers: upgrade stackd there"
-            )
         running = RunningRequest(self._new_id(), node.id, name, request)
         self._running[running.id] = running
         self._unfetched.add(running.id)

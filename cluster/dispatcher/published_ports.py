@@ -47,13 +47,11 @@ def _published_of(service: Service) -> Iterator[PublishedPort]:
         if wanted is None or port.publish_mode == "host":
             continue
         extensions = settings.get(numbers_of(wanted)) or PortExtensions(target=port.target_port)
-        of_ipv4 = tuple(address for address in extensions.host_ips if ":" not in address)
         yield PublishedPort(
             protocol=port.protocol or "tcp",
             published_port=port.published_port,
             target_port=port.target_port,
             service_id=service.id,
-            host_ips=() if ALL_ADDRESSES in of_ipv4 else of_ipv4 or extensions.host_ips,
             keeps_source=not extensions.hide_client,
             allow=extensions.allow,
             addresses=extensions.addresses or (EVERY_ADDRESS if extensions.allow else ()),

@@ -2,10 +2,10 @@
 
     VOLUME/_data                         has the record's ID in an extended attribute
     VOLUME/.stackyard-record-ID          the record while containers may use the data
-    VOLUME/_data/.stackyard-delivered    the record on its way, and wherever an older node wrote it
+    VOLUME/_data/.stackyard-delivered    the record on its way, or where an earlier release wrote it
 
 A record inside outranks one beside. Mirrors, archives and data that is set aside have it inside,
-where every release looks for it. The ID ties a record to its data, so that other data in the same
+so that it travels with them. The ID ties a record to its data, so that other data in the same
 place does not get it. `cluster.executor.fills.record_places` takes the record out again before a
 container starts.
 

@@ -39,22 +39,15 @@ GRACE_S: Final = 10.0
 _SHOWN_CHARACTERS: Final = 500
 """How much of a failure's message is kept: enough for a line of nft or of the kernel."""
 
-_IS_OLDER: Final = "stack-netd is of an older release than stackd: restart it"
-
 
 class _Applied(msgspec.Struct):
     """The response to a view: what of it could not be applied, by network."""
 
     problems: dict[str, str] = {}
-    has_ipv6: bool = False  # an older process silently ignores a network's IPv6
 
 
 class NetworkProcessFailure(ClusterError):
     """The network process could not carry out a request."""
-
-
-class _UnknownRequest(NetworkProcessFailure):
-    """The network process is older than a request."""
 
 
 class NetworkProcessClient:
@@ -117,15 +110,7 @@ class NetworkProcessClient:
             ClusterError: the view is not applied; retry.
         """
         body = await self._request("PUT", "/view", view)
-        applied = _decoded(body, _Applied, "response")
-        lacking = [] if applied.has_ipv6 else [one.id for one in view.networks if one.ipv6]
-        return applied.problems | dict.fromkeys(lacking, _IS_OLDER)
-
-    async def features(self) -> list[str]:
-        """Return what the process knows that release 0.6.0 did not; errors as of `diagnose`."""
-        with contextlib.suppress(_UnknownRequest):
-            return _decoded(await self._request("GET", "/features"), list[str], "features")
-        return []
+        return _decoded(body, _Applied, "response").problems
 
     async def put_guards(self, guards: ContainerGuards) -> None:
         """Replace the guards of a container's ports; return when they are in the kernel.
@@ -190,8 +175,6 @@ class NetworkProcessClient:
         except OSError as error:
             reason = f"cannot reach the network process: {error.strerror or error}"
             raise Unavailable(f"{self._socket}: {reason}") from error
-        if status == HTTPStatus.NOT_FOUND:
-            raise _UnknownRequest(_IS_OLDER)
         if status != HTTPStatus.OK:
             text = response_message(status, body)[:_SHOWN_CHARACTERS]
             raise NetworkProcessFailure(

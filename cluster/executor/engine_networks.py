@@ -50,13 +50,6 @@ class NetworkSource(Protocol):
     def is_ingress(self, network_id: NetworkId) -> bool:
         """Whether it is the network of published ports."""
 
-    async def has_ingress_links(self) -> bool:
-        """Whether routers can hold the ingress addresses of containers; an older release cannot.
-
-        Raises:
-            Unavailable: ``stack-netd`` does not respond.
-        """
-
     async def wait_task_networks(self, task: Task) -> None:
         """Wait until all networks of a task are ready.
 

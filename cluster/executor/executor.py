@@ -12,8 +12,6 @@ from contextlib import aclosing
 from pathlib import Path
 from typing import Final, NoReturn
 
-from msgspec.structs import replace
-
 from cluster.engine.client import RunningEngine
 from cluster.engine.engine import Engine
 from cluster.engine.network_process import NetworkProcessClient
@@ -39,25 +37,16 @@ from cluster.executor.sqlite.mounted_databases import MountedDatabases
 from cluster.executor.volumes.node_volumes import compared_since_s
 from cluster.executor.volumes.volume_hooks import VolumeHooks
 from cluster.model.ids import ClusterId, TaskId
-from cluster.model.messages.container_request import FEATURE as CONTAINERS
 from cluster.model.messages.logs import LogLine, LogOptions
 from cluster.model.messages.node_images import ImagesOrder, ImagesReport
-from cluster.model.networks.encryption import FEATURE as ENCRYPTION
-from cluster.model.networks.ipv6 import FEATURE as IPV6
 from cluster.model.networks.network_view import NodeView
-from cluster.model.networks.port_guard import FEATURE as PORTS
-from cluster.model.networks.reach import WATCHES_PATHS
-from cluster.model.nodes.node import ANNOUNCES_RESTART, NodeDescription
-from cluster.model.services.endpoint import LASTING_ADDRESSES
-from cluster.model.tasks.hooks import FEATURE as HOOKS
+from cluster.model.nodes.node import NodeDescription
 from cluster.model.tasks.hooks import owner_of, step_task
 from cluster.model.tasks.observed_container import RunningContainer
-from cluster.model.tasks.task import STOP_TIMEOUTS, Task
+from cluster.model.tasks.task import Task
 from cluster.runtime.extension_point import ExtensionPoint
 from cluster.runtime.log import log
 from cluster.runtime.task_group import run_beside
-from stack.engine_api.project_files import FEATURE as FILES
-from stack.engine_api.project_files import FEATURE_2 as FILES_2
 
 STEP_PAUSE_S: Final = 0.5
 """Before a followed log looks again whether the next step, or the container, has started."""
@@ -67,20 +56,6 @@ RETRY_PAUSE_S: Final = 1.0
 
 HANG_S: Final = 30.0
 """Even a busy engine answers a ping at once. One that does not for so long hangs."""
-
-_FEATURES: Final = (
-    HOOKS,
-    PORTS,
-    CONTAINERS,
-    IPV6,
-    ENCRYPTION,
-    ANNOUNCES_RESTART,
-    FILES,
-    FILES_2,
-    STOP_TIMEOUTS,
-    LASTING_ADDRESSES,
-    WATCHES_PATHS,
-)
 
 
 class DockerExecutor:
@@ -149,7 +124,7 @@ class DockerExecutor:
         running = await self._engine.running()
         info = await self._engine.info()
         self._files.rules = file_rules(info)
-        description = replace(node_description(info), features=_FEATURES)
+        description = node_description(info)
         self.engine_directory = str(info.get("DockerRootDir") or "")
         self.directories = engine_directories(info)
         if self._described is None or self._described[0].has_ended():  # a reload leaves these

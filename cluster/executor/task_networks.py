@@ -2,7 +2,7 @@
 
 `container` uses the result for its requests (`network_payload`). A container has one interface for
 each of its own networks. It has another in the ingress network only if no router can hold that
-address for it, or if an earlier release has created it.
+address for it, or if the container exists with that interface already.
 """
 
 from cluster.engine.engine import Engine
@@ -87,9 +87,9 @@ class TaskNetworks:
         return joined._replace(address6=named, api_version=version)
 
     async def _may_link(self, container_id: str) -> bool:
-        if container_id:
-            return INGRESS_OPTION in gateway_options(await self._engine.inspect(container_id))
-        return await self._source.has_ingress_links()
+        if not container_id:
+            return True
+        return INGRESS_OPTION in gateway_options(await self._engine.inspect(container_id))
 
     async def _create(self, joined: JoinedNetwork) -> str:
         if joined.is_ingress:

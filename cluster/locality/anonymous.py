@@ -13,7 +13,7 @@ from functools import lru_cache
 
 from msgspec.structs import replace
 
-from cluster.locality.left_volumes import LEFT_FORMAT, is_left_on, with_left
+from cluster.locality.left_volumes import is_left_on, with_left
 from cluster.locality.paths import has_run
 from cluster.locality.restored import doubt_about, unreported_nodes
 from cluster.locality.storage import mounted_by, storage_map
@@ -31,7 +31,6 @@ from cluster.model.volumes.volume import (
     NodeVolume,
     VolumeHome,
 )
-from cluster.store.formats import can_use_format
 from cluster.store.state import ClusterState
 from cluster.store.table import Table
 from cluster.store.transaction import Transaction
@@ -157,8 +156,7 @@ def _record(
     if is_left_on(cluster, name, node):
         return
     if _is_old_copy(tx.state, name, volume, node):
-        if can_use_format(tx.state, LEFT_FORMAT):
-            tx.update(with_left(cluster, name, node.id, node.shown_name, tx.now))
+        tx.update(with_left(cluster, name, node.id, node.shown_name, tx.now))
         return
     if home is not None and name in cluster.anonymous_volumes:
         return

@@ -13,7 +13,7 @@ from typing import Final
 
 from msgspec.structs import replace
 
-from cluster.locality.homes import has_homes, homes_of
+from cluster.locality.homes import homes_of
 from cluster.locality.host_names import remember_host_name
 from cluster.locality.paths import (
     has_run,
@@ -29,17 +29,14 @@ from cluster.locality.restored import doubt_about
 from cluster.locality.storage import Storage, mounted_by
 from cluster.locality.task_places import TaskPlaces
 from cluster.model.cluster import Cluster
-from cluster.model.nodes.node import Node
 from cluster.model.services.service import Service, ServiceSpec
 from cluster.model.tasks.task import Task, TaskStatus
 from cluster.model.tasks.task_state import TaskState
 from cluster.model.units import Timestamp
 from cluster.model.volumes.volume import PathHome, VolumeHome
-from cluster.store.formats import can_use_format
 from cluster.store.state import ClusterState
 from cluster.store.transaction import Transaction
 
-PATHS_FORMAT: Final = 3
 MOST_PATH_HOMES: Final = 5000
 """Beyond these, the oldest records of services that no longer exist are forgotten."""
 
@@ -71,7 +68,7 @@ def with_remaining(state: ClusterState, service: Service, tasks: Iterable[Task])
 def remember_paths(tx: Transaction, service: Service, then: ServiceSpec | None = None) -> None:
     """Record where a service has its paths, before it is removed or gets the spec `then`.
 
-    The records may be missing if an earlier release placed the tasks, or if a manager was away.
+    The records are missing if the tasks were placed before the cluster stored such records.
     Then only the tasks show where the data is. Paths that `then` declares to be the same on all
     nodes are left out.
     """
@@ -102,20 +99,18 @@ def observe(tx: Transaction, task: Task, status: TaskStatus) -> None:
     if not paths and not volumes:
         return
     if has_run(observed):
-        tx.update(_with_confirmed(cluster, state.node(task.node_id), volumes, paths))
+        tx.update(_with_confirmed(cluster, paths))
     else:
         tx.update(_with_taken_back(state, cluster, task, volumes))
 
 
-def _with_confirmed(
-    cluster: Cluster, node: Node | None, volumes: Set[str], paths: Sequence[PathHome]
-) -> Cluster:
-    """Return the cluster in which a task has used these claimed volumes and paths on a node."""
-    homes = dict(cluster.volume_homes)
-    if node is not None and node.volumes is None:  # no report of volumes is going to confirm them
-        homes |= {name: replace(homes[name], may_create=False) for name in volumes}
+def _with_confirmed(cluster: Cluster, paths: Sequence[PathHome]) -> Cluster:
+    """Return the cluster in which a task has used these claimed paths.
+
+    A claimed volume is confirmed by its node's next report instead.
+    """
     kept = (replace(home, is_used=True) if home in paths else home for home in cluster.path_homes)
-    return replace(cluster, volume_homes=homes, path_homes=tuple(kept))
+    return replace(cluster, path_homes=tuple(kept))
 
 
 def _with_taken_back(
@@ -151,7 +146,7 @@ def _with_homes(
 ) -> Cluster | None:
     """Return the cluster with the missing homes and with `volumes`; None if there are none."""
     last = {storage: task for task, storage in needs}
-    for storage, task in last.items() if needs and has_homes(state) else ():
+    for storage, task in last.items():
         node = state.node(task.node_id)
         if node and storage.kind == "volume" and _may_claim_volume(state, storage, task):
             may_create = node.id not in places.volumes.reported_on(storage.name)
@@ -190,7 +185,7 @@ def _with_paths(state: ClusterState, needs: _Needs) -> Cluster | None:
                 is_used=last is not None and has_run(last),
             )
     cluster = state.cluster
-    if cluster is None or not new or not can_use_format(state, PATHS_FORMAT):
+    if cluster is None or not new:
         return cluster
     homes = (*cluster.path_homes, *new.values())
     if (surplus := len(homes) - MOST_PATH_HOMES) > 0:

@@ -7,9 +7,6 @@ the volume, and not when the service is scaled or removed.
 
 A hold keeps tasks from using a volume during a transfer. While the hold is open, it names no node
 yet and running tasks go on. An old copy is the data that stays behind on a former home.
-
-A manager of a release without homes would drop them when it leads. So no home is recorded while the
-cluster has such a manager.
 """
 
 from collections.abc import Iterator, Mapping, Sequence, Set
@@ -24,7 +21,7 @@ from cluster.locality.restored import settle_homes
 from cluster.model.ids import NodeId
 from cluster.model.nodes.node import Node
 from cluster.model.units import Timestamp
-from cluster.model.volumes.volume import FEATURE, NodeVolume, VolumeHold, VolumeHome
+from cluster.model.volumes.volume import NodeVolume, VolumeHold, VolumeHome
 from cluster.model.volumes.volume_recovery import LeftVolume
 from cluster.store.state import ClusterState, wanted_key
 from cluster.store.transaction import Transaction
@@ -80,14 +77,12 @@ def report_volumes(
                 homes[name] = replace(home, former_nodes=former_nodes)
             else:
                 del homes[name]  # the data itself was removed before
-    if has_homes(tx.state):  # a removal is reported once, and counts in any case
-        _add_homes_from_tasks(tx, homes, node, reported)
+    _add_homes_from_tasks(tx, homes, node, reported)
     for volume in volumes:
         if volume.name in homes and homes[volume.name].node_id == node.id:
             homes[volume.name] = replace(homes[volume.name], content=volume.content)
     _write(tx, homes)
-    if has_homes(tx.state):
-        record_anonymous(tx, node)
+    record_anonymous(tx, node)
     hand_down(tx, before)
     settle_homes(tx)
 
@@ -97,7 +92,7 @@ def _add_homes_from_tasks(
 ) -> None:
     """Add to `homes` the volumes without a home to which tasks on a node are bound.
 
-    The tasks were placed by an earlier release, or when their service had several replicas.
+    The tasks were placed when their service had several replicas, or before homes were stored.
     Services that use one name on several nodes, each with data of its own, get no home.
     """
     places = VolumePlaces(tx.state, tx.now)
@@ -111,9 +106,8 @@ def use_volume(tx: Transaction, name: str, node: Node) -> None:
     """Let tasks use a volume on another node, as it is there; it may begin empty.
 
     Raises:
-        FailedPrecondition: not all managers support it, or the volume is in use.
+        FailedPrecondition: the volume is in use.
     """
-    check_homes(tx.state)
     check_free(tx.state, name)
     places = VolumePlaces(tx.state, tx.now)
     others = (one for one in tx.state.nodes if one.status.state == "ready" and one.id != node.id)
@@ -152,7 +146,6 @@ def load_target(state: ClusterState, name: str, node: Node | None) -> Node:
         InvalidArgument: the volume has no home, and no node is given.
         FailedPrecondition: the volume is in use on another node.
     """
-    check_homes(state)
     home_id = VolumePlaces(state, Timestamp(0)).home_of(name)
     there = state.node(home_id) if home_id is not None else None
     if node is None:
@@ -204,9 +197,8 @@ def hold_volume(tx: Transaction, name: str, node: Node, hold: VolumeHold) -> Non
     """Keep tasks on a node from using a volume until `release_volume`; its home stays.
 
     Raises:
-        FailedPrecondition: not all managers support it, or the volume is being transferred.
+        FailedPrecondition: the volume is being transferred.
     """
-    check_homes(tx.state)
     check_free(tx.state, name)
     home = homes_of(tx.state).get(name)
     hold = replace(hold, node_id=node.id, is_new=home is None)
@@ -265,25 +257,6 @@ def _end_holds(tx: Transaction, names: Set[str]) -> None:
     _write(tx, homes)
 
 
-def has_homes(state: ClusterState) -> bool:
-    """Whether every manager keeps homes."""
-    return not _managers_without_homes(state)
-
-
-def check_homes(state: ClusterState) -> None:
-    """Refuse a change of homes while a manager would drop them.
-
-    Raises:
-        FailedPrecondition: a manager does not report its volumes.
-    """
-    if old := _managers_without_homes(state):
-        names = ", ".join(sorted(node.shown_name for node in old))
-        raise FailedPrecondition(
-            f"managers do not report their volumes yet: {names}: upgrade stackd there, or retry in"
-            " a few seconds"
-        )
-
-
 def check_free(state: ClusterState, name: str) -> None:
     """Refuse to touch a volume while its data is transferred.
 
@@ -295,11 +268,6 @@ def check_free(state: ClusterState, name: str) -> None:
         raise FailedPrecondition(f"volume {name} {home.hold.reason}: wait until that has ended")
     if name in unfinished_volumes(state):
         raise FailedPrecondition(f"volume {name} {BEING_RESTORED}: wait until that has ended")
-
-
-def _managers_without_homes(state: ClusterState) -> list[Node]:
-    managers = state.nodes.find("manager", "")
-    return [node for node in managers if node.volumes is None and not node.supports(FEATURE)]
 
 
 def _forget_or_reset(state: ClusterState, homes: dict[str, VolumeHome], name: str) -> None:

@@ -34,7 +34,7 @@ from cluster.model.tasks.task_state import TaskState
 from cluster.model.tasks.task_work import has_worked
 from cluster.model.tasks.volume_mounts import mounts_of, volumes_of
 from cluster.model.units import Timestamp
-from cluster.model.volumes.volume import FEATURE, VolumeHold, VolumeHome
+from cluster.model.volumes.volume import VolumeHold, VolumeHome
 from cluster.runtime.lazy_property import lazy_property
 from cluster.store.state import ClusterState, carried_key
 from cluster.store.table import Table
@@ -310,8 +310,8 @@ class VolumePlaces:
 
     @lazy_property
     def _unreported(self) -> list[Node]:
-        """The nodes that have yet to report their volumes, without those too old to report any."""
-        return [one for one in self._state.nodes if one.volumes is None and one.supports(FEATURE)]
+        """The nodes that have yet to report their volumes."""
+        return [one for one in self._state.nodes if one.volumes is None and one.description]
 
     @lazy_property
     def _services_by_volume(self) -> Mapping[str, list[ServiceId]]:

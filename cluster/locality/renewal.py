@@ -22,7 +22,7 @@ from typing import Final, NamedTuple
 from msgspec.structs import replace
 
 from cluster.locality.exchanges import exchanges_in
-from cluster.locality.left_volumes import LEFT_FORMAT, is_left_on, with_left
+from cluster.locality.left_volumes import is_left_on, with_left
 from cluster.locality.paths import homes_of_path
 from cluster.locality.place import AllowedNodes, condition_of
 from cluster.locality.places import suits
@@ -38,7 +38,6 @@ from cluster.model.tasks.task_state import TaskState
 from cluster.model.units import SECOND_NS, Timestamp, after
 from cluster.model.volumes.mount_policy import policy_of
 from cluster.model.volumes.volume import UNWRITTEN, VolumeHome
-from cluster.store.formats import can_use_format
 from cluster.store.state import ClusterState
 from stack.engine_api.backup_policy import BackupPolicy
 from stack.engine_api.well_known import DRAIN_MOVES_LABEL
@@ -48,9 +47,6 @@ REBOOT_NS: Final = 90 * SECOND_NS
 
 STAYS_WITH_STACK: Final = "anonymous volumes stay with stack"
 """The capability of a node that follows `stays_with_stack` when it leads."""
-
-REPORT_NS: Final = 3 * SECOND_NS
-"""For so long after the end of a task, an older node may still report a last write."""
 
 
 class Renewal(NamedTuple):
@@ -148,7 +144,7 @@ def renewal_of(
         for name, home in movable.items()
         if _is_away(state.node(home.node_id)) or (can_join_anchors and home.node_id not in anchors)
     }
-    if not leaving or not (targets or anchors) or not can_use_format(state, LEFT_FORMAT):
+    if not leaving or not (targets or anchors):
         return Renewal()
     names = tuple(leaving)
     if not targets:
@@ -221,7 +217,7 @@ def _settled_home(state: ClusterState, name: str) -> VolumeHome | None:
 
 
 def _content(state: ClusterState, name: str, home: VolumeHome) -> str:
-    """Return a volume's last reported content. Older leaders store it only with the node."""
+    """Return a volume's last reported content. A new home has none until the next report."""
     node = state.node(home.node_id)
     reported = node.volumes or () if node is not None and not node.is_unreported else ()
     return next((one.content for one in reported if one.name == name), home.content)
@@ -315,10 +311,6 @@ def _reason_to_wait(state: ClusterState, name: str, home: VolumeHome, now: Times
         place = AllowedNodes(refusal=f"{where} has stopped {live[0].name}", is_brief=True)
         lasting = (task for task in live if task.one_off is None and not task.is_of_job)
         return Renewal(place=place, users=tuple(task for task in lasting if task.is_wanted))
-    until = max((after(task.meta.updated_at, REPORT_NS) for task in users), default=now)
-    if until > now:
-        refusal = f"{where} has reported the last writes"
-        return Renewal(place=AllowedNodes(refusal=refusal, is_brief=True, until=until))
     return Renewal()
 
 

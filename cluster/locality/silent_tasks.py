@@ -8,7 +8,6 @@ resort (`cluster.dispatcher.network_endpoints`), and may stay when the node is b
 
 from cluster.locality.policies import policies_of
 from cluster.locality.storage import mounted_by
-from cluster.model.networks.reach import WATCHES_PATHS
 from cluster.model.nodes.node import Node
 from cluster.model.tasks.task import Task
 from cluster.model.tasks.task_state import TaskState
@@ -16,15 +15,10 @@ from cluster.model.volumes.volume_recovery import UNFENCED
 from cluster.store.state import ClusterState, carried_key, place_key
 
 
-def knows_silent_tasks(state: ClusterState) -> bool:
-    """Whether all nodes are of a release that tells such tasks from those that merely end."""
-    return not state.nodes.count("lacks", WATCHES_PATHS)
-
-
 def is_silent(state: ClusterState, task: Task) -> bool:
     """Whether a task was running when its node went down, and no other has taken its data over."""
     node = state.node(task.node_id)
-    if node is None or node.status.state != "down" or not knows_silent_tasks(state):
+    if node is None or node.status.state != "down":
         return False
     if task.status.state is not TaskState.RUNNING or task.desired_state >= TaskState.REMOVE:
         return False
@@ -61,7 +55,7 @@ def is_untried(state: ClusterState, task: Task) -> bool:
 
 def would_lose_writes(state: ClusterState, task: Task, node: Node) -> bool:
     """Whether a failover would discard what a silent task writes, also through a neighbour."""
-    if node.status.has_lease or node.supports(UNFENCED):
+    if node.status.has_lease or node.offers(UNFENCED):
         return False
     networks = _own_networks(state, task)
     for other in state.tasks.each("load", carried_key(node.id)):

@@ -43,10 +43,7 @@ HTTP: Final = "http="
 PORT: Final = "port="
 VOLUME: Final = "volume="
 CAPABILITY: Final = "capability="
-"""These begin the narrow permissions, which are one part of "ports", "volumes" or "capabilities".
-
-Managers of earlier releases keep such a word, and allow nothing for it.
-"""
+"""These begin the narrow permissions, each a part of "ports", "volumes" or "capabilities"."""
 
 CLUSTER_PORTS: Final = frozenset({*range(2375, 2379), 4788, 4789, 7946})
 """The ports of the engines and the cluster, which have no narrow permission."""
@@ -66,9 +63,7 @@ READ_ONLY: Final = "read-only"
 
 _DISABLED: Final = "disabled:"
 _READER: Final = "reader:"
-"""The prefix of a read-only token's digest. For managers of releases without read-only tokens no
-secret matches such a digest, so they refuse the token instead of letting it deploy.
-"""
+"""The prefix with which the digest of a read-only token is stored."""
 
 
 def is_narrow(word: str) -> bool:

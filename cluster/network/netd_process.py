@@ -36,7 +36,7 @@ from cluster.model.messages.diagnosis import (
 )
 from cluster.model.messages.network_counters import NameCounts
 from cluster.model.networks.encryption import NodeKey
-from cluster.model.networks.network_view import INGRESS_LINKS, SHORT_ID, NodeView
+from cluster.model.networks.network_view import SHORT_ID, NodeView
 from cluster.model.networks.port_guard import ContainerGuards
 from cluster.model.networks.reach import Reach
 from cluster.network.balancing.half_open_connections import POLL_INTERVAL_S
@@ -171,13 +171,14 @@ class NetworkProcess:
         match request.method, request.path:
             case "GET", "/_ping":
                 return Response(HTTPStatus.OK, b'"OK"')
-            case "GET", "/features":
-                return _json([INGRESS_LINKS])
+            case "GET", "/features":  # The stackd of 0.7.0 asks for this.
+                return _json(["ingress-links"])
             case "PUT", "/view":
                 view = _decoded(request, NodeView, "view")
                 problems = await self._call(network.set_view, view)
                 await self._update_names(network, dns)
                 problems = {**self._name_problems, **problems}
+                # The stackd of 0.7.0 reads `has_ipv6`.
                 return _json({"revision": view.revision, "problems": problems, "has_ipv6": True})
             case "PUT", "/guards":
                 guards = _decoded(request, ContainerGuards, "guards")

@@ -116,16 +116,9 @@ class NodeNetwork:
 
         Entries that are stored already take precedence, as the engine's calls may be newer.
         """
-        endpoints = {**engine_state.endpoints, **self.state.endpoints}
-        for endpoint_id, listed in engine_state.endpoints.items():
-            endpoints[endpoint_id] = replace(  # an older release drops these members
-                endpoints[endpoint_id],
-                ingress_address=listed.ingress_address,
-                ingress_address6=listed.ingress_address6,
-            )
         self._save(
             engine_networks={**engine_state.engine_networks, **self.state.engine_networks},
-            endpoints=endpoints,
+            endpoints={**engine_state.endpoints, **self.state.endpoints},
             is_partial=False,
         )
         self.plane.reconcile()

@@ -60,7 +60,7 @@ def load(directory: Path) -> StoredState:
     """
     path = directory / FILE
     try:
-        state = msgspec.json.decode(path.read_bytes(), type=StoredState)
+        return msgspec.json.decode(path.read_bytes(), type=StoredState)
     except FileNotFoundError:
         return StoredState(is_partial=True)
     except (msgspec.DecodeError, UnicodeDecodeError) as error:
@@ -71,7 +71,6 @@ def load(directory: Path) -> StoredState:
             f"{path}: {error}; move it away to start without it: running containers stay connected,"
             " and their networks are read again from the engine and the node's agent"
         ) from error
-    return msgspec.structs.replace(state, is_partial=True) if _lacks_links(state) else state
 
 
 def save(directory: Path, state: StoredState) -> None:
@@ -82,12 +81,3 @@ def save(directory: Path, state: StoredState) -> None:
     """
     make_directory(directory)
     write_atomically(directory / FILE, [msgspec.json.encode(state)])
-
-
-def _lacks_links(state: StoredState) -> bool:
-    """Whether an older release has dropped the ingress addresses of endpoints."""
-    ordinary = {network.id for network in state.view.networks} if state.view else set()
-    return any(
-        endpoint.is_gateway and endpoint.network_id in ordinary and not endpoint.ingress_address
-        for endpoint in state.endpoints.values()
-    )

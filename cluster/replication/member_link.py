@@ -18,7 +18,7 @@ from typing import Final
 
 import msgspec
 
-from cluster.errors import ClusterError, Contested, Superseded, Unavailable, Unimplemented
+from cluster.errors import ClusterError, Contested, Superseded, Unavailable
 from cluster.raft.messages import (
     AppendEntries,
     AppendReply,
@@ -159,8 +159,6 @@ class MemberLink:
         self._entries_wake = asyncio.Event()
         self._sending: asyncio.Task[None] | None = None
         self._sending_term = 0
-        self._is_sending_whole = False  # a large batch is in transit to an older release
-        self._accepts_chunks = True
         self._numbers = itertools.count(1)
         self._failures = 0
         self._is_busy = False  # see `BUSY_CALL_TIMEOUT_S`
@@ -282,8 +280,6 @@ class MemberLink:
             self._failures = 0
             self._is_busy = False
             log.info("raft member reached", member=self._raft_id)
-        if self._is_sending_whole:
-            self._member.tracker.record_progress()
         self._step_all(response.messages)
         return True
 
@@ -313,7 +309,6 @@ class MemberLink:
         if not self._failures:
             log.warning("raft member unreachable", member=self._raft_id, error=error)
         self._failures += 1
-        self._accepts_chunks = True  # it may return as a newer release
 
     def _step_all(self, messages: tuple[Message, ...]) -> None:
         for message in messages:
@@ -351,13 +346,7 @@ class MemberLink:
         channel: NodeChannel | None = None
         try:
             channel = await self._bulk_connection.get()
-            if self._accepts_chunks:
-                await self._send_in_chunks(channel, batch)
-            else:
-                await self._send_whole(channel, batch, size_bytes)
-        except Unimplemented:
-            self._accepts_chunks = False
-            self._drop_entries()  # Raft resends them, then in one call
+            await self._send_in_chunks(channel, batch)
         except ClusterError as error:
             if channel is not None:
                 await self._bulk_connection.drop(channel)
@@ -392,20 +381,6 @@ class MemberLink:
             self._member.tracker.record_progress()
             offset = response.received
             self._step_all(response.messages)
-
-    async def _send_whole(
-        self, channel: NodeChannel, batch: tuple[Message, ...], size_bytes: int
-    ) -> None:
-        """Deliver a large batch to an older release, which does not support chunks."""
-        self._is_sending_whole = True
-        try:
-            request = RaftBatch(messages=batch, sender_addr=self._own_addr)
-            response = await channel.call(
-                methods.RAFT_MESSAGES, request, timeout_s=call_timeout_s(size_bytes)
-            )
-        finally:
-            self._is_sending_whole = False
-        self._step_all(response.messages)
 
     def _drop_entries(self) -> None:
         """Drop all queued entries, so that Raft resends from the last acknowledged one."""

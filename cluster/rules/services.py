@@ -365,7 +365,7 @@ def _of_allowed(place: str, settings: PortExtensions, port: PortConfig) -> Itera
     import ipaddress  # `stack` starts faster without it
 
     if settings.host_ips != LOOPBACK_ONLY:
-        text = 'must be ["127.0.0.1"] beside allow, for older releases; addresses go into allow_at'
+        text = 'must be ["127.0.0.1"] beside allow; addresses go into allow_at'
         yield Problem(f"{place}.host_ips", text)
     if port.publish_mode == "host" and not port.published_port:
         yield Problem(f"{place}.allow", "needs a published port in mode host: name one")

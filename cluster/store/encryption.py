@@ -9,7 +9,6 @@ from msgspec.structs import replace
 
 from cluster.errors import FailedPrecondition
 from cluster.model.networks import encryption
-from cluster.model.networks.ipv6 import has_ipv6
 from cluster.model.networks.network import ENCRYPTION_OPTION, Network
 from cluster.model.networks.network_view import DEFAULT_DATA_PORT
 from cluster.model.nodes.node import NETWORK_PLUGIN, Node, NodeDescription
@@ -44,24 +43,6 @@ def encryption_warnings(networks: Iterable[Network], state: ClusterState) -> Ite
                 f" {reason}: {remedy}"
             )
             more = ""
-
-
-def refuse_old_manager(state: ClusterState, name: str) -> None:
-    """Refuse a manager of a release without encryption and IPv6, if the cluster relies on one.
-
-    Raises:
-        FailedPrecondition: the cluster encrypts all networks, or has a network with IPv6.
-    """
-    if state.cluster is not None and encryption.encrypts_all(state.cluster.spec.labels):
-        raise FailedPrecondition(
-            f"{name} has a release without encryption, and would create plain networks as the"
-            " leader of this cluster, which encrypts all: upgrade stackd there first"
-        )
-    if names := [network.spec.name for network in state.networks if has_ipv6(network)]:
-        raise FailedPrecondition(
-            f"{name} has a release without IPv6, and as the leader would turn it off in network"
-            f" {min(names)}: upgrade stackd there first"
-        )
 
 
 def tunnel_ports(state: ClusterState) -> dict[int, str]:
@@ -133,7 +114,7 @@ def why_excluded(node: Node) -> tuple[str, str] | None:
     if node.encrypts or description is None or NETWORK_PLUGIN not in description.engine.plugins:
         return None
     if description.wireguard is None:
-        return "has a release without encryption", "upgrade stackd and stack-netd there"
+        return "has reported no key for WireGuard", "restart stack-netd and stackd there"
     return encryption.NO_WIREGUARD, encryption.GET_WIREGUARD
 
 

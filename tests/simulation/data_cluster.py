@@ -36,6 +36,7 @@ from cluster.control.controller import Controller
 from cluster.daemon.feature_list import FEATURES
 from cluster.daemon.membership import cluster_init
 from cluster.daemon.membership.addresses import NodeAddresses
+from cluster.daemon.roles.former_features import FORMER_FEATURES
 from cluster.daemon.roles.leader_duties import all_reconcilers
 from cluster.dispatcher import restarts
 from cluster.dispatcher.leader_term import LeaderTerm
@@ -46,7 +47,6 @@ from cluster.executor.fills import volume_files
 from cluster.features.backups.leader import recovery, runs
 from cluster.features.backups.leader.control import BackupControl
 from cluster.features.backups.leader.preview_data import PreviewData
-from cluster.features.backups.restore_steps import FETCH_FEATURE, RESTING_FEATURE
 from cluster.features.backups.routes.node_loss import MeasuredUse
 from cluster.features.backups.rules.groups import with_backups
 from cluster.features.previews import leader as preview_leader
@@ -55,20 +55,16 @@ from cluster.features.volumes import steps
 from cluster.features.volumes.leader import transfers
 from cluster.features.volumes.leader.control import VolumeControl
 from cluster.features.volumes.node import directories
-from cluster.locality.renewal import STAYS_WITH_STACK
 from cluster.model.ids import NodeId, TaskId
-from cluster.model.messages import container_request, node_paths
-from cluster.model.nodes.node import ANNOUNCES_RESTART, ManagerStatus, Node
-from cluster.model.tasks import hooks
+from cluster.model.messages import node_paths
+from cluster.model.nodes.node import ManagerStatus, Node
 from cluster.model.tasks.task import ONE_OFF, Task
 from cluster.model.tasks.task_state import TaskState
 from cluster.model.units import Timestamp
-from cluster.model.volumes import offsite, volume, volume_recovery
-from cluster.model.volumes.volume_exchange import EXCHANGES
+from cluster.model.volumes import volume_recovery
 from cluster.rpc.messages import SessionRequest, TaskStatusUpdate
 from cluster.runtime.extension_point import ExtensionPoint
 from cluster.runtime.log import LEVELS, log
-from cluster.store.formats import FORMAT_FEATURES
 from cluster.store.state import ClusterState
 from stack.cli.main import run
 from stack.cli.projects import project_paths
@@ -79,7 +75,6 @@ from stack.deploy.waiting.converge import converge
 from stack.engine import own_node
 from stack.engine.client import EngineClient
 from stack.engine.endpoint import Endpoint
-from stack.engine_api import previews, project_files
 from stack.features.run import commands as run_command
 from tests.compat.memory_node import MemoryNode, counting_ids
 from tests.simulation.data_containers import Container, essence_of
@@ -99,26 +94,7 @@ POLL_S = 2.0
 """Commands and the leader's loops look so seldom, which makes a seed cheap."""
 
 _ROUTES = RouteTable((*CORE_ROUTES, *(route for one in FEATURES for route in one.routes)))
-_CAPABILITIES = (
-    STAYS_WITH_STACK,
-    *FORMAT_FEATURES,
-    *(one.FEATURE for one in (container_request, hooks, offsite, volume, volume_recovery)),
-    volume.BACKUPS_FEATURE,
-    volume.STACK_BACKUPS_FEATURE,
-    volume.EXTRAS_FEATURE,
-    RESTING_FEATURE,
-    FETCH_FEATURE,
-    volume_recovery.SPARES_LEASES,
-    EXCHANGES,
-    ANNOUNCES_RESTART,
-    ONE_OFF,
-    node_paths.FEATURE,
-    previews.FEATURE,
-    project_files.FEATURE,
-    project_files.FEATURE_2,
-    steps.COMPARES,
-    steps.TAKES_OVER,
-)
+_CAPABILITIES = (*FORMER_FEATURES, ONE_OFF, node_paths.FEATURE, steps.TAKES_OVER)
 
 
 class DataCluster:

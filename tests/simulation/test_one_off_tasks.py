@@ -22,7 +22,7 @@ from tests.simulation.storage_hosts import DATA, Hosts
 from tests.support.storage_cases import host, mounting, volume
 
 
-def current(name: str) -> Node:
+def allowing_runs(name: str) -> Node:
     node = host(name)
     assert node.description is not None
     features = (*node.description.features, ONE_OFF)
@@ -32,8 +32,8 @@ def current(name: str) -> Node:
 class Runs(Hosts):
     """A cluster with at most one run at a time."""
 
-    def __init__(self, older: str = "") -> None:
-        super().__init__(*(host(one) if one in older else current(one) for one in "abc"))
+    def __init__(self, forbidding: str = "") -> None:
+        super().__init__(*(host(one) if one in forbidding else allowing_runs(one) for one in "abc"))
 
     def run(self, service: Service, *, is_detached: bool = False) -> Task:
         template = service.spec.task_template
@@ -77,7 +77,7 @@ def test_a_service_starts_beside_the_run_that_made_its_data(data: Mount) -> None
 
 
 def test_a_run_of_replicas_with_a_volume_on_each_node_records_no_home() -> None:
-    model, web = Runs(older="a"), mounting("web", volume("data"), replicas=2)
+    model, web = Runs(forbidding="a"), mounting("web", volume("data"), replicas=2)
     model.deploy(web)
     assert (model.where("web"), model.run(web).node_id) == ("ab", "b")
     assert not homes_of(model.state)
@@ -89,10 +89,10 @@ def test_templates_name_the_volume_of_the_service() -> None:
     assert [one.name for one, _ in mounted_by(model.run(db))] == ["db-db-1"]
 
 
-def test_a_run_does_not_leave_data_on_an_older_node() -> None:
-    model, db = Runs(older="a"), mounting("db", volume("data"))
+def test_a_run_does_not_leave_data_on_a_node_that_forbids_it() -> None:
+    model, db = Runs(forbidding="a"), mounting("db", volume("data"))
     model.deploy(db)
-    assert "too old or forbids exec" in model.run(db).status.error
+    assert "forbids exec" in model.run(db).status.error
 
 
 def test_neither_a_lost_node_nor_a_new_leader_nor_a_failure_repeats_a_run() -> None:

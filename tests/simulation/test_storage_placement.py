@@ -8,7 +8,6 @@ from __future__ import annotations
 import pytest
 from msgspec.structs import replace
 
-from cluster.features.volumes.convert import volumes_json
 from cluster.features.volumes.paths import use_path
 from cluster.locality.homes import homes_of, report_volumes, set_home, use_volume
 from cluster.locality.paths import path_homes
@@ -18,7 +17,7 @@ from cluster.model.nodes.node import ManagerStatus, Node
 from cluster.model.services.container import Mount
 from cluster.model.services.service import Service
 from cluster.model.volumes.volume import NodeVolume, VolumeHome
-from cluster.store.formats import format_of
+from cluster.store.migrations import migrate
 from stack.engine_api.extensions import PreStartStep
 from stack.engine_api.host_paths import same_paths_labels
 from stack.engine_api.well_known import SCRATCH
@@ -172,15 +171,13 @@ def test_the_remaining_replica_stays_on_a_node_whose_report_is_outdated() -> Non
     assert model.where("db") == "a"
 
 
-@pytest.mark.parametrize(
-    "away", [host("m", state="down"), make_node("m", availability="drain", features=())]
-)
-def test_a_path_keeps_its_task_while_a_manager_is_down_or_old(away: Node) -> None:
-    model = Hosts(host("a"), host("b"), manager(away))
+def test_a_path_is_recorded_while_a_manager_is_down() -> None:
+    model = Hosts(host("a"), host("b"), manager(host("m", state="down")))
+    model.do(migrate)
     model.deploy(mounting("db", bind("/srv/data")))
     model.lose("a")
     assert "path /srv/data is on a, which is down" in model.why("db")
-    assert format_of(model.state) == 1
+    assert [home.node_id for home in model.state.cluster.path_homes] == ["a"]
 
 
 def test_a_user_can_give_up_the_node_of_a_path() -> None:
@@ -435,7 +432,7 @@ def test_global_services_and_several_replicas_use_every_node(data: Mount) -> Non
     model.deploy(mounting("agent", data, is_global=True), mounting("web", data, replicas=3))
     assert model.where("agent") == model.where("web") == "abc"
     assert not homes_of(model.state)
-    assert format_of(model.state) == 1
+    assert not model.state.cluster.path_homes
 
 
 @pytest.mark.parametrize("kind", ["path", "declared", "external", "options", "socket"])
@@ -458,7 +455,7 @@ def test_storage_that_is_on_no_node_keeps_and_joins_no_tasks(kind: str) -> None:
     model.lose(model.where("app"))
     model.checks.append(lambda _: assert_runs(model, "app"))
     model.deploy(mounting("app", media, labels=labels, update=START_FIRST, image="web:2"))
-    assert format_of(model.state) == 1
+    assert not model.state.cluster.path_homes
 
 
 def test_a_service_of_an_earlier_release_is_kept_by_its_path_once_it_is_changed() -> None:
@@ -466,7 +463,7 @@ def test_a_service_of_an_earlier_release_is_kept_by_its_path_once_it_is_changed(
     model.upgrade_with(mounting("app", path), "a")
     model.upgrade_with(mounting("cron", path, on="a"), "a")
     model.lose("a")
-    assert (model.where("app"), format_of(model.state)) == ("b", 1)
+    assert (model.where("app"), model.state.cluster.path_homes) == ("b", ())
     model.deploy(mounting("app", path, image="web:2"))
     model.lose("b")
     assert "path /srv/data is on b, which is down" in model.why("app")
@@ -527,14 +524,3 @@ def test_services_on_nodes_of_their_own_each_have_their_own_path(*, is_upgraded:
     assert model.where("etcd1", "etcd2") == "ad"
     model.deploy(mounting("renamed", path, on="c"), remove="etcd1")
     assert "path /srv/etcd is on a" in model.why("renamed")
-
-
-def test_a_failed_start_keeps_the_home_on_a_node_that_reports_no_volumes() -> None:
-    model, data = Hosts(*map(make_node, "ab")), volume("data")
-    model.deploy(mounting("db", data))
-    [listed] = volumes_json(model.state, model.now, {})
-    assert (listed["IsMissing"], listed.get("NodeState")) == (False, "ready")
-    model.deploy(mounting("busy", on="a", replicas=3), remove="db")
-    model.deploy(mounting("db", data, image="missing"))
-    model.deploy(mounting("db", data))
-    assert model.where("db") == "a"

@@ -27,7 +27,6 @@ from cluster.executor.payloads.create_payload import CLUSTER_LABEL
 from cluster.features.volumes.node.steps import VolumeSteps
 from cluster.model.audit import AuditedChange, Author
 from cluster.model.ids import NodeId, SecretId, TaskId
-from cluster.model.messages.container_request import FEATURE
 from cluster.model.nodes.node import NodeStatus
 from cluster.model.services.container import SecretReference
 from cluster.model.tasks.task import ContainerStatus, TaskStatus
@@ -227,7 +226,6 @@ async def remote_engine(
     directory: Path,
     *,
     forbidden: frozenset[str] = frozenset(),
-    features: tuple[str, ...] = (FEATURE,),
     tcp: tuple[TcpEndpoint, ...] = (),
 ) -> AsyncIterator[RemoteEngine]:
     """Serve the API of a manager whose task shop_web.2 runs on the worker."""
@@ -243,7 +241,7 @@ async def remote_engine(
             state=TaskState.RUNNING, container=ContainerStatus(container_id=CONTAINER_ID)
         ),
     )
-    node.memory.put(make_node(WORKER_ID, hostname="h2", features=features), service, task)
+    node.memory.put(make_node(WORKER_ID, hostname="h2"), service, task)
     labels = {TASK_ID_LABEL: TASK_ID, CLUSTER_LABEL: CLUSTER_ID}
     far = SmallEngine({CONTAINER_ID: labels, PLAIN_ID: {}})
     here = SmallEngine({"own": {}})

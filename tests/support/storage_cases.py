@@ -9,7 +9,7 @@ from msgspec.structs import replace
 from cluster.model.nodes.node import Node
 from cluster.model.services.container import Driver, Mount, VolumeOptions
 from cluster.model.services.service import Service
-from cluster.model.volumes.volume import FEATURE, NodeVolume
+from cluster.model.volumes.volume import NodeVolume
 from stack.engine_api.well_known import SHARED, VOLUME_LABEL
 from tools.support.builders import make_node, make_service
 
@@ -51,7 +51,7 @@ def host(name: str, *volumes: str, network: tuple[str, ...] = (), **settings: An
     """Make a node that has reported its volumes, and its `network` file systems."""
     node = make_node(name, **settings)
     assert node.description is not None
-    features = (*node.description.features, FEATURE)
+    features = (*node.description.features, "volumes")
     return replace(
         node,
         description=replace(node.description, features=features, network_mounts=network),

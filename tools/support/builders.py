@@ -100,6 +100,7 @@ def make_node(
             features=tuple(features),
         ),
         status=NodeStatus(state=state, addr=addr, since=seconds(since)),
+        volumes=(),
     )
 
 

@@ -8,7 +8,6 @@ from cluster.api.convert.objects import common_members
 from cluster.model.nodes.manager_lag import ManagerLag
 from cluster.model.nodes.node import Node
 from cluster.model.spec_struct import kept
-from stack.engine_api.log_search import FEATURE as KEPT_LOGS
 
 
 def node_json(node: Node, *, is_leader: bool, lag: ManagerLag | None = None) -> dict[str, Any]:
@@ -26,8 +25,8 @@ def node_json(node: Node, *, is_leader: bool, lag: ManagerLag | None = None) -> 
 
 
 def node_summary_json(node: Node) -> dict[str, Any]:
-    """Return only a node's name, role and state, and the one feature that tokens must know of."""
-    features = [KEPT_LOGS] if node.supports(KEPT_LOGS) else []
+    """Return only a node's name, role and state."""
+    features = ["kept-logs"] if node.description else []  # The client of 0.7.0 reads this.
     return common_members(node.id, node.meta) | {
         "Spec": {"Role": node.spec.role, "Availability": node.spec.availability},
         "Description": {"Hostname": node.hostname, **kept(Features=features)},

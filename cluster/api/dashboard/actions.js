@@ -137,8 +137,6 @@ async function loaded(path, query) {
 const networksById = async () => new Map((await get("/networks").catch(() => [])).map((one) => [one.Id, one]));
 
 function ChangesOfStack({ revision, networks }) {
-  // the leader answers deploy tokens, and may have an older release during an upgrade
-  if (!revision.PresentSpecs) return html`<p>The leader has an older release of Stackyard, which does not say what this changes.</p>`;
   const changes = revisionChanges({ Specs: revision.PresentSpecs }, revision, networks);
   if (!changes.length) return html`<p><b>The stack is as it was then:</b> nothing would change.</p>`;
   return html`<h3>This changes</h3><${Changes} changes=${changes} />`;

@@ -1,8 +1,8 @@
 """Reads a service's settings for swap, which API 1.52 has added, into the extension label.
 
-The extension label holds, as JSON, the settings that the Engine API has no members for. It had the
-settings for swap before API 1.52, as ``memswap_limit`` and ``mem_swappiness``. So managers and
-nodes of earlier releases store and apply them too. `cluster.api.convert.services` shows them again.
+The extension label holds, as JSON, the settings that the Engine API has no members for. Compose's
+``memswap_limit`` and ``mem_swappiness`` are stored there too, so a service has one place for them.
+`cluster.api.convert.services` shows them again.
 """
 
 from typing import Any, Final

@@ -53,7 +53,7 @@ def _entry_json(entry: AuditEntry) -> dict[str, Any]:
 
 
 def _deed(entry: AuditEntry, change: AuditedChange) -> str:
-    """Return what was done; "entered" and "read" are not stored, as older managers lack them."""
+    """Return what was done; "entered" and "read" are not stored, but follow from the action."""
     if entry.action in ENTERING:
         return "entered"
     return "read" if entry.action in COPYING else change.deed

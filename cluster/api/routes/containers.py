@@ -24,7 +24,7 @@ from cluster.api.worker_networks import find_worker_network, networks_of_worker
 from cluster.commands.lookup import find_network
 from cluster.engine.api_version import ApiVersion
 from cluster.engine.client import EngineResponse
-from cluster.errors import ClusterError, FailedPrecondition, InvalidArgument, NotFound
+from cluster.errors import ClusterError, FailedPrecondition, NotFound
 from cluster.model.networks.attachment import PlainAttachment
 from cluster.model.networks.dns_search import with_search_domain
 from cluster.model.networks.ipv6_endpoint import ipv6_options, resolver_address
@@ -184,16 +184,9 @@ async def _reserve_place(
     addresses = settings.get("IPAMConfig") or {}
     ipv4, ipv6 = (addresses.get(member) or "" for member in ("IPv4Address", "IPv6Address"))
     try:
-        place = await api.node.attachments().attach(network, ipv4, ipv6)
+        return await api.node.attachments().attach(network, ipv4, ipv6)
     except NotFound:
         return None  # neither has it: the engine reports that
-    if ipv6 and not place.address6:
-        await _confirm_or_release(api, [place], is_made=False)
-        raise InvalidArgument(
-            f"network {place.network_name}: no address {ipv6}: the leader knows only IPv4 "
-            "addresses; upgrade stackd there, or leave it out (--ip6)"
-        )
-    return place
 
 
 def _insert_places(body: Json, places: dict[str, PlainAttachment], version: ApiVersion) -> None:

@@ -138,7 +138,6 @@ def _until(filters: Filters, now: Timestamp) -> Timestamp | None:
     text = values[0]
     if re.fullmatch(r"[0-9]{1,12}(\.[0-9]+)?", text):
         return Timestamp(int(float(text) * SECOND_NS))
-    # Only these forms pass, as the filter is forwarded to a leader that may be older.
     if re.fullmatch(r"(?:[0-9]{1,12}(?:\.[0-9]+)?[hms])+", text):
         with contextlib.suppress(ValueError):  # the text is too long
             return Timestamp(now - int(duration_s(text) * SECOND_NS))

@@ -23,7 +23,6 @@ from cluster.api.routes.networks import is_local_name
 from cluster.api.routing import NOT_AUDITED, Routes, computed
 from cluster.commands.access.preview_tokens import narrowed
 from cluster.commands.deployments.leases import break_lease, release_lease, take_lease
-from cluster.commands.deployments.previews import older_managers
 from cluster.commands.deployments.rollbacks import (
     find_revision,
     known_revisions,
@@ -47,7 +46,6 @@ from cluster.model.stack import StackRevision, stack_of
 from cluster.store.previews import previews_in
 from cluster.store.state import ClusterState
 from cluster.store.transaction import Transaction
-from stack.engine_api.project_files import FEATURE as PROJECT_FILES
 from stack.engine_api.well_known import taken_by_local_network
 
 ROUTES = Routes()
@@ -68,11 +66,10 @@ def list_stacks(api: RequestContext, request: ApiRequest) -> web.StreamResponse:
 
 @ROUTES.add("GET", "/stacks/{name}", tokens="stack", dashboard="look")
 async def inspect_stack(api: RequestContext, request: ApiRequest) -> web.StreamResponse:
-    """Show one stack, or with ``try`` only whether trials, project files and previews work.
+    """Show one stack, or with ``try`` only what the caller needs to know before a deployment.
 
-    A client asks first because an older leader would record an unknown request of a deploy token as
-    a refusal in the audit log. With ``images`` it shows only which images the stack's removed
-    services have left their data with, and those of its services with a profile.
+    With ``images`` it shows only which images the stack's removed services have left their data
+    with, and those of its services with a profile.
     """
     state = api.state
     name = request.parameter("name")
@@ -82,13 +79,12 @@ async def inspect_stack(api: RequestContext, request: ApiRequest) -> web.StreamR
         is_visible = token is None or token.is_read_only or narrowed(token, whole).covers(name)
         return json_response(stacks.images_json(whole if is_visible else state, name))
     if strict_flag(request.query, "try"):
-        managers = (node for node in state.nodes if node.role == "manager")
-        takes_files = all(node.supports(PROJECT_FILES) for node in managers if node.description)
-        abilities: dict[str, int] = {"CanTry": api.caller.sees_values, "CanTakeFiles": takes_files}
+        abilities: dict[str, int] = {"CanTry": api.caller.sees_values}
+        abilities |= {"CanTakeFiles": True, "CanPreview": True}  # The client of 0.7.0 reads this.
         token = api.caller.token
         if token is not None and token.previews is not None:
             abilities["DefaultMemory"] = token.previews.default_memory_bytes
-        return json_response(abilities | {"CanPreview": not older_managers(state)})
+        return json_response(abilities)
     services = [service.spec.name for service in services_of_stack(state, name)]
     if not services and state.stack_by_name(name) is None:
         raise NotFound(f"stack {name} not found")
@@ -314,13 +310,7 @@ async def remove_objects(api: RequestContext, request: ApiRequest) -> web.Stream
 
 @ROUTES.add("POST", "/stacks/{name}/lease", audit=NOT_AUDITED, tokens="stack")
 async def reserve_stack(api: RequestContext, request: ApiRequest) -> web.StreamResponse:
-    """Acquire a stack's lease, or renew it.
-
-    ``CanRemove`` tells that this leader has `remove_objects`. A client must not find that out by
-    sending the request, since an older leader would record in the audit log that it has refused a
-    deploy token. ``CanHandOver`` tells that it knows the member ``Outgoing`` of a deployment, and
-    ``CanKeepWritersApart`` that it knows ``Named`` and ``Prune``.
-    """
+    """Acquire a stack's lease, or renew it."""
     store = api.store
     name = request.parameter("name")
     wanted = await request.decoded(decode_body, LeaseRequest)
@@ -334,6 +324,7 @@ async def reserve_stack(api: RequestContext, request: ApiRequest) -> web.StreamR
             new_id=api.new_id,
         )
     )
+    # The client of 0.7.0 reads this.
     abilities = {"CanRemove": True, "CanHandOver": True, "CanKeepWritersApart": True}
     return json_response({"Token": lease.token, "Until": rfc3339(lease.until), **abilities})
 

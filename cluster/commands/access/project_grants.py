@@ -35,7 +35,7 @@ def reasons_for(specs: Sequence[ServiceSpec], stacks: Sequence[str]) -> list[Rea
 def permissions_for(specs: Sequence[ServiceSpec], stacks: Sequence[str]) -> list[str]:
     """Return the permissions for these services and their domains, in alphabetical order."""
     words = {reason.permission for reason in reasons_for(specs, stacks)}
-    # A mail server with port 25 may have 443 too, which earlier releases granted with "ports".
+    # A mail server with port 25 may have 443 too.
     if any(word.startswith(PORT) for word in words):
         words.update(_reserved_ports(specs))
     words.update(HTTP + route.name for spec in specs for route in routes_of(spec.labels))

@@ -21,7 +21,7 @@ from cluster.model.units import SECOND_NS, DurationNs, after
 from cluster.store.previews import being_removed, preview_of, preview_owning
 from cluster.store.state import ClusterState
 from cluster.store.transaction import Transaction
-from stack.engine_api.previews import FEATURE, LONGEST_LIFETIME_S
+from stack.engine_api.previews import LONGEST_LIFETIME_S
 from stack.engine_api.well_known import IMAGE_LABEL
 
 
@@ -42,8 +42,8 @@ def keep_preview(
 
     Raises:
         AlreadyExists: another client is deploying an ordinary stack of this name.
-        FailedPrecondition: the name is not free for a preview, a manager is too old, or the
-            preview must exist and has ended.
+        FailedPrecondition: the name is not free for a preview, or the preview must exist and has
+            ended.
         InvalidArgument: an invalid name or lifetime.
     """
     if not SECOND_NS <= wanted.lifetime <= LONGEST_LIFETIME_S * SECOND_NS:
@@ -60,7 +60,6 @@ def keep_preview(
         ).naming_no_others()
     else:
         check_lease(tx, name, lease)
-        _check_managers(tx.state)
         _check_name_is_free(tx.state, name)
         preview = Preview(
             began_at=tx.now,
@@ -112,12 +111,6 @@ def expiry_warnings(state: ClusterState, before: ServiceSpec, now: ServiceSpec) 
     return [_expiry_text(name)]
 
 
-def older_managers(state: ClusterState) -> list[Node]:
-    """Return the managers that would neither guard nor remove a preview."""
-    managers = state.nodes.find("role", "manager")
-    return [node for node in managers if node.description and not node.supports(FEATURE)]
-
-
 def nodes_to_clean(state: ClusterState, preview: Preview) -> list[Node]:
     """Return the nodes that may still have something of a preview that has ended."""
     members = (node for node in state.nodes if not node.status.has_left)
@@ -126,14 +119,6 @@ def nodes_to_clean(state: ClusterState, preview: Preview) -> list[Node]:
 
 def _expiry_text(name: str) -> str:
     return f"stack {name} is a preview, and is deleted with its data when it expires"
-
-
-def _check_managers(state: ClusterState) -> None:
-    if older := sorted(node.shown_name for node in older_managers(state)):
-        raise FailedPrecondition(
-            "the cluster cannot have previews while a manager has an older release",
-            hint=f"upgrade {', '.join(older)} first, with `stack cluster upgrade`",
-        ).naming_no_others()
 
 
 def _check_name_is_free(state: ClusterState, name: str) -> None:

@@ -93,8 +93,8 @@ class Deployment(ObjectStruct, frozen=True, kw_only=True, gc=False):
     even if other services ask for these ports. `lease` is the token of the client's lock on the
     stack (`leases`), which is released at the end with `ends_lease`.
 
-    `named` lists all services in the compose files, also unchanged ones. Earlier clients do not
-    send it. With `prunes`, a service that is not listed is removed first if another service takes
+    `named` lists all services in the compose files, also unchanged ones. Other tools may leave it
+    out. With `prunes`, a service that is not listed is removed first if another service takes
     over its storage. With `preview`, a new stack is a preview (`previews`). `no_backups` has the
     volumes for which the files say ``backups: 0`` (`ended_backups`), and `profile_images` the
     images of their services with a profile.
@@ -188,7 +188,7 @@ def deploy_stack(
     staying = [one for one in unnamed if one.id not in gone]
     writers = list(second_writers(tx.state, staying, (one.spec for one in wanted.services)))
     warnings: list[str] = []
-    if wanted.prunes or wanted.named is None:  # an earlier client names only what it prunes
+    if wanted.prunes or wanted.named is None:  # without `named`, only pruned ones are known
         first = {one.old.id: one for one in writers if one.is_new}
         warnings += (f"{one}, so {one.old.spec.name} is removed first" for one in first.values())
         giving_way += tuple(one.old for one in first.values())

@@ -1,7 +1,7 @@
 """Finds the volumes whose backups a change of services ends, and whether the user has meant that.
 
 `cluster.commands.removal_warnings` returns the warnings. The managers compare the specs, because
-the cause is often one that the client cannot see: it is too old for a key, or it lacks a file.
+the cause is often one that the client cannot see: it lacks a file, for example.
 """
 
 from collections.abc import Collection, Iterable, Iterator, Sequence
@@ -101,7 +101,7 @@ def _follows_dump(mounted: _Mounted) -> bool:
 def _says_none(mounted: _Mounted, former: Sequence[_Mounted], declined: Declined) -> bool:
     """Whether the files say ``backups: 0`` for a volume; an anonymous one follows the named ones.
 
-    Clients before 0.7.0 do not tell, and their ``backups: 0`` must keep working. So they are
+    Other tools than ``stack`` need not tell, and their ``backups: 0`` must work. So they are
     believed, unless the stack's block has gone and the volume has no keys of its own: that is what
     a client sends which has not read the block.
     """

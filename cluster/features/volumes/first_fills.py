@@ -17,7 +17,7 @@ from cluster.commands.deployments.leases import held_lease
 from cluster.commands.deployments.stacks import Deployment, deploy_stack
 from cluster.errors import RUN_AGAIN, FailedPrecondition, InvalidArgument, Unavailable
 from cluster.features.volumes.rules import nodes_with_front, why_not_on
-from cluster.locality.homes import check_homes, forget_home, hold_volume, homes_of, release_volume
+from cluster.locality.homes import forget_home, hold_volume, homes_of, release_volume
 from cluster.locality.places import VolumePlaces
 from cluster.locality.storage import Storage, Use, storage_map, uses_of
 from cluster.locality.task_places import TaskPlaces
@@ -106,7 +106,6 @@ def plan_first_fill(state: ClusterState, fill: FirstFill, new_id: NewId) -> Fill
     Raises:
         ClusterError: the deployment is refused, or its services cannot use one volume on one node.
     """
-    check_homes(state)
     tx = _after_deployment(state, fill, new_id)
     storage = Storage("volume", fill.volume)
     mountings = [

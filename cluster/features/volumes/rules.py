@@ -17,7 +17,7 @@ from cluster.errors import FailedPrecondition, NotFound, Unavailable, Unimplemen
 from cluster.features.volumes.paths import kept_paths, next_task
 from cluster.features.volumes.steps import COMPARES
 from cluster.locality.fronts.places import FrontPlaces
-from cluster.locality.homes import check_free, check_homes, home_node, homes_of
+from cluster.locality.homes import check_free, home_node, homes_of
 from cluster.locality.paths import is_on_network
 from cluster.locality.places import VolumePlaces, suits
 from cluster.locality.renewal import is_renewable
@@ -192,7 +192,6 @@ def plan_moves(
     Raises:
         ClusterError: the volumes cannot be moved at all.
     """
-    check_homes(state)
     names = companions(state, name)
     parts = _parts_of(state, name, names, now)
     services = _services_of(state, names)

@@ -17,7 +17,7 @@ from cluster.commands.access.token_scope import denied
 from cluster.commands.stack_revisions import check_stack_name
 from cluster.errors import AlreadyExists, FailedPrecondition, InvalidArgument, NotFound, Unavailable
 from cluster.features.volumes import path_table, steps
-from cluster.locality.homes import check_free, check_homes, homes_of, set_home
+from cluster.locality.homes import check_free, homes_of, set_home
 from cluster.locality.left_volumes import with_left
 from cluster.locality.restored import check_certain
 from cluster.model.ids import NodeId
@@ -124,7 +124,6 @@ def checked_node(state: ClusterState, wanted: TakeOver, now: Timestamp) -> Node:
     if node.status.state != "ready" or node.volumes is None:
         raise Unavailable(f"{cannot}, as it is not ready", "see `stack node ls`")
     use_format(Transaction(state, now), path_table.FORMAT, "the paths of a project")
-    check_homes(state)
     check_free(state, wanted.volume)
     check_certain(state, wanted.volume)
     return node

@@ -77,7 +77,7 @@ class DiagnosisOrder(ObjectStruct, frozen=True, kw_only=True, gc=False):
 class PeerReach(ObjectStruct, frozen=True, kw_only=True, gc=False):
     """Whether a peer returned small packets, and the largest ones that tasks may send.
 
-    `largest` is the size in bytes of the largest that it returned; earlier releases report 0.
+    `largest` is the size in bytes of the largest that it returned.
     """
 
     index: int
@@ -87,7 +87,7 @@ class PeerReach(ObjectStruct, frozen=True, kw_only=True, gc=False):
 
 
 class ProbeDelays(ObjectStruct, frozen=True, kw_only=True, gc=False):
-    """The time that a node has needed beyond `PROBE_S`; earlier releases report none."""
+    """The time that a node has needed beyond `PROBE_S`."""
 
     before_s: float = 0.0
     during_s: float = 0.0
@@ -174,7 +174,7 @@ class NodeDiagnosis(ObjectStruct, frozen=True, kw_only=True, gc=False):
     asides: Mapping[str, Amount] = {}  # the volumes that were set aside, by name
     reboot_reason: str = ""  # why a reboot is due
     closed_volume_peers: tuple[str, ...] = ()  # those of the order whose port a firewall closes
-    is_netd_running: bool = False  # earlier releases do not say
+    is_netd_running: bool = False
     is_engine_slow: bool = False  # `engine_error` is a time-out
     is_registry_distrusted: bool = False  # see `cluster.model.images.pull_registry`
 

@@ -54,7 +54,7 @@ class NodeCounters(msgspec.Struct, frozen=True, kw_only=True):
     networks: tuple[NetworkCounters, ...]
     ports: Mapping[str, int]
     refused_tunnel_packets: int
-    loop_times: LoopTimes | None = None  # of `stack-netd`; older releases have none
+    loop_times: LoopTimes | None = None  # of `stack-netd`
 
 
 class CountersOrder(ObjectStruct, frozen=True, kw_only=True, gc=False):

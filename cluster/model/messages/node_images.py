@@ -82,11 +82,11 @@ class ImagesOrder(ObjectStruct, frozen=True, kw_only=True, gc=False):
     used: tuple[str, ...] = ()
     prune: bool = False
     spare: tuple[str, ...] = ()
-    pull: tuple[str, ...] = ()  # pull these with `auth` instead; older nodes only count
+    pull: tuple[str, ...] = ()  # pull these with `auth` instead
     auth: RegistryAuth | None = None
-    remove: tuple[str, ...] = ()  # remove these, if they are unused; older nodes only count
+    remove: tuple[str, ...] = ()  # remove these, if they are unused
     buildable: tuple[str, ...] = ()  # of those, the names that go even if they were built there
-    built: NodeBuild | None = None  # record this instead; older nodes only count
+    built: NodeBuild | None = None  # record this instead
 
 
 class ImagesReport(ObjectStruct, frozen=True, kw_only=True, gc=False):

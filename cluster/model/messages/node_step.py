@@ -14,7 +14,7 @@ from cluster.model.volumes.volume import FEATURE
 class NodeStep(ObjectStruct, frozen=True, kw_only=True, gc=False, tag_field="action"):
     """A step; each action is a subclass whose tag is its name on the wire.
 
-    Earlier releases omit empty members, so only a member that is never empty may be required.
+    A member that has its default is not sent, so it cannot become required later.
     """
 
     is_bulk: ClassVar[bool] = False

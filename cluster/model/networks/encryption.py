@@ -1,8 +1,7 @@
 """Network encryption: which networks use it, and the WireGuard status that a node reports.
 
-A network is encrypted if its VNI (vxlan ID) has the bit `ENCRYPTED_VNI` set. Managers of every
-release store and send that number, and no kernel makes a vxlan device with it: so a node of a
-release without encryption cannot join such a network in plain text, whichever manager leads.
+A network is encrypted if its VNI (vxlan ID) has the bit `ENCRYPTED_VNI` set. No kernel makes a
+vxlan device with that number, so no node can join such a network in plain text by mistake.
 """
 
 import binascii

@@ -60,8 +60,6 @@ INGRESS6_OPTION: Final = "stackyard.ingress6"
 """Options of an endpoint: the task's addresses in the ingress network, with prefix length. The
 router of the endpoint's network holds them for the container."""
 
-INGRESS_LINKS: Final = "ingress-links"
-"""The feature of a network process that knows these two options."""
 
 OWN_OPTIONS: Final = "stackyard."
 """Common prefix of these options."""
@@ -284,11 +282,9 @@ def by_family(network: NetworkView) -> tuple[NetworkView, ...]:
 class PublishedPort(ObjectStruct, frozen=True, kw_only=True, gc=False):
     """A port of a service that every node publishes (publish mode ingress).
 
-    `host_ips` limits it to these addresses, on nodes that have them. Without `keeps_source` the
+    `addresses` limits it to these addresses, on nodes that have them. Without `keeps_source` the
     server sees the address of the ingress node instead of the client's. `allow` is as in
-    `PortExtensions`. If `addresses` is set, it takes the place of `host_ips`. Nodes of the first
-    release know neither `allow` nor `addresses`, so `host_ips` has only the addresses that those
-    nodes may open to everybody.
+    `PortExtensions`. A view that the first release has stored has `host_ips` for `addresses`.
     """
 
     protocol: Protocol
@@ -328,8 +324,7 @@ class NodeView(ObjectStruct, frozen=True, kw_only=True, gc=False):
     """The whole view of one node; nodes are sorted by index, networks by ID.
 
     `revision` grows with every change of the node's view, and acknowledges an applied view.
-    Revisions of different nodes cannot be compared. `encryption_port` is that of WireGuard, 0 from
-    a leader of an earlier release.
+    Revisions of different nodes cannot be compared. `encryption_port` is that of WireGuard.
     """
 
     own_index: int

@@ -145,7 +145,7 @@ def _next_s(fields: str, zone: tzinfo, after_s: int) -> int:
 
 
 def _interval_s(text: str) -> int:
-    # The text is stored, and an older manager may lead next. `stack` rewrites the other forms.
+    # Only the forms that are stored pass; `stack` rewrites the others.
     seconds = stored_interval_s(text)
     if not 1 <= seconds <= _LONGEST_S:
         raise ValueError("@every needs a duration from 1s to 366d, such as 15m or 1h30m")

@@ -100,8 +100,6 @@ class Underlay:
         if self._key is None:
             wireguard.remove_device(self._host, inside)
             raise Unavailable("this node has no key for WireGuard yet: its stackd makes one")
-        if not plan.port:
-            raise Unavailable("the leader sends no keys for WireGuard: upgrade stackd there")
         self._in_use &= plan.next_keys.keys()
         plan = with_keys_in_use(plan, self._in_use)
         link = inside.links().get(wireguard.DEVICE)

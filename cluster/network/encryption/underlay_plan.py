@@ -118,16 +118,15 @@ def inner_order(order: DiagnosisOrder) -> DiagnosisOrder:
 
 
 def retain_keys(new: NodeView, old: NodeView) -> NodeView:
-    """Keep the port, and the keys of nodes that are still members, where a view lacks them.
+    """Keep the keys of nodes that are still members, where a view lacks them.
 
-    A leader of an earlier release sends neither, and the leader after it has a node's key only when
-    that node has registered again.
+    The leader has no key of a node whose ``stack-netd`` did not respond when the node registered.
     """
     if not any(encrypted_networks(new)):
         return new
     known = {node.node_id: node for node in old.nodes}
     nodes = tuple(_with_keys(node, known.get(node.node_id)) for node in new.nodes)
-    return replace(new, nodes=nodes, encryption_port=new.encryption_port or old.encryption_port)
+    return replace(new, nodes=nodes)
 
 
 def _with_keys(node: PeerNode, last: PeerNode | None) -> PeerNode:

@@ -130,20 +130,6 @@ def build_directory(view: network_view.NodeView, before: Directory | None = None
     return Directory(zones=zones, clients=clients, own_index=view.own_index, serial=view.revision)
 
 
-def stack_of(service: network_view.ServiceEndpoint) -> str:
-    """Return the stack of a service, "" if it has none.
-
-    Older leaders do not send it. But a stack's service is called ``<stack>_<name>``, and has its
-    name as the last alias that fits.
-    """
-    if service.stack:
-        return service.stack
-    for alias in reversed(service.aliases):
-        if alias and service.name.endswith("_" + alias):
-            return service.name[: -len(alias) - 1]
-    return ""
-
-
 def look_up(directory: Directory, network_id: str, client: str, name: bytes) -> Lookup:
     """Look up a name in lower case without a trailing dot.
 
@@ -257,7 +243,7 @@ def _zone(network: network_view.NetworkView, own_index: int) -> Zone:
         reverse |= {_packed(task.address): task.name.encode() + suffix for task in family.tasks}
     local = {task.service_id for task in network.tasks if task.node_index == own_index}
     stacks: dict[str, str] = {
-        s.service_id: stack_of(s) for s in network.services if s.service_id in local
+        s.service_id: s.stack for s in network.services if s.service_id in local
     }
     tables = _name_tables(network)
     parts = _parts_of_stacks(network, set(stacks.values()) - {""})
@@ -280,7 +266,7 @@ def _parts_of_stacks(
     network: network_view.NetworkView, stacks: Iterable[str]
 ) -> dict[str, network_view.NetworkView]:
     """Return for each stack the network with only its services and tasks."""
-    stack_by_id = {service.service_id: stack_of(service) for service in network.services}
+    stack_by_id = {service.service_id: service.stack for service in network.services}
     services = defaultdict(list)
     for service in network.services:
         services[stack_by_id[service.service_id]].append(service)
@@ -352,7 +338,7 @@ def _unshared_names(
     owners: dict[tuple[str, str], set[str]] = {}
     for service in network.services:
         for name in (service.name, *service.aliases):
-            owners.setdefault((stack_of(service), name.lower()), set()).add(service.service_id)
+            owners.setdefault((service.stack, name.lower()), set()).add(service.service_id)
     names: dict[str, list[bytes]] = {}
     for (_, name), (service_id, *others) in owners.items():
         if service_id in stacks and not others:

@@ -11,16 +11,12 @@ import contextlib
 import random
 from collections.abc import Callable
 from pathlib import Path
-from typing import Final
 
 from cluster.errors import FatalStorageError
 from cluster.model.networks.network_view import NodeView
 from cluster.network import stored_state
 from cluster.network.names.dns_server import DnsServer
 from cluster.runtime.task_group import TaskGroup
-
-RETRY_INTERVAL_S: Final = 0.005
-"""Older releases do not share their addresses, so binding is retried until they are free."""
 
 
 async def answer_names_during(restart: Callable[[], None], state_dir: Path) -> None:
@@ -31,8 +27,4 @@ async def answer_names_during(restart: Callable[[], None], state_dir: Path) -> N
     async with TaskGroup() as tasks:
         with contextlib.closing(DnsServer(tasks, random.SystemRandom())) as dns:
             await dns.update(view)
-            restarted = asyncio.get_running_loop().run_in_executor(None, restart)
-            while not restarted.done():
-                problems = await dns.update(view)
-                await asyncio.wait([restarted], timeout=RETRY_INTERVAL_S if problems else None)
-    restarted.result()
+            await asyncio.to_thread(restart)

@@ -193,7 +193,7 @@ class Ingress:
         if before != self._bridges or not self._host_rules.has_table("ip", TABLE):
             self._applied_host = None
         if self._is_taking_over:
-            # The table of an earlier release has no disguise, and the owner's rules could drop
+            # The table that 0.7.0 has left has no disguise, and the owner's rules could drop
             # what they mean to let in. So `apply` replaces it before they begin to count.
             self._is_taking_over = False
             return

@@ -24,7 +24,10 @@ def pytest_collection_modifyitems(items: list[pytest.Item]) -> None:
 
 
 def service(name: str, vip: str, *aliases: str) -> ServiceEndpoint:
-    return ServiceEndpoint(service_id=ServiceId(f"id{name}"), name=name, aliases=aliases, vip=vip)
+    stack = name.rpartition("_")[0]
+    return ServiceEndpoint(
+        service_id=ServiceId(f"id{name}"), name=name, stack=stack, aliases=aliases, vip=vip
+    )
 
 
 @pytest.fixture(scope="session")

@@ -103,7 +103,7 @@ async function search(query, signal) {
       lines = withLines(lines, linesOf(part));
     }
   } catch (error) {
-    errors.push(error.status === 404 ? "The leader has an older release, which cannot search logs." : `The search failed: ${error.message}`);
+    errors.push(`The search failed: ${error.message}`);
   }
   return { lines, sources, errors, text: query.grep ?? "", isDone: true };
 }

@@ -114,6 +114,5 @@ async function follow(path, tasks, signal, add, setLost) {
 }
 
 function whyLost({ status, message }) {
-  if (message === "page not found") return "The leader has an older release, with logs of single services only.";
   return status >= 400 && status < 500 ? message : "The log was interrupted: trying again…";
 }

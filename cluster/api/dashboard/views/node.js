@@ -72,7 +72,7 @@ function problemsOf(node, nodes) {
     .sort(compareNames)
     .at(-1);
   if (node.state === "ready" && newest && node.release !== newest) {
-    found.push(`It runs ${node.release ? `release ${node.release}` : "an older release"} of Stackyard, others have ${newest}: finish the upgrade.`);
+    found.push(`It runs release ${node.release} of Stackyard, others have ${newest}: finish the upgrade.`);
   }
   return found;
 }

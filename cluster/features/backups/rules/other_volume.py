@@ -21,7 +21,7 @@ from cluster.features.backups.rules.restore_plan import (
     RestorePlan,
 )
 from cluster.features.volumes.rules import companions, why_not_on
-from cluster.locality.homes import check_free, check_homes, homes_of
+from cluster.locality.homes import check_free, homes_of
 from cluster.locality.places import VolumePlaces
 from cluster.locality.renewal import is_renewable
 from cluster.locality.restored import check_certain
@@ -149,7 +149,6 @@ def plan_restore(
         ClusterError: the target cannot take the data, or that would stop the source's services.
     """
     _check_apart(state, source.volume, target)
-    check_homes(state)
     mountings = list(_mountings(state, target))
     for mounting in mountings:
         _check_mounting(target, mounting)

@@ -13,10 +13,8 @@ from cluster.dispatcher.node_requests import NodeRequests
 from cluster.errors import FailedPrecondition, NotFound
 from cluster.features.volumes.steps import Measure
 from cluster.model.ids import NodeId
-from cluster.model.messages.container_request import FEATURE as CONTAINERS
 from cluster.model.messages.node_step import NodeStep
 from cluster.model.units import SECOND_NS
-from cluster.model.volumes.volume import FEATURE
 from cluster.rpc.channel import NodeChannel
 from cluster.rpc.messages import Empty, LineOrder, ResponsePart
 from cluster.runtime.clock import SystemClock
@@ -34,7 +32,7 @@ async def test_an_error_without_a_text_ends_the_step(tmp_path: Path) -> None:
     async def order_line(_: NodeId) -> None:
         agent.lines.receive((LineOrder(id="line", addr=addr),))
 
-    node = make_node("a", features=(CONTAINERS, FEATURE))
+    node = make_node("a")
     store = MemoryStore(node)
     agent = FakeNode("a", tmp_path, store)
     agent.before = fail
@@ -53,7 +51,7 @@ async def test_a_line_serves_after_the_certificate_that_opened_it_has_expired(
     async def order_line(_):
         agent.lines.receive((LineOrder(id="line", addr=addr),))
 
-    node = make_node("a", features=(CONTAINERS, FEATURE))
+    node = make_node("a")
     store = MemoryStore(node)
     agent = FakeNode("a", tmp_path, store)
     agent.before = fail
@@ -80,7 +78,7 @@ async def test_a_request_whose_line_was_dead_is_ordered_on_a_new_one(tmp_path: P
         async with aclosing(requests.line(identity, Empty())) as orders:
             await anext(orders)
 
-    node = make_node("a", features=(CONTAINERS, FEATURE))
+    node = make_node("a")
     store = MemoryStore(node)
     agent = FakeNode("a", tmp_path, store)
     agent.before = fail
@@ -104,7 +102,7 @@ async def test_a_request_that_is_fetched_after_the_manager_has_stopped_is_refuse
     async def parts() -> AsyncIterator[ResponsePart]:
         yield ResponsePart(id=order.id)
 
-    node = make_node("a", features=(CONTAINERS, FEATURE))
+    node = make_node("a")
     identity = credentials(node.id, "worker").identity
     requests = NodeRequests(MemoryStore(node), order_line, counting_ids("o"))
     async with TaskGroup() as group, aclosing(requests.line(identity, Empty())) as orders:

@@ -304,8 +304,11 @@ async def test_managers_of_an_older_generation_are_rejected(tmp_path: Path) -> N
         managers.refuses_beats = True
         await until(lambda: managers.connected.count("m2:1") > 2)
         assert {message.generation for message in bench.messages} == {5}
-        # a known manager is accepted: an earlier release does not name its generation
-        managers.leader, managers.generations = "m1:1", {}
+        managers.leader, managers.generations = "m1:1", {"m1:1": 4}  # also a known one
+        before = len(managers.sessions)
+        await until(lambda: len(managers.sessions) > before + 2)
+        assert {message.generation for message in bench.messages} == {5}
+        managers.generations = {"m1:1": 5}
         await until(lambda: bench.session.is_open)
         bench.session.require_generation(7)
         managers.refuses_beats = True

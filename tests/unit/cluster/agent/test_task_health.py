@@ -48,7 +48,7 @@ async def test_an_unhealthy_task_runs_on_and_can_recover(tmp_path):
         assert "unhealthy container: no reply" in bench.error()
 
 
-async def test_under_an_older_leader_the_node_stops_an_unhealthy_task_itself(tmp_path):
+async def test_the_node_stops_an_unhealthy_task_without_checks_itself(tmp_path):
     async with at_work(tmp_path) as bench:
         await start(bench, SERVER, "healthy")
         await turn_unhealthy(bench)

@@ -6,7 +6,7 @@ from contextlib import asynccontextmanager
 import pytest
 
 from cluster.agent.volume_reports import REPORT_EVERY_S, VolumeReports
-from cluster.errors import Unavailable, Unimplemented
+from cluster.errors import Unavailable
 from cluster.model.volumes.volume import NodeVolume
 from cluster.rpc import methods
 from cluster.rpc.bounded_stream import BoundedStream
@@ -26,8 +26,7 @@ class Node:
         self.reported, self.failures = [], 0
 
     async def call(self, method, request, *, timeout_s):
-        if method is not methods.REPORT_VOLUMES:
-            raise Unimplemented("not a method of this release")
+        assert method is methods.REPORT_VOLUMES
         if self.failures:
             self.failures -= 1
             raise Unavailable("the leader is busy")

@@ -13,8 +13,7 @@ from cluster.allocator.service_networks import joins_ingress
 from cluster.allocator.subnets import allocated
 from cluster.api.convert.networks import network_json
 from cluster.api.convert.tasks import task_json
-from cluster.commands.ipv6 import check_managers, unused_addresses, with_named_addresses
-from cluster.commands.nodes import update_node
+from cluster.commands.ipv6 import unused_addresses, with_named_addresses
 from cluster.dispatcher.attachments import attach
 from cluster.dispatcher.network_views import NetworkViews
 from cluster.engine.api_version import ApiVersion
@@ -27,9 +26,6 @@ from cluster.model.nodes.node import NETWORK_PLUGIN, Node
 from cluster.model.services.service import Service
 from cluster.model.tasks.task_state import TaskState
 from cluster.rpc.messages import AttachRequest
-from cluster.scheduler.filters import Pipeline
-from cluster.scheduler.node_load import NodeLoad
-from cluster.scheduler.requirements import requirements_of
 from cluster.store.state import ClusterState
 from cluster.store.transaction import Transaction
 from stack.engine_api.well_known import EXTENSION_LABEL
@@ -63,11 +59,11 @@ def named(address: str, name: str = "db", **options: Any) -> Service:
     return replace(made, spec=spec)
 
 
-def node(name: str, *features: str, **options: Any) -> Node:
+def node(name: str, **options: Any) -> Node:
     made = make_node(name, addr="192.0.2.1", **options)
     assert made.description is not None
     engine = replace(made.description.engine, plugins=(NETWORK_PLUGIN,))
-    description = replace(made.description, features=features, engine=engine)
+    description = replace(made.description, engine=engine)
     return replace(made, network_index=1, description=description)
 
 
@@ -156,7 +152,7 @@ def test_a_named_address_that_no_task_gets_is_a_warning() -> None:
 
 def test_a_node_cannot_report_the_address_of_another_container() -> None:
     manager = Manager(FRONT)
-    manager.state = make_state(node("a", "ipv6"), FRONT)
+    manager.state = make_state(node("a"), FRONT)
     for _ in range(3):
         manager.attach("front")
     said = ("fd00::50", "fd00::50", "fe80::1%x")
@@ -165,42 +161,19 @@ def test_a_node_cannot_report_the_address_of_another_container() -> None:
 
 
 @pytest.mark.parametrize(
-    ("where", "features", "address", "said"),
+    ("where", "address", "said"),
     [
-        (FRONT, ("ipv6",), "fd00::1", "is taken"),
-        (FRONT, ("ipv6",), "fd01::9", "expected an IPv6 address in network front, fd00::/120"),
-        (FRONT, (), "", "stackd on a does not support"),
-        (OF_THE_FIRST_RELEASE, ("ipv6",), "fd00::9", "network front has no IPv6"),
+        (FRONT, "fd00::1", "is taken"),
+        (FRONT, "fd01::9", "expected an IPv6 address in network front, fd00::/120"),
+        (OF_THE_FIRST_RELEASE, "fd00::9", "network front has no IPv6"),
     ],
 )
 def test_a_plain_container_is_refused_an_address_that_it_cannot_have(
-    where: Network, features: tuple[str, ...], address: str, said: str
+    where: Network, address: str, said: str
 ) -> None:
-    tx = Transaction(make_state(node("a", *features), where), NOW)
+    tx = Transaction(make_state(node("a"), where), NOW)
     with pytest.raises((FailedPrecondition, InvalidArgument), match=said):
         attach(tx, NodeId("a"), AttachRequest(network="front", address6=address), TaskId("p"), {})
-
-
-def test_older_nodes_get_no_task_and_older_managers_no_network_with_ipv6() -> None:
-    web = make_service("web", networks=("front",))
-    world = World(FRONT, web, new("w", web))
-    pipeline = Pipeline(requirements_of(world.task("w"), world.state))
-    assert pipeline.accepts(NodeLoad(node("a", "ipv6")))
-    assert "stackd is too old for IPv6 on 1 node" in pipeline.explain([NodeLoad(node("a"))])
-    check_managers(make_state(node("a", "ipv6", role="manager"), node("b")), FRONT.spec)
-    with pytest.raises(FailedPrecondition, match="manager a does not support IPv6"):
-        check_managers(make_state(node("a", role="manager")), FRONT.spec)
-
-
-def test_an_older_node_is_not_promoted_while_a_network_has_ipv6() -> None:
-    def promote(beside: Network) -> None:
-        tx = Transaction(make_state(worker, beside), NOW)
-        update_node(tx, "b", worker.meta.version, replace(worker.spec, role="manager"))
-
-    worker = node("b")
-    promote(OF_THE_FIRST_RELEASE)
-    with pytest.raises(FailedPrecondition, match="would turn it off in network front"):
-        promote(FRONT)
 
 
 @pytest.mark.parametrize(

@@ -124,20 +124,6 @@ def test_services_of_dockers_clients_get_new_addresses_as_in_swarm():
     assert shop.addresses("tool") != before
 
 
-def test_addresses_last_once_the_last_node_is_upgraded():
-    shop = Shop()
-    description = shop.node("c").description
-    shop.put(replace(shop.node("c"), description=replace(description, features=())))
-    before = shop.addresses()
-    shop.change_image("web", "web:2")
-    assert shop.addresses() != before
-    assert not shop.names.address
-    tasks = shop.wanted("web")
-    shop.put(replace(shop.node("c"), description=description))
-    assert shop.names.address == shop.addresses()[1]
-    assert shop.wanted("web") == tasks
-
-
 def test_the_addresses_of_a_stopped_service_give_way_in_a_full_network():
     shop = Shop(subnet="10.0.1.0/29", replicas=3)  # with room for two virtual addresses
     before = set(shop.addresses().values())

@@ -6,8 +6,6 @@ from typing import Any
 
 import pytest
 
-from stack.engine_api.previews import FEATURE
-from tests.unit.cluster.api.token_holders import give_features
 from tests.unit.cluster.rules.shop_project import Shop
 
 FILE = "services: {web: {image: web, volumes: ['data:/data']}}\nvolumes: {data: {}}\n"
@@ -34,7 +32,6 @@ class Pipeline:
 
 @pytest.fixture
 async def ci(shop: Shop, monkeypatch: pytest.MonkeyPatch) -> Pipeline:
-    give_features(shop, lambda features: (*features, FEATURE))
     await shop(*DEPLOY, "shop", file=FILE)
     limits = ("--max-previews", "2", "--max-memory", "1g", "--max-expiry", "4d")
     await shop(

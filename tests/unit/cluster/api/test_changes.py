@@ -122,7 +122,7 @@ async def test_a_deploy_token_sees_its_stacks_only(tmp_path: Path) -> None:
         _, limited = await client("GET", f"{PATH}?since={whole['Tag']}")
         assert limited["IsWhole"] is True  # the tag is another caller's
         assert [one["Spec"]["Name"] for one in limited["Services"]] == ["shop_web"]
-        assert set(limited["Nodes"][0]["Description"]) == {"Hostname"}
+        assert set(limited["Nodes"][0]["Description"]) == {"Hostname", "Features"}
 
 
 async def test_a_port_has_the_addresses_and_sources_to_which_it_is_limited(manager: Client) -> None:

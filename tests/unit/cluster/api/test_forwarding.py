@@ -14,13 +14,12 @@ from tests.unit.cluster.api.follower import Follower
 @pytest.mark.parametrize(
     ("status", "body", "message"),
     [
-        (404, b'{"message":"page not found"}\n', "the leader one has an older release of stackd"),
         (404, b'{"message":"no such thing"}\n', "no such thing"),
         (409, b'{"message":"page not found"}\n', "page not found"),
     ],
 )
 @pytest.mark.with_features
-async def test_a_leader_of_an_older_release_is_named_if_it_lacks_a_route(
+async def test_the_client_gets_the_leaders_refusal(
     tmp_path: Path, status: int, body: bytes, message: str
 ) -> None:
     node = Follower()
@@ -31,19 +30,7 @@ async def test_a_leader_of_an_older_release_is_named_if_it_lacks_a_route(
 
 
 @pytest.mark.with_features
-async def test_volume_requests_are_rejected_until_the_leader_is_upgraded(tmp_path: Path) -> None:
-    node = Follower()
-    async with cluster_client(HeaderClient, node, ManualClock(), tmp_path) as client:
-        node.answer = 200, b""
-        found, said = await client("POST", "/stackyard/volumes/data/move")
-    assert found == 400
-    assert said["message"].startswith(
-        "the leader one has an older release of stackd: finish the upgrade there before"
-    )
-
-
-@pytest.mark.with_features
-async def test_an_older_leader_can_still_choose_the_node_of_a_volume(tmp_path: Path) -> None:
+async def test_the_client_gets_the_leaders_answer(tmp_path: Path) -> None:
     node = Follower()
     async with cluster_client(HeaderClient, node, ManualClock(), tmp_path) as client:
         node.answer = 200, b'{"NodeID":"two"}'

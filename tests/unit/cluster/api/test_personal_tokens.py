@@ -14,7 +14,6 @@ from msgspec.structs import replace
 from cluster.api.serving import request_handler
 from cluster.commands.access.tokens import find_token
 from cluster.errors import NotLeader
-from cluster.store.added_members import additions_in
 from stack.cli.main import run
 from stack.console.remembered_manager import find_manager
 from stack.engine_api.well_known import TOKEN_PORT
@@ -232,18 +231,6 @@ async def test_the_token_goes_to_a_credential_helper_and_not_to_disk_unasked(
     assert "Logged out" in await laptop("team", "logout")
     assert not helper.with_suffix(".kept").exists()
     assert not (directory / "stackyard.json").exists()
-
-
-@pytest.mark.parametrize("options", [(), ("--read-only",)])
-async def test_an_older_manager_neither_creates_nor_stores_it(
-    shell: Shell, local_node: MemoryNode, monkeypatch: pytest.MonkeyPatch, options: tuple[str, ...]
-) -> None:
-    await add(shell, "alice", *options)
-    token = find_token(local_node.replica().view(), "alice")
-    assert max(addition.format for addition in additions_in(token)) == 4
-    monkeypatch.setattr("cluster.api.routes.tokens.PERSONAL", "unknown to it")
-    await shell.stack("team", "add", "bob", *options, code=1)
-    assert "needs newer managers" in shell.err
 
 
 async def test_a_person_gets_the_dashboard_on_the_port_for_tokens(shell: Shell) -> None:

@@ -6,9 +6,7 @@ from urllib.parse import quote
 
 import pytest
 
-from stack.engine_api.previews import FEATURE
 from tests.support.planted_secrets import KINDS, STACK, giveaways, plant, reading_requests
-from tests.unit.cluster.api.token_holders import give_features
 from tests.unit.cluster.rules.shop_project import DEPLOY, DRY_RUN, Shop, shop
 
 __all__ = ["shop"]
@@ -20,7 +18,6 @@ async def colleague(shop: Shop) -> str:
 
 
 async def test_no_route_gives_away_a_planted_secret(shop: Shop) -> None:
-    give_features(shop, lambda features: (*features, FEATURE, "hooks", "copies"))
     for version in (1, 2):
         plant(Path(), version)
         await shop(*DEPLOY, STACK)

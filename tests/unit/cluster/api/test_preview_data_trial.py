@@ -6,12 +6,10 @@ import pytest
 from msgspec.structs import replace
 
 from cluster.locality.homes import set_home
-from cluster.model.volumes import volume
 from cluster.model.volumes.volume import NodeVolume, VolumeBackup, VolumeHome
 from cluster.store.transaction import Transaction
 from tests.compat.memory_node import MANAGER_ID
 from tests.unit.cluster.api.preview_pipeline import DEPLOY, PREVIEW, Pipeline, ci
-from tests.unit.cluster.api.token_holders import give_features
 from tests.unit.cluster.rules.shop_project import Shop, shop
 
 __all__ = ["ci", "shop"]
@@ -34,7 +32,6 @@ def add_backup(tx: Transaction) -> None:
 
 
 async def test_a_dry_run_checks_the_backups(shop: Shop, ci: Pipeline) -> None:
-    give_features(shop, lambda features: (*features, volume.FEATURE, volume.BACKUPS_FEATURE))
     await shop(*DEPLOY, "shop", file=FILE)
     assert "stack nope not found" in await shop(*DRY_RUN, "nope", "shop-pr", code=1)
     assert "has no backup yet" in await shop(*DRY_RUN, "shop", "shop-pr", code=1)

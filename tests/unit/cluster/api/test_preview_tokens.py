@@ -19,7 +19,6 @@ from cluster.model.images.pushed_image import PushedImage
 from cluster.model.services.resources import Limits, ResourceRequirements
 from cluster.model.units import MIB_BYTES, SECOND_NS, Timestamp
 from cluster.model.volumes.volume import NodeVolume
-from cluster.store.added_members import additions_in
 from stack.engine_api.well_known import NAMESPACE_LABEL
 from tests.compat.memory_node import MANAGER_ID
 from tests.support.manual_clock import ManualClock
@@ -193,14 +192,6 @@ async def test_it_is_not_told_to_ask_for_a_permission_that_it_cannot_get(ci: Pip
     file = "services: {web: {image: web, cap_add: [NET_ADMIN]}}"
     said = await ci(*PREVIEW, "shop-pr-1", code=1, file=file)
     assert "a token for previews cannot get that permission" in said
-
-
-async def test_an_older_manager_neither_creates_nor_stores_it(shop: Shop, ci, monkeypatch) -> None:
-    assert [one.format for one in additions_in(find_token(shop.state, "ci"))] == [4]
-    monkeypatch.setattr("cluster.api.routes.tokens.PREVIEWS_ONLY", "unknown to it")
-    said = await shop("token", "create", "more", "--previews", "--stack", "shop*", code=1)
-    assert "--previews needs newer managers" in said
-    assert not shop.state.tokens.find("name", "more")
 
 
 @pytest.mark.parametrize(

@@ -6,7 +6,7 @@ import pytest
 from msgspec.structs import replace
 
 from cluster.dispatcher.assignments import Assignments
-from cluster.model.tasks.task import STOP_TIMEOUTS, Task
+from cluster.model.tasks.task import Task
 from cluster.model.tasks.task_state import TaskState
 from cluster.model.units import SECOND_NS
 from cluster.orchestrator.slot_reconciler import stop_deadline
@@ -23,17 +23,12 @@ PATH = "/stackyard/tasks/stop-timeout"
 
 @pytest.fixture
 async def ids(api: Client, node: MemoryNode) -> dict[str, str]:
-    """The services' IDs by name. Each has a task with its name on the worker `new`."""
+    """The services' IDs by name. Each has a task with its name on the worker `h2`."""
 
     def fill(tx: Transaction) -> None:
-        [manager] = tx.state.nodes
-        tx.update(
-            replace(manager, description=make_node("m", features=[STOP_TIMEOUTS]).description)
-        )
-        tx.create(make_node("new", features=[STOP_TIMEOUTS]))
-        tx.create(make_node("old"))
+        tx.create(make_node("h2"))
         for service in tx.state.services:
-            tx.create(make_task(service.spec.name, service, node="new"))
+            tx.create(make_task(service.spec.name, service, node="h2"))
 
     await node.memory.update(fill)
     return {one.spec.name: one.id for one in node.memory.view().services}
@@ -48,7 +43,7 @@ async def change(node: MemoryNode, **members: Any) -> None:
 
 
 def sent_seconds(node: MemoryNode) -> float | None:
-    message = Assignments("new").next_message(node.memory.view())
+    message = Assignments("h2").next_message(node.memory.view())
     [timeout] = [one.stop_timeout for one in message.tasks if one.id == "shop_web"]
     return timeout and timeout.grace_ns / SECOND_NS
 
@@ -79,22 +74,6 @@ async def test_a_later_stop_has_the_grace_period_again(
         node.memory.clock.advance(LIFETIME_S + 1)
     await change(node, desired_state=TaskState.SHUTDOWN)
     assert sent_seconds(node) is None
-
-
-@pytest.mark.parametrize("older", ["node of the task", "manager"])
-async def test_an_older_stackd_that_would_ignore_the_time_is_named(
-    api: Client, node: MemoryNode, ids: dict[str, str], older: str
-) -> None:
-    if older == "manager":
-        await node.memory.update(
-            lambda tx: tx.update(replace(tx.state.node("old"), role="manager"))
-        )
-    else:
-        await change(node, node_id="old")
-    status, said = await api("POST", PATH, {"Services": [ids["shop_web"]], "Seconds": 5})
-    assert status >= 400
-    assert "stackd on old is too old for -t" in said["message"]
-    assert task(node).stop_timeout is None
 
 
 async def test_a_token_reaches_only_what_it_may_deploy(

@@ -21,9 +21,8 @@ from cluster.errors import InvalidArgument
 from cluster.features.proxy.admission import MAX_DOMAINS
 from stack.engine_api.project_files import ARCHIVE_LABEL, TARGETS, Entry, pack
 from stack.engine_api.well_known import EXTENSION_LABEL
-from tests.compat.memory_node import MANAGER_ID
-from tests.unit.cluster.api.token_holders import Holder, Json, ci, give_features, holder, other
-from tests.unit.cluster.rules.shop_project import DEPLOY, DRY_RUN, Shop, shop
+from tests.unit.cluster.api.token_holders import Holder, Json, ci, holder, other
+from tests.unit.cluster.rules.shop_project import DEPLOY, Shop, shop
 
 __all__ = ["ci", "other", "shop"]
 
@@ -255,29 +254,6 @@ async def test_a_token_learns_that_the_name_it_asks_for_is_taken(
     status, _ = await shop.api("POST", "/secrets/create", {"Name": "shop_2", "Data": "b25l"})
     assert status == 201
     assert await ci(Secrets=[{"Data": "b25l"}], way=way) == "secret shop_2 already exists"
-
-
-@pytest.mark.parametrize(
-    "file",
-    [
-        "services: {web: {image: i, x-stack: {http: x.a.test}}}",
-        "services: {web: {image: i, x-stack: {schedule: '@daily'}}}",
-        "services: {web: {image: i, volumes: ['./empty:/e:ro']}}",
-        "services: {web: {image: i, volumes: ['db:/d']}}\nvolumes: {db: {x-stack: {backups: 1}}}",
-    ],
-)
-async def test_a_token_is_the_first_to_use_a_feature_once_all_managers_know_it(
-    shop: Shop, file: str, monkeypatch: pytest.MonkeyPatch
-) -> None:
-    monkeypatch.setenv("STACK_TOKEN", await shop.token(Allow=["http=*.a.test"]))
-    features = shop.state.node(MANAGER_ID).description.features
-    give_features(shop, lambda _: ("project files",))
-    for command in (DRY_RUN, DEPLOY):
-        assert "`stack cluster upgrade`" in await shop(*command, code=1, file=file)
-    give_features(shop, lambda _: features)
-    await shop(*DRY_RUN, code=10)
-    await shop(*DEPLOY)
-    assert shop.state.cluster.stored_format > 1
 
 
 @pytest.mark.usefixtures("ci")

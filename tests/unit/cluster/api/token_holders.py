@@ -2,15 +2,11 @@
 
 from __future__ import annotations
 
-from collections.abc import Callable
 from typing import Any
 
 import pytest
-from msgspec.structs import replace
 
-from cluster.model.networks.port_guard import FEATURE as GUARDS
 from stack.engine_api.well_known import NAMESPACE_LABEL
-from tests.compat.memory_node import MANAGER_ID
 from tests.unit.cluster.rules.shop_project import Shop
 
 Json = dict[str, Any]
@@ -50,15 +46,8 @@ async def holder(shop: Shop, stack: str, domains: str = "*.a.test") -> Holder:
     return made
 
 
-def give_features(shop: Shop, change: Callable[[tuple[str, ...]], tuple[str, ...]]) -> None:
-    node = shop.state.node(MANAGER_ID)
-    features = change(node.description.features)
-    shop.node.memory.put(replace(node, description=replace(node.description, features=features)))
-
-
 @pytest.fixture
 async def ci(shop: Shop) -> Holder:
-    give_features(shop, lambda features: (*features, GUARDS))
     return await holder(shop, "shop")
 
 

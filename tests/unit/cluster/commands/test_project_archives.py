@@ -8,7 +8,7 @@ from msgspec.structs import replace
 from cluster.commands.access.token_quota import Sizes, check_quota
 from cluster.commands.deployments.stacks import Deployment, WantedService, Watch, deploy_stack
 from cluster.commands.services import remove_service
-from cluster.errors import FailedPrecondition, InvalidArgument
+from cluster.errors import InvalidArgument
 from cluster.model.services.container import Driver, FileTarget, Mount, SecretReference
 from cluster.store.transaction import Transaction
 from stack.engine_api.extensions import (
@@ -23,7 +23,6 @@ from stack.engine_api.project_files import ARCHIVE_LABEL, MOST_BYTES, TARGETS, E
 from stack.engine_api.well_known import EXTENSION_LABEL
 from tests.unit.cluster.commands.access.scoped_token import TOKEN
 from tests.unit.cluster.commands.stack_steps import LABELS, Cluster, secret, service
-from tools.support.builders import make_cluster, make_node
 
 SITE = ProjectFile(archive=f"{TARGETS}site", path="site", target="/www")
 FULL = MOST_BYTES - 100
@@ -137,11 +136,3 @@ def test_files_come_from_own_secrets_and_go_to_own_mounts(settings, text, is_ste
     wanted = WantedService(spec=web("shop_a", is_step=is_step, **settings))
     with pytest.raises(InvalidArgument, match=text):
         Cluster().deploy(wanted, secrets=(archive("shop_a"),))
-
-
-def test_files_are_refused_while_a_manager_has_an_older_release() -> None:
-    cluster = Cluster()
-    cluster(lambda tx: tx.create(make_cluster()))
-    cluster(lambda tx: tx.create(make_node("old", role="manager", features=("format 2",))))
-    with pytest.raises(FailedPrecondition, match=r"files of a project .* upgrade old first"):
-        deploy(cluster, 1)

@@ -13,7 +13,7 @@ from cluster.api.convert.services import service_json
 from cluster.api.convert.tasks import task_json
 from cluster.commands.service_validation import validate_service_spec
 from cluster.commands.services import create_service, update_service
-from cluster.errors import FailedPrecondition, InvalidArgument
+from cluster.errors import InvalidArgument
 from cluster.model.ids import NodeId
 from cluster.model.meta import Meta
 from cluster.model.services.endpoint import EndpointSpec, PortConfig
@@ -32,7 +32,7 @@ from stack.engine_api.well_known import EXTENSION_LABEL
 from tests.compat.memory_node import counting_ids
 from tests.support.memory_store import MemoryStore
 from tests.unit.cluster.commands.transactions import spec
-from tools.support.builders import make_network, make_node, make_state
+from tools.support.builders import make_network, make_state
 
 NEW_ID = counting_ids()
 PORTS = EndpointSpec(ports=(PortConfig(target_port=80, published_port=8080, publish_mode="host"),))
@@ -243,15 +243,11 @@ def test_an_invalid_hook_is_rejected(document: Any, problem: str) -> None:
         create(MemoryStore(), extended(document))
 
 
-def test_hooks_need_managers_that_support_them() -> None:
+def test_hooks_become_members_of_the_template() -> None:
     wanted = extended({"pre_start": [{"template": {"ContainerSpec": {"Args": ["a"]}}}]})
-    workers = (make_node("old", features=()), make_node("m", role="manager"))
-    service, _ = create(MemoryStore(*workers), wanted)
+    service, _ = create(MemoryStore(), wanted)
     assert service.spec.task_template.extensions is not None
     assert len(service.spec.task_template.extensions.pre_start) == 1
-    older = make_node("h1", role="manager", features=())
-    with pytest.raises(FailedPrecondition, match="manager h1 does not support pre_start"):
-        create(MemoryStore(older), wanted)
 
 
 def test_the_length_of_a_service_is_limited() -> None:
@@ -260,15 +256,6 @@ def test_the_length_of_a_service_is_limited() -> None:
         create(MemoryStore(), spec(labels=texts))
     del texts["a0"]
     create(MemoryStore(), spec(labels=texts))
-
-
-def test_nodes_that_do_not_know_allowed_sources_are_named() -> None:
-    wanted = extended({"ports": [GUARDED]}, endpoint_spec=PORTS)
-    worker = replace(make_node("old"), role="worker")
-    _, (warning,) = create(MemoryStore(worker), wanted)
-    assert "ports with x-allow answer only on 127.0.0.1 of old" in warning
-    with pytest.raises(FailedPrecondition, match="manager old does not support x-allow"):
-        create(MemoryStore(replace(worker, role="manager")), wanted)
 
 
 def test_a_port_has_16_addresses_at_most_unless_it_was_stored_with_more() -> None:

@@ -76,7 +76,8 @@ def test_external_volumes_that_no_node_has_are_named() -> None:
     assert "service shop_web: external volume data does not exist" in warning
     assert found("data") == ()
     assert found("other", labels={}) == (), "only a compose file says that it must exist"
-    assert missing_volume_warnings(make_state(make_node("a")), [service]) == (), "nobody knows"
+    unreported = replace(make_node("a"), volumes=None)
+    assert missing_volume_warnings(make_state(unreported), [service]) == (), "nobody knows"
 
 
 def warnings(document: Any, **members: Any) -> tuple[str, ...]:

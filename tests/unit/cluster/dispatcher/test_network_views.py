@@ -17,7 +17,7 @@ from cluster.model.tasks.task import ContainerStatus, Task
 from cluster.model.tasks.task_state import TaskState
 from cluster.store.change import Change, Created, Deleted, StoredObject, Updated
 from cluster.store.state import ClusterState
-from stack.engine_api.well_known import EXTENSION_LABEL, NAMESPACE_LABEL
+from stack.engine_api.well_known import EXTENSION_LABEL
 from tests.unit.cluster.dispatcher.network_objects import (
     BACK,
     FRONT,
@@ -141,21 +141,6 @@ def test_a_service_of_mode_dnsrr_has_no_address() -> None:
     assert [(s.name, s.vip) for s in front.services] == [("other", ""), ("web", "10.0.1.2")]
 
 
-def test_the_name_of_a_service_in_its_stack_is_the_last_alias() -> None:
-    """`cluster.network.names.dns_records.stack_of` relies on it; links and container names are aliases."""
-    db = service("shop_user_db", networks=("front",))
-    (joined,) = db.spec.task_template.networks
-    joined = replace(joined, aliases=("pg", "user_db", "db"))
-    template = replace(db.spec.task_template, networks=(joined,))
-    for labels, aliases in (
-        ({NAMESPACE_LABEL: "shop"}, ("pg", "db", "user_db")),
-        ({}, ("pg", "user_db", "db")),
-    ):
-        spec = replace(db.spec, labels=labels, task_template=template)
-        (front,) = view("a", FRONT, A, WEB, T1, replace(db, spec=spec)).networks
-        assert [s.aliases for s in front.services if s.service_id == db.id] == [aliases]
-
-
 def test_every_node_sees_published_ports() -> None:
     shop = service("shop", ("ingress", "10.255.1.1"), ingress_ports=(80,))
     ingress = view(
@@ -184,10 +169,10 @@ def test_ports_have_the_settings_of_their_service() -> None:
     ]
     labels = {EXTENSION_LABEL: json.dumps({"ports": settings})}
     shop = service("shop", ingress_ports=(80, 81, 82, 83), labels=labels)
-    assert [(p.published_port, p.host_ips, p.keeps_source) for p in published(shop)] == [
+    assert [(p.published_port, p.bound_to, p.keeps_source) for p in published(shop)] == [
         (80, ("127.0.0.1", "192.0.2.9"), True),
         (81, (), False),
-        (82, (), True),
+        (82, ("127.0.0.1", "0.0.0.0"), True),
         (83, (), True),
     ]
 
@@ -204,7 +189,7 @@ def test_a_chosen_port_has_the_settings_of_its_target() -> None:
         endpoint=replace(shop.endpoint, ports=(given,)),
     )
     (port,) = published(shop)
-    assert (port.published_port, port.host_ips) == (30000, ("127.0.0.1",))
+    assert (port.published_port, port.bound_to) == (30000, ("127.0.0.1",))
 
 
 def test_a_port_that_was_removed_from_the_spec_is_not_published() -> None:
@@ -346,7 +331,7 @@ def _random_items(rng: random.Random, number: int, state: ClusterState) -> list[
     return [task(f"t{number}", WEB, rng.choice("abc"), *places, state=S.ASSIGNED)]
 
 
-def test_a_port_with_allowed_sources_is_on_the_loopback_for_older_nodes() -> None:
+def test_a_port_with_allowed_sources_is_not_limited_to_the_loopback() -> None:
     guarded = {"host_ips": ["127.0.0.1"], "allow": ["cluster"]}
     settings = [
         {"target": 80, "published": 80, **guarded},
@@ -355,8 +340,8 @@ def test_a_port_with_allowed_sources_is_on_the_loopback_for_older_nodes() -> Non
     ]
     labels = {EXTENSION_LABEL: json.dumps({"ports": settings})}
     shop = service("shop", ingress_ports=(80, 81, 82), labels=labels)
-    assert [(p.host_ips, p.bound_to, p.allow) for p in published(shop)] == [
-        (("127.0.0.1",), ("0.0.0.0", "::"), ("cluster",)),
-        (("127.0.0.1",), ("192.0.2.9",), ("cluster",)),
-        (("127.0.0.1",), ("::1", "127.0.0.1"), ()),
+    assert [(p.bound_to, p.allow) for p in published(shop)] == [
+        (("0.0.0.0", "::"), ("cluster",)),
+        (("192.0.2.9",), ("cluster",)),
+        (("::1", "127.0.0.1"), ()),
     ]

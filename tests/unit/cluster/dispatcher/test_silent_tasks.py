@@ -4,7 +4,6 @@ import pytest
 from msgspec.structs import replace
 
 from cluster.dispatcher.network_views import NetworkViews
-from cluster.model.networks.reach import WATCHES_PATHS
 from cluster.model.nodes.node import GOODBYE_MESSAGE, NodeStatus
 from cluster.model.services.container import ContainerSpec, Mount, VolumeOptions
 from cluster.model.tasks.task_state import TaskState
@@ -62,11 +61,6 @@ def test_a_silent_task_stays_as_the_last_resort(may_serve):
 
 def test_a_task_leaves_at_once_if_its_node_has_said_goodbye():
     assert "old" not in shown(silent(), down(message=GOODBYE_MESSAGE))
-
-
-def test_a_task_leaves_at_once_while_an_older_node_would_misread_it():
-    features = [one for one in C.description.features if one != WATCHES_PATHS]
-    assert "old" not in shown(silent(), down(), node("c", 3, features=features))
 
 
 def test_an_outdated_task_gets_no_connections_once_a_successor_has_run():

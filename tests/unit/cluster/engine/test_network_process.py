@@ -18,10 +18,7 @@ from cluster.engine.network_process import (
     NetworkProcessFailure,
 )
 from cluster.errors import Unavailable
-from cluster.model.ids import NetworkId
-from cluster.model.networks.ipv6 import unique_local
-from cluster.model.networks.network_view import NetworkView, NodeView
-from cluster.model.networks.port_guard import ContainerGuards
+from cluster.model.networks.network_view import NodeView
 from tests.support.open_file_limit import open_file_limit
 
 VIEW = NodeView(own_index=1, own_address="192.0.2.1", revision=5)
@@ -132,17 +129,3 @@ async def test_a_lack_of_file_descriptors_does_not_mean_an_absent_process(tmp_pa
         with open_file_limit(3):
             assert not client.accepts()
         assert client.accepts()
-
-
-async def test_an_older_process_is_named_where_it_cannot_do_what_is_asked(tmp_path: Path) -> None:
-    four = NetworkView(id=NetworkId("a"), name="a", vni=1, subnet="10.0.1.0/24", gateway="10.0.1.1")
-    six = msgspec.structs.replace(four, id=NetworkId("b"), ipv6=unique_local(NetworkId("b")))
-    view = msgspec.structs.replace(VIEW, networks=(four, six))
-    said = "stack-netd is of an older release than stackd: restart it"
-    async with answering(tmp_path / "a", "200 OK", b'{"revision": 5, "problems": {}}'):
-        assert await NetworkProcessClient(tmp_path / "a").put_view(view) == {"b": said}
-    async with answering(tmp_path / "b", "200 OK", b'{"problems": {}, "has_ipv6": true}'):
-        assert await NetworkProcessClient(tmp_path / "b").put_view(view) == {}
-    async with answering(tmp_path / "c", "404 Not Found", b'{"message":"unknown request: use"}'):
-        with pytest.raises(NetworkProcessFailure, match=said):
-            await NetworkProcessClient(tmp_path / "c").put_guards(ContainerGuards(container_id="x"))

@@ -18,7 +18,6 @@ from stack.engine_api.backup_policy import BackupPolicy
 from stack.engine_api.extensions import ContainerExtensions, VolumeFill
 from stack.engine_api.host_paths import PATH_LABEL
 from stack.engine_api.path_records import Content
-from stack.engine_api.project_files import FEATURE as PROJECT_FILES
 from tests.simulation.storage_hosts import Hosts
 from tests.support.storage_cases import host, mounting
 
@@ -94,5 +93,5 @@ def anonymous(
 def _node(name: str) -> Node:
     node = host(name)
     assert node.description is not None
-    features = (*node.description.features, ONE_OFF, PROJECT_FILES)
+    features = (*node.description.features, ONE_OFF)
     return replace(node, description=replace(node.description, features=features))

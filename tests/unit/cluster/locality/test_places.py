@@ -128,7 +128,7 @@ def test_the_first_task_may_run_anywhere_and_others_follow() -> None:
     assert schedule(*nodes, cluster(), db, backup, running, waiting(backup)) == {"backup.1": "c"}
 
 
-def test_services_stay_on_nodes_of_earlier_releases() -> None:
+def test_a_service_without_a_home_waits_for_the_node_where_it_ran() -> None:
     db = database()
     nodes = [make_node("a"), make_node("b", state="down", since=NOW), make_node("c")]
     ran = make_task("old", db, node="b", state=S.RUNNING, desired=S.SHUTDOWN, at=50)
@@ -340,7 +340,7 @@ def test_removing_data_by_command_does_not_restore_an_old_copy() -> None:
         assert not homes_of(tx.state), "the only copy was on a node that is gone"
 
 
-def test_services_of_earlier_releases_keep_separate_data_under_one_name() -> None:
+def test_services_without_homes_keep_separate_data_under_one_name() -> None:
     one, other = database("one"), database("other")
     tasks = make_task("t1", one, node="a"), make_task("t2", other, node="b")
     tx = transaction(node("a", "data"), node("b", "data"), cluster(), one, other, *tasks)
@@ -371,17 +371,6 @@ def test_a_removal_is_recorded_while_a_manager_joins() -> None:
     tx = transaction(node("a", "data"), new, cluster(data=home("a")))
     report_volumes(tx, tx.state.nodes.get("a"), [], ["data"])
     assert not homes_of(tx.state)
-
-
-def test_no_home_is_recorded_while_a_manager_of_an_older_release_would_drop_it() -> None:
-    db = database()
-    from cluster.model.nodes.node import ManagerStatus
-
-    old = replace(make_node("m", role="manager"), manager_status=ManagerStatus(raft_id=2, addr="m"))
-    tx = transaction(node("a"), old, cluster(), db, make_task("t", db, node="a"))
-    report_volumes(tx, tx.state.nodes.get("a"), [NodeVolume(name="data")])
-    assert not homes_of(tx.state)
-    assert tx.state.nodes.get("a").volumes
 
 
 def test_a_hold_ends_once_and_only_by_its_owner() -> None:

@@ -91,13 +91,12 @@ def test_on_a_drain_the_old_task_stops_first() -> None:
     assert (model.where("proxy"), model.left()) == ("b", [("conf", "a")])
 
 
-def test_a_write_that_is_reported_just_after_the_stop_wins() -> None:
+def test_a_write_that_is_reported_during_the_stop_wins() -> None:
     model = with_proxy(image="slow")
     (old,) = model.running("proxy")
     model.set_node("a", availability="drain")
-    while model.state.tasks.get(old.id).status.state is TaskState.RUNNING:  # type: ignore[union-attr]
-        model.run_for(0.5)
-    model.run_for(1)
+    stopping = model.state.tasks.get(old.id)
+    assert (stopping.is_wanted, stopping.status.state) == (False, TaskState.RUNNING)
     model.report("a", having("conf", "written"))
     model.run_for(60)
     assert "`stack volume move conf NODE`" in model.why("proxy")

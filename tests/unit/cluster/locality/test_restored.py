@@ -207,12 +207,6 @@ def test_hosts_of_one_name_stay_and_are_named_by_their_ids() -> None:
     assert "`stack node rm first twin`" in start(tx)
 
 
-def test_nobody_waits_for_a_release_that_reports_no_volumes() -> None:
-    tx = restored(node("a", "data"), replace(node("b"), volumes=None), data=home("a"))
-    returns(tx, "a", "data")
-    assert start(tx) == "a"
-
-
 def test_no_failover_takes_a_backup_while_another_node_may_have_the_data() -> None:
     def is_due() -> bool:
         return failover.is_due(tx.state, "data", failover.seen_down(tx.state, {}, 0), 1000)

@@ -36,9 +36,15 @@ def front(*tasks: TaskEndpoint) -> NetworkView:
         subnet="10.0.1.0/24",
         gateway="10.0.1.1",
         services=(
-            ServiceEndpoint(service_id=ServiceId("rr"), name="shop_rr", aliases=("rr",)),
             ServiceEndpoint(
-                service_id=ServiceId("web"), name="shop_web", aliases=("web",), vip="10.0.1.2"
+                service_id=ServiceId("rr"), name="shop_rr", stack="shop", aliases=("rr",)
+            ),
+            ServiceEndpoint(
+                service_id=ServiceId("web"),
+                name="shop_web",
+                stack="shop",
+                aliases=("web",),
+                vip="10.0.1.2",
             ),
         ),
         tasks=tasks
@@ -63,7 +69,11 @@ def back() -> NetworkView:
         is_internal=True,
         services=(
             ServiceEndpoint(
-                service_id=ServiceId("db"), name="shop_db", aliases=("db",), vip="10.0.2.2"
+                service_id=ServiceId("db"),
+                name="shop_db",
+                stack="shop",
+                aliases=("db",),
+                vip="10.0.2.2",
             ),
         ),
         tasks=(task("db.1", "10.0.2.11", 2, "db"), task("cli", "10.0.2.31", 1)),

@@ -19,7 +19,6 @@ from cluster.replication.peers import RaftPeers
 from cluster.replication.replicated_store import ReplicatedStore
 from cluster.replication.storage import RaftStorage
 from cluster.rpc.channel import NodeChannel
-from cluster.rpc.methods import RAFT_BATCH_CHUNK
 from cluster.rpc.multiplexer import open_multiplexer
 from cluster.rpc.server import RpcServer
 from cluster.rpc.settings import RAFT_OPTIONS
@@ -59,10 +58,8 @@ class Managers:
 
 
 @asynccontextmanager
-async def managers_over(
-    directory: Path, links: dict[int, SlowLink], older: frozenset[int] = frozenset()
-) -> AsyncIterator[Managers]:
-    """Run a manager behind each link; those in `older` do not support entries in chunks."""
+async def managers_over(directory: Path, links: dict[int, SlowLink]) -> AsyncIterator[Managers]:
+    """Run a manager behind each link."""
     managers = Managers()
     books = {raft_id: Book() for raft_id in links}
     start = Snapshot(1, 1, ConfState(tuple(links)))
@@ -88,8 +85,6 @@ async def managers_over(
             peers.attach(driver)
             server = RpcServer(own, clock=SystemClock(), leader_addr=lambda: "")
             peers.serve_on(server)
-            if raft_id in older:
-                del server._methods[RAFT_BATCH_CHUNK.path]
             await stack.enter_async_context(server)
             front = open_multiplexer("127.0.0.1", 0, {}, server.serve_connection)
             host, port = await stack.enter_async_context(front)

@@ -29,12 +29,9 @@ def large(name: str):
 
 
 @pytest.mark.slow
-@pytest.mark.parametrize("older", [frozenset(), frozenset({1, 2, 3})], ids=["chunks", "whole"])
-async def test_a_large_entry_does_not_depose_the_leader(
-    tmp_path: Path, older: frozenset[int]
-) -> None:
+async def test_a_large_entry_does_not_depose_the_leader(tmp_path: Path) -> None:
     links = {raft_id: SlowLink(*SLOW) for raft_id in (1, 2, 3)}
-    async with managers_over(tmp_path, links, older) as managers, asyncio.timeout(60):
+    async with managers_over(tmp_path, links) as managers, asyncio.timeout(60):
         leader = await managers.leader()
         term = leader.driver.soft.term
         await leader.update(large("a"))

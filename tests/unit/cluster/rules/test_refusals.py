@@ -27,7 +27,7 @@ from cluster.model.services.service import ServiceSpec
 from cluster.model.volumes.volume import NodeVolume
 from cluster.runtime import computation
 from cluster.store.transaction import Transaction
-from stack.check.refusals import refusal_of, refusals
+from stack.check.refusals import refusals
 from stack.cli.stacks.anonymous_data import Renewal
 from stack.compose.loader import load
 from stack.compose.source import Source, SourceFile
@@ -35,7 +35,6 @@ from stack.compose.types import Compose, Network, Service, ServiceNetwork
 from stack.engine_api.well_known import NAMESPACE_LABEL
 from stack.translate.stack_spec import stack_spec
 from tests.compat.memory_node import MANAGER_ID
-from tests.support.all_routes import ROUTES
 from tests.support.growth import grows_too_fast, seconds_of
 from tests.unit.cluster.rules.shop_project import DEPLOY, DRY_RUN, Shop, shop, wanted_by
 from tests.unit.cluster.rules.slips import FAILING, NOT_LOADED, REFUSED, Slip, deploy, network, web
@@ -134,7 +133,6 @@ OF_THE_STATE = [
     web("networks.default.ipv4_address", "the network's subnet", "networks:\n  default:\n    ipv4_address: 172.30.0.5 #!"),
     web("networks.i", "is the ingress network", "networks:\n  i: #!\n--\nnetworks: {i: {external: true, name: ingress}}"),
     web("ports", "no port of 30000 to 32767 is free", "ports: #!\n- 1-2769"),
-    web("post_start", "does not support pre_start", "post_start: [{command: a}] #!"),
     Slip("networks.n", "belongs to no stack or another one", "networks: [n]\n--\nnetworks:\n  n: {name: other_inner} #!"),
     *(Slip(f"{kind}s.e", "declared external and does not exist", f"{kind}s: [e]\n{EXTERNAL.format(kind)}") for kind in ("network", "secret", "config")),
 ]
@@ -192,11 +190,6 @@ async def test_a_dry_run_tells_a_token_its_limits_and_nothing_of_others(
     beside_other: Shop, slip: Slip, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     shop = beside_other
-    manager = shop.state.node(MANAGER_ID)
-    upgraded = replace(
-        manager, description=replace(manager.description, features=("hooks", "ipv6"))
-    )
-    await shop.node.store().update(lambda tx: tx.update(upgraded))
     monkeypatch.setenv("STACK_TOKEN", await shop.token())
     err = await shop(*DRY_RUN, code=1, file=slip.file)
     assert_told(err, slip)
@@ -304,43 +297,6 @@ SHARING = (
 )
 
 
-async def test_a_shared_volume_waits_for_the_upgrade_of_all_managers(shop: Shop) -> None:
-    def report(tx: Transaction, *features: str) -> None:
-        node = tx.state.node(MANAGER_ID)
-        tx.update(replace(node, description=replace(node.description, features=features)))
-
-    await shop.node.store().update(lambda tx: report(tx, "format 2"))
-    for command in (DRY_RUN, DEPLOY):
-        err = await shop(*command, code=1, file=SHARING)
-        assert "cannot store shared volumes while a manager has an older release" in err
-    assert not shop.state.services
-    await shop.node.store().update(lambda tx: report(tx, "format 2", "format 3"))
-    await shop(*DEPLOY)
-    assert shop.state.cluster.stored_format == 3
-
-
-async def test_an_older_leader_s_refusal_of_a_shared_volume_names_key_and_upgrade(
-    shop: Shop,
-) -> None:
-    wanted, member = wanted_by(SHARING), 'Labels["com.stackyard.ext"].shared_volumes'
-    assert json.loads(wanted.services[0]["Labels"]["com.stackyard.ext"]) == {"shared_volumes": True}
-    said = refusal_of(wanted, "service", "shop_web", member, "this version knows no such setting")
-    assert re.match(r"compose.yaml:2: services.web.volumes: .*shared: true.*cluster upgrade", said)
-
-
-def test_an_older_leader_s_refusal_of_a_time_limit_names_key_and_upgrade(
-    tmp_path: Path, monkeypatch: pytest.MonkeyPatch
-) -> None:
-    monkeypatch.chdir(tmp_path)
-    keys = "{image: a, x-stack: {schedule: '@daily', time_limit: 1 hour}}"
-    wanted = wanted_by(f"services:\n  web: {keys}\n")
-    document = json.loads(wanted.services[0]["Labels"]["com.stackyard.ext"])
-    assert document["time_limit_ns"] == 3600 * 10**9
-    member = 'Labels["com.stackyard.ext"].time_limit_ns'
-    said = refusal_of(wanted, "service", "shop_web", member, "this version knows no such setting")
-    assert re.match(r"compose.yaml:2: services.web.x-stack.time_limit: .*cluster upgrade", said)
-
-
 async def test_a_restore_that_hides_errors_is_deployed_with_a_warning(shop: Shop) -> None:
     file = SHARING.replace("shared: true", "backups: 1, dump: a, restore: psql")
     err = await shop(*DEPLOY, "--strict", file=file.replace("scale: 2, ", ""))
@@ -376,7 +332,6 @@ async def test_a_renamed_writer_needs_prune_also_in_a_plan(
 async def test_a_token_may_rename_a_service_whose_path_has_no_record_yet(
     shop: Shop, monkeypatch: pytest.MonkeyPatch
 ) -> None:
-    monkeypatch.setattr("cluster.locality.claims.can_use_format", lambda *_: True)
     monkeypatch.setenv("STACK_TOKEN", await shop.token(Allow=["host-binds"]))
     old = "services: {db: {image: i, volumes: [/srv/db:/data]}}"
     await shop(*DEPLOY, file=old)
@@ -390,22 +345,6 @@ async def test_a_token_may_rename_a_service_whose_path_has_no_record_yet(
 async def test_a_subnet_of_the_files_is_not_given_to_another_network(shop: Shop) -> None:
     top = "networks: {a: , b: {ipam: {config: [{subnet: 10.199.0.0/24}]}}}"
     await shop(*DEPLOY, file=web("", "", f"networks: [a, b]\n--\n{top}").file)
-
-
-@pytest.mark.parametrize("is_deployed", [False, True])
-async def test_a_dry_run_says_that_older_managers_were_not_asked(
-    shop: Shop, monkeypatch: pytest.MonkeyPatch, is_deployed: bool
-) -> None:
-    monkeypatch.setenv("STACK_TOKEN", await shop.token())
-    if is_deployed:
-        await shop(*DEPLOY, file=FINE.replace(": i}", ": j}"))
-    monkeypatch.setattr("cluster.api.routes.stacks.strict_flag", lambda *_: False)
-    find = ROUTES.find
-    monkeypatch.setattr(ROUTES, "find", lambda m, path: None if "/try" in path else find(m, path))
-    before = shop.state
-    assert "have not tried the deployment" in await shop(*DRY_RUN, code=10, file=FINE)
-    assert "shop_web" in shop.out
-    assert shop.state is before  # nor has the audit log a refusal
 
 
 async def test_a_read_only_token_keeps_its_dry_run(
@@ -545,7 +484,6 @@ NOT_FROM_FILES = {
     ),
     "of a cluster with the reverse proxy, as in test_hand_over": ("_check_free: raise error.at(member)",),
     "of an unfinished rollback, as in test_data_rollbacks": ("_check_data_is_whole:",),
-    "of a manager of an earlier release": ("_check_guards:",),
     "of a rollback, which has no file": ("is from the middle of a rename",),
     "the client has looked the object up before": ("{noun} not found", "{kind} {name} not found"),
 }

@@ -121,7 +121,7 @@ async def test_only_the_files_own_words_end_backups(shop, volume, block, kind, m
         (project(block="backups: 1"), project(), True),
     ],
 )
-async def test_an_earlier_client_is_refused_only_if_it_drops_the_block(
+async def test_a_client_without_no_backups_is_refused_only_if_it_drops_the_block(
     shop, former_file, file, is_refused
 ) -> None:
     await shop(*DEPLOY, file=former_file)

@@ -130,11 +130,11 @@ def test_nodes_that_cannot_encrypt_are_named_with_the_reason() -> None:
     state = make_state(
         node_with("good", WireGuardInfo(public_key=KEY, implementation="kernel")),
         node_with("bare", WireGuardInfo(public_key=KEY)),
-        *(node_with(f"old{number}", None) for number in range(5)),
+        *(node_with(f"keyless{number}", None) for number in range(5)),
     )
-    old, *_, bare = warnings = list(encryption_warnings([SECRET], state))
+    bare, keyless, *_ = warnings = list(encryption_warnings([SECRET], state))
     assert len(warnings) == 4
-    assert old.startswith("node old0 (and 2 more) cannot join the encrypted network secret")
+    assert keyless.startswith("node keyless0 (and 2 more) cannot join the encrypted network secret")
     assert "neither the kernel module wireguard nor the program wireguard-go" in bare
     assert not list(encryption_warnings([make_network("plain", subnet="10.0.0.0/24")], state))
 

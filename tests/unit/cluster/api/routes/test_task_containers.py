@@ -10,6 +10,7 @@ from pathlib import Path
 
 import aiohttp
 import pytest
+from msgspec.structs import replace
 
 from cluster.api.transport.remote_relay import StreamNotices
 from cluster.model.messages.container_request import exec_id_on
@@ -208,13 +209,13 @@ async def test_a_node_may_forbid_commands(tmp_path: Path) -> None:
         assert (await api("GET", "/containers/shop_web.2/top"))[0] == 200
 
 
-async def test_a_node_of_an_older_release_is_named(tmp_path: Path) -> None:
-    async with (
-        remote_engine(tmp_path, features=()) as reached,
-        client_of(reached.socket) as api,
-    ):
-        status, said = await api("GET", "/containers/shop_web.2/top")
-        assert (status, "upgrade stackd there" in said["message"]) == (400, True)
+async def test_a_node_that_has_not_described_itself_is_named(
+    reached: RemoteEngine, api: Client
+) -> None:
+    memory = reached.node.memory
+    memory.put(replace(memory.view().node(WORKER_ID), description=None))
+    status, said = await api("GET", "/containers/shop_web.2/top")
+    assert (status, "has not reported to the managers yet" in said["message"]) == (503, True)
 
 
 async def test_a_token_enters_only_containers_that_it_may_deploy(reached: RemoteEngine) -> None:

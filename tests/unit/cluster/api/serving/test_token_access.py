@@ -46,7 +46,7 @@ async def test_lists_show_only_the_stacks_of_the_token(api: Client) -> None:
     _, networks = await api("GET", "/networks")
     assert "bridge" not in [one["Name"] for one in networks]
     _, nodes = await api("GET", "/nodes")
-    assert {key for one in nodes for key in one["Description"]} == {"Hostname"}
+    assert {key for one in nodes for key in one["Description"]} == {"Hostname", "Features"}
     assert "ManagerStatus" not in nodes[0]
     _, info = await api("GET", "/info")
     assert info["Swarm"]["ControlAvailable"]

@@ -2,7 +2,6 @@
 
 from __future__ import annotations
 
-import hashlib
 from typing import Any
 
 import pytest
@@ -138,21 +137,18 @@ def test_invalid_options_are_rejected(
         cluster.create(name, **more)
 
 
-def test_managers_of_older_releases_refuse_a_read_only_token(cluster: Cluster) -> None:
-    """They compare the digest of the secret with `digest`, without the prefix of disabled ones."""
+def test_a_rotated_read_only_token_stays_read_only(cluster: Cluster) -> None:
     made = cluster.create("tv", stacks=(), read_only=True)
     assert cluster.authenticate(made.text).is_read_only
-    secret = made.text.rpartition("_")[2]
-    digest = hashlib.sha256(secret.encode()).hexdigest()
-    stored = find_token(cluster.state, "tv")
-    assert digest not in {stored.digest, stored.confirmed().digest}
     again = cluster(rotate_token, "tv", cluster.new_id, until=None)
     assert cluster.authenticate(again.text).is_read_only
     with pytest.raises(Unauthenticated):
         cluster.authenticate(made.text)
 
 
-def test_a_read_only_token_that_an_older_leader_rotated_stays_read_only(cluster: Cluster) -> None:
+def test_a_read_only_token_whose_stored_digest_has_no_prefix_stays_read_only(
+    cluster: Cluster,
+) -> None:
     made = cluster.create("tv", stacks=(), read_only=True)
     token = find_token(cluster.state, "tv")
     stored = replace(token, digest=token.secret_digest)

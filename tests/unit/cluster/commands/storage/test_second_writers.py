@@ -135,7 +135,7 @@ def test_a_service_that_has_ended_is_no_writer() -> None:
 
 
 @pytest.mark.parametrize("how", [{"atomic": Watch(prune_services=("db",))}, {"outgoing": ("db",)}])
-def test_what_an_earlier_client_prunes_later_is_removed_first(how: dict[str, Any]) -> None:
+def test_what_a_client_without_named_prunes_later_is_removed_first(how: dict[str, Any]) -> None:
     shop = Shop()
     shop.files(mounting("db", volume()))
     shop.files(mounting("pg", volume()), named=None, **how)

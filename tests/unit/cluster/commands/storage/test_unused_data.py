@@ -16,7 +16,6 @@ from cluster.model.services.service import ServiceSpec
 from cluster.model.units import Timestamp
 from cluster.model.volumes.offsite import Destination, Offsite, Saved
 from cluster.model.volumes.volume import NodeVolume, VolumeBackup, VolumeHome
-from cluster.store.formats import FORMAT_FEATURES
 from stack.engine_api.anonymous_volumes import anonymous_labels, anonymous_name
 from stack.engine_api.extensions import ContainerExtensions, Extensions, VolumeFill, label_text
 from stack.engine_api.host_paths import held_paths_labels
@@ -35,8 +34,6 @@ class Site(Shop):
     def __init__(self) -> None:
         super().__init__()
         self(lambda tx: tx.create(replace(make_cluster(), meta=Meta())))
-        for node in self.state.nodes:
-            self.change(node.id, description=replace(node.description, features=FORMAT_FEATURES))
 
     def change(self, node_id: str, **members: Any) -> None:
         self(lambda tx: tx.update(replace(tx.state.node(node_id), **members)))

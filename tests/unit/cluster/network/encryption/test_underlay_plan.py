@@ -60,9 +60,8 @@ def test_the_tunnel_is_inside_wireguard_and_no_larger_than_that_carries() -> Non
 def test_a_key_is_retained_for_its_node_and_not_for_its_index() -> None:
     own, second, third, *_ = (replace(node, public_key="") for node in SHARED.nodes)
     nodes = (own, second, replace(third, node_id=NodeId("another")))
-    retained = retain_keys(replace(SHARED, nodes=nodes, encryption_port=0), SHARED)
+    retained = retain_keys(replace(SHARED, nodes=nodes), SHARED)
     assert list(keepalives(retained)) == [key(2)]
-    assert retained.encryption_port == 4788
 
 
 def announcing(coming: bytes) -> NodeView:

@@ -9,7 +9,7 @@ from msgspec.structs import replace
 from cluster.model.ids import NetworkId, ServiceId, TaskId
 from cluster.model.networks.ipv6 import Ipv6Subnet
 from cluster.model.networks.network_view import NetworkView, ServiceEndpoint
-from cluster.network.names.dns_records import Lookup, build_directory, look_up, stack_of
+from cluster.network.names.dns_records import Lookup, build_directory, look_up
 from tests.unit.cluster.network.views import back, front, task, view
 
 WEB, DB = socket.inet_aton("10.0.1.2"), socket.inet_aton("10.0.2.2")
@@ -184,6 +184,7 @@ def shared(*, own_front: bool = True) -> NetworkView:
             ServiceEndpoint(
                 service_id=ServiceId(f"{stack}_{name}"),
                 name=f"{stack}_{name}",
+                stack=stack,
                 aliases=("app.example.org", name) if name == "app" else (name,),
                 vip=f"10.0.5.{10 * i + j}" if name != "entry" else "",
             )
@@ -253,33 +254,21 @@ def test_names_of_containers_prefer_the_own_stack(name, addresses) -> None:
 
 def test_a_service_of_the_own_stack_precedes_others_in_the_network_of_the_query() -> None:
     app = ServiceEndpoint(
-        service_id=ServiceId("shop_app"), name="shop_app", aliases=("app",), vip="10.0.2.9"
+        service_id=ServiceId("shop_app"),
+        name="shop_app",
+        stack="shop",
+        aliases=("app",),
+        vip="10.0.2.9",
     )
     web = task("web.1", "10.0.2.11", 1, "shop_web")
-    other = ServiceEndpoint(service_id=ServiceId("shop_web"), name="shop_web", aliases=("web",))
+    other = ServiceEndpoint(
+        service_id=ServiceId("shop_web"), name="shop_web", stack="shop", aliases=("web",)
+    )
     own = replace(back(), services=(app, other), tasks=(web,))
     directory = build_directory(view(own, shared(own_front=False)))
     found = look_up(directory, "shared00", "10.0.5.101", b"app")
     assert found.addresses == packed("10.0.2.9")
     assert look_up(directory, "shared00", "10.0.5.102", b"app").addresses == packed("10.0.5.20")
-
-
-@pytest.mark.parametrize(
-    ("name", "aliases", "stack"),
-    [
-        ("shop_web", ("web",), "shop"),
-        ("my_shop_web", ("web",), "my_shop"),
-        ("shop_my_web", ("web", "my_web"), "shop"),
-        ("web", ("web",), ""),
-        ("shop_web", ("db",), ""),
-        ("shop_web", (), ""),
-    ],
-)
-def test_a_service_belongs_to_the_stack_in_its_name(
-    name: str, aliases: tuple[str, ...], stack: str
-) -> None:
-    service = ServiceEndpoint(service_id=ServiceId("x"), name=name, aliases=aliases)
-    assert stack_of(service) == stack
 
 
 @pytest.mark.parametrize(

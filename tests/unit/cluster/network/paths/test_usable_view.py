@@ -106,8 +106,8 @@ def test_only_nodes_with_backends_and_those_that_are_down_are_probed():
     assert paths_to_watch(cluster(web(1), web(2))) == seen(dead=[2]).dead
     assert paths_to_watch(cluster(web(1), n3="down")) == seen(dead=[3]).dead
     both = cluster(web(2), web(3))
-    older = tuple(replace(node, is_watched=node.index != 2) for node in both.nodes)
-    assert paths_to_watch(replace(both, nodes=older)) == seen(dead=[3]).dead
+    nodes = tuple(replace(node, is_watched=node.index != 2) for node in both.nodes)
+    assert paths_to_watch(replace(both, nodes=nodes)) == seen(dead=[3]).dead
 
 
 def test_a_node_reports_its_bad_paths_and_whether_it_lacks_a_service():
