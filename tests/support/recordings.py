@@ -17,6 +17,9 @@ from cluster.store.state import ClusterState
 
 RECORDINGS = Path(__file__).parents[1] / "recordings"
 RELEASES = ("0.1.0", "0.2.0", "0.3.0", "0.4.0", "0.5.0", "0.6.0", "0.7.0")
+SAMPLES = "samples"
+"""In place of a release: single files of the formats that no cluster's recording has."""
+
 MANAGER = "h1"
 WORKER = "h2"
 
@@ -60,8 +63,12 @@ def unpack_node(release: str, host: str, target: Path) -> Path:
 def recorded_log(release: str) -> RecordedLog:
     with tempfile.TemporaryDirectory() as directory:
         unpack(release, f"state-{MANAGER}.tar.xz", Path(directory), "stackd/raft")
-        storage = RaftStorage(Path(directory) / "stackd/raft")
-        storage.close()
+        return log_of(RaftStorage(Path(directory) / "stackd/raft"))
+
+
+def log_of(storage: RaftStorage) -> RecordedLog:
+    """Close a manager's storage, and return what it holds."""
+    storage.close()
     recovered = storage.recovered
     entries = [one.data for one in recovered.entries if one.data and not one.changes_members]
     return RecordedLog(recovered.data, tuple(entries))
@@ -70,7 +77,10 @@ def recorded_log(release: str) -> RecordedLog:
 @functools.cache
 def recorded_state(release: str) -> ClusterState:
     """Return the state at the end of the manager's log, before any leader has changed it."""
-    log = recorded_log(release)
+    return state_after(recorded_log(release))
+
+
+def state_after(log: RecordedLog) -> ClusterState:
     state = decode_snapshot(log.snapshot)
     for entry in log.entries:
         state = state.apply(decode_entry(entry))

@@ -7,6 +7,7 @@ from pathlib import Path
 
 import msgspec
 import pytest
+from msgspec.structs import replace
 
 from cluster.agent import local_state
 from cluster.api.convert.cluster import swarm_json
@@ -16,6 +17,7 @@ from cluster.api.convert.objects import rfc3339
 from cluster.api.convert.services import service_json
 from cluster.api.convert.stacks import revision_json
 from cluster.api.local_node import RestoreRequest
+from cluster.ca.credentials_file import CredentialsFile
 from cluster.ca.file_key import FileKey
 from cluster.ca.node_lock import NodeLock
 from cluster.daemon.membership.addresses import NodeAddresses
@@ -23,23 +25,31 @@ from cluster.daemon.membership.cluster_init import restore_cluster
 from cluster.daemon.membership.state_dir import StateDir
 from cluster.daemon.process import new_id
 from cluster.engine.api_version import ApiVersion
+from cluster.executor.host_names.name_records import DataDirectory, Replica, choose_name
 from cluster.features.registry.cleanup import records as brought
 from cluster.features.registry.storage.image_store import ImageStore
+from cluster.model.tasks.task import Naming
 from cluster.network import stored_state
+from cluster.replication.storage import RaftStorage
 from cluster.store.codec import decode_entry, decode_snapshot, encode_snapshot
 from cluster.store.state import ClusterState
+from stack.engine_api import project_files
 from tests.support.manual_clock import ManualClock
 from tests.support.recordings import (
     MANAGER,
     RECORDINGS,
     RELEASES,
+    SAMPLES,
     WORKER,
     differences,
+    log_of,
     recorded_backup,
     recorded_json,
     recorded_log,
     recorded_state,
+    recorded_text,
     releases_with,
+    state_after,
     unpack,
     unread_members,
 )
@@ -195,3 +205,45 @@ def test_a_node_knows_which_images_the_cluster_has_brought(node_files) -> None:
     images = brought.BroughtRecords(directory).images
     assert images
     assert msgspec.json.decode(msgspec.json.encode(images)) == stored["images"]
+
+
+@pytest.mark.parametrize("release", releases_with("whole-h2.tar.xz"))
+def test_a_replica_takes_the_host_name_that_is_recorded_with_its_data(
+    release: str, tmp_path: Path
+) -> None:
+    data = unpack(release, "whole-h2.tar.xz", tmp_path) / "whole_rows/_data"
+    state = recorded_state(release)
+    task = state.tasks_of_service(state.service_by_name("whole_db").id)[0]
+    replica = Replica(replace(task, naming=Naming(last_name="other")), WORKER)
+    name = choose_name(replica, [DataDirectory(data, "whole_rows", "/d")])
+    assert name == (data / "names").read_text().split()[0]
+
+
+@pytest.mark.parametrize("release", RELEASES[RELEASES.index("0.4.0") :])
+def test_project_files_of_format_1_are_read(release: str) -> None:
+    secrets = {one.spec.name: one.spec.data for one in recorded_state(release).secrets}
+    entries = project_files.unpack(secrets["files_fill-seed-869c2d47"])
+    files = [(one.top, one.path, one.content) for one in entries if one.kind == "file"]
+    assert files == [("seed", "a", b"first a\n")]
+
+
+def test_a_locked_manager_opens_with_its_key_and_has_project_files_of_format_2(
+    tmp_path: Path,
+) -> None:
+    directory = StateDir(unpack(SAMPLES, "locked-state.tar.xz", tmp_path) / "stackd")
+    lock = NodeLock(directory.root)
+    assert lock.is_locked
+    lock.unlock(recorded_text(SAMPLES, "unlock-key.txt"))
+    assert "PRIVATE KEY" in CredentialsFile(directory.certificates, lock).load().key_pem
+    key = FileKey(directory.tasks / "key", lock)
+    assert local_state.LocalState(directory.tasks, key).load().tasks
+
+    [secret] = state_after(log_of(RaftStorage(directory.raft, lock=lock))).secrets
+    assert secret.spec.data.startswith(b"stackyard files 2")
+    [file] = [one for one in project_files.unpack(secret.spec.data) if one.kind == "file"]
+    assert (file.path, file.content, file.mode, file.owner) == (
+        "key",
+        b"private\n",
+        0o640,
+        (70, 70),
+    )
