@@ -7,15 +7,10 @@ endpoint lacks.
 """
 
 from collections.abc import Iterable
-from typing import Final
 
 from cluster.model.services.service import Service, ServiceSpec
-from cluster.store.formats import format_of
 from cluster.store.proxy import claimed_routes, owner_of, proxy_service
 from cluster.store.state import ClusterState, awaited_ports, port_key
-
-STANDBY_FORMAT: Final = 4
-"""This stored format keeps out a leader of a release that would not hand the port over."""
 
 
 def all_waiting(state: ClusterState) -> list[Service]:
@@ -59,7 +54,7 @@ def ports_to_take_back(state: ClusterState, site: Service) -> set[str]:
 def _may_take_back(state: ClusterState, site: Service) -> bool:
     """Whether the proxy can lose a port without harm to the domains of another stack."""
     owners = {owner_of(service.spec) for service, _, _ in claimed_routes(state)}
-    return format_of(state) >= STANDBY_FORMAT and owners <= {owner_of(site.spec)}
+    return owners <= {owner_of(site.spec)}
 
 
 def _ingress_keys(specs: Iterable[ServiceSpec]) -> set[str]:

@@ -14,12 +14,10 @@ from typing import NamedTuple
 from msgspec.structs import replace
 
 from cluster.model.ids import NodeId
-from cluster.model.networks.ipv6 import FEATURE as IPV6
 from cluster.model.nodes.node import NETWORK_PLUGIN
 from cluster.model.placement import Platform
 from cluster.model.services.generic_resources import NO_GENERIC, GenericPool, amounts_of
 from cluster.model.services.resources import GenericResource
-from cluster.model.tasks.hooks import FEATURE
 from cluster.model.tasks.task import ONE_OFF, Task
 from cluster.runtime.lazy_property import lazy_property
 from cluster.scheduler.node_load import NodeLoad
@@ -32,7 +30,6 @@ from stack.engine_api.docker_phrases import (
     UNMET_CONSTRAINTS,
 )
 from stack.engine_api.phrases import DISK_NEARLY_FULL
-from stack.engine_api.project_files import FEATURE as PROJECT_FILES
 
 _ARCHITECTURES = {"x86_64": "amd64", "aarch64": "arm64"}
 
@@ -161,50 +158,17 @@ def _has_networks(load: NodeLoad, _: Requirements, __: Allowance) -> bool:
 @_filter(
     "encryption",
     lambda r: r.node.needs_encryption,
-    "encrypted networks need a current stackd and the kernel module wireguard or wireguard-go,"
-    " missing on {}",
+    "encrypted networks need the kernel module wireguard or wireguard-go, missing on {}",
 )
 def _encrypts(load: NodeLoad, _: Requirements, __: Allowance) -> bool:
     """The node can join encrypted networks."""
     return load.node.encrypts
 
 
-@_filter(
-    "hooks",
-    lambda r: r.node.needs_hooks,
-    "stackd is too old for pre_start, post_start and pre_stop on {}",
-)
-def _has_hooks(load: NodeLoad, _: Requirements, __: Allowance) -> bool:
-    """The node runs the hooks; `stackd` of the first release would start the task without them."""
-    return load.node.supports(FEATURE)
-
-
-@_filter("IPv6", lambda r: r.node.needs_ipv6, "stackd is too old for IPv6 on {}")
-def _has_ipv6(load: NodeLoad, _: Requirements, __: Allowance) -> bool:
-    """The node gives the task its addresses in networks with IPv6."""
-    return load.node.supports(IPV6)
-
-
-@_filter(
-    "project files",
-    lambda r: r.node.needs_project_files,
-    "stackd is too old for mounts from the project's directory on {}",
-)
-def _has_project_files(load: NodeLoad, _: Requirements, __: Allowance) -> bool:
-    """The node unpacks the files that come from the project's directory."""
-    return load.node.supports(PROJECT_FILES)
-
-
-@_filter("entry", lambda r: r.node.proxy_feature, "stackd is too old or forbids exec on {}")
-def _takes_proxy(load: NodeLoad, requirements: Requirements, _: Allowance) -> bool:
-    """The node can give the reverse proxy its files, and a way to the services."""
-    return load.node.supports(requirements.node.proxy_feature)
-
-
-@_filter("one-off", lambda r: r.node.is_one_off, "stackd is too old or forbids exec on {}")
+@_filter("one-off", lambda r: r.node.is_one_off, "stackd forbids exec on {}")
 def _takes_one_offs(load: NodeLoad, _: Requirements, __: Allowance) -> bool:
     """The node lets `stack run` attach to the container."""
-    return load.node.supports(ONE_OFF)
+    return load.node.offers(ONE_OFF)
 
 
 @_filter("constraints", lambda r: r.constraints, f"{UNMET_CONSTRAINTS} on {{}}")

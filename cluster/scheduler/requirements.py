@@ -3,19 +3,15 @@
 from msgspec.structs import replace
 
 from cluster.model.ids import NetworkId, ServiceId
-from cluster.model.networks.ipv6 import has_ipv6
 from cluster.model.nodes.constraint import Constraint, parse
 from cluster.model.placement import Placement, Platform
 from cluster.model.services import generic_resources
 from cluster.model.services.resources import Resources
 from cluster.model.services.service import TaskSpec
 from cluster.model.spec_struct import ObjectStruct
-from cluster.model.tasks.hooks import has_hooks, has_project_files
 from cluster.model.tasks.task import Task
 from cluster.model.tasks.volume_mounts import mounts_of
-from cluster.store.proxy import is_older, proxy_service
 from cluster.store.state import ClusterState
-from stack.engine_api.proxy import FEATURE, FILES_FEATURE
 
 Port = tuple[str, int]
 """Protocol and number of a host-mode port."""
@@ -40,10 +36,6 @@ class NodeRequirements(ObjectStruct, frozen=True, kw_only=True, gc=False):
     plugins: tuple[Plugin, ...] = ()
     needs_networks: bool = False  # cluster networks
     needs_encryption: bool = False
-    needs_hooks: bool = False
-    needs_ipv6: bool = False
-    needs_project_files: bool = False
-    proxy_feature: str = ""
     is_one_off: bool = False
     needs_disk: bool = True  # False for a task that may run on a node whose disk is nearly full
 
@@ -77,8 +69,6 @@ def requirements_of(task: Task, state: ClusterState) -> Requirements:
     claims = tuple(generic_resources.claims_of(task.spec))
     found = (state.network(attachment.network_id) for attachment in task.networks)
     networks = [network for network in found if network is not None]
-    proxy = proxy_service(state)
-    feature = FEATURE if is_older(task.spec) else FILES_FEATURE
     return Requirements(
         service_id=task.service_id,
         spec_version=task.spec_version,
@@ -95,11 +85,7 @@ def requirements_of(task: Task, state: ClusterState) -> Requirements:
             plugins=_plugins(task, state),
             needs_networks=bool(task.networks),
             needs_encryption=any(network.is_encrypted for network in networks),
-            proxy_feature=feature if proxy and proxy.id == task.service_id else "",
             is_one_off=task.one_off is not None,
-            needs_hooks=has_hooks(task.spec),
-            needs_project_files=has_project_files(task.spec),
-            needs_ipv6=any(map(has_ipv6, networks)),
         ),
         constraints=tuple(map(parse, placement.constraints)),
         spread_over=placement.spread_over,

@@ -15,14 +15,13 @@ from stack.engine_api.extensions import HttpRoute, routes_of
 from stack.engine_api.proxy import (
     CONFIG_LABEL,
     CONFIG_VERSION,
-    FILES_LABEL,
     SERVICE,
     STACK,
     WILDCARD,
+    misreads_files,
 )
 
 SECRET_PREFIX: Final = f"{STACK}."
-_FIRST_VERSION: Final = "1"  # of the proxy's files
 
 
 def proxy_service(state: ClusterState) -> Service | None:
@@ -52,9 +51,18 @@ def proxy_tasks(state: ClusterState) -> list[Task]:
     return [task for task in tasks if not task.status.state.is_terminal]
 
 
-def is_older(template: TaskSpec) -> bool:
-    """Whether an earlier release has deployed this proxy: it gets its files through exec."""
-    return FILES_LABEL not in (template.container.labels or ())
+def is_incompatible(template: TaskSpec) -> bool:
+    """Whether this proxy would misread the leader's files. A restored state may have such a one."""
+    return misreads_files(template.container.labels)
+
+
+def has_incompatible_proxy(state: ClusterState) -> bool:
+    """Whether the proxy is incompatible, or still has such a replica that gets connections."""
+    service = proxy_service(state)
+    if service is None:
+        return False
+    serving = (task.spec for task in proxy_tasks(state) if task.is_serving)
+    return any(map(is_incompatible, (service.spec.task_template, *serving)))
 
 
 def is_outdated(template: TaskSpec) -> bool:
@@ -67,19 +75,6 @@ def has_outdated_proxy(state: ClusterState) -> bool:
     """Whether the cluster has a proxy that its owner should replace."""
     service = proxy_service(state)
     return service is not None and is_outdated(service.spec.task_template)
-
-
-def can_serve(template: TaskSpec, route: HttpRoute) -> bool:
-    """Whether the release that has deployed this proxy knew all settings of a route."""
-    if is_older(template):
-        return not (route.password or route.protocol or needs_second_version(route))
-    version = (template.container.labels or {})[FILES_LABEL]
-    return version != _FIRST_VERSION or not needs_second_version(route)
-
-
-def needs_second_version(route: HttpRoute) -> bool:
-    """Whether a route has a setting that came with version 2 of the proxy's files."""
-    return route.public or route.strip_prefix or route.name.startswith(WILDCARD)
 
 
 def wildcard_over(name: str) -> str:

@@ -9,7 +9,6 @@ from typing import Final, NamedTuple
 
 from stack.engine_api.proxy import DOMAIN, WILDCARD
 
-DNS_FEATURE: Final = "dns challenge"  # of a manager
 LEGO_IMAGE: Final = "goacme/lego:v4.35.2"
 
 

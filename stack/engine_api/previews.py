@@ -3,10 +3,6 @@
 from typing import Final
 
 FEATURE: Final = "previews"
-"""What a node reports if it guards and removes previews once it leads."""
-
-YIELDS_DOMAINS: Final = "previews-yield-domains"
-"""What a node reports if, once it leads, an ordinary stack gets a domain that a preview has too."""
 
 PREVIEW_LABEL: Final = "com.stackyard.preview"
 """The leader adds this to the service's labels in each task of a preview that it sends."""
@@ -15,11 +11,7 @@ LONGEST_LIFETIME_S: Final = 90 * 24 * 3600
 """A preview that nobody deploys goes away after this time at the latest."""
 
 PREVIEWS_ONLY: Final = "previews-only"
-"""Is among the permissions of a token for previews, although it restricts.
-
-An older manager refuses to create a token with this word. It would ignore an unknown member of the
-request, and create a token for ordinary stacks.
-"""
+"""Is among the permissions of a token for previews, although it restricts."""
 
 DATA_FROM: Final = "data-from="
 """Begins a token's permission to fill previews from the backups of the stack that follows."""

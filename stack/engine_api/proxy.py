@@ -9,9 +9,6 @@ from typing import Any, Final
 STACK: Final = "stackyard-entry"
 SERVICE: Final = f"{STACK}_caddy"
 
-FILES_FEATURE: Final = "proxy files"  # of a node that can run the proxy
-FEATURE: Final = "entry"  # of one that can run the proxy of earlier releases, which needs exec
-
 FILES_LABEL: Final = "com.stackyard.proxy-files"
 DIRECTORY: Final = "/run/entry"
 """A container with that label gets this directory from its node: docs/design/reverse-proxy.md."""
@@ -38,8 +35,6 @@ REUSE_FILE: Final = "allowed/reuse"
 
 REUSE_S: Final = 1.0
 """The proxy sends no request into a connection that is older than this."""
-
-REUSE_FEATURE: Final = "proxy reuse"  # of a node whose drained tasks wait for `REUSE_S`
 
 MEMORY_DIRECTORY: Final = "/dev/shm"  # noqa: S108 - the container's own
 SAMPLE_NAME: Final = "requests"

@@ -26,7 +26,7 @@ from cluster.features.proxy.node import WriteFiles, write_files
 from stack.engine_api.proxy import DIRECTORY, SERVICE
 from tests.support.manual_clock import ManualClock
 from tests.support.proxy_leader import allocate
-from tests.unit.cluster.features.proxy.proxied_projects import UP, add_nodes, upgrade_nodes
+from tests.unit.cluster.features.proxy.proxied_projects import UP, add_nodes
 from tests.unit.cluster.features.proxy.proxy_objects import setup_findings
 from tests.unit.cluster.rules.shop_project import DEPLOY, Shop
 from tools.lab.cluster import wait_for
@@ -103,7 +103,6 @@ class Site:
 
     async def up(self, *options: str) -> None:
         await add_nodes(self.shop, "manager")
-        await self.shop.node.store().update(upgrade_nodes)
         await self.shop(*UP, *options)
         [config] = self.shop.state.configs
         text = config.spec.data.decode().replace(DIRECTORY, f"{self.top}/task/0")

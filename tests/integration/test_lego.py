@@ -26,7 +26,7 @@ from stack.engine_api.dns_challenge import LEGO_IMAGE, parse_dns_settings
 from tests.integration.conftest import RealEngine
 from tests.support.lego_image import import_lego
 from tests.support.manual_clock import ManualClock
-from tests.unit.cluster.features.proxy.proxied_projects import UP, add_nodes, project, upgrade_nodes
+from tests.unit.cluster.features.proxy.proxied_projects import UP, add_nodes, project
 from tests.unit.cluster.rules.shop_project import DEPLOY, Shop, shop
 from tools.support.builders import counting_ids
 from tools.support.certificates import TestAuthority
@@ -96,7 +96,6 @@ async def test_a_rate_limit_is_named_at_once_and_its_pause_is_stored(
     authority.problem = {"type": "urn:ietf:params:acme:error:rateLimited", "detail": reason}
     Path("dns.env").write_text(SETTINGS)
     await add_nodes(shop, "manager")
-    await shop.node.store().update(upgrade_nodes)
     ca_options = ("--ca", f"{authority.url}/dir", "--ca-root", str(authority.root))
     await shop(*UP, *ca_options, "--dns", "dns.env")
     names = ("a.corp.test", "b.corp.test")

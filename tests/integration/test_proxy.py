@@ -7,7 +7,7 @@ import grpc
 import pytest
 from aiohttp import web
 
-from cluster.features.proxy import rules, storage
+from cluster.features.proxy import storage
 from stack.features.proxy.rules import IMAGE
 from tests.integration.proxy_site import (
     BALANCER,
@@ -22,7 +22,6 @@ from tests.integration.proxy_site import (
 from tests.unit.cluster.rules.shop_project import shop
 from tools.lab.host import run
 from tools.lab.programs import tool
-from tools.support.builders import make_task_spec
 from tools.support.free_port import free_port
 from tools.workloads.proxy_lab import pebble_command
 
@@ -70,8 +69,6 @@ async def test_a_protected_domain_admits_only_its_own_passwords(site: Site) -> N
             assert "HTTP/2 401" in await site.get(f"https://a.test/{path}", option), option
     decrypted = ("--interface", BALANCER, "-HX-Forwarded-Proto: https")
     assert "Www-Authenticate: Basic" in await site.get("http://a.test/", *decrypted)
-    for_older_proxy = rules.proxy_files(site.shop.state, make_task_spec())
-    assert all(path.startswith("storage/") for path in for_older_proxy)
 
     await site.deploy([http[0], f"b.test:{port}"], a="ann:new")
     assert "HTTP/2 401" in await site.get("https://a.test/", "-ubob:ö:")

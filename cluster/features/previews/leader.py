@@ -30,7 +30,6 @@ from cluster.runtime.task_group import results_of
 from cluster.store.audit_log import printable
 from cluster.store.previews import preview_of, previews_in
 from cluster.store.transaction import Transaction
-from stack.engine_api.previews import FEATURE
 
 _PERIOD_S: Final = 1.0
 _REMAINS_TIMEOUT_S: Final = 15.0
@@ -145,9 +144,7 @@ class PreviewRemover:
         await self._store.update(partial(rules.note_cleaned, stack=stack, node_id=node_id))
 
     async def _remains(self, name: str, node: Node) -> Remains:
-        """Ask a node what it has; of an older one only its reports are known."""
-        if not node.supports(FEATURE):
-            return Remains()
+        """Ask a node what it has."""
         step = FindRemains(stack=name)
         return await self._requests.ask(node, step, Remains, timeout_s=_REMAINS_TIMEOUT_S)
 

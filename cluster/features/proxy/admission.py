@@ -2,13 +2,11 @@
 
 A wildcard counts as all the domains that it covers, except those that previews have got before it.
 An ordinary stack may take the domain of a preview, which is then no longer served there.
-A new route that the proxy could not serve is refused too.
 """
 
 from collections.abc import Iterator, Mapping, Sequence
 from typing import Final
 
-from cluster.allocator.proxy_ports import STANDBY_FORMAT, ports_of_sites
 from cluster.errors import AlreadyExists, FailedPrecondition
 from cluster.features.proxy import previews
 from cluster.features.proxy.rules import MAX_LOGIN_BYTES, MAX_LOGINS, credentials
@@ -16,50 +14,35 @@ from cluster.model.ids import NetworkId
 from cluster.model.services.service import ServiceSpec
 from cluster.model.stack import stack_of
 from cluster.rules.extensions import PLACE
-from cluster.store.formats import use_format
 from cluster.store.previews import is_preview
 from cluster.store.proxy import (
-    can_serve,
-    is_older,
     is_proxy,
     lacking_ports,
     mounted_secrets,
-    needs_second_version,
     owner_of,
     proxy_service,
     wildcard_over,
 )
 from cluster.store.state import ClusterState, Leaving, Writer, port_key
 from stack.engine_api.extensions import HttpRoute, port_settings_of, routes_of
-from stack.engine_api.proxy import HAND_OVER, HTTPS_PORT, SERVICE, UP_AGAIN, WILDCARD
+from stack.engine_api.proxy import HAND_OVER, HTTPS_PORT, WILDCARD
 from stack.engine_api.wording import counted
 
 MAX_DOMAINS: Final = 1000
 """The leader reads the certificates of all domains at once."""
 
-# These stored formats keep out a leader of a release that would not serve the proxy correctly.
-_OLDER_PROXY_FORMAT: Final = 2
-_PROXY_FORMAT: Final = 3
-_SECOND_VERSION_FORMAT: Final = 4
-
 
 def check_domains(tx: Writer, spec: ServiceSpec, leaving: Leaving) -> None:
-    """Check the routes of a service that is to get `spec`; move to the stored format they need.
+    """Check the routes of a service that is to get `spec`.
 
     `leaving` names the services of its stack that are about to give up their paths. If it is None,
     only the domains of other stacks are checked.
 
     Raises:
         AlreadyExists: another stack has one of the domains, or another service one of the paths.
-        FailedPrecondition: the cluster has too many domains, a password is invalid, or the proxy
-            cannot serve a route.
+        FailedPrecondition: the cluster has too many domains, or a password is invalid.
     """
     state = tx.state
-    if spec.name == SERVICE:
-        needed = _OLDER_PROXY_FORMAT if is_older(spec.task_template) else _PROXY_FORMAT
-        use_format(tx, needed, "the reverse proxy")
-        if ports_of_sites(state, spec):
-            use_format(tx, STANDBY_FORMAT, "a reverse proxy that waits for its ports")
     routes = routes_of(spec.labels)
     if not routes:
         return
@@ -68,10 +51,6 @@ def check_domains(tx: Writer, spec: ServiceSpec, leaving: Leaving) -> None:
     covered = _covered_domains(state, routes)
     for number, route in enumerate(routes):
         place = f"{PLACE}.http[{number}]"
-        if route.password or route.protocol:
-            use_format(tx, _PROXY_FORMAT, "passwords and protocols of domains")
-        if needs_second_version(route):
-            use_format(tx, _SECOND_VERSION_FORMAT, "wildcards, public paths and stripped prefixes")
         if route.password in secrets and not credentials(secrets[route.password]):
             raise FailedPrecondition(
                 f"the secret for the password of {route.name} must have 1 to {MAX_LOGINS} lines "
@@ -81,7 +60,6 @@ def check_domains(tx: Writer, spec: ServiceSpec, leaving: Leaving) -> None:
         for lead, other in _conflicts(state, spec, route, covered, leaving):
             rest = f"service {other.name}: choose another domain, or remove it there first"
             raise AlreadyExists.conflict("service", lead, rest).at(place)
-    _check_known_settings(state, spec)
 
 
 def new_routes(state: ClusterState, spec: ServiceSpec) -> list[tuple[int, HttpRoute]]:
@@ -95,10 +73,6 @@ def new_routes(state: ClusterState, spec: ServiceSpec) -> list[tuple[int, HttpRo
 def domain_warnings(state: ClusterState, spec: ServiceSpec) -> Iterator[str]:
     """Yield the routes that are not served, and the protections that routes take from a service."""
     routes = routes_of(spec.labels)
-    proxy = proxy_service(state)
-    for route in routes:
-        if proxy is not None and not can_serve(proxy.spec.task_template, route):
-            yield _too_old(route)
     yield from _wildcard_warnings(state, routes)
     yield from _taken_from_previews(state, spec)
     yield from _port_warnings(state, spec)
@@ -131,21 +105,6 @@ def _check_number(state: ClusterState, spec: ServiceSpec, routes: Sequence[HttpR
         text = f"the limit is {MAX_DOMAINS} domains in a cluster: remove some, or use paths"
     if len(new) > room:
         raise FailedPrecondition(text).at(f"{PLACE}.http").naming_no_others()
-
-
-def _check_known_settings(state: ClusterState, spec: ServiceSpec) -> None:
-    """Refuse a new route that needs version 2 of the files while the proxy has an earlier one."""
-    proxy = proxy_service(state)
-    if proxy is None:
-        return
-    for number, route in new_routes(state, spec):
-        if needs_second_version(route) and not can_serve(proxy.spec.task_template, route):
-            place = f"{PLACE}.http[{number}]"
-            raise FailedPrecondition(_too_old(route)).at(place).naming_no_others()
-
-
-def _too_old(route: HttpRoute) -> str:
-    return f"{route.address} is not served, as the reverse proxy is too old for it: {UP_AGAIN}"
 
 
 def _covered_domains(state: ClusterState, routes: Sequence[HttpRoute]) -> dict[str, list[str]]:
@@ -259,7 +218,7 @@ def _others(state: ClusterState, index: str, key: str, spec: ServiceSpec) -> Ite
         if service is None or service.spec.name == spec.name:
             continue
         gives_way = _is_of_preview(state, service.spec) and not _is_of_preview(state, spec)
-        if not (gives_way and previews.can_yield_domains(state)):
+        if not gives_way:
             yield service.spec
 
 

@@ -15,8 +15,7 @@ from msgspec.structs import replace
 from stack.engine_api.proxy import HTTP_PORT
 
 RENEW_AT_SHARE_LEFT: Final = 0.4
-"""A certificate is renewed when this share of its lifetime is left. A proxy of an earlier release
-would renew it by itself when a third is left, so the leader must come first."""
+"""A certificate is renewed when this share of its lifetime is left."""
 
 FIRST_PAUSE_S: Final = 30
 """The pause after a first failure. It can be short, as no limit counts what was not validated."""

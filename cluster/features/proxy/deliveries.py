@@ -9,7 +9,7 @@ from cluster.model.messages.diagnosis import Finding, finding
 from cluster.model.tasks.task import Task
 from cluster.model.tasks.task_state import TaskState
 from cluster.model.units import SECOND_NS, Timestamp
-from cluster.store.proxy import proxy_tasks
+from cluster.store.proxy import is_incompatible, proxy_tasks
 from cluster.store.state import ClusterState
 from stack.engine_api.proxy import SERVICE
 
@@ -76,8 +76,11 @@ class Deliveries:
 
 
 def running_replicas(state: ClusterState) -> list[Task]:
-    """Return the proxy's tasks that get connections, or will as soon as they are healthy again."""
-    tasks = proxy_tasks(state)
+    """Return the proxy's tasks that get connections, or will as soon as they are healthy again.
+
+    Incompatible ones are left out: the leader sends them nothing, so nobody must wait for that.
+    """
+    tasks = (task for task in proxy_tasks(state) if not is_incompatible(task.spec))
     return [task for task in tasks if task.is_wanted and task.status.state is TaskState.RUNNING]
 
 

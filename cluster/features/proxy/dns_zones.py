@@ -6,7 +6,7 @@ from cluster.features.proxy.previews import is_of_preview
 from cluster.model.services.service import ServiceSpec
 from cluster.store.proxy import mounted_secrets, proxy_service, wildcard_over
 from cluster.store.state import ClusterState
-from stack.engine_api.dns_challenge import DNS_FEATURE, DnsSettings, parse_dns_settings
+from stack.engine_api.dns_challenge import DnsSettings, parse_dns_settings
 from stack.engine_api.proxy import DNS_SETTINGS
 
 
@@ -30,9 +30,3 @@ def certificate_name(state: ClusterState, domain: str) -> str:
     wildcard = wildcard_over(domain)
     is_shared = is_of_preview(state, domain) and dns_settings_for(state, wildcard) is not None
     return wildcard if is_shared else domain
-
-
-def can_use_dns(state: ClusterState) -> bool:
-    """Whether each manager would answer DNS challenges as the leader."""
-    managers = state.nodes.find("role", "manager")
-    return all(node.supports(DNS_FEATURE) for node in managers if node.description)

@@ -3,7 +3,7 @@
 from typing import Final
 
 from cluster.features.interface import Feature, ManagerContext
-from cluster.features.proxy import admission, routes
+from cluster.features.proxy import admission, incompatible, routes
 from cluster.features.proxy.certificates import add_metrics
 from cluster.features.proxy.failures.leader import FailureWatch
 from cluster.features.proxy.findings import proxy_findings
@@ -18,6 +18,7 @@ from cluster.store.state import Admission, ClusterState, Leaving, Writer
 def _check(tx: Writer, spec: ServiceSpec, leaving: Leaving) -> None:
     admission.check_domains(tx, spec, leaving)
     check_wildcards(tx.state, spec)
+    incompatible.check_deployed(tx.state, spec, leaving)
 
 
 def _add_metrics(page: MetricsPage, state: ClusterState) -> None:
@@ -35,7 +36,7 @@ def _on_manager(manager: ManagerContext) -> None:
 PROXY: Final = Feature(
     name="proxy",
     routes=routes.ROUTES,
-    admission=Admission(_check, admission.domain_warnings),
+    admission=Admission(_check, admission.domain_warnings, incompatible.check_request),
     findings=proxy_findings,
     metrics=_add_metrics,
     on_manager=_on_manager,

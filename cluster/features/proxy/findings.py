@@ -4,13 +4,25 @@ from collections.abc import Iterator
 
 from cluster.features.proxy.certificates import DomainStatus, statuses
 from cluster.features.proxy.outages import outage_findings
-from cluster.features.proxy.rules import possible_replicas, unknown_routes
+from cluster.features.proxy.rules import possible_replicas
 from cluster.model.messages.diagnosis import Finding, Severity, finding
 from cluster.model.services.cron import time_text
 from cluster.model.units import SECOND_NS, Timestamp
-from cluster.store.proxy import has_outdated_proxy, lacking_ports, proxy_service
+from cluster.store.proxy import (
+    has_incompatible_proxy,
+    has_outdated_proxy,
+    lacking_ports,
+    proxy_service,
+)
 from cluster.store.state import ClusterState
-from stack.engine_api.proxy import HAND_OVER, ON_MANAGERS, OUTDATED, UP_AGAIN
+from stack.engine_api.proxy import (
+    HAND_OVER,
+    INCOMPATIBLE,
+    ON_MANAGERS,
+    OUTDATED,
+    REPLACE_PROXY,
+    UP_AGAIN,
+)
 
 
 def proxy_findings(state: ClusterState, now: Timestamp) -> list[Finding]:
@@ -20,14 +32,17 @@ def proxy_findings(state: ClusterState, now: Timestamp) -> list[Finding]:
         *_release_findings(state),
         *_replica_findings(state),
         *_port_findings(state),
-        *_route_findings(state),
         *_certificate_findings(state, now),
     ]
 
 
 def _release_findings(state: ClusterState) -> Iterator[Finding]:
-    """Yield a finding if the proxy is outdated; an upgrade of the cluster does not replace it."""
-    if has_outdated_proxy(state):
+    """Yield a finding if the proxy must be replaced, which an upgrade does not do."""
+    if has_incompatible_proxy(state):
+        yield finding(
+            "error", "services", None, INCOMPATIBLE, REPLACE_PROXY, "incompatible reverse proxy"
+        )
+    elif has_outdated_proxy(state):
         yield finding("warning", "services", None, OUTDATED, UP_AGAIN, "outdated reverse proxy")
 
 
@@ -51,13 +66,6 @@ def _port_findings(state: ClusterState) -> Iterator[Finding]:
         yield finding(
             "warning", "services", None, text, remedy, f"port {port} of the reverse proxy"
         )
-
-
-def _route_findings(state: ClusterState) -> Iterator[Finding]:
-    """Yield a finding for each domain with a setting that the proxy is too old for."""
-    for name in sorted({route.name for route in unknown_routes(state)}):
-        text = f"domain {name} is not served as it is set up: the reverse proxy is too old for it"
-        yield finding("error", "services", None, text, UP_AGAIN, f"routes of {name}")
 
 
 def _certificate_findings(state: ClusterState, now: Timestamp) -> Iterator[Finding]:

@@ -13,7 +13,7 @@ import msgspec
 
 from cluster.errors import ClusterError, NotLeader, Unavailable
 from cluster.features.interface import ManagerContext
-from cluster.features.proxy import legacy_proxy, rules
+from cluster.features.proxy import rules
 from cluster.features.proxy.deliveries import Deliveries
 from cluster.features.proxy.dns_zones import certificate_name
 from cluster.features.proxy.issuer import Issuer
@@ -21,7 +21,6 @@ from cluster.features.proxy.node import WriteFiles
 from cluster.model.tasks.task import Task
 from cluster.runtime.log import log
 from cluster.runtime.task_group import TaskGroup, wait_at_most
-from cluster.store.proxy import is_older
 
 _FIRST_ORDER_AFTER_S: Final = 1  # the nodes open the ports of a new proxy meanwhile
 _CHECK_CERTIFICATE_EVERY_S: Final = 15  # shorter than the shortest pause between two orders
@@ -134,7 +133,7 @@ class ProxyKeeper:
         while True:
             state = self._store.view()
             changed = self._state_changed  # taken with the state, so that no later change is missed
-            inputs = (state.services, state.secrets, rules.may_reuse(state), self._lasting_outages)
+            inputs = (state.services, state.secrets, self._lasting_outages)
             if inputs != last_inputs:
                 files = rules.proxy_files(state, task.spec)
                 files |= dict.fromkeys(self._lasting_outages, b"")
@@ -152,14 +151,9 @@ class ProxyKeeper:
         node = self._store.view().node(task.node_id)
         if node is None:
             return
-        requests = self._manager.requests
         update = {path: None if sent.get(path) == data else data for path, data in files.items()}
-        if not is_older(task.spec):
-            step = WriteFiles(task_id=task.id)
-            await requests.exchange(node, step, msgspec.msgpack.encode(update))
-        elif task.status.container is not None:
-            container_id = task.status.container.container_id
-            await legacy_proxy.send(requests, node, container_id, update, self._manager.new_id())
+        step = WriteFiles(task_id=task.id)
+        await self._manager.requests.exchange(node, step, msgspec.msgpack.encode(update))
 
     async def _wait_until_delivered(self) -> None:
         if await self.replicas_behind(_DELIVERY_TIMEOUT_S):

@@ -17,7 +17,6 @@ from cluster.store.previews import preview_of
 from cluster.store.proxy import is_ordinary_domain
 from cluster.store.state import ClusterState
 from cluster.store.transaction import Transaction
-from stack.engine_api.previews import YIELDS_DOMAINS
 
 MOST_DOMAINS: Final = 200
 """All previews together; these do not count towards the limit of the other stacks."""
@@ -32,12 +31,6 @@ _ISSUED: Final = "issued"  # the file with the times of certificates, by registe
 def is_of_preview(state: ClusterState, domain: str) -> bool:
     """Whether a preview has a domain, and no ordinary stack has taken it."""
     return bool(state.services.count("domain", domain)) and not is_ordinary_domain(state, domain)
-
-
-def can_yield_domains(state: ClusterState) -> bool:
-    """Whether no manager is so old that, as the leader, it would give a preview its domain back."""
-    managers = state.nodes.find("role", "manager")
-    return all(node.supports(YIELDS_DOMAINS) for node in managers if node.description)
 
 
 def has_had(state: ClusterState, stack: str, domain: str) -> bool:

@@ -12,7 +12,9 @@ from cluster.model.ids import NewId
 from cluster.model.services.cron import time_text
 from cluster.model.units import SECOND_NS, Timestamp
 from cluster.rules.problem import shown
+from cluster.store.proxy import has_incompatible_proxy
 from cluster.store.transaction import Transaction
+from stack.engine_api.proxy import INCOMPATIBLE, REPLACE_PROXY
 
 
 def request_renewal(tx: Transaction, name: str, now: Timestamp, new_id: NewId) -> None:
@@ -31,6 +33,8 @@ def request_renewal(tx: Transaction, name: str, now: Timestamp, new_id: NewId) -
         )
     if not can_order(state, name):
         raise FailedPrecondition(WILDCARD_NEEDS_OWN)
+    if has_incompatible_proxy(state):
+        raise FailedPrecondition(f"{INCOMPATIBLE}: {REPLACE_PROXY}")
     name = certificate_name(state, name)
     ca = storage.authority_of(state)
     if not ca.key or not rules.can_answer(state):

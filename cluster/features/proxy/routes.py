@@ -11,19 +11,19 @@ from cluster.api.routing import Routes
 from cluster.features.proxy import attempts
 from cluster.features.proxy.certificates import DomainStatus, statuses
 from cluster.features.proxy.deliveries import lost_nodes, running_replicas
-from cluster.features.proxy.dns_zones import can_use_dns, certificate_name
+from cluster.features.proxy.dns_zones import certificate_name
 from cluster.features.proxy.leader import ProxyKeeper
 from cluster.features.proxy.outages import DomainProblem, domain_problems, is_starting
 from cluster.features.proxy.renewal import request_renewal
-from cluster.features.proxy.rules import possible_replicas, unknown_routes
+from cluster.features.proxy.rules import possible_replicas
 from cluster.features.proxy.storage import local_root
 from cluster.model.spec_struct import Json
 from cluster.model.units import SECOND_NS
 from cluster.store.outages import working_tasks
 from cluster.store.proxy import (
     claimed_routes,
+    has_incompatible_proxy,
     has_outdated_proxy,
-    is_older,
     lacking_ports,
     proxy_service,
     proxy_tasks,
@@ -39,8 +39,7 @@ async def show_proxy(api: RequestContext, request: ApiRequest) -> web.StreamResp
     """Show whether the proxy runs, and the routes of the services that the caller may see.
 
     The parameter `on` has placement constraints, one on each line, for `PossibleReplicas`. With
-    the parameter `delivery`, the response only says whether the replicas have their files. That is
-    no route of its own, because an older manager would record a token's request for it as refused.
+    the parameter `delivery`, the response only says whether the replicas have their files.
     """
     if "delivery" in request.query:
         return json_response(await _delivery_json(api))
@@ -49,7 +48,6 @@ async def show_proxy(api: RequestContext, request: ApiRequest) -> web.StreamResp
     visible = own.services
     problems = {one.id: domain_problems(own, one, api.clock.now()) for one in visible}
     domains = statuses(state)
-    unknown = unknown_routes(state)
     now_s = api.clock.now() // SECOND_NS
     constraints = request.query.get("on", "").splitlines()[:_MAX_CONSTRAINTS]
     nodes = (state.node(task.node_id) for task in proxy_tasks(state) if task.is_serving)
@@ -70,7 +68,6 @@ async def show_proxy(api: RequestContext, request: ApiRequest) -> web.StreamResp
             "IsStarting": is_starting(state, service),
             "IsPublic": route.public,
             "StripsPrefix": route.strip_prefix,
-            "NeedsNewerProxy": route in unknown,
             **_attempt_json(domains[route.name], now_s),
             **_outage_json(problems[service.id].get(route.address)),
         }
@@ -79,13 +76,13 @@ async def show_proxy(api: RequestContext, request: ApiRequest) -> web.StreamResp
     ]
     found = {
         "IsDeployed": proxy_service(state) is not None,
-        "IsOlder": any(is_older(task.spec) for task in proxy_tasks(state) if task.is_serving),
+        "IsIncompatible": has_incompatible_proxy(state),
         "IsOutdated": has_outdated_proxy(state),
         "AwaitedPorts": lacking_ports(state),
         "PossibleReplicas": possible_replicas(state, constraints),
         "Nodes": [node.shown_name for node in nodes if node is not None],
         "ClusterID": state.cluster.id if state.cluster is not None else "",
-        "CanUseDns": can_use_dns(state),
+        "CanUseDns": True,  # The client of 0.7.0 reads this.
         "LocalRoot": local_root(state),
         "Routes": sorted(routes, key=lambda row: (row["Name"], row["Path"])),
     }

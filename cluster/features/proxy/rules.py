@@ -1,11 +1,7 @@
 """Computes the files of the reverse proxy from the state, and where it can run; pure.
 
 Caddy finds routes and logins in the names of empty files; docs/design/reverse-proxy.md lists all
-files. An "older" proxy is one that an earlier release has deployed. It knows no passwords,
-protocols or stopped services, and it reads certificates from Caddy's own storage.
-
-A proxy never gets a route with a setting that it does not know, nor may it serve that route's
-requests with another route of the domain.
+files. An incompatible proxy gets none of them (`incompatible`).
 """
 
 import base64
@@ -24,10 +20,8 @@ from cluster.store.outages import live_tasks
 from cluster.store.state import ClusterState, awaited_ports
 from stack.engine_api.extensions import HttpRoute
 from stack.engine_api.proxy import (
-    FILES_FEATURE,
     LASTING_OUTAGES,
     PLACEHOLDER_FILE,
-    REUSE_FEATURE,
     REUSE_FILE,
     SIMPLE_ROUTES,
     WILDCARD,
@@ -50,7 +44,7 @@ def supplied_tasks(state: ClusterState) -> dict[str, Task]:
 
     A task that should end gets no more private keys, whatever its node reports.
     """
-    tasks = proxy.proxy_tasks(state)
+    tasks = (task for task in proxy.proxy_tasks(state) if not proxy.is_incompatible(task.spec))
     return {task.id: task for task in tasks if task.is_wanted and task.status.container}
 
 
@@ -61,6 +55,8 @@ def can_answer(state: ClusterState) -> bool:
     update, a task may still be configured for another certificate authority. The proxy also needs
     one of its ports.
     """
+    if proxy.has_incompatible_proxy(state):
+        return False
     service = proxy.proxy_service(state)
     if service is None or (awaited_ports(service) and not service.endpoint.ports):
         return False
@@ -70,21 +66,14 @@ def can_answer(state: ClusterState) -> bool:
 
 def proxy_files(state: ClusterState, template: TaskSpec) -> dict[str, bytes]:
     """Return the contents of all files of a task with this spec, by their paths."""
-    if proxy.is_older(template):
-        return _older_route_files(state) | _challenge_files(state) | _storage_files(state)
     return {
         **_password_files(state),
-        **_route_files(state, template),
+        **_route_files(state),
         **_reuse_files(state, template),
         **_challenge_files(state),
         **_key_files(state),
         "written": b"",  # lets the health check pass
     }
-
-
-def may_reuse(state: ClusterState) -> bool:
-    """Whether the proxy may keep connections; an older node would stop a task that has one."""
-    return all(node.supports(REUSE_FEATURE) for node in state.nodes if node.description)
 
 
 def outage_files(state: ClusterState) -> set[str]:
@@ -103,17 +92,6 @@ def route_address(path: str) -> str:
     directory, _, name = path.partition("=")[0].rpartition("/")
     domain = directory.rpartition("/")[2].replace(WILDCARD_DIRECTORY, WILDCARD)
     return domain + name.replace(",", "/")
-
-
-def unknown_routes(state: ClusterState) -> set[HttpRoute]:
-    """Return the routes that the proxy, or one of its replicas, is too old for."""
-    service = proxy.proxy_service(state)
-    if service is None:
-        return set()
-    serving = (task.spec for task in proxy.proxy_tasks(state) if task.is_serving)
-    templates = (service.spec.task_template, *serving)
-    routes = (route for _, route, _ in proxy.claimed_routes(state))
-    return {route for route in routes if not all(proxy.can_serve(one, route) for one in templates)}
 
 
 def credentials(secret: bytes) -> list[str]:
@@ -137,7 +115,7 @@ def credentials(secret: bytes) -> list[str]:
 
 def possible_replicas(state: ClusterState, constraints: Sequence[str]) -> int:
     """Return how many replicas of the proxy find a node of their own now, up to two."""
-    able = (node for node in state.nodes if node.accepts_tasks and node.supports(FILES_FEATURE))
+    able = (node for node in state.nodes if node.accepts_tasks and node.description)
     return min(_WANTED_REPLICAS, sum(node_fits(constraints, node) for node in able))
 
 
@@ -156,20 +134,18 @@ def _password_files(state: ClusterState) -> dict[str, bytes]:
     return files
 
 
-def _route_files(state: ClusterState, template: TaskSpec) -> dict[str, bytes]:
+def _route_files(state: ClusterState) -> dict[str, bytes]:
     """Return an empty file for each route, whose name says where the route leads."""
     files = {}
     for service, route, address in _served_routes(state):
-        is_known = proxy.can_serve(template, route)
-        target = _target(service, route, address) if is_known else _STOPPED
-        files[_route_path(route, target)] = b""
+        files[_route_path(route, _target(service, route, address))] = b""
     return files
 
 
 def _reuse_files(state: ClusterState, template: TaskSpec) -> dict[str, bytes]:
     """Return the files that allow kept connections, and the short way to a domain's only route."""
     # An outdated proxy may write a POST into a kept connection that is dead, and so lose it.
-    if proxy.is_outdated(template) or not may_reuse(state):
+    if proxy.is_outdated(template):
         return {}
     files = {REUSE_FILE: b""}
     counts = Counter(route.name for _, route, _ in proxy.claimed_routes(state))
@@ -194,17 +170,6 @@ def _target(service: Service, route: HttpRoute, address: str) -> str:
     if route.public:
         target += "+public"
     return target
-
-
-def _older_route_files(state: ClusterState) -> dict[str, bytes]:
-    """Return the routes of an older proxy, without the domains that it would serve wrongly."""
-    routes = (route for _, route, _ in proxy.claimed_routes(state))
-    left_out = {one.name for one in routes if one.password or proxy.needs_second_version(one)}
-    files = {}
-    for _, route, address in _served_routes(state):
-        if route.name not in left_out:
-            files[_route_path(route, route.redirect or f"{address}:{route.port}")] = b""
-    return files
 
 
 def _served_routes(state: ClusterState) -> Iterator[tuple[Service, HttpRoute, str]]:
@@ -251,8 +216,3 @@ def _key_files(state: ClusterState) -> dict[str, bytes]:
         pair = pairs.get(certificate_name(state, name)) or pairs.get(name, placeholder)
         files[f"keys/{name.replace(WILDCARD, WILDCARD_DIRECTORY)}"] = pair
     return {path: pem for path, pem in files.items() if pem}
-
-
-def _storage_files(state: ClusterState) -> dict[str, bytes]:
-    """Return all stored certificates and accounts, which an older proxy reads itself."""
-    return {f"storage/{path}": content for path, content in storage.all_files(state).items()}

@@ -12,9 +12,9 @@ _RENEW_OWN_S: Final = 14 * 86_400
 def certificate_problem(route: Json, now_s: float) -> str:
     """Return what is wrong with the certificate of a route, "" if nothing."""
     certificate = route["Certificate"]
-    error = route.get("CertificateError", "")
+    error = route["CertificateError"]
     why = f": {error}" if error else ""
-    if route.get("NextAttempt"):
+    if route["NextAttempt"]:
         why += f"; {next_attempt_of(route)}"
     if certificate is None:
         return f"has no certificate yet{why}"
@@ -22,7 +22,7 @@ def certificate_problem(route: Json, now_s: float) -> str:
         return "needs a newer certificate: give it with 'stack proxy up --certificate'"
     if certificate["Expires"] < now_s:
         return f"has an expired certificate{why}"
-    is_late = error or certificate.get("RenewBy", now_s) < now_s
+    is_late = error or certificate["RenewBy"] < now_s
     return f"has a certificate that was not renewed in time{why}" if is_late else ""
 
 

@@ -15,7 +15,7 @@ from msgspec.structs import replace
 from stack.check.refusals import translated
 from stack.compose.loader import load
 from stack.compose.source import Source, SourceFile
-from stack.console.command_context import if_unsupported, pass_client, print_warnings
+from stack.console.command_context import pass_client, print_warnings
 from stack.console.confirmation import confirm, yes_option
 from stack.console.files import read_bytes, read_text
 from stack.console.image_options import ImageOptions, StackPinning, image_options
@@ -33,13 +33,22 @@ from stack.deploy.waiting.proxy_delivery import wait_for_files
 from stack.engine.client import EngineClient
 from stack.engine.payloads import Json
 from stack.engine_api.dns_challenge import parse_dns_settings
-from stack.engine_api.proxy import ACCOUNT_LINE, ON_MANAGERS, OUTDATED, SERVICE, STACK, UP_AGAIN
+from stack.engine_api.proxy import (
+    ACCOUNT_LINE,
+    INCOMPATIBLE,
+    ON_MANAGERS,
+    OUTDATED,
+    REPLACE_PROXY,
+    SERVICE,
+    STACK,
+    UP_AGAIN,
+)
 from stack.engine_api.text_files import SAVE_AS_UTF_8, is_wide
 from stack.errors import StackError, TimedOut, UsageError
 from stack.features.proxy.certificates import expiry_of, next_attempt_of
 from stack.features.proxy.kept_options import ALL, dropped_values, earlier_options, kept_options
 from stack.features.proxy.outages import is_only_noted, outage_of
-from stack.features.proxy.port_holders import check_ports, port_holders, waiting_warnings
+from stack.features.proxy.port_holders import port_holders, refuse_holders, waiting_warnings
 from stack.features.proxy.probe import problems_of
 from stack.features.proxy.rules import (
     IMAGE,
@@ -163,15 +172,14 @@ def up(
         kept = kept_options(earlier, given, [one.replace("-", "_") for one in reset])
         options = ProxyOptions(**kept, **given)
         found = client.proxy(options.constraint)
-        if not (replicas := found.get("PossibleReplicas")):
+        replicas = found["PossibleReplicas"]
+        if not replicas:
             raise StackError(
-                f"no active, up-to-date node matches {', '.join(options.constraint)}: "
-                "change --constraint, or run 'stack cluster upgrade'"
+                f"no active node matches {', '.join(options.constraint)}: change --constraint"
             )
-        if options.dns and not found.get("CanUseDns"):
-            raise StackError("--dns needs newer managers: run 'stack cluster upgrade'")
         holders = port_holders(services)
-        check_ports(holders, found, is_standby=standby or bool(found.get("AwaitedPorts")))
+        if not (standby or found["AwaitedPorts"]):
+            refuse_holders(holders)
         if kept:
             flags = ", ".join(f"--{_flag(name)}" for name in kept)
             say(f"Keeping the earlier {flags}; --reset returns an option to its default.", err=True)
@@ -265,9 +273,11 @@ def status(client: EngineClient, *, listing: Listing) -> int:
     rows = [_row(route, texts) for route, texts in zip(found["Routes"], problems, strict=True)]
     if found["Nodes"] and listing.form == "table" and not listing.quiet:
         say(f"The reverse proxy runs on {', '.join(found['Nodes'])}.")
-        for port in found.get("AwaitedPorts") or ():
+        for port in found["AwaitedPorts"]:
             say(f"It waits for port {port}, which another service still publishes.")
     listing.show(rows, _COLUMNS, "Address")
+    if found.get("IsIncompatible"):  # a manager of 0.7.0 does not send it
+        raise StackError(f"{INCOMPATIBLE}: {REPLACE_PROXY}")
     warn_if_outdated(found)
     print_warnings(dict.fromkeys(text for texts in problems for text in texts))
     noted = filter(is_only_noted, found["Routes"])
@@ -282,7 +292,7 @@ def status(client: EngineClient, *, listing: Listing) -> int:
 
 def warn_if_outdated(found: Json) -> None:
     """Advise to replace the proxy if a response of ``GET /stackyard/entry`` calls for that."""
-    if found.get("IsOutdated"):
+    if found.get("IsOutdated"):  # a manager of 0.7.0 does not send it
         print_warnings([f"{OUTDATED}: {UP_AGAIN}"])
 
 
@@ -313,9 +323,7 @@ def renew(client: EngineClient, domain: str) -> None:
     five failed validations in an hour, and five certificates in a week.
     """
     name = domain.lower().removesuffix(".")
-    too_old = "the managers cannot renew a certificate on request: run 'stack cluster upgrade'"
-    with if_unsupported(StackError(too_old)):
-        client.request("POST", "/stackyard/entry/renew", query={"domain": name})
+    client.request("POST", "/stackyard/entry/renew", query={"domain": name})
     route = _renewed_route(client, name)
     if error := route["CertificateError"]:
         raise StackError(f"{name} has got no new certificate: {error}; {next_attempt_of(route)}")
@@ -335,7 +343,7 @@ def _renewed_route(client: EngineClient, name: str) -> Json:
         route = next((one for one in client.proxy()["Routes"] if one["Name"] == name), {})
         if not route:
             raise StackError(f"no service has the domain {name} any more")
-        return not route.get("IsRenewing", True)  # a manager of an older release cannot tell
+        return not route["IsRenewing"]
 
     late = TimedOut(f"the order for {name} has not ended yet: 'stack proxy' will show its result")
     Poller().wait_until(has_ended, lambda: late, _RENEW_TIMEOUT_S)
@@ -349,9 +357,7 @@ def root(client: EngineClient) -> None:
 
     Browsers and other clients that you give it to trust the cluster's certificates.
     """
-    pem = client.proxy().get("LocalRoot")
-    if pem is None:
-        raise StackError("the managers cannot print the root: run 'stack cluster upgrade'")
+    pem = client.proxy()["LocalRoot"]
     if not pem:
         raise StackError(
             "the cluster has no local authority: 'stack proxy up --ca local' makes one"

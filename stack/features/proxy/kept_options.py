@@ -1,7 +1,7 @@
 """Reads the options of the deployed reverse proxy, so that ``stack proxy up`` keeps them.
 
 They are read from the proxy's service and from Caddy's configuration, which
-`stack.features.proxy.rules` has made. That also works for the proxies of earlier releases.
+`stack.features.proxy.rules` has made. That also works for the stored proxy of any release.
 """
 
 import base64

@@ -33,22 +33,15 @@ def port_holders(services: Iterable[Service]) -> list[PortHolder]:
     return sorted(holders)
 
 
-def check_ports(holders: Sequence[PortHolder], found: Json, *, is_standby: bool) -> None:
-    """Refuse ports that other services have, unless the proxy is to wait for them and can."""
+def refuse_holders(holders: Sequence[PortHolder]) -> None:
+    """Refuse ports that other services have."""
     if not holders:
         return
     first = holders[0]
-    conflict = f"port '{first.ports[0]}' is already in use by service '{first.name}'"
-    if not is_standby:
-        raise StackError(
-            f"{conflict}. To keep that site up, repeat this command with --standby. Then "
-            f"{_next_steps(first)}"
-        )
-    if "AwaitedPorts" not in found:
-        raise StackError(
-            f"{conflict}, and --standby needs this release on all managers: run "
-            "'stack cluster upgrade'"
-        )
+    raise StackError(
+        f"port '{first.ports[0]}' is already in use by service '{first.name}'. To keep that site "
+        f"up, repeat this command with --standby. Then {_next_steps(first)}"
+    )
 
 
 def waiting_warnings(holders: Iterable[PortHolder]) -> Iterator[str]:

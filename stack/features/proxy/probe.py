@@ -11,7 +11,7 @@ from typing import Final, NamedTuple
 
 from stack.engine.client import EngineClient
 from stack.engine.payloads import Json
-from stack.engine_api.proxy import PROBE_PATH, UP_AGAIN, WILDCARD
+from stack.engine_api.proxy import PROBE_PATH, WILDCARD
 from stack.features.proxy.certificates import certificate_problem
 from stack.features.proxy.outages import is_only_noted, outage_of
 
@@ -66,8 +66,6 @@ def problems_of(client: EngineClient, proxy: Json) -> list[list[str]]:
     now_s = client.now_s()
 
     def of_route(route: Json) -> list[str]:
-        if _needs_newer_proxy(route, proxy):
-            return [f"{route['Name']} needs a newer reverse proxy: {UP_AGAIN}"]
         found = list(_connection_problems(route, proxy, nodes))
         if route["IsShadowed"]:
             found.append(f"is claimed by {route['Service']} too: remove it from one service")
@@ -78,12 +76,6 @@ def problems_of(client: EngineClient, proxy: Json) -> list[list[str]]:
         return list(pool.map(of_route, proxy["Routes"]))
 
 
-def _needs_newer_proxy(route: Json, proxy: Json) -> bool:
-    if "NeedsNewerProxy" in route:
-        return bool(route["NeedsNewerProxy"])
-    return bool(proxy.get("IsOlder")) and (route["HasPassword"] or route["Protocol"] != "http")
-
-
 def _connection_problems(route: Json, proxy: Json, nodes: set[str]) -> Iterator[str]:
     """Yield why visitors would not reach a route's service, for each address of its domain.
 
@@ -92,7 +84,7 @@ def _connection_problems(route: Json, proxy: Json, nodes: set[str]) -> Iterator[
     """
     name = route["Name"].replace(WILDCARD, _SAMPLE_LABEL)
     service = route["Service"]
-    awaited = proxy.get("AwaitedPorts") or ()
+    awaited = proxy["AwaitedPorts"]
     try:
         found = socket.getaddrinfo(name, HTTP_PORT, flags=socket.AI_ADDRCONFIG)
         addresses = {str(socket_address[0]) for *_, socket_address in found}
@@ -111,7 +103,7 @@ def _connection_problems(route: Json, proxy: Json, nodes: set[str]) -> Iterator[
     if "Outage" in route and not is_only_noted(route):
         yield f"{outage_of(route)}; {route['Outage']['Remedy']}"
     elif route["Port"] and not route["Tasks"]:
-        why = "is stopped" if route.get("IsStopped") else "has no running task"
+        why = "is stopped" if route["IsStopped"] else "has no running task"
         yield f"is routed to {service}, which {why}"
 
 
@@ -137,9 +129,8 @@ def _problem_behind_redirect(address: str, name: str, cluster_id: str) -> str:
         return ""
     return _problem_of_cdn(address, response) or (
         f"points to {address}, which redirects to HTTPS, where this cluster does not identify "
-        "itself: if that is your CDN or load balancer, let it forward to a node, and run "
-        "'stack proxy up' again if an earlier release has started the proxy; otherwise correct the "
-        "DNS record"
+        "itself: if that is your CDN or load balancer, let it forward to a node; otherwise "
+        "correct the DNS record"
     )
 
 

@@ -55,7 +55,7 @@ def _lacks_replica(client: EngineClient) -> bool:
         if (spec["Mode"].get("Replicated") or {}).get("Replicas") != 1:
             return False
         constraints = (spec["TaskTemplate"].get("Placement") or {}).get("Constraints") or ()
-        possible: int = client.proxy(constraints).get("PossibleReplicas", 0)
+        possible: int = client.proxy(constraints)["PossibleReplicas"]
     except NotFound:  # there is no proxy
         return False
     return possible >= _REPLICAS

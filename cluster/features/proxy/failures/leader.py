@@ -13,7 +13,7 @@ from msgspec.structs import replace
 from cluster.errors import ClusterError
 from cluster.features.interface import ManagerContext
 from cluster.features.proxy.deliveries import running_replicas
-from cluster.features.proxy.failures.node import COUNTS_FEATURE, CountRequests, Sample
+from cluster.features.proxy.failures.node import CountRequests, Sample
 from cluster.features.proxy.failures.rules import RequestCounts, mostly_fails
 from cluster.features.proxy.rules import route_address
 from cluster.locality.service_needs import REQUIRED
@@ -68,7 +68,7 @@ class FailureWatch:
         self._counted_until_s = {task.id: before.get(task.id, 0.0) for task in tasks}
         for task in tasks:
             node = self._store.view().node(task.node_id)
-            if node is None or not node.supports(COUNTS_FEATURE):
+            if node is None or node.description is None:
                 continue
             step = CountRequests(task_id=task.id, after_s=self._counted_until_s[task.id])
             with log.warning_on(ClusterError, event="cannot count requests", task=task.id):

@@ -16,8 +16,6 @@ from cluster.model.messages.node_step import NodeStep
 from cluster.model.units import MIB_BYTES
 from stack.engine_api.proxy import MEMORY_DIRECTORY, SAMPLE_NAME
 
-COUNTS_FEATURE: Final = "proxy counts"
-
 _MAX_FILES: Final = 2
 _MAX_FILE_BYTES: Final = MIB_BYTES
 """Caddy keeps no more than this."""
@@ -54,7 +52,7 @@ async def count_requests(
     _: AsyncIterator[bytes],
     send: Callable[[bytes], Awaitable[None]],
 ) -> None:
-    """Carry out the step. A proxy of an earlier release has an empty sample."""
+    """Carry out the step. An outdated proxy may keep no sample, which counts as an empty one."""
     sample = Sample()
     for container in executor.running([step.task_id]):
         directory = Path(f"/proc/{container.pid}/root{MEMORY_DIRECTORY}")

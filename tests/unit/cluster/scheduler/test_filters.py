@@ -20,7 +20,6 @@ from cluster.scheduler.filters import Allowance, Pipeline, allowance_on
 from cluster.scheduler.node_load import NodeLoad
 from cluster.scheduler.requirements import requirements_of
 from cluster.store.state import ClusterState
-from stack.engine_api.extensions import ContainerExtensions, PreStartStep, VolumeFill
 from tools.support.builders import GIB, make_node, make_service, make_state, make_task
 
 
@@ -250,25 +249,3 @@ def test_a_task_in_a_network_needs_a_node_that_can_join_it() -> None:
     assert not pipeline.accepts(without)
     assert pipeline.explain([without]) == "no suitable node (stack-netd does not run on 1 node)"
     assert Pipeline(requirements_of(task, make_state())).accepts(without)
-
-
-def test_a_task_with_hooks_needs_a_node_that_supports_them() -> None:
-    steps = [PreStartStep()]
-    assert accepts(busy(), steps=steps)
-    older = busy(features=())
-    assert accepts(older)
-    assert not accepts(older, steps=steps)
-    pipeline = Pipeline(requirements_of(pending(make_service("web", steps=steps)), ClusterState()))
-    assert "stackd is too old for pre_start, post_start and pre_stop on 1 node" in (
-        pipeline.explain([older])
-    )
-
-
-def test_a_task_with_files_of_its_project_needs_a_node_that_unpacks_them() -> None:
-    fills = ContainerExtensions(volume_fills=(VolumeFill(volume="v", path="data"),))
-    steps = [PreStartStep(container=fills)]
-    assert accepts(busy(), steps=steps)
-    pipeline = Pipeline(requirements_of(pending(make_service("web", steps=steps)), ClusterState()))
-    assert pipeline.explain([busy(features=("hooks",))]) == (
-        "no suitable node (stackd is too old for mounts from the project's directory on 1 node)"
-    )

@@ -18,7 +18,7 @@ from cluster.model.services.timetable import Timetable
 from cluster.model.tasks.task_state import TaskState
 from cluster.model.volumes.offsite import Destination, Offsite, Saved
 from cluster.model.volumes.volume import NodeVolume
-from stack.engine_api.proxy import FILES_FEATURE, SERVICE, STACK
+from stack.engine_api.proxy import SERVICE, STACK
 from stack.engine_api.well_known import EXTENSION_LABEL, NAMESPACE_LABEL, PAGE_HEADER
 from tests.compat.memory_node import MANAGER_ID
 from tests.support.cluster_model import ClusterModel
@@ -256,7 +256,7 @@ def test_domains_go_down_with_their_service_or_with_the_proxy() -> None:
     routed = {EXTENSION_LABEL: json.dumps({"http": [{"name": "shop.example.com", "port": 80}]})}
     proxy = make_service(SERVICE, labels={NAMESPACE_LABEL: STACK}, constraints=["node.hostname==c"])
     site = site_of(service("db", DATA, labels=routed))
-    site.store.put(make_node("d", features=[FILES_FEATURE]), proxy)
+    site.store.put(make_node("d"), proxy)
     site.store.put(make_task("proxy", proxy, node="c"))
     assert "as their services stop: shop.example.com" in forecast(site)["domains"].text
     assert forecast(site, "c")["domains"].text.startswith("All domains are down")

@@ -15,19 +15,14 @@ from cluster.locality.homes import report_volumes
 from cluster.model.services.container import ContainerSpec, Mount, VolumeOptions
 from cluster.model.services.service import ServiceSpec, TaskSpec
 from cluster.model.stack import Stack
-from cluster.model.tasks.hooks import FEATURE as HOOKS
 from cluster.model.units import SECOND_NS, Timestamp
-from cluster.model.volumes.volume import FEATURE as VOLUMES
 from cluster.model.volumes.volume import NodeVolume
-from cluster.store.formats import FORMAT_FEATURES
 from cluster.store.transaction import Transaction
-from stack.engine_api.previews import FEATURE, YIELDS_DOMAINS
 from stack.engine_api.well_known import NAMESPACE_LABEL
 from tools.support.builders import counting_ids, make_cluster, make_node, make_state
 
 LIFETIME_S = 100
 WANTED = WantedPreview(lifetime=LIFETIME_S * SECOND_NS)
-FEATURES = (VOLUMES, HOOKS, FEATURE, YIELDS_DOMAINS, *FORMAT_FEATURES)
 
 
 def labels(stack: str) -> dict[str, str]:
@@ -50,7 +45,7 @@ class Model:
     """The manager h1 and the worker h2."""
 
     def __init__(self) -> None:
-        nodes = (make_node("h1", role="manager", features=FEATURES), make_node("h2"))
+        nodes = (make_node("h1", role="manager"), make_node("h2"))
         self.state = replace(make_state(make_cluster(), *nodes), admission=(ADMISSION,))
         self.now = Timestamp(1000 * SECOND_NS)
         self.new_id = counting_ids()

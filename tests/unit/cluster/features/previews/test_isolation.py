@@ -33,7 +33,6 @@ from stack.engine_api.extensions import (
 )
 from stack.engine_api.well_known import EXTENSION_LABEL
 from tests.unit.cluster.features.previews.previews import WANTED, Model, labels, service, volume
-from tools.support.builders import make_node
 
 
 @pytest.fixture
@@ -164,12 +163,9 @@ def test_a_preview_adopts_no_volume_whose_name_merely_collides(model: Model) -> 
         model.begin("pr_2")
 
 
-def test_an_older_manager_and_a_wrong_lifetime_are_refused(model: Model) -> None:
+def test_a_wrong_lifetime_is_refused(model: Model) -> None:
     with pytest.raises(InvalidArgument, match=r"Preview\.Lifetime: 0 ns"):
         model.write(lambda tx: keep_preview(tx, "new", WantedPreview(), model.new_id, lease=""))
-    model.write(lambda tx: tx.create(make_node("h3", role="manager")))
-    with pytest.raises(FailedPrecondition, match="upgrade h3 first"):
-        model.begin("new")
 
 
 def test_a_preview_takes_no_names_that_an_ordinary_stack_may_need(model: Model) -> None:

@@ -24,7 +24,6 @@ from cluster.store.state import Admission
 from stack.engine_api.extensions import Extensions, HttpRoute, label_text
 from stack.engine_api.well_known import EXTENSION_LABEL
 from tests.unit.cluster.features.previews.previews import WANTED, Model, labels, service, volume
-from tools.support.builders import make_node
 
 
 def with_domains(stack: str, *names: str, name: str = "web") -> ServiceSpec:
@@ -138,12 +137,6 @@ def test_an_ordinary_stack_takes_the_domain_of_a_preview(model: Model) -> None:
         model.deploy("blog", with_domains("blog", "pr.example.com"))
     model.write(lambda tx: remove_service(tx, "shop_admin"))
     assert claimants() == ["pr_web"]
-
-
-def test_a_preview_keeps_its_domain_while_an_older_manager_could_lead(model: Model) -> None:
-    model.write(lambda tx: tx.create(make_node("h3", role="manager")))
-    with pytest.raises(AlreadyExists, match="belongs to service pr_web"):
-        model.deploy("shop", with_domains("shop", "pr.example.com", name="admin"))
 
 
 def test_a_wildcard_still_takes_no_name_of_an_ordinary_stack(model: Model) -> None:

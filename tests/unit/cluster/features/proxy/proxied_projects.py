@@ -6,13 +6,6 @@ import json
 from pathlib import Path
 from typing import Any
 
-from msgspec.structs import replace
-
-from cluster.features.proxy.failures.node import COUNTS_FEATURE
-from cluster.store.formats import FORMAT_FEATURES
-from cluster.store.transaction import Transaction
-from stack.engine_api.dns_challenge import DNS_FEATURE
-from stack.engine_api.proxy import FILES_FEATURE, REUSE_FEATURE
 from tests.unit.cluster.rules.shop_project import Shop
 from tools.lab.host import run
 from tools.support.builders import make_node
@@ -21,20 +14,11 @@ UP = ("proxy", "up", "--detach", "--resolve-image", "never")
 
 
 async def add_nodes(shop: Shop, *roles: str) -> None:
-    """Add nodes that can run the proxy, although they forbid exec."""
+    """Add nodes that can run the proxy."""
     for role in roles:
         name = f"added{len(shop.state.nodes)}"
-        features = (FILES_FEATURE, COUNTS_FEATURE, *FORMAT_FEATURES)
-        node = make_node(name, role=role, features=features)
+        node = make_node(name, role=role)
         await shop.node.store().update(lambda tx, node=node: tx.create(node))
-
-
-def upgrade_nodes(tx: Transaction) -> None:
-    """Let all nodes allow kept connections and the DNS challenge."""
-    for node in tx.state.nodes:
-        if node.description is not None:
-            features = (*node.description.features, REUSE_FEATURE, DNS_FEATURE)
-            tx.update(replace(node, description=replace(node.description, features=features)))
 
 
 def own_certificate(path: str, name: str) -> None:

@@ -7,7 +7,14 @@ from cluster.features.proxy.outages import outage_findings
 from cluster.model.messages.diagnosis import Finding
 from cluster.model.units import Timestamp
 from cluster.store.state import ClusterState
-from stack.engine_api.proxy import CONFIG_LABEL, CONFIG_VERSION, SERVICE, STACK
+from stack.engine_api.proxy import (
+    CONFIG_LABEL,
+    CONFIG_VERSION,
+    FILES_LABEL,
+    FILES_VERSION,
+    SERVICE,
+    STACK,
+)
 from stack.engine_api.well_known import EXTENSION_LABEL
 from tools.support.builders import make_service
 
@@ -16,7 +23,7 @@ WEB = make_service("web", labels={EXTENSION_LABEL: ROUTES})
 CADDY = make_service(
     SERVICE,
     labels={"com.docker.stack.namespace": STACK},
-    container_labels={CONFIG_LABEL: str(CONFIG_VERSION)},
+    container_labels={FILES_LABEL: FILES_VERSION, CONFIG_LABEL: str(CONFIG_VERSION)},
 )
 
 

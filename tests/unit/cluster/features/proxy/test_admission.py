@@ -10,7 +10,6 @@ import pytest
 
 from cluster.features.proxy import storage
 from cluster.features.proxy.rules import credentials, proxy_files
-from cluster.store.formats import format_of
 from stack.engine_api.extensions import routes_of
 from stack.engine_api.proxy import OUTDATED, SERVICE, STACK, UP_AGAIN
 from stack.engine_api.well_known import EXTENSION_LABEL
@@ -24,11 +23,10 @@ from tests.unit.cluster.features.proxy.proxied_projects import (
     own_certificate,
     project,
     spec,
-    upgrade_nodes,
 )
 from tests.unit.cluster.features.proxy.proxy_objects import setup_findings
 from tests.unit.cluster.rules.shop_project import DEPLOY, DRY_RUN, Shop, shop, wanted_by
-from tools.support.builders import counting_ids, make_task_spec
+from tools.support.builders import counting_ids
 
 __all__ = ["shop"]
 
@@ -191,8 +189,12 @@ async def test_a_wrong_option_deploys_no_proxy(
 
 async def test_the_proxy_gets_a_second_replica_when_a_second_manager_can_run_it(shop: Shop) -> None:
     await add_nodes(shop, "worker", "worker")
-    assert "change --constraint" in await shop(*UP, code=1)
-    for findings, replicas in ((0, 1), (1, 2), (0, 2)):
+    said = await shop(*UP, "--constraint", "node.labels.edge==yes", code=1)
+    assert "change --constraint" in said
+    await shop(*UP)
+    assert shop.state.service_by_name(SERVICE).spec.replicas == 1
+    assert not setup_findings(shop.state, 0)
+    for findings, replicas in ((1, 2), (0, 2)):
         await add_nodes(shop, "manager")
         assert len(list(setup_findings(shop.state, 0))) == findings
         await shop(*UP)
@@ -311,32 +313,6 @@ async def test_a_wildcard_needs_and_keeps_its_certificate(shop: Shop) -> None:
     await shop(*UP, "--certificate", "all.pem")
 
 
-@pytest.mark.parametrize(
-    "route",
-    [
-        {"name": "a.test/api", "strip_prefix": True},
-        {"name": "a.test/api", "public": True},
-        {"name": "*.a.test/api"},
-    ],
-)
-async def test_the_proxy_of_an_earlier_release_never_gets_a_setting_that_it_lacks(
-    shop: Shop, route: dict[str, Any], monkeypatch: pytest.MonkeyPatch
-) -> None:
-    await shop(*DEPLOY, file=project(web=route))
-    assert format_of(shop.state) >= 4, "no older leader may meet it"
-    await shop.node.store().update(allocate)
-    await add_nodes(shop, "manager")
-    monkeypatch.setattr("stack.engine_api.proxy.FILES_VERSION", "1")
-    await shop(*UP)
-    files = proxy_files(shop.state, shop.state.service_by_name(SERVICE).spec.task_template)
-    assert [Path(path).name for path in files if path.startswith("routes/")] == [",api=stopped"]
-    assert not proxy_files(shop.state, make_task_spec()), "the proxy before that"
-    errors = [one.text for one in setup_findings(shop.state, 0) if one.severity == "error"]
-    assert "too old" in errors[0]
-    said = await shop(*DEPLOY, code=1, file=project(web={**route, "name": f"{route['name']}/v2"}))
-    assert "'stack proxy up' again" in said
-
-
 async def test_an_outdated_proxy_keeps_no_connections_and_its_owner_is_told_to_replace_it(
     shop: Shop, monkeypatch: pytest.MonkeyPatch
 ) -> None:
@@ -350,7 +326,6 @@ async def test_an_outdated_proxy_keeps_no_connections_and_its_owner_is_told_to_r
     await shop(*DEPLOY, file=project(web="a.test"))
     await shop.node.store().update(allocate)
     await add_nodes(shop, "manager")
-    await shop.node.store().update(upgrade_nodes)
     with monkeypatch.context() as patch:
         patch.setattr("stack.engine_api.proxy.CONFIG_LABEL", "unknown")
         await shop(*UP)

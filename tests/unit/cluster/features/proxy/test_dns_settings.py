@@ -7,7 +7,7 @@ import pytest
 from cluster.features.proxy.dns_zones import dns_settings_for
 from cluster.features.proxy.lego import _Output
 from stack.engine_api.dns_challenge import LEGO_IMAGE, parse_dns_settings
-from tests.unit.cluster.features.proxy.proxied_projects import UP, add_nodes, project, upgrade_nodes
+from tests.unit.cluster.features.proxy.proxied_projects import UP, add_nodes, project
 from tests.unit.cluster.rules.shop_project import DEPLOY, shop
 from tools.lab.host import ROOT
 
@@ -49,11 +49,9 @@ def test_the_manual_lists_the_providers_of_the_pinned_release():
     assert f"/go-acme/lego/tree/{LEGO_IMAGE.partition(':')[2]}/" in page
 
 
-async def test_the_option_needs_new_managers_and_stays_while_a_wildcard_needs_it(shop):
+async def test_the_option_stays_while_a_wildcard_needs_it(shop):
     Path("dns.env").write_text(FILE)
     await add_nodes(shop, "manager")
-    assert "stack cluster upgrade" in await shop(*UP, "--dns", "dns.env", code=1)
-    await shop.node.store().update(upgrade_nodes)
     await shop(*UP, "--dns", "dns.env")
     await shop(*DEPLOY, file=project(web="*.corp.test"))
     await shop(*UP)

@@ -13,7 +13,6 @@ from cluster.features.proxy.findings import proxy_findings
 from cluster.model.services.service import Service
 from cluster.model.units import Timestamp
 from cluster.store.change import Updated
-from cluster.store.formats import format_of
 from stack.engine_api.proxy import HAND_OVER, SERVICE
 from tests.unit.cluster.features.proxy.proxied_projects import UP, add_nodes, project
 from tests.unit.cluster.rules.shop_project import DEPLOY, Shop, shop
@@ -71,7 +70,6 @@ async def test_the_proxy_waits_for_the_port_and_gets_it_without_a_new_spec(shop:
     assert "the reverse proxy waits for port 80" in await stand_by(shop)
     assert await ports(shop) == AT_FIRST
     waiting = service(shop, SERVICE)
-    assert format_of(shop.state) >= 4, "no older leader may meet it"
     assert "waits for port 80" in str(proxy_findings(shop.state, Timestamp(0)))
     await shop(*DEPLOY, file=site())
     assert await ports(shop) == HANDED_OVER
