@@ -6,7 +6,7 @@ token is used only by the stacks of that token, so no other stack runs it in pla
 running those of other stacks, and `token_scope` has its other limits.
 """
 
-from collections.abc import Iterable
+from collections.abc import Iterable, Iterator
 from fnmatch import fnmatchcase
 from functools import lru_cache
 
@@ -87,7 +87,9 @@ def is_open_to(token: DeployToken, state: ClusterState, image: PushedImage) -> b
     """Whether a token may know that an image was pushed, run it, and use its layers in others.
 
     That holds for the images of its stacks, and for those that an administrator has pushed for all
-    stacks. Earlier releases did not tell such a push from a build, so there the name decides.
+    stacks. A record that was stored before 0.5.0 has no stamp that tells such a push from a build,
+    so there the name decides. No stamp can be added: one of a build would take the image from the
+    other stacks that run it, and an explicit one would open it to all tokens.
     """
     if _is_of_own_stacks(token, state, image):
         return True
@@ -185,19 +187,40 @@ def owner_of_image(state: ClusterState, image: str) -> str:
 def stacks_of_image(state: ClusterState, image: PushedImage) -> tuple[str, ...]:
     """Return the stacks that may use a pushed image, as the names or patterns of a token.
 
-    Earlier releases did not store the stacks with a token's push. If an image has none for that
-    reason, only the stack to which it belongs by its name may use it.
+    The stored record of a token's push may have no stacks. Those of its token count then. If that
+    was removed, only the stack to which the image belongs by its name may use it.
     """
     if not image.token:
         return ("*",)
-    return image.stacks or tuple(filter(None, (_ordinary_owner(state, image.name),)))
+    stacks = _stacks_of_push(state, image)
+    return stacks or tuple(filter(None, (_ordinary_owner(state, image.name),)))
+
+
+def with_stacks_of_tokens(
+    state: ClusterState, images: Iterable[PushedImage]
+) -> Iterator[PushedImage]:
+    """Yield the records that lack their token's stacks, with them; they then outlast the token.
+
+    An owner by name is never recorded: it changes with the state, and a merge cannot take it back.
+    """
+    for image in images:
+        stacks = _stacks_of_push(state, image)
+        if stacks != image.stacks:
+            yield replace(image, stacks=stacks)
+
+
+def _stacks_of_push(state: ClusterState, image: PushedImage) -> tuple[str, ...]:
+    if image.stacks or not image.token:
+        return image.stacks
+    tokens = state.tokens.find("name", image.token)
+    return tuple(sorted({stack for token in tokens for stack in token.stacks}))
 
 
 def _is_of_own_stacks(token: DeployToken, state: ClusterState, image: PushedImage) -> bool:
     """Whether an image was pushed for a token's stacks, has run there, or is named after one."""
     stacks = {one.stack for one in image.builds} | {one.stack for one in image.deployments}
     if token.previews is not None:  # an image for the same pattern may be an ordinary stack's
-        stacks.update(image.stacks)
+        stacks.update(_stacks_of_push(state, image))
         is_of_preview = any(token.covers(stack) and is_preview(state, stack) for stack in stacks)
         return is_of_preview or image.token == token.name
     if image.token:

@@ -10,7 +10,7 @@ from contextlib import aclosing
 
 import msgspec
 
-from cluster.errors import ClusterError, NotFound, Unavailable, Unimplemented
+from cluster.errors import ClusterError, NotFound, Unavailable
 from cluster.features.registry.manifest import MAX_MANIFEST_BYTES
 from cluster.rpc import methods
 from cluster.rpc.channel import NodeChannel
@@ -55,8 +55,6 @@ class BlobSource(msgspec.Struct, frozen=True):
                 return
             except Unavailable as error:
                 unavailable = error
-            except Unimplemented:  # a manager of release 0.1.0
-                continue
             except ClusterError:
                 lacking += 1
                 if not self.asks_all and lacking * 2 > len(managers):

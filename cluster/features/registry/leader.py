@@ -11,7 +11,6 @@ from cluster.errors import Unavailable
 from cluster.features.registry.removal import ImageRemoval
 from cluster.model.ids import NewId
 from cluster.model.messages.node_images import (
-    REMOVES_IMAGES,
     ImagesOnNode,
     ImagesOrder,
     ImagesReport,
@@ -51,7 +50,7 @@ class NodeImages(NamedTuple):
         )
         return await self._ask_all(order, PRUNE_TIMEOUT_S if prune else IMAGES_TIMEOUT_S)
 
-    async def remove(self, plan: ImageRemoval) -> list[ImagesOnNode]:
+    async def remove(self, plan: ImageRemoval) -> tuple[ImagesOnNode, ...]:
         """Have each node remove the images of a plan."""
         order = ImagesOrder(
             id=self.new_id(),
@@ -59,15 +58,10 @@ class NodeImages(NamedTuple):
             remove=tuple(sorted(plan.of_nodes)),
             buildable=tuple(sorted(plan.buildable)),
         )
-        older = {node.id for node in self.store.view().nodes if not node.supports(REMOVES_IMAGES)}
-        ignored = ImagesReport(
-            error="its stackd is too old; 'stack image prune' removes them later"
-        )
-        answers = await self._ask_all(order, PRUNE_TIMEOUT_S)
-        return [replace(one, answer=ignored) if one.node_id in older else one for one in answers]
+        return await self._ask_all(order, PRUNE_TIMEOUT_S)
 
     async def remove_from(self, node: Node, images: Collection[str], used: Iterable[str]) -> None:
-        """Have a node remove pushed images, also if it has built them; an older node keeps them.
+        """Have a node remove pushed images, also if it has built them.
 
         Raises:
             Unavailable: it has not responded, or could not remove one.

@@ -22,9 +22,6 @@ class Manifest(msgspec.Struct, frozen=True):
 
     The blobs of an index are manifests themselves. An index lists the `platforms` of its images,
     and has no `config`. A single image has its platform in the blob `config`.
-
-    `optional` are the attestations of the images that a narrowed index leaves out. Managers of
-    earlier releases demand them, so they are kept if a client has sent them.
     """
 
     media_type: str
@@ -32,7 +29,6 @@ class Manifest(msgspec.Struct, frozen=True):
     is_index: bool
     platforms: tuple[Platform, ...] = ()
     config: str = ""  # digest
-    optional: tuple[str, ...] = ()
 
 
 class _Platform(msgspec.Struct, frozen=True):
@@ -61,10 +57,9 @@ def read_manifest(content: bytes, only: Collection[Platform] = ()) -> Manifest:
     """
     with InvalidArgument.wraps("invalid image manifest", msgspec.DecodeError, RecursionError):
         read = msgspec.json.decode(content, type=_Content)
-    optional: tuple[_Descriptor, ...] = ()
     if read.manifests is not None:
         kind = "index.v1+json"
-        found, optional = _narrowed(read.manifests, only) if only else (read.manifests, ())
+        found = _narrowed(read.manifests, only) if only else read.manifests
     elif read.config is not None:
         kind = "manifest.v1+json"
         found = (read.config, *read.layers)
@@ -76,7 +71,6 @@ def read_manifest(content: bytes, only: Collection[Platform] = ()) -> Manifest:
         read.manifests is not None,
         _known(one.platform for one in read.manifests or ()),
         read.config.digest if read.config is not None else "",
-        tuple(dict.fromkeys(check_digest(one.digest) for one in optional)),
     )
 
 
@@ -88,15 +82,11 @@ def read_platform(config: bytes) -> tuple[Platform, ...]:
         return ()
 
 
-def _narrowed(
-    parts: Iterable[_Descriptor], only: Collection[Platform]
-) -> tuple[tuple[_Descriptor, ...], tuple[_Descriptor, ...]]:
-    """Return the parts of an index that some platforms need, and the attestations of others."""
+def _narrowed(parts: Iterable[_Descriptor], only: Collection[Platform]) -> tuple[_Descriptor, ...]:
+    """Return the parts of an index that some platforms need, with their attestations."""
     kept = [part for part in parts if {*_known([part.platform])} <= {*only}]
     subjects = {"", *(part.digest for part in kept)}
-    needed = tuple(part for part in kept if attested_digest(part.annotations) in subjects)
-    others = tuple(part for part in kept if attested_digest(part.annotations) not in subjects)
-    return needed, others
+    return tuple(part for part in kept if attested_digest(part.annotations) in subjects)
 
 
 def _known(platforms: Iterable[_Platform | None]) -> tuple[Platform, ...]:

@@ -11,7 +11,7 @@ from cluster.features.registry.cleanup.engine_images import EngineImages
 from cluster.features.registry.cleanup.node import NodeCleanup, asking_leader
 from cluster.features.registry.cleanup.records import BroughtRecords
 from cluster.features.registry.node import PullRegistry
-from cluster.model.messages.node_images import REMOVES_IMAGES, ImagesOrder, ImagesReport
+from cluster.model.messages.node_images import ImagesOrder, ImagesReport
 from cluster.rpc import methods
 from cluster.runtime.log import log
 
@@ -34,7 +34,6 @@ def set_up(node: NodeContext) -> None:
 
     node.executor.parts.images.pushed.provide(registry)
     node.executor.parts.fills.blobs.provide(blobs)
-    node.capabilities.append(REMOVES_IMAGES)
     node.servers.append(registry.serving)
     node.queries.handle(ImagesOrder, respond, methods.REPORT_IMAGES)
 

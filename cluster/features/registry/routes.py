@@ -111,8 +111,7 @@ async def blob_state(api: RequestContext, request: ApiRequest) -> web.StreamResp
     With ``name``, clients ask before a long build or push whether they may push under that name.
     For the manifest of an image, ``PushedBy`` names who has pushed it last. If the name ends with
     the digest, the image is to be copied from its registry. ``StoreFor`` then lists the platforms
-    to copy, or is null if the managers have all that is needed. Unless ``AllAttestations`` is
-    false, the attestations of other platforms are needed too.
+    to copy, or is null if the managers have all that is needed.
 
     With ``whole``, the digest is that of an image, and ``Complete`` covers all its blobs.
     ``Inputs`` is that of its last push, and ``IsPushed`` is false for a registry's image.
@@ -140,9 +139,11 @@ async def blob_state(api: RequestContext, request: ApiRequest) -> web.StreamResp
         if pushed or (is_served and not (await images.files.blobs_of(digest, only)).missing):
             return json_response({"StoreFor": None})
         platforms = [f"{platform.os}/{platform.architecture}" for platform in only]
-        return json_response(
-            {"StoreFor": platforms, "AllAttestations": images.needs_all_attestations()}
-        )
+        needs = {
+            "StoreFor": platforms,
+            "AllAttestations": False,  # The client of 0.7.0 reads this.
+        }
+        return json_response(needs)
     if name:
         _check_name(api, name)
         if api.caller.token is not None:
@@ -377,7 +378,7 @@ async def _can_be_pulled(api: RequestContext, logins: Mapping[str, str]) -> set[
 async def _record(api: RequestContext, image: PushedImage, *, is_new: bool) -> None:
     """Record a push in the audit log.
 
-    The push is valid even if that fails, as it does while the leader is of an older release.
+    The push is valid even if that fails.
     """
     change = AuditedChange(
         deed="created" if is_new else "updated", kind="image", name=image.name, note=image.digest

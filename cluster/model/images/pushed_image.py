@@ -65,11 +65,11 @@ class PushedImage(ObjectStruct, frozen=True, kw_only=True, gc=False):
     """A name under which an image was pushed, and the digest of its manifest.
 
     An image that a deploy token has pushed applies only to that token's `stacks`. The record stores
-    them, because the token may be removed. Managers of older releases drop that member. Until a
-    newer manager has added it again, `author` still names the token.
+    them, because the token may be removed. `image_scope.stacks_of_image` also reads a stored record
+    that has none.
 
     `builds` and `deployments` are the *stamps* from which `cluster.commands.images.image_choice`
-    decides. Managers of older releases drop them too. A push without a stamp counts as explicit.
+    decides. A push without a stamp counts as explicit.
 
     Records of several managers are merged by taking the later of both timestamps, and the stacks
     and latest stamps of both, so that their order does not matter.
@@ -85,7 +85,7 @@ class PushedImage(ObjectStruct, frozen=True, kw_only=True, gc=False):
     stacks: tuple[str, ...] = ()  # the token's patterns; empty if an administrator pushed it
     builds: tuple[ImageBuild, ...] = ()
     deployments: tuple[ImageDeployment, ...] = ()
-    inputs: str = ""  # a client's digest of what it was last built from; older managers drop it
+    inputs: str = ""  # a client's digest of what it was last built from
 
     @property
     def last_built_for(self) -> str:
@@ -132,7 +132,7 @@ class PushedImage(ObjectStruct, frozen=True, kw_only=True, gc=False):
     def cleaned(self) -> PushedImage:
         """Return the record with a valid name, and without invalid or excess platforms.
 
-        Earlier releases took any text as a name. Such an image can no longer be found by its name,
+        A stored record may have any text as its name. Such an image cannot be found by its name,
         but services may still run it.
         """
         name = self.name
@@ -181,7 +181,7 @@ def latest_stamps(stamps: Iterable[Stamp], after: int = 0) -> tuple[Stamp, ...]:
 
 
 def stored_name(image: str, digest: str) -> str:
-    """Name the copy of a registry's image, so that no release finds it by the registry's tag."""
+    """Name the copy of a registry's image, so that nothing finds it by the registry's tag."""
     return f"{repository(image)}:stored-{digest[_SHORT_DIGEST]}"
 
 
@@ -193,7 +193,7 @@ def is_image_name(text: str) -> bool:
     if found is None or found["digest"] or len(found["name"]) > _LONGEST_NAME:
         return False
     first = text.partition("/")[0]
-    return first == first.lower() or "." in first or ":" in first  # older ones refuse Shop/web
+    return first == first.lower() or "." in first or ":" in first  # old engines refuse Shop/web
 
 
 def check_image_name(text: str) -> None:

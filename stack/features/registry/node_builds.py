@@ -38,7 +38,7 @@ def reporting_builds(
                 "Images": names,
                 "IsPushed": is_pushed,
             }
-            with suppress(StackError):  # an older server; a build also works without a cluster
+            with suppress(StackError):  # a build also works without a cluster
                 client.request("POST", "/stackyard/images/built", None, report)
 
 

@@ -104,9 +104,6 @@ class Rebuilds:
             return _Verdict()  # it is pushed as usual, in case the managers have lost it
         try:
             former = self._client.pushed_image(running)
-            if "Inputs" not in former:
-                reason = "managers of an earlier release cannot compare it with the running one"
-                return _Verdict(surprise=reason)
             if not former["IsPushed"]:  # the build replaces a registry's image
                 return _Verdict()
             found = differences(running, digest, partial(self._open_blob, held, running))

@@ -11,7 +11,6 @@ from contextlib import closing
 from http import HTTPStatus
 from http.client import HTTPException
 from io import BytesIO
-from typing import NamedTuple
 
 from stack.console.terminal import show_progress
 from stack.deploy.images.image_digests import image_of
@@ -21,17 +20,10 @@ from stack.engine.client import EngineClient
 from stack.engine.payloads import Json
 from stack.engine_api.attestations import attested_digest
 from stack.engine_api.wording import format_size
-from stack.errors import EngineError, StackError
+from stack.errors import StackError
 from stack.features.registry.download import INSECURE, RegistryRefusal, Repository
 from stack.features.registry.push import CHUNK_BYTES, BlobSender, name_image
 from stack.features.registry.relay import digest_of
-
-
-class _Needs(NamedTuple):
-    """The parts of an index that the managers demand."""
-
-    platforms: Sequence[str] = ()  # like "linux/amd64"; empty for all
-    has_all_attestations: bool = True  # also those of other platforms, as for earlier releases
 
 
 def store_images(client: EngineClient, steps: Sequence[Step]) -> None:
@@ -65,30 +57,27 @@ def _advice(error: Exception) -> str:
 
 def _store(client: EngineClient, name: str, digest: str) -> None:
     """Copy an image for the platforms that the server asks for, unless it is already stored."""
-    try:
-        asked = client.pushed_blob(digest, f"{name}@{digest}")
-    except EngineError as error:
-        if error.status in {HTTPStatus.BAD_REQUEST, HTTPStatus.NOT_FOUND}:
-            error.args = ("--store-images needs managers of Stackyard 0.4.0 or later",)
-        raise
-    if asked.get("StoreFor") is not None:
-        needs = _Needs(asked["StoreFor"], has_all_attestations=asked.get("AllAttestations", True))
+    platforms = client.pushed_blob(digest, f"{name}@{digest}")["StoreFor"]
+    if platforms is not None:
         with closing(BlobSender(client, show_progress)) as sender:
-            _copy(Repository(name), sender, digest, needs)
+            _copy(Repository(name), sender, digest, platforms)
         name_image(client, f"{name}@{digest}", digest, show_progress)
         show_progress(f"{name}: stored in the cluster, {format_size(sender.sent_bytes)} sent")
 
 
-def _copy(source: Repository, sender: BlobSender, digest: str, needs: _Needs) -> None:
-    """Copy a manifest after its parts, since nodes pull an image once they find its manifest."""
+def _copy(source: Repository, sender: BlobSender, digest: str, platforms: Sequence[str]) -> None:
+    """Copy a manifest after its parts, since nodes pull an image once they find its manifest.
+
+    Of an index only the `platforms` are copied, such as "linux/amd64"; all if there are none.
+    """
     with source.open(f"manifests/{digest}") as response:
         content = response.read(CHUNK_BYTES)
     if digest_of(content) != digest:
         raise ValueError(f"the manifest does not have the digest {digest}")
     manifest = json.loads(content)
     if "manifests" in manifest:  # an index, with a manifest for each platform
-        for part in _needed_parts(manifest["manifests"] or (), needs):
-            _copy(source, sender, part["digest"], _Needs())
+        for part in _needed_parts(manifest["manifests"] or (), platforms):
+            _copy(source, sender, part["digest"], ())
     else:
         for part in (manifest["config"], *manifest["layers"]):
             if sender.size_of(part["digest"]) is None:
@@ -96,10 +85,10 @@ def _copy(source: Repository, sender: BlobSender, digest: str, needs: _Needs) ->
     sender.send(digest, len(content), BytesIO(content))
 
 
-def _needed_parts(parts: Sequence[Json], needs: _Needs) -> list[Json]:
+def _needed_parts(parts: Sequence[Json], platforms: Sequence[str]) -> list[Json]:
     """Return the parts of an index to copy; each costs a request that registries may count."""
-    wanted = [part for part in parts if _is_wanted(part, needs.platforms)]
-    if needs.has_all_attestations or not needs.platforms:
+    wanted = [part for part in parts if _is_wanted(part, platforms)]
+    if not platforms:
         return wanted
     subjects = {"", *(part["digest"] for part in wanted)}
     return [part for part in wanted if attested_digest(part.get("annotations")) in subjects]

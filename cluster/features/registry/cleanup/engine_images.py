@@ -99,7 +99,7 @@ class EngineImages:
 def _pulled_from_managers(images: Iterable[LocalImage]) -> dict[str, BroughtImage]:
     """Return records for what came through this node's registry, which no user can pull from.
 
-    Releases up to 0.5.0 have recorded none of their pulls.
+    The stored records lack what releases up to 0.5.0 have pulled.
     """
     prefix = f"{HOST}:{PORT}/"
     pulled = (one for one in images if all(name.startswith(prefix) for name in one.names))

@@ -12,7 +12,7 @@ from functools import partial
 from typing import Final
 
 from cluster.agent.session import Session
-from cluster.errors import ClusterError, Unimplemented
+from cluster.errors import ClusterError
 from cluster.executor.disks import RELIEF, measure
 from cluster.features.registry.cleanup.rules import FILLING_SHARE, Pressure
 from cluster.model.messages.node_images import CleanupAnswer, CleanupQuestion
@@ -93,8 +93,6 @@ class NodeCleanup:
             for step in tuple(self._steps):
                 try:
                     await step(pressure)
-                except Unimplemented:
-                    log.debug("the leader has a release without cleanups")
                 except (ClusterError, OSError) as error:
                     log.warning("cannot clean up", error=str(error))
                     is_done = False

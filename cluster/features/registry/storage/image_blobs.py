@@ -41,7 +41,6 @@ class Survey(NamedTuple):
 class _Part(NamedTuple):
     digest: str
     is_manifest: bool
-    is_needed: bool  # an image is complete without the other parts
 
 
 def blobs_of(
@@ -57,16 +56,15 @@ def blobs_of(
     found: dict[str, int] = {}
     missing: list[str] = []
     read: set[str] = set()
-    waiting = [_Part(digest, is_manifest=True, is_needed=True)]
+    waiting = [_Part(digest, is_manifest=True)]
     manifest_bytes = 0
     while waiting:
-        one, is_manifest, is_needed = waiting.pop()
+        one, is_manifest = waiting.pop()
         if one in (read if is_manifest else found):
             continue
         state = files.state(one, token)
         if not state.is_complete:
-            if is_needed:
-                missing.append(one)
+            missing.append(one)
             continue
         found[one] = state.received_bytes
         if not is_manifest:
@@ -80,9 +78,7 @@ def blobs_of(
             )
         manifest = read_manifest(files.read(one, 0, MAX_MANIFEST_BYTES)[0], only)
         only = ()  # the platforms narrow only the top manifest
-        # Optional parts are looked at last, as a needed part may name the same manifest.
-        waiting += [_Part(below, is_manifest=True, is_needed=False) for below in manifest.optional]
-        waiting += [_Part(below, manifest.is_index, is_needed) for below in manifest.references]
+        waiting += [_Part(below, manifest.is_index) for below in manifest.references]
         if len(found) + len(waiting) > MOST_BLOBS:
             raise InvalidArgument(f"image {digest}: it has more than {MOST_BLOBS} layers")
     return Blobs(found, tuple(dict.fromkeys(missing)))
@@ -123,7 +119,7 @@ def grant_from(
     for image in images:
         if granted == lacking:
             break
-        with suppress(InvalidArgument):  # an earlier release took an image that cannot be read
+        with suppress(InvalidArgument):  # a stored image may be unreadable
             granted |= lacking & blobs_of(files, image).found.keys()
     for digest in granted:
         files.grant(digest, token)

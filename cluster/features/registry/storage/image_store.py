@@ -155,7 +155,7 @@ class ImageStore:
     ) -> BlobState:
         """Take a chunk of a blob; see `BlobFiles.write`.
 
-        `push` is the ID that a client has given its push. Managers and older clients give none.
+        `push` is the ID that a client has given its push. Managers give none.
 
         Raises:
             NoSpace: the disk has no room. The blobs that only this push needs are then removed.
@@ -361,7 +361,7 @@ class ImageStore:
                 continue
             try:
                 missing = (await self.blobs_of(digest, only)).missing
-            except InvalidArgument as error:  # an earlier release took it
+            except InvalidArgument as error:  # a stored image may be unreadable
                 log.warning("an image cannot be read", image=digest, error=str(error))
                 missing = ()
             if missing:
@@ -375,15 +375,11 @@ class ImageStore:
     ) -> list[PushedImage]:
         """Mark images as removed that are not `used` and were pushed over `unused_for_ns` ago.
 
-        `used` has digests. A digest that anyone has pushed recently stays with all its names,
-        because managers of older releases know only one push of each image.
+        `used` has digests.
         """
         now = self._clock.now()
-        kept = [record for record in self._images.values() if record.is_kept]
-        recent = {record.digest for record in kept if _spared_until(record, unused_for_ns) > now}
-        return await self.remove(
-            record for record in kept if record.digest not in used and record.digest not in recent
-        )
+        unused = (one for one in self._images.values() if one.is_kept and one.digest not in used)
+        return await self.remove(one for one in unused if _spared_until(one, unused_for_ns) <= now)
 
     async def remove(self, records: Iterable[PushedImage]) -> list[PushedImage]:
         """Mark images as removed, and return their new records; that needs no room."""
@@ -523,8 +519,6 @@ def _read(path: Path) -> tuple[_Records, int]:
 def _write(path: Path, images: _Records) -> int:
     """Write the records; returns their size."""
     path.parent.mkdir(mode=0o700, parents=True, exist_ok=True)
-    # managers of older releases read the last one of each name and digest
-    images_by_age = sorted(images.values(), key=lambda record: record.pushed_at)
-    content = msgspec.json.format(msgspec.json.encode(images_by_age))
+    content = msgspec.json.format(msgspec.json.encode(tuple(images.values())))
     replace_file(path, [content])
     return len(content)

@@ -1,8 +1,7 @@
 """Copies pushed images to all managers, and removes those that no service uses any more.
 
 So an image survives what the cluster's state survives: the loss of any minority of the managers.
-Managers exchange their records, and each fetches the blobs that it lacks. Managers of release 0.1.0
-do not know these methods, and are passed over.
+Managers exchange their records, and each fetches the blobs that it lacks.
 """
 
 import asyncio
@@ -15,6 +14,7 @@ from msgspec.structs import replace
 from cluster.ca.identity import NodeIdentity
 from cluster.commands.images.awaited_images import awaited_digests, last_explicit_pushes
 from cluster.commands.images.data_images import data_images
+from cluster.commands.images.image_scope import with_stacks_of_tokens
 from cluster.errors import ClusterError, NotFound
 from cluster.features.registry.blob_source import BlobSource
 from cluster.features.registry.manifest import MAX_MANIFEST_BYTES
@@ -33,22 +33,17 @@ from cluster.model.messages.node_images import UsedImages
 from cluster.model.placement import Platform
 from cluster.model.services.service import TaskSpec
 from cluster.model.tasks.hooks import images_of
-from cluster.model.token import DeployToken
 from cluster.rpc import methods
 from cluster.rpc.channel import NodeChannel
 from cluster.rpc.messages import BlobChunk, BlobRequest, ImagesRequest, ImagesResponse
 from cluster.rpc.server import RpcServer
 from cluster.runtime.log import log
 from cluster.runtime.task_group import TaskGroup, wait_at_most
-from cluster.store.formats import newest_format_of
 from cluster.store.state import ClusterState
-from cluster.store.table import Table
 from cluster.store.transaction import ClusterStore
 from stack.engine_api.packs import PACKS_LABEL
 
 _ARCHITECTURES: Final = {"x86_64": "amd64", "aarch64": "arm64"}
-_PLATFORMS_FORMAT: Final = 3  # the releases that read it can keep an image for some platforms only
-_ATTESTATIONS_FORMAT: Final = 4  # those that read it need no attestations of other platforms
 CHUNK_BYTES: Final = 1024 * 1024
 STREAMS: Final = 16
 """Blobs that a manager sends at a time; others wait, as it also has to send heartbeats."""
@@ -106,7 +101,7 @@ class ImageReplication:
     async def _spread(self) -> None:
         is_alone = self._store.view().cluster is not None and not self._others()
         responses = await self._exchange_with_all()
-        await self.files.merge(self.images)  # with the stacks of tokens that exist now
+        await self.files.merge(with_stacks_of_tokens(self._store.view(), self.images))
         await self._fetch_missing()
         if not self._has_caught_up:
             is_complete = bool(responses) and not await self.files.incomplete()
@@ -124,40 +119,30 @@ class ImageReplication:
     @property
     def images(self) -> tuple[PushedImage, ...]:
         """The images that are kept."""
-        tokens = self._store.view().tokens
-        return tuple(_with_stacks(image, tokens) for image in self.files.images if image.is_kept)
+        return tuple(image for image in self.files.images if image.is_kept)
 
-    def records(self) -> Iterator[PushedImage]:
-        """Yield all records; nodes may still have the images that were removed here."""
-        tokens = self._store.view().tokens
-        for image in self.files.images:
-            yield _with_stacks(image, tokens)
+    def records(self) -> tuple[PushedImage, ...]:
+        """Return all records; nodes may still have the images that were removed here."""
+        return self.files.images
 
     def named(self, image: str) -> tuple[PushedImage, ...]:
         """Return the images that were pushed under a name."""
-        tokens = self._store.view().tokens
-        return tuple(_with_stacks(pushed, tokens) for pushed in self.files.named(image))
+        return self.files.named(image)
 
     def node_platforms(self) -> Only:
         """Return the platforms for which images are stored, or none if that is all of them.
 
-        All are stored while a node has an unknown architecture, or a manager an older release.
+        All are stored while a node has an unknown architecture.
         """
         names = set()
         for node in self._store.view().nodes:
             if node.description is None:
                 continue
             name = _ARCHITECTURES.get(node.description.platform.architecture)
-            is_older_manager = node.role == "manager" and newest_format_of(node) < _PLATFORMS_FORMAT
-            if name is None or is_older_manager:
+            if name is None:
                 return ()
             names.add(name)
         return tuple(Platform(architecture=name, os="linux") for name in sorted(names))
-
-    def needs_all_attestations(self) -> bool:
-        """Whether a manager demands the attestations of platforms that are not stored, too."""
-        managers = (node for node in self._store.view().nodes if node.role == "manager")
-        return any(newest_format_of(node) < _ATTESTATIONS_FORMAT for node in managers)
 
     def served_digests(self) -> set[str]:
         """Return the digests of the images that no node needs a registry for."""
@@ -330,14 +315,6 @@ class ImageReplication:
                 if state.received_bytes != offset:
                     break  # a client sends the same blob; the caller continues from there
         return offset - first
-
-
-def _with_stacks(image: PushedImage, tokens: Table[DeployToken]) -> PushedImage:
-    """Return an image with its token's stacks, which managers of older releases do not record."""
-    if image.stacks or not image.token:
-        return image
-    stacks = {stack for token in tokens.find("name", image.token) for stack in token.stacks}
-    return replace(image, stacks=tuple(sorted(stacks)))
 
 
 def used_digests(state: ClusterState) -> frozenset[str]:

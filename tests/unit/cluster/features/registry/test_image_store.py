@@ -1,11 +1,9 @@
 from __future__ import annotations
 
 import asyncio
-import json
 import os
 import random
 import threading
-from collections.abc import Iterable
 from pathlib import Path
 
 import msgspec
@@ -161,38 +159,14 @@ async def test_records_of_managers_can_be_merged_in_any_order(
     assert [one.is_kept for one in first.images] == [True]
 
 
-class OlderManager:
-    """The records of a manager of f05db087, which knows neither stacks nor who else has pushed."""
-
-    def __init__(self) -> None:
-        self.known: dict[tuple[str, str], PushedImage] = {}
-
-    async def merge(self, images: Iterable[PushedImage]) -> None:
-        for sent in images:
-            one = replace(sent, stacks=())
-            other = self.known.get((one.name, one.digest), one)
-            newer = max(one, other, key=lambda o: (o.pushed_at, o.size_bytes, o.author))
-            removed_at = max(one.removed_at, other.removed_at)
-            self.known[one.name, one.digest] = replace(newer, removed_at=removed_at)
-
-    @property
-    def images(self) -> tuple[PushedImage, ...]:
-        return tuple(self.known.values())
-
-
 @pytest.mark.parametrize("seed", seeds(40))
-async def test_merging_with_managers_of_older_releases_keeps_the_stacks_of_an_image(
+async def test_merging_in_any_order_keeps_the_stacks_of_an_image(
     tmp_path: Path, clock: ManualClock, seed: int
 ) -> None:
     rng = random.Random(seed)
     digest, blobs = image(b"layer")
-    managers = [
-        *(ImageStore(tmp_path / name, clock) for name in "ab"),
-        OlderManager(),
-        OlderManager(),
-    ]
+    managers = [ImageStore(tmp_path / name, clock) for name in "abcd"]
     first = managers[0]
-    assert isinstance(first, ImageStore)
     await fill(first, blobs.values())
     by_admin = await first.add("redis", digest, "user root")
     clock.advance(1)
@@ -206,20 +180,6 @@ async def test_merging_with_managers_of_older_releases_keeps_the_stacks_of_an_im
     await managers[1].merge(first.images)
     assert set(managers[1].images) == {by_admin, by_token}
     assert set(ImageStore(tmp_path / "b", clock).images) == {by_admin, by_token}
-
-
-async def test_an_older_release_reads_the_newest_push_of_each_image(
-    tmp_path: Path, store: ImageStore, clock: ManualClock
-) -> None:
-    digest, blobs = image(b"layer")
-    await fill(store, blobs.values())
-    for author, stacks in (("token ci", ("redis",)), ("user root", ()), ("token ci", ("redis",))):
-        clock.advance(1)
-        pushed = await store.add("redis", digest, author, stacks)
-    records = json.loads((tmp_path / "images" / RECORDS_FILE).read_text())
-    assert {(one["name"], one["digest"]): one["author"] for one in records} == {
-        ("redis:latest", digest): pushed.author
-    }
 
 
 async def test_invalid_names_are_replaced(

@@ -10,13 +10,10 @@ from typing import Any
 
 import pytest
 from aiohttp import web
-from msgspec.structs import replace
 
 from cluster.dispatcher.node_requests import NodeRequests
 from cluster.errors import NotFound
-from cluster.model.tasks import hooks
 from cluster.rpc.messages import BlobRequest
-from cluster.store.transaction import Transaction
 from stack.engine_api.well_known import EXTENSION_LABEL, NAMESPACE_LABEL
 from tests.compat.memory_node import counting_ids
 from tests.support.manual_clock import ManualClock
@@ -131,16 +128,7 @@ async def test_the_digest_of_a_private_image_is_not_enough(
     assert (await api("GET", "/services"))[1] == []
 
 
-async def test_each_way_of_running_an_image_is_guarded(
-    api: Pipelines, node: RemoteAccessNode
-) -> None:
-    def support_steps(tx: Transaction) -> None:
-        for host in tx.state.nodes:
-            assert host.description is not None
-            features = (*host.description.features, hooks.FEATURE)
-            tx.update(replace(host, description=replace(host.description, features=features)))
-
-    await node.store().update(support_steps)
+async def test_each_way_of_running_an_image_is_guarded(api: Pipelines) -> None:
     await api.of("vault").push("vault-app")
     assert (await api.of("shop").deploy("shop", "busybox"))[0] == 200
     version = (await api("GET", "/services/shop_web"))[1]["Version"]["Index"]

@@ -12,6 +12,7 @@ from pathlib import Path
 import aiohttp
 import pytest
 
+from cluster.commands.images.image_scope import stacks_of_image
 from cluster.errors import FailedPrecondition, NotFound, NotLeader, Unavailable
 from cluster.features.registry.blob_source import BlobSource
 from cluster.features.registry.node import PullRegistry
@@ -128,8 +129,9 @@ async def test_a_record_without_stacks_gets_and_keeps_those_of_its_token(
     await fill(first.images, blobs.values())
     token = DeployToken(id=TokenId("t"), meta=Meta(), name="ci", digest="", stacks=("shop", "a-*"))
     await first.store.update(lambda tx: tx.create(token))
-    await first.images.add("shop-web", digest, "token ci")  # as an older release records it
-    assert [one.stacks for one in first.replication.images] == [("a-*", "shop")]
+    await first.images.add("shop-web", digest, "token ci")  # as 0.2.0 has stored it
+    [stored] = first.replication.images
+    assert stacks_of_image(first.store.view(), stored) == ("a-*", "shop")
     async with asyncio.TaskGroup() as group:
         running = group.create_task(first.replication.run())
         while not first.images.images[0].stacks:
@@ -198,30 +200,6 @@ async def test_a_node_downloads_from_the_next_manager_if_one_fails(managers: lis
     source = BlobSource(lambda: [NOBODY, addresses["m1"]], first.connect)
     with pytest.raises(Unavailable):  # the unreachable manager may have it
         await source.manifest(digest_of(b"nowhere"))
-
-
-async def test_managers_of_older_releases_are_skipped(managers: list[Manager]) -> None:
-    first = managers[0]
-    digest, blobs = image(b"app")
-    await fill(first.images, blobs.values())
-    async with AsyncExitStack() as stack:
-        addresses = {}
-        for name in ("old1", "old2"):
-            server = RpcServer(
-                credentials(name, "manager"), clock=SystemClock(), leader_addr=lambda: ""
-            )
-            await stack.enter_async_context(server)
-            host, port = await stack.enter_async_context(
-                open_multiplexer("127.0.0.1", 0, {}, server.serve_connection)
-            )
-            addresses[name] = f"{host}:{port}"
-        addresses["m1"] = first._addresses["m1"]
-        source = BlobSource(lambda: list(addresses.values()), first.connect)
-        assert await source.manifest(digest) == blobs[digest]
-        first._addresses.clear()
-        first._addresses.update(addresses)
-        copies = await first.replication.push("web", digest, "ann")
-        assert (copies.managers, copies.copies, copies.pending) == (3, 1, 0)
 
 
 async def test_only_the_engine_can_pull_from_the_registry(managers: list[Manager]) -> None:

@@ -2,17 +2,14 @@
 
 import json
 from types import SimpleNamespace
-from typing import Any
 
 import pytest
 from aiohttp import web
 
 from cluster.model.placement import Platform
-from stack.engine.client import EngineClient
 from stack.errors import StackError
 from stack.features.registry import download
 from tests.unit.cluster.features.registry.image_pipeline import (
-    ARCHITECTURES,
     BLOBS,
     DIGEST,
     Pipeline,
@@ -37,39 +34,12 @@ async def test_only_the_architectures_of_nodes_are_copied_and_each_once(pipeline
     assert [one["Architecture"] for one in listed["Platforms"]] == ["amd64", "arm64"]
 
 
-async def test_beside_an_older_manager_all_architectures_are_copied(pipeline: Pipeline) -> None:
-    await pipeline.add_node(is_manager=True, features=("format 2",))
-    assert await pipeline.store() == set(ARCHITECTURES)
-
-
 async def test_only_the_attestations_of_copied_images_are_copied(pipeline: Pipeline) -> None:
     assert await pipeline.store_attested() == {"amd64"}
     await pipeline.store_attested()
     assert pipeline.served == []
     await pipeline.add_node(platform=Platform(architecture="aarch64", os="linux"))
     assert await pipeline.store_attested() == {"arm64"}
-
-
-async def test_an_older_manager_gets_all_attestations_and_they_are_kept(pipeline: Pipeline) -> None:
-    await pipeline.add_node(is_manager=True, features=("format 2", "format 3"))
-    assert await pipeline.store_attested() == {"amd64", "arm64", "s390x"}
-    assert digest_of(b"arm64") not in pipeline.served
-    _, (listed,) = await pipeline.api("GET", "/stackyard/images")
-    assert listed["Size"] == sum(len(pipeline.blobs[one]) for one in set(pipeline.served))
-
-
-async def test_a_server_that_is_silent_about_attestations_gets_all(
-    pipeline: Pipeline, monkeypatch: pytest.MonkeyPatch
-) -> None:
-    ask = EngineClient.pushed_blob
-
-    def as_earlier_release(*arguments: Any, **named: Any) -> Any:
-        answer = ask(*arguments, **named)
-        answer.pop("AllAttestations", None)
-        return answer
-
-    monkeypatch.setattr(EngineClient, "pushed_blob", as_earlier_release)
-    assert await pipeline.store_attested() == {"amd64", "arm64", "s390x"}
 
 
 @pytest.fixture
