@@ -3,8 +3,6 @@
 The reconcilers of the four modes leave these services to `cluster.features.cron`.
 """
 
-from typing import Final
-
 from msgspec.structs import replace
 
 from cluster.model.services.service import (
@@ -18,21 +16,12 @@ from cluster.model.services.timetable import Run, Schedule, schedule_of
 from cluster.model.stack import stack_of
 from cluster.model.units import Timestamp
 from cluster.rules.schedules import label_problem
-from cluster.store.formats import format_of
 from cluster.store.state import ClusterState
-
-FORMAT: Final = 2
 
 
 def is_scheduled(state: ClusterState, service: Service) -> bool:
-    """Whether a service has a timetable, or is about to get one.
-
-    An upgrade alone gives no service a timetable: that needs a newer stored format, after which the
-    cluster could not be downgraded (`cluster.features.cron.admission`).
-    """
-    return service.timetable is not None or (
-        format_of(state) >= FORMAT and schedule_to_follow(state, service.spec) is not None
-    )
+    """Whether a service has a timetable, or is about to get one."""
+    return service.timetable is not None or schedule_to_follow(state, service.spec) is not None
 
 
 def schedule_to_follow(state: ClusterState, spec: ServiceSpec) -> Schedule | None:

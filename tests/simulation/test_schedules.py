@@ -19,7 +19,7 @@ from cluster.model.services.service import GlobalJobMode, ReplicatedJobMode, Res
 from cluster.model.services.timetable import KEPT_RUNS, Run
 from cluster.model.tasks.task_state import TaskState
 from cluster.model.units import SECOND_NS, Timestamp
-from cluster.store.formats import format_of
+from cluster.store.migrations import migrate
 from cluster.store.transaction import Transaction
 from stack.engine_api.well_known import EXTENSION_LABEL, INTERIM_STOP_LABEL, STOPPED_LABEL
 from tests.support.cluster_model import Behaviour, ClusterModel
@@ -49,9 +49,8 @@ def labelled(image: str = "quick", more: dict[str, str] | None = None, **spec: A
 class Model(ClusterModel):
     """Counts the containers that were started, and begins one second after a full minute."""
 
-    def __init__(self, *services: Service, features: Any = None) -> None:
-        more = {} if features is None else {"features": features}
-        nodes = (make_node(name, role="manager", **more) for name in "abc")
+    def __init__(self, *services: Service) -> None:
+        nodes = (make_node(name, role="manager") for name in "abc")
         super().__init__(make_cluster(), *nodes, behaviours=BEHAVIOURS)
         self.started: dict[str, int] = {}  # the iteration, by task
         self.checks.append(lambda _: self._note())
@@ -306,11 +305,6 @@ def test_a_new_time_limit_ends_the_present_run() -> None:
     assert model.outcomes == ["failed"]
 
 
-def test_a_time_limit_is_refused_while_a_manager_would_ignore_it() -> None:
-    with pytest.raises(FailedPrecondition, match="cannot store time limits of cron jobs"):
-        Model(limited(20), features=("format 2", "format 3"))
-
-
 def test_a_failure_is_tried_again_as_the_policy_says_and_reported_until_a_run_completes() -> None:
     model = Model(own(image="bad", restart=RestartPolicy(condition="on-failure", max_attempts=2)))
     for minute in (1, 2):
@@ -378,7 +372,7 @@ def test_labels_are_left_to_swarm_cronjob_while_it_is_there() -> None:
     real = make_service("cron", image="ghcr.io/crazy-max/swarm-cronjob:1.14@sha256:00")
     model = Model(labelled(), real)
     model.run_for(120)
-    assert (model.started, format_of(model.state), model.findings) == ({}, 1, "")
+    assert (model.started, model.findings) == ({}, "")
     assert "left to swarm-cronjob" in why_not_followed(model.state, model.service("job").spec)
     model.request(lambda tx: tx.delete(model.service("cron")))
     model.run_for(70)
@@ -398,34 +392,45 @@ def test_a_task_that_swarm_cronjob_has_started_runs_to_its_end() -> None:
 
 
 @pytest.mark.parametrize(
-    ("service", "features", "why"),
+    ("service", "why"),
     [
-        (labelled("server", replicas=1), None, "like a server"),
+        (labelled("server", replicas=1), "like a server"),
         (
             labelled("server", {"schedule": "?"}, replicas=1, restart=ONCE),
-            None,
             "is not a valid schedule",
         ),
-        (labelled("server", replicas=1, restart=ONCE), (), "has an older release"),
     ],
 )
 def test_a_service_whose_labels_cannot_be_followed_stays_an_ordinary_one(
-    service: Service, features: Any, why: str
+    service: Service, why: str
 ) -> None:
-    model = Model(service, features=features)
+    model = Model(service)
     model.run_for(200)
-    assert (len(model.started), len(model.running("job")), format_of(model.state)) == (1, 1, 1)
+    assert (len(model.started), len(model.running("job"))) == (1, 1)
     assert why in model.findings
 
 
-def test_an_upgrade_alone_takes_no_schedule_over() -> None:
+def stored_in_format_1(*services: Service) -> Model:
+    """Return a cluster whose new leader has found these services, which no request has seen."""
     model = Model()
-    model.put(labelled())
-    model.run_for(120)
-    assert (model.started, format_of(model.state)) == ({}, 1)
-    assert "from before the upgrade" in model.findings
-    model.request(lambda tx: tx.update(replace(model.service("job"), spec_version=99)))
+    model.put(replace(model.state.cluster, stored_format=1), *services)
+    model.request(migrate)
+    model.change_leader()
+    return model
+
+
+def test_labels_that_were_stored_before_cron_jobs_existed_are_followed() -> None:
+    model = stored_in_format_1(labelled())
     model.run_for(70)
+    assert (model.outcomes, model.findings) == (["completed"], "")
+
+
+def test_such_labels_start_no_second_run_beside_swarm_cronjob() -> None:
+    model = stored_in_format_1(make_service("cron", image="crazymax/swarm-cronjob"), labelled())
+    model.run_for(200)
+    assert (model.started, model.service("job").timetable) == ({}, None)
+    model.request(lambda tx: tx.delete(model.service("cron")))
+    model.run_for(60)
     assert model.outcomes == ["completed"]
 
 

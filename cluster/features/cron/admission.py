@@ -8,28 +8,18 @@ outside tool whose labels also define schedules.
 from msgspec.structs import replace
 
 from cluster.commands.lookup import find_service
-from cluster.errors import ClusterError, FailedPrecondition
+from cluster.errors import FailedPrecondition
 from cluster.model.services.service import Service, ServiceSpec
 from cluster.model.services.timetable import Timetable, schedule_of
-from cluster.model.units import Timestamp
 from cluster.orchestrator.scheduled_services import (
-    FORMAT,
     has_swarm_cronjob,
     schedule_to_follow,
     tasks_of_run,
     with_new_run,
 )
 from cluster.rules.schedules import label_problem
-from cluster.store.formats import can_use_format, use_format
-from cluster.store.state import ClusterState, Leaving, Writer, is_swarm_cronjob
+from cluster.store.state import ClusterState, Writer, is_swarm_cronjob
 from cluster.store.transaction import Transaction
-from stack.engine_api.extensions import schedule_in
-
-
-def check_schedule(tx: Writer, spec: ServiceSpec, _: Leaving) -> None:
-    """Refuse a schedule that not all managers could store."""
-    if schedule_in(spec.labels):
-        use_format(Transaction(tx.state, tx.now), FORMAT, "schedules")  # on a copy: it only checks
 
 
 def warnings(state: ClusterState, spec: ServiceSpec) -> list[str]:
@@ -46,9 +36,8 @@ def take_over_schedules(tx: Writer) -> None:
     specs = (change.item.spec for change in tx.changes if isinstance(change.item, Service))
     if not any(schedule_of(spec.labels) or is_swarm_cronjob(spec) for spec in specs):
         return
-    for service in tx.state.services if can_use_format(tx.state, FORMAT) else ():
+    for service in tx.state.services:
         if service.timetable is None and schedule_to_follow(tx.state, service.spec):
-            use_format(tx, FORMAT, "schedules")
             tx.update(replace(service, timetable=Timetable()))
 
 
@@ -84,8 +73,4 @@ def why_not_followed(state: ClusterState, spec: ServiceSpec) -> str:
         return "its schedule is left to swarm-cronjob, which runs in the cluster"
     if problem := label_problem(spec):
         return f"its schedule is ignored: {problem}"
-    try:
-        use_format(Transaction(state, Timestamp(0)), FORMAT, "schedules")
-    except ClusterError as error:
-        return f"its schedule is ignored: {error}"
     return "" if tasks_of_run(spec) else "its schedule is paused while it has 0 replicas"

@@ -9,9 +9,7 @@ from cluster.store.state import Admission
 CRON: Final = Feature(
     name="cron",
     routes=routes.ROUTES,
-    admission=Admission(
-        admission.check_schedule, admission.warnings, admission.take_over_schedules
-    ),
+    admission=Admission(warnings=admission.warnings, on_write=admission.take_over_schedules),
     reconcilers=(leader.Schedules,),
     findings=lambda state, _: findings.schedule_findings(state),
     metrics=convert.add_schedules,

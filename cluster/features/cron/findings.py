@@ -26,10 +26,8 @@ def _of_service(state: ClusterState, service: Service) -> tuple[Severity, str, s
     if table is None:
         if schedule_of(service.spec.labels) is None or has_swarm_cronjob(state, service.spec):
             return None
-        if why := why_not_followed(state, service.spec):
-            return "warning", why, ""
-        text = "its schedule is from before the upgrade, and no service swarm-cronjob runs it"
-        return "warning", text, f"let the cluster run it: stack service update --force {name}"
+        why = why_not_followed(state, service.spec)
+        return ("warning", why, "") if why else None
     if table.problem:
         return "error", f"the leader cannot follow its schedule: {table.problem}", ""
     if (run := table.trouble) is None:

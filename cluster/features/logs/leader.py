@@ -1,8 +1,7 @@
 """Asks the nodes for their logs, and tells them of new settings.
 
-Nodes search their own files. Two kinds of logs can only be read through the engine, as Docker's
-routes do: those of other log drivers, and those on nodes of an older release. They come through the
-log broker, and are filtered here.
+Nodes search their own files. Logs of other log drivers can only be read through the engine, as
+Docker's routes do. They come through the log broker, and are filtered here.
 """
 
 import asyncio
@@ -28,7 +27,7 @@ from cluster.model.nodes.node import Node
 from cluster.model.stack import stack_of
 from cluster.model.tasks.task import Task
 from cluster.runtime.task_group import results_of
-from stack.engine_api.log_search import FEATURE, Line, SearchPart, TextFilter
+from stack.engine_api.log_search import Line, SearchPart, TextFilter
 
 NODES_AT_ONCE: Final = 8
 """So many nodes send lines for one request at a time, which bounds the leader's memory."""
@@ -56,7 +55,7 @@ class NodeLogs:
                 return node
             return None
 
-        keepers = (node for node in nodes if node.supports(FEATURE) and not node.status.has_left)
+        keepers = (node for node in nodes if node.description and not node.status.has_left)
         return list(filter(None, await results_of(map(fails, keepers))))
 
 
@@ -85,21 +84,11 @@ class Search:
         """Write the lines of a node, and return how that has ended."""
         name = node.shown_name
         try:
-            if node.supports(FEATURE) or node.status.state == "down":
-                return await self._search_on(node)
-            tasks = self.tasks.get(node.id, ())
-            if self.step.wanted.is_only_first_failure:
-                tasks = [task for task in tasks if not task.restarts]
-            for task in tasks:
-                await self._read_through_engine(node, task)
+            return await self._search_on(node)
         except Unavailable:
             return SearchPart(error=f"node {name} is not available: its part of the log is missing")
         except ClusterError as error:
             return SearchPart(error=f"{error}; its part of the log is missing")
-        older = (
-            f"node {name} has an older release of stackd: it keeps no logs of removed containers"
-        )
-        return SearchPart(searched=len(tasks), error=older)
 
     async def _search_on(self, node: Node) -> SearchPart:
         """Pass on what a node finds, and return its last part."""

@@ -6,7 +6,6 @@ from cluster.features.interface import NodeContext
 from cluster.features.logs import steps
 from cluster.features.logs.node.keeper import LogKeeper
 from cluster.features.logs.node.search import LogSearches, Send
-from stack.engine_api.log_search import FEATURE
 
 
 def set_up(node: NodeContext) -> None:
@@ -27,4 +26,3 @@ def set_up(node: NodeContext) -> None:
     node.on_message.append(lambda message: keeper.follow(message.log_retention))
     node.steps.append((steps.KINDS, carry_out))
     node.loops.append(keeper.run)
-    node.capabilities.append(FEATURE)

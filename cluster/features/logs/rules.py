@@ -83,8 +83,8 @@ def is_selected(record: LogRecord, wanted: Wanted, scope: Scope) -> bool:
 def is_private(source: Source) -> bool:
     """Whether a log may be the output of an attached run, such as the dump of a database.
 
-    A run has its own ID in place of a service's. Nodes of 0.5.0 do not say which runs were
-    detached.
+    A run has its own ID in place of a service's. Logs that 0.5.0 has kept do not say which runs
+    were detached.
     """
     return bool(source.task_id) and source.task_id == source.service_id and not source.is_detached
 

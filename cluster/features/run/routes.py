@@ -34,9 +34,8 @@ _WAIT_S: Final = 3.0  # far shorter than a lease, which the client's next reques
 async def make_run(api: RequestContext, request: ApiRequest) -> web.StreamResponse:
     """Create a one-off task from a deployment with one service; it needs no lock of the stack.
 
-    With ``own-command`` it has the service's command. ``IsGuarded`` tells the client that the
-    managers keep such a task and the service apart. With ``ports`` it publishes the ports in the
-    spec, and ``name`` names it. ``HasOptions`` tells the client that these two are understood.
+    With ``own-command`` it has the service's command. With ``ports`` it publishes the ports in the
+    spec, and ``name`` names it.
     """
     store = api.store
     options = RunOptions(
@@ -56,7 +55,11 @@ async def make_run(api: RequestContext, request: ApiRequest) -> web.StreamRespon
     for network in wanted.networks:
         await check_network(api, network)
     task = await store.update(lambda tx: create_run(tx, wanted, api.new_id, options))
-    created = {"ID": task.id, "IsGuarded": True, "HasOptions": True}
+    created = {
+        "ID": task.id,
+        "IsGuarded": True,  # The client of 0.7.0 reads this.
+        "HasOptions": True,  # The client of 0.7.0 reads this.
+    }
     return json_response(created, status=HTTPStatus.CREATED)
 
 

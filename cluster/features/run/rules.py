@@ -29,7 +29,7 @@ from cluster.model.placement import Placement
 from cluster.model.services.container import HealthCheck, Mount
 from cluster.model.services.service import RestartPolicy, Service, ServiceSpec, TaskSpec
 from cluster.model.stack import stack_of
-from cluster.model.tasks.task import ONE_OFF, RUN_OPTIONS, OneOff, Task
+from cluster.model.tasks.task import ONE_OFF, OneOff, Task
 from cluster.model.tasks.task_state import TaskState
 from cluster.model.tasks.volume_mounts import is_single
 from cluster.model.units import QUOTED_CHARACTERS
@@ -62,7 +62,7 @@ class RunOptions(NamedTuple):
 class _Place(NamedTuple):
     """Where a replica runs. The smallest is the best place for a one-off task."""
 
-    lacks_support: bool  # its node cannot run one-off tasks
+    forbids_exec: bool  # so its node cannot run one-off tasks
     slot: int
     node_id: NodeId
 
@@ -77,7 +77,7 @@ def create_run(tx: Transaction, wanted: Deployment, new_id: NewId, options: RunO
         InvalidArgument: its name is invalid, or a service has one of its ports.
         FailedPrecondition: it has the command of a service that runs on the same data.
     """
-    _check_options(tx.state, options)
+    _check_name(tx.state, options.name)
     [sent] = wanted.services
     task_id = new_id()
     stack = stack_of(sent.spec.labels)
@@ -170,19 +170,8 @@ def end_runs(tx: Transaction, task_ids: Iterable[str]) -> None:
                 _remove_object(tx, object_id)
 
 
-def _check_options(state: ClusterState, options: RunOptions) -> None:
-    """Refuse a name that is invalid or taken, and options that an older stackd would ignore."""
-    name = options.name
-    if not name and not options.has_ports:
-        return
-    for node in state.nodes:
-        may_name_it = bool(name) and node.supports(ONE_OFF) and node.status.state != "down"
-        is_involved = node.role == "manager" or may_name_it
-        if is_involved and node.description and not node.supports(RUN_OPTIONS):
-            raise FailedPrecondition(
-                f"stackd on {node.shown_name} is too old for --name, --publish and"
-                " --service-ports: run 'stack cluster upgrade'"
-            ).naming_no_others()
+def _check_name(state: ClusterState, name: str) -> None:
+    """Refuse a name that is invalid or taken."""
     if not name:
         return
     if not _NAME.fullmatch(name):
@@ -293,7 +282,7 @@ def _beside(state: ClusterState, task: Task, origin: Service) -> Task:
     for replica in state.tasks_of_service(origin.id):
         node = state.node(replica.node_id)
         if replica.is_active and node is not None and node.accepts_tasks:
-            places.append(_Place(not node.supports(ONE_OFF), replica.slot, node.id))
+            places.append(_Place(not node.offers(ONE_OFF), replica.slot, node.id))
     if not places:
         return task
     best = min(places)

@@ -14,7 +14,6 @@ from cluster.dispatcher.dispatcher import Dispatcher
 from cluster.dispatcher.node_queries import why_missing
 from cluster.model.ids import NewId, NodeId
 from cluster.model.messages.usage import (
-    FEATURE,
     LONG_HISTORY_S,
     LONG_STEP_S,
     SERIES_MEMBERS,
@@ -101,9 +100,7 @@ class UsageQueries:
 
     async def _run(self, orders: Mapping[NodeId, UsageOrder], nodes: Sequence[Node]) -> Reports:
         """Send the orders, and return a report or the reason for its absence for each node."""
-        able = {
-            node.id for node in nodes if node.supports(FEATURE) and node.status.state == "ready"
-        }
+        able = {node.id for node in nodes if node.status.state == "ready"}
         now_s = self._clock.monotonic_s()
         self._silent = {node: until for node, until in self._silent.items() if until > now_s}
         silent = able & self._silent.keys()
@@ -124,7 +121,10 @@ class UsageQueries:
         async with TaskGroup() as group:
             group.create_task(query(others, TIMEOUT_S))
             group.create_task(query(silent, SILENT_TIMEOUT_S))
-        return [(node, reports.get(node.id) or UsageReport(error=_absence(node))) for node in nodes]
+        return [
+            (node, reports.get(node.id) or UsageReport(error=why_missing(node, TIMEOUT_S)))
+            for node in nodes
+        ]
 
 
 def times_of(now_s: float, since_s: float, points: int) -> UsageTimes:
@@ -149,12 +149,6 @@ def times_of(now_s: float, since_s: float, points: int) -> UsageTimes:
 
 def _states(nodes: Iterable[Node]) -> dict[NodeId, str]:
     return {node.id: node.status.state for node in nodes}
-
-
-def _absence(node: Node) -> str:
-    if node.status.state == "ready" and not node.supports(FEATURE):
-        return "its stackd is too old to report usage: upgrade stackd there"
-    return why_missing(node, TIMEOUT_S)
 
 
 def _sum(one: UsageSeries, other: UsageSeries) -> UsageSeries:

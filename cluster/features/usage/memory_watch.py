@@ -1,6 +1,6 @@
 """Follows the memory of all nodes on the leader, for `low_memory` and the forecast of a loss.
 
-It asks as `stack top` does, so nodes of earlier releases take part.
+It asks them as `stack top` does.
 """
 
 import asyncio

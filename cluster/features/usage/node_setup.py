@@ -9,7 +9,7 @@ from cluster.features.usage.node.history_file import HistoryFile
 from cluster.features.usage.node.reader import UsageReader
 from cluster.features.usage.node.sampler import UsageSampler
 from cluster.metrics.page import MetricsPage
-from cluster.model.messages.usage import FEATURE, UsageOrder
+from cluster.model.messages.usage import UsageOrder
 from cluster.rpc import methods
 
 
@@ -31,7 +31,6 @@ def set_up(node: NodeContext) -> None:
         with suppress(OSError):  # the kernel's counters cannot be read: the sampler logs it
             convert.add_usage(page, await sampler.counters(), node.agent.tasks)
 
-    node.capabilities.append(FEATURE)
     node.loops.append(record_history)
     node.metrics.append(add_metrics)
     node.queries.handle(UsageOrder, sampler.respond, methods.REPORT_USAGE)

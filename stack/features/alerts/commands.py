@@ -9,8 +9,7 @@ from stack.console.files import read_input_line
 from stack.console.output.tables import Listing, list_options
 from stack.console.terminal import say
 from stack.engine.client import EngineClient
-from stack.engine.payloads import Json
-from stack.errors import NotFound, StackError
+from stack.errors import StackError
 
 _PATH = "/stackyard/alerts"
 _COLUMNS = {"Name": "NAME", "Kind": "KIND", "Firing": "FIRING", "Error": "LAST ERROR"}
@@ -37,7 +36,6 @@ def add(client: EngineClient, url: str, *, heartbeat: bool) -> None:
     lasted a minute, and a message when it is resolved. With '-' the URL is read from standard
     input.
     """
-    _receivers(client)  # fails with advice if the server has no alerts
     url = read_input_line().strip() if url == "-" else url
     body = {"Url": url, "Kind": "heartbeat" if heartbeat else "webhook"}
     say(f"Added receiver {client.request('POST', _PATH, body=body)['Name']}; it accepted a test")
@@ -50,7 +48,7 @@ def add(client: EngineClient, url: str, *, heartbeat: bool) -> None:
 @pass_client
 def ls(client: EngineClient, *, listing: Listing) -> None:
     """List the receivers; their URLs are never shown."""
-    listing.show(_receivers(client), _COLUMNS, "Name")
+    listing.show(client.request("GET", _PATH), _COLUMNS, "Name")
 
 
 @alert.command()
@@ -69,7 +67,7 @@ def send_test(client: EngineClient) -> None:
 
     The exit code is 1 if a message cannot be delivered.
     """
-    receivers = _receivers(client)
+    receivers = client.request("GET", _PATH)
     if not receivers:
         raise StackError("no receivers: run 'stack alert add URL'")
     has_failed = False
@@ -80,10 +78,3 @@ def send_test(client: EngineClient) -> None:
             has_failed = True
     if has_failed:
         raise StackError("a test failed")
-
-
-def _receivers(client: EngineClient) -> list[Json]:
-    try:
-        return list(client.request("GET", _PATH))
-    except NotFound:
-        raise StackError("this server has no alerts: upgrade stackd on the managers") from None

@@ -15,7 +15,7 @@ from stack.engine.client import EngineClient
 from stack.engine.payloads import Json, Service
 from stack.engine_api.docker_phrases import NON_ZERO_EXIT
 from stack.engine_api.phrases import EXITED_WITH
-from stack.errors import NotFound, StackError
+from stack.errors import StackError
 
 _POLL_S = 0.3
 _COLUMNS = table_columns("Number=RUN", "DueAt=DUE", "StartedAt=STARTED", "EndedAt=ENDED", "Outcome")
@@ -36,13 +36,7 @@ def run(client: EngineClient, name: str, *, detach: bool) -> None:
     check_may_run(service["Spec"])
     if is_manual_job(service["Spec"]):
         raise StackError(f"job {name} has no schedule: 'stack run {name}' runs it")
-    try:
-        number = client.request("POST", f"/stackyard/services/{service['ID']}/run")["Number"]
-    except NotFound:
-        find_service(client, name)  # raises if it is the service that is gone, and not the route
-        raise StackError(
-            "the leader does not support cron jobs: upgrade stackd on the managers"
-        ) from None
+    number = client.request("POST", f"/stackyard/services/{service['ID']}/run")["Number"]
     say(f"Started run {number} of {name}")
     if not detach:
         _wait_for_run(client, service["ID"], name, number)

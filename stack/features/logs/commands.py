@@ -12,7 +12,7 @@ from stack.console.confirmation import confirm, yes_option
 from stack.console.terminal import say
 from stack.engine.client import EngineClient
 from stack.engine_api.durations import duration_ns
-from stack.errors import NotFound, StackError, UsageError
+from stack.errors import StackError, UsageError
 from stack.translate.object_names import stack_label
 
 _DAY_NS: Final = 24 * 3600 * 10**9
@@ -54,10 +54,10 @@ def rm(client: EngineClient, stack: str, *, yes: bool) -> None:
     A container that still exists has its own log until it is removed. What it has printed up to now
     is not kept then.
     """
-    from stack.features.logs.search import LogSearch, can_search  # slow to import
+    from stack.features.logs.search import LogSearch  # slow to import
 
     has_services = bool(client.services({"label": stack_label(stack)})) if stack else False
-    if not has_services and can_search(client):
+    if not has_services:
         search = LogSearch(client, {"tail": 0, "all": 1}, has_ends=False)
         if stack:
             list(search.read({"stack": stack}))
@@ -84,10 +84,7 @@ def _quantity(option: str, text: str, parse: Callable[[str], int]) -> int:
 
 
 def _request(client: EngineClient, method: str, path: str, body: object = None) -> Any:
-    try:
-        return client.request(method, f"/stackyard/logs/{path}", body=body)
-    except NotFound:
-        raise StackError("the leader keeps no logs: upgrade stackd on the managers") from None
+    return client.request(method, f"/stackyard/logs/{path}", body=body)
 
 
 def _age_text(age_ns: int) -> str:

@@ -1,7 +1,7 @@
 """Selects lines for ``stack logs`` with several --grep, --ignore-case or lines of context.
 
 The nodes search for one exact text only. For anything else they send all lines of the wanted time,
-and these are filtered here as they arrive, so it also works with older nodes and with --follow.
+and these are filtered here as they arrive, so it also works with --follow.
 """
 
 from collections import defaultdict, deque

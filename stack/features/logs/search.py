@@ -10,7 +10,7 @@ from stack.console.terminal import one_line
 from stack.engine.client import EngineClient
 from stack.engine.log_lines import LogLine
 from stack.engine_api.log_frames import STDERR
-from stack.engine_api.log_search import FEATURE, End, SearchPart, Source
+from stack.engine_api.log_search import End, SearchPart, Source
 from stack.errors import StackError
 
 _SECONDS_END: Final = len("2026-12-21T18:05:59")
@@ -18,15 +18,12 @@ _decoder = msgspec.json.Decoder(SearchPart)
 
 
 def can_search(client: EngineClient) -> bool:
-    """Whether all managers that are up know the search.
+    """Whether the server is stackd; Docker Swarm keeps no logs, and its nodes have no features.
 
-    An older follower would not forward it, and an older leader would record a token's attempt as
-    refused.
+    Unlike `EngineClient.is_stackd`, this asks for nothing that a deploy token is refused.
     """
     managers = client.nodes({"role": "manager"})
-    up = [node for node in managers if (node.get("Status") or {}).get("State") != "down"]
-    descriptions = [node.get("Description") or {} for node in up or managers]
-    return bool(managers) and all(FEATURE in (one.get("Features") or ()) for one in descriptions)
+    return any((node.get("Description") or {}).get("Features") for node in managers)
 
 
 class LogSearch:

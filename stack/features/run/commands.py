@@ -14,7 +14,7 @@ from typing import Any, Final
 import click
 
 from stack.console.build_node import build_on_option
-from stack.console.command_context import if_unsupported, pass_client, print_warnings
+from stack.console.command_context import pass_client, print_warnings
 from stack.console.compose_options import pull_option
 from stack.console.container_terminal import Session, exit_code
 from stack.console.option_groups import default_flag, repeated_option
@@ -26,7 +26,7 @@ from stack.engine.client import EngineClient
 from stack.engine.payloads import Json
 from stack.engine_api.docker_phrases import NO_SUITABLE_NODE, NON_ZERO_EXIT
 from stack.engine_api.well_known import NAMESPACE_LABEL
-from stack.errors import EngineUnreachable, NotFound, StackError, Unavailable, Unschedulable
+from stack.errors import EngineUnreachable, StackError, Unavailable, Unschedulable
 from stack.features.run.container_options import ContainerOptions, container_options
 from stack.features.run.own_command import is_command_of_image
 from stack.features.run.ports import open_ports
@@ -101,7 +101,6 @@ def run(
         _add_needed_jobs(client, spec, choice, needed_jobs)
     for name, of_job in needed_jobs.items():
         _run_needed_job(client, name, of_job)
-    container = spec["TaskTemplate"]["ContainerSpec"]
     has_own_command = options.entrypoint is None and (
         not command or is_command_of_image(client, spec, command)
     )
@@ -114,13 +113,6 @@ def run(
     }
     with _leased_task(client, request, query, stays=process.detach) as created:
         path = f"{_RUNS}/{created['ID']}"
-        if (options.name or options.has_ports) and not created.get("HasOptions"):
-            raise StackError(
-                "the managers are too old for --name, --publish and --service-ports:"
-                " run 'stack cluster upgrade'"
-            )
-        if has_own_command and not created.get("IsGuarded"):
-            _refuse_second_server(client, spec["Name"], container)
         task = _wait(client, path, "ready")
         if not process.detach:
             return _attach_until_exit(client, path, task, has_terminal=process.has_terminal)
@@ -133,8 +125,7 @@ def _leased_task(
     client: EngineClient, request: Json, query: Json, *, stays: bool
 ) -> Iterator[Json]:
     """Create a one-off task, keep its lease, and remove it; one that `stays` only on errors."""
-    with if_unsupported(StackError("the server cannot run this: see 'stack cluster upgrade'")):
-        created = client.request("POST", _RUNS, query, request)
+    created = client.request("POST", _RUNS, query, request)
     path = f"{_RUNS}/{created['ID']}"
     is_over = threading.Event()
     keeps_running = False
@@ -191,26 +182,6 @@ def _run_needed_job(client: EngineClient, name: str, request: Json) -> None:
         raise StackError(
             f"job {name} has ended with exit code {code}, so no further job was run:"
             f" see 'stack logs {task['Name']}'"
-        )
-
-
-def _refuse_second_server(client: EngineClient, name: str, container: Json) -> None:
-    """Refuse to run the service's own command on the data that its only task writes to.
-
-    Current managers check this themselves; older ones do not.
-    """
-    writable = (mount for mount in container.get("Mounts") or () if not mount.get("ReadOnly"))
-    paths = ", ".join(mount["Target"] for mount in writable if mount.get("Source"))
-    if not paths:
-        return
-    try:
-        states = [task["Status"]["State"] for task in client.tasks({"service": name})]
-    except NotFound:  # the service is not deployed
-        return
-    if states.count("running") + states.count("starting") == 1:
-        raise StackError(
-            f"{name} already runs its command on the data in {paths}: name a COMMAND,"
-            f" or run 'stack stop {name}' first"
         )
 
 

@@ -48,7 +48,7 @@ class _Format(msgspec.Struct):
 
 
 class _Checksum(msgspec.Struct):
-    crc32: int | None = None  # earlier releases wrote none
+    crc32: int | None = None  # stored logs may have none
 
 
 class LogDirectory:

@@ -37,6 +37,5 @@ async def test_a_text_that_cannot_be_searched_is_refused(stack, text):
     assert "--grep" in await stack("logs", "--grep", text, "some_service_name", code=2)
 
 
-async def test_the_first_failure_cannot_be_followed_and_needs_a_leader_that_keeps_logs(stack):
+async def test_the_first_failure_cannot_be_followed(stack):
     assert "--follow" in await stack("logs", "--first-failure", "-f", "some_service_name", code=2)
-    assert "upgrade" in await stack("logs", "--first-failure", "some_service_name", code=1)

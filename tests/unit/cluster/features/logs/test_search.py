@@ -18,7 +18,7 @@ from cluster.features.logs.node.search import MOST_SEARCHES, MOST_SEARCHES_OF_TO
 from cluster.features.logs.record import LogRecord
 from cluster.features.logs.steps import LineQuery, Scope, SearchLogs, Wanted
 from cluster.model.log_retention import LogRetention
-from stack.engine_api.log_search import FEATURE, SearchPart
+from stack.engine_api.log_search import SearchPart
 from tests.unit.cluster.features.logs.numbered_lines import numbered
 from tools.support.builders import make_node
 
@@ -77,7 +77,7 @@ class Node:
         scope = Scope(began={"shop": 0})
         step = SearchLogs(wanted=Wanted(stack="shop"), scope=scope, query=LineQuery(text=text))
         leader = Search(requests=self, broker=None, step=step, tasks={}, write=parts.put)
-        await leader.run([make_node("h2", features=(FEATURE,))])
+        await leader.run([make_node("h2")])
         written = [parts.get_nowait() for _ in range(parts.qsize())]
         return [part.error for part in written if part.error]
 

@@ -10,7 +10,6 @@ from cluster.commands.access.token_quota import MOST_TASKS
 from cluster.features.run.leader import RunLeases
 from cluster.features.run.rules import LEASE_S
 from cluster.model.services.endpoint import PortConfig, ServiceEndpoint
-from cluster.model.tasks.task import ONE_OFF, RUN_OPTIONS
 from cluster.store.transaction import Transaction
 from stack.engine_api.well_known import NAMESPACE_LABEL
 from tests.compat.memory_node import MemoryNode
@@ -24,7 +23,6 @@ from tests.unit.cluster.api.serving.token_api import (
     node,
     service,
 )
-from tools.support.builders import make_node
 
 __all__ = ["api", "clock", "engine_paths", "node"]
 
@@ -92,13 +90,6 @@ async def test_the_leader_ends_a_run_whose_client_is_silent(
         watching.cancel()
 
 
-@pytest.fixture
-async def upgraded(api: Client, node: MemoryNode) -> None:
-    description = make_node("m", features=[RUN_OPTIONS]).description
-    [manager] = node.memory.view().nodes
-    await node.memory.update(lambda tx: tx.update(replace(manager, description=description)))
-
-
 def with_port(published: int, stack: str = "shop") -> dict[str, Any]:
     request = run(stack)
     port = {"TargetPort": 80, "PublishedPort": published}
@@ -106,7 +97,6 @@ def with_port(published: int, stack: str = "shop") -> dict[str, Any]:
     return request
 
 
-@pytest.mark.usefixtures("upgraded")
 async def test_a_run_has_ports_only_if_it_asks_for_them(api: Client, node: MemoryNode) -> None:
     for query, modes in (("", []), ("?ports=1", ["host"])):
         _, made = await api("POST", RUNS + query, with_port(8080))
@@ -114,7 +104,6 @@ async def test_a_run_has_ports_only_if_it_asks_for_them(api: Client, node: Memor
         assert [port.publish_mode for port in (endpoint.ports if endpoint else ())] == modes
 
 
-@pytest.mark.usefixtures("upgraded")
 async def test_a_token_gets_no_port_or_name_that_its_services_could_not_have(
     api: Client, node: MemoryNode
 ) -> None:
@@ -137,7 +126,6 @@ async def test_a_token_gets_no_port_or_name_that_its_services_could_not_have(
     assert (await api("POST", f"{RUNS}?ports=1&name=shop_debug", with_port(8081)))[0] == 201
 
 
-@pytest.mark.usefixtures("upgraded")
 @pytest.mark.parametrize(
     ("name", "status"), [("a", 400), ("-a", 400), ("a%20b", 400), ("shop_web", 409), ("one", 409)]
 )
@@ -145,12 +133,3 @@ async def test_a_name_is_valid_and_free(api: Client, name: str, status: int) -> 
     await api("POST", f"{RUNS}?name=one", run())
     assert (await api("GET", "/tasks/one"))[1]["Name"] == "one"
     assert (await api("POST", f"{RUNS}?name={name}", run()))[0] == status
-
-
-@pytest.mark.usefixtures("upgraded")
-async def test_a_name_is_refused_while_a_node_would_ignore_it(
-    api: Client, node: MemoryNode
-) -> None:
-    await node.memory.update(lambda tx: tx.create(make_node("old", features=[ONE_OFF])))
-    _, said = await api("POST", f"{RUNS}?name=one", run())
-    assert "stackd on old is too old for --name" in said["message"]

@@ -17,7 +17,6 @@ from cluster.features.usage.leader import (
 )
 from cluster.model.ids import NodeId
 from cluster.model.messages.usage import (
-    FEATURE,
     LONG_STEP_S,
     STEP_S,
     NodeUsage,
@@ -35,17 +34,14 @@ from tests.unit.cluster.features.leader_parts import usage_of
 class Measured(Peer):
     """A node that responds to each order with `says`, unless that is None."""
 
-    def __init__(
-        self, dispatcher, name: str, says: UsageReport | None, features=(FEATURE,)
-    ) -> None:
+    def __init__(self, dispatcher, name: str, says: UsageReport | None) -> None:
         super().__init__(dispatcher, name)
         self.says = says
-        self.features = features
         self.orders: list[UsageOrder] = []
         self.messages = 0
 
     def open(self, addr: str = "10.0.0.5"):
-        description = NodeDescription(hostname=self.hostname, features=self.features)
+        description = NodeDescription(hostname=self.hostname)
         request = SessionRequest(description=description, addr=addr)
         return self.dispatcher.session(self.caller, request)
 
@@ -96,12 +92,11 @@ async def while_running(peers: list[Measured], work):
     return result
 
 
-@leading(*(node(f"w{i}") for i in (1, 2, 3, 4)), node("w5", "down"))
+@leading(*(node(f"w{i}") for i in (1, 2, 4)), node("w5", "down"))
 async def test_nodes_without_a_sample_are_listed_with_the_reason(store, dispatcher) -> None:
     peers = [
         Measured(dispatcher, "w1", sample(4)),
         Measured(dispatcher, "w2", None),
-        Measured(dispatcher, "w3", sample(4), features=()),
         Measured(dispatcher, "w4", UsageReport(error="it cannot read")),
     ]
     began = asyncio.get_running_loop().time()
@@ -112,11 +107,9 @@ async def test_nodes_without_a_sample_are_listed_with_the_reason(store, dispatch
     ]
     assert {n.shown_name: one.error for n, one in used if one.error} == {
         "host-w2": "it did not respond within 3 s",
-        "host-w3": "its stackd is too old to report usage: upgrade stackd there",
         "host-w4": "it cannot read",
         "w5": "it is down",
     }
-    assert peers[2].orders == []
 
 
 @leading(node("w1"))
@@ -189,7 +182,7 @@ def test_times_are_multiples_of_the_steps_that_nodes_store(
         assert covered >= min(ago, 86_400) - times.step_s - STEP_S - REPORT_DELAY_S
 
 
-def test_nodes_of_older_releases_can_decode_an_order() -> None:
+def test_an_order_for_a_history_can_be_decoded() -> None:
     order = UsageOrder(id="o", times=times_of(NOW, 0, 10), series="web")
     assert msgspec.msgpack.decode(msgspec.msgpack.encode(order), type=UsageOrder) == order
 
