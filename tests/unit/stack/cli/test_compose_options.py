@@ -290,24 +290,6 @@ def test_an_index_never_falls_back_to_another_replica(cli: Cli, words: str) -> N
     assert "no task shop_web.3 runs" in cli.err
 
 
-@pytest.mark.parametrize("option", ["--name=debug", "-P", "-p80"])
-def test_a_run_does_not_start_if_the_managers_ignore_its_options(cli: Cli, option: str) -> None:
-    cli(*UP)
-    requests = []
-    others = cli.engine.answer
-
-    def answer(method: str, path: str, query: dict[str, str], body: Any) -> Any:
-        if "/stackyard/runs" not in path:
-            return others(method, path, query, body)
-        requests.append(method)
-        return {"ID": "run", "IsGuarded": True}
-
-    cli.engine.answer = answer  # type: ignore[method-assign]
-    cli("run", option, "db", "true", code=1)
-    assert "too old for --name" in cli.err
-    assert requests == ["POST", "DELETE"]
-
-
 def test_a_run_sends_its_variables_capabilities_and_ports(cli: Cli) -> None:
     write("services: {db: {image: i, cap_add: [NET_ADMIN], ports: ['5432:5432']}}")
     Path("more.env").write_text("A='from file'\nB=2\n")

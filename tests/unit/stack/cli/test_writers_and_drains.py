@@ -30,28 +30,3 @@ def test_a_drain_names_the_anonymous_data_that_stays_and_not_what_is_made_anew(
     assert cli(*command.split(), "alpha") == "alpha\n"
     (warning,) = cli.err.splitlines()
     assert "db starts on another node without the data in its anonymous volume db.1-data" in warning
-
-
-def test_beside_older_managers_the_client_refuses_a_second_server_and_removes_the_run(
-    cli: Cli,
-) -> None:
-    container = {"Image": "db", "Mounts": [{"Type": "volume", "Source": "data", "Target": "/data"}]}
-    template = {"ContainerSpec": container}
-    spec = {"Name": "db", "Labels": {}, "Mode": {"Replicated": {}}, "TaskTemplate": template}
-    requests: list[str] = []
-    others = cli.engine.answer
-
-    def answer(method: str, path: str, query: dict[str, str], body: Any) -> Any:
-        if "/stackyard/runs" in path:
-            requests.append(method)
-            return {"ID": "run"}
-        if path.endswith("/services"):
-            return [{"ID": "db", "Spec": spec}]
-        if path.endswith("/tasks"):
-            return [{"Status": {"State": "running"}}]
-        return others(method, path, query, body)
-
-    cli.engine.answer = answer  # type: ignore[method-assign]
-    cli("run", "db", code=1)
-    assert "db already runs its command on the data in /data" in cli.err
-    assert requests == ["POST", "DELETE"]

@@ -10,7 +10,7 @@ import msgspec
 import pytest
 
 from stack.engine.log_lines import _RUN_BYTES
-from stack.engine_api.log_search import FEATURE, Line, SearchPart, Source
+from stack.engine_api.log_search import Line, SearchPart, Source
 from tests.unit.stack.cli.command_line import DEPLOY, Cli
 
 
@@ -152,7 +152,7 @@ def _let_nodes_find(cli: Cli, **seconds_by_task: list[int]) -> None:
         source = Source(task_id=task, name=task, service="shop_web", service_id="s")
         lines = [Line(_time(second), 1, f"{task} {second}\n") for second in seconds]
         parts.append(SearchPart(source=source, lines=lines))
-    cli.engine.nodes[0]["Description"]["Features"] = [FEATURE]
+    cli.engine.nodes[0]["Description"]["Features"] = ["kept-logs"]
     cli.engine.search = msgspec.json.Encoder().encode_lines(parts)
 
 
@@ -171,16 +171,6 @@ def test_following_continues_each_task_where_the_search_ended(cli, tail, followe
     searched, followed_since = (float(query["since"]) for query in cli.engine.log_queries)
     assert searched == 1
     assert followed_since > 1, "what the search has covered is not downloaded again"
-
-
-@pytest.mark.parametrize(("state", "shown"), [("ready", "from docker\n"), ("down", "gone 1\n")])
-def test_logs_are_not_searched_while_an_older_manager_is_up(cli: Cli, state, shown) -> None:
-    cli(*DEPLOY)
-    _let_nodes_find(cli, gone=[1])
-    cli.engine.nodes[0]["ManagerStatus"] = {"Leader": True}
-    cli.engine.nodes.append({"ID": "old", "Description": {}, "Status": {"State": state}})
-    cli.engine.log = _frame(1, f"{_time(1)} com.docker.swarm.task.id=t from docker\n")
-    assert cli("logs", "--raw", "shop_web") == shown
 
 
 def test_following_a_removed_service_shows_its_kept_logs_and_ends(cli: Cli) -> None:
