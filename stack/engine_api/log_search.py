@@ -12,9 +12,6 @@ import msgspec
 
 T = TypeVar("T")
 
-FEATURE: Final = "kept-logs"
-"""What a node reports if it keeps and searches logs."""
-
 MOST_TEXT_BYTES: Final = 1000
 """Limits the text to search for, which must be shorter than a part of a long line."""
 

@@ -2,8 +2,6 @@
 
 from typing import Final
 
-FEATURE: Final = "previews"
-
 PREVIEW_LABEL: Final = "com.stackyard.preview"
 """The leader adds this to the service's labels in each task of a preview that it sends."""
 

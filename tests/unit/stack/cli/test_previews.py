@@ -21,7 +21,6 @@ from cluster.model.volumes.volume import NodeVolume
 from stack.cli.main import run
 from stack.deploy.deployment import Deployment
 from stack.engine.client import EngineClient
-from stack.engine_api.previews import FEATURE
 from stack.errors import StackError
 from tests.compat.memory_node import MANAGER_ID, MemoryNode
 from tests.support.manual_clock import ManualClock
@@ -80,12 +79,6 @@ async def cluster(
         async with cluster_client(HeaderClient, node, clock, tmp_path) as api:
             assert node.memory is not None
             node.memory.clock = clock
-            manager = node.memory.view().node(MANAGER_ID)
-            assert manager is not None
-            assert manager.description is not None
-            features = (*manager.description.features, FEATURE)
-            able = replace(manager, description=replace(manager.description, features=features))
-            await node.memory.update(lambda tx: tx.update(able))
             host = f"unix://{tmp_path}/stackd.sock"
             yield Cluster(node, api, clock, host, capsys, asyncio.get_running_loop())
 
@@ -98,7 +91,6 @@ async def test_a_preview_runs_beside_production_and_says_what_differs(cluster: C
         f"note: the preview has its own {names}",
         "note: the preview has no published ports for web",
         "note: the preview has one replica of web",
-        "note: the cluster now uses a feature of 0.5.0, and cannot be downgraded below that",
     ]
     assert "Preview shop-pr-1 expires at " in said
     assert (await cluster.get("/stacks/shop-pr-1"))["Preview"]["Lifetime"] == 72 * HOUR_NS
