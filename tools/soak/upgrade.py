@@ -3,8 +3,9 @@
 The client of that release sets up three hosts with systemd, the reverse proxy, PostgreSQL with
 backups, a service that mounts a SQLite file, and a preview of all that. This checkout's client then
 takes the steps of docs/reference/upgrade.md, which must restart no container of the site. After
-that, a pipeline deploys a change with the client and the token of the last release. All the while, a laptop requests both
-domains over HTTPS through each node, and writes rows over one connection. Needs root.
+that, a pipeline deploys a change with the last release's client and token, which must not restart
+the database. All the while, a laptop requests both domains over HTTPS through each node, and writes
+rows over one connection. Needs root.
 """
 
 from __future__ import annotations
@@ -70,6 +71,7 @@ PROJECT = {
 CONTAINERS = "docker ps -q --no-trunc --filter name=shop_"
 OF_ALL_SERVICES = "label=com.docker.swarm.service.name"
 OF_SITE_AND_PREVIEW = "name=^shop"
+OF_THE_DATABASE = f"{OF_ALL_SERVICES}=shop_db"
 
 
 class Site:
@@ -254,11 +256,11 @@ def upgrade(site: Site) -> None:
             raise LabError("the owner is not told to replace the proxy")
         with same_containers(site, OF_SITE_AND_PREVIEW):
             site.type(f"{new} proxy up {NO_REGISTRY}")
-            site.type(f"{new} image prune --yes")
             site.type(f"{new} diff {NO_REGISTRY}")
             site.type(f"{new} deploy {NO_REGISTRY}")
             site.type(f"{new} cluster doctor")
-        deploy_from_pipeline(site)
+        with same_containers(site, OF_THE_DATABASE):
+            deploy_from_pipeline(site)
     if site.notes() != [NOTE]:
         raise LabError("the SQLite file has lost its note")
     nodes = json.loads(site.type(f"{new} node ls --format json"))
