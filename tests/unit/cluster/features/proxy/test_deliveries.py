@@ -12,6 +12,7 @@ from msgspec.structs import replace
 from cluster.features.proxy.deliveries import OVERDUE_NS
 from cluster.model.tasks.task_state import TaskState
 from cluster.runtime.log import log
+from cluster.store.migrations import migrate
 from cluster.store.transaction import Transaction
 from stack.engine_api.proxy import MAX_PATH_PARTS
 from stack.engine_api.well_known import EXTENSION_LABEL
@@ -64,6 +65,7 @@ async def manager(
     monkeypatch.setattr("cluster.features.proxy.leader._LONGEST_PAUSE_S", 0.05)
     Path("users").write_text("ann:secret")
     (tmp_path / "run/task/0/routes").mkdir(parents=True)
+    await shop.node.store().update(migrate)
     await add_nodes(shop, "manager")
     await shop(*UP, "--ca", "local")
     async with (
