@@ -58,7 +58,7 @@ def hand_down(tx: Transaction, before: ClusterState) -> None:
     names = {one.service for one in changed}
     for name in sorted(names | {one.service for one in recorded.values()}):
         stored = tx.state.service_by_name(name)
-        # A leader of an earlier release drops the targets of a service that it changes.
+        # A stored service lacks its targets if a release without them was the last to change it.
         if stored is None or (stored.anonymous_targets and name not in names):
             continue
         service = with_anonymous(stored, recorded)

@@ -238,6 +238,8 @@ class HostVolumes:
                 return step.record.size_bytes
             case backup_steps.VerifyChecksums():
                 return ""
+            case steps.MakeRoom():
+                pass  # these hosts have no images
             case (
                 backup_steps.SetAside() | backup_steps.ExpectBackups() | restore_steps.FetchImage()
             ):

@@ -27,4 +27,6 @@ async def answer_names_during(restart: Callable[[], None], state_dir: Path) -> N
     async with TaskGroup() as tasks:
         with contextlib.closing(DnsServer(tasks, random.SystemRandom())) as dns:
             await dns.update(view)
-            await asyncio.to_thread(restart)
+            restarted = asyncio.get_running_loop().run_in_executor(None, restart)
+            await asyncio.wait([restarted])
+    restarted.result()
