@@ -122,6 +122,6 @@ async def test_a_volume_that_the_node_has_just_removed_itself_counts_as_removed(
         pytest.fail(f"a removal has no result, but sent {data!r}")
 
     async with Engine(engine.socket) as client:
-        node = VolumeSteps(client, tmp_path)
+        node = VolumeSteps(client)
         await node.recover()
         await node.carry_out(Remove(volume="gone"), nothing(), send)

@@ -16,13 +16,11 @@ from cluster.features.backups.rules.offsite import (
     write_offsite,
 )
 from cluster.locality.homes import forget_home
-from cluster.model.volumes.offsite import FEATURE, RELAY_FEATURE, Destination, Offsite
-from cluster.model.volumes.volume_exchange import EXCHANGES
-from cluster.store.formats import FORMAT_FEATURES
+from cluster.model.volumes.offsite import Destination, Offsite
 from tests.integration.restic_places import PASSWORD, restic_on_path
 from tests.support.restic_keys import create_repository
 from tests.support.root_mark import needs_root
-from tests.unit.cluster.features.backups.backup_days import HOUR_NS, add_features, days, size_bytes
+from tests.unit.cluster.features.backups.backup_days import HOUR_NS, days, size_bytes
 from tests.unit.cluster.features.backups.conftest import lab, names, no_wait_for_reports
 
 __all__ = ["days", "lab", "names", "no_wait_for_reports", "restic_on_path", "size_bytes"]
@@ -41,7 +39,6 @@ async def save(lab, days, tmp_path):
         create_repository(repository, PASSWORD, setting.for_node(name).password)
     await lab.store.update(lambda tx: write_offsite(tx, setting))
     lab.ask(offsite=True)
-    add_features(lab, "a", FEATURE, RELAY_FEATURE)
     saver = OffsiteBackups(lab.store, lab.requests, Mock(), lab.control, Mock(), Mock(), days)
 
     async def save():
@@ -96,7 +93,6 @@ async def test_a_restored_cluster_fetches_what_a_failing_volume_has_left(
     await lab.store.update(lambda tx: after_restore(tx, the_offsite(tx.state).destination))
     for node in (lab.a, lab.c):
         node.mark("down")
-    add_features(lab, "b", FEATURE, RELAY_FEATURE, EXCHANGES, *FORMAT_FEATURES)
     term = asyncio.ensure_future(lab.volumes.run())
     await OffsiteFetches(lab.store, lab.volumes, lab.control).bring_back(lab.names)
     term.cancel()

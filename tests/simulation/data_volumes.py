@@ -323,7 +323,7 @@ class HostVolumes:
                     self._check_unused(name)
                 self._send(step, self._mirrors[key] if step.is_mirrored else self._copy(name))
             case steps.PutInPlace():
-                self._place(step, self._staged[key])
+                self._place(name, self._staged[key], is_move=True)
             case steps.PrepareExchange():
                 self._prepare(step, key)
             case steps.SettleExchange():
@@ -375,9 +375,8 @@ class HostVolumes:
             self._aside_files[step.aside] = former.files
         elif former.content and ready.is_of_user:
             self._ledger.fail(FORMER_DATA, f"{step.volume} on {self._host.name}")
-        place = steps.PutInPlace(volume=step.volume, transfer_id=step.transfer_id)
         with patch.object(self._cluster, "is_user_restoring", ready.is_of_user):
-            self._place(place, ready.copy)
+            self._place(step.volume, ready.copy, is_move=False)
         if step.source in self.volumes:
             self.remove(step.source, "used up by an undo")
 
@@ -388,15 +387,15 @@ class HostVolumes:
                 self._records[key] = replace(record, is_damaged=True)
         self._host.report_soon()
 
-    def _place(self, step: steps.PutInPlace, copy: Copy) -> None:
-        name, host = step.volume, self._host.name
+    def _place(self, name: str, copy: Copy, *, is_move: bool) -> None:
+        host = self._host.name
         self._check_unused(name)
-        if self._content(name) and step.is_move:
+        if self._content(name) and is_move:
             raise FailedPrecondition(f"volume {name} was replaced here meanwhile")
         if copy.source == DEPLOYER:
             self.taken_over.add(name)
             self._ledger.adopted.add(name)
-        elif step.is_move:
+        elif is_move:
             self._ledger.moved(name, copy.source, host)
         else:
             self._cluster.on_restored(name, host)

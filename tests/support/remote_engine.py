@@ -257,7 +257,7 @@ async def remote_engine(
     worker = credentials(WORKER_ID, "worker")
     client = EngineClient(directory / "far.sock")
     access = ContainerAccess(client, CLUSTER_ID, forbidden, inside)
-    steps = VolumeSteps(Engine(directory / "far.sock"), directory)
+    steps = VolumeSteps(Engine(directory / "far.sock"))
     lines = NodeLines(lambda to: NodeChannel(to, worker), access.open, steps.carry_out, steps.kinds)
     api = ApiServer(node, directory / "here.sock", clock, counting_ids())
     async with (

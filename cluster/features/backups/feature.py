@@ -30,7 +30,7 @@ from cluster.features.backups.routes import (
     restores,
 )
 from cluster.features.backups.rules.data_rollbacks import interrupted_findings
-from cluster.features.backups.rules.groups import check_backups, with_backups
+from cluster.features.backups.rules.groups import with_backups
 from cluster.features.backups.rules.lost_volumes import offer_for
 from cluster.features.backups.rules.offsite import after_restore
 from cluster.features.backups.rules.pauses import pause_findings
@@ -83,7 +83,7 @@ BACKUPS: Final = Feature(
         *restores.ROUTES,
         *preview_data.ROUTES,
     ),
-    admission=Admission(lambda tx, spec, _: check_backups(tx, spec), key_warnings, check_filled),
+    admission=Admission(warnings=key_warnings, on_write=check_filled),
     findings=lambda state, now: (
         *volume_findings(state),
         *cost_findings(state, now),

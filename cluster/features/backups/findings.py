@@ -163,7 +163,7 @@ def _remedy(state: ClusterState, health: Health, delay: str) -> str:
     if source is not None:
         possible = len(targets(state, health.group, source))
         if possible < health.group.backups:
-            return error or lack_of_nodes(state, health.group, possible)
+            return error or lack_of_nodes(health.group, possible)
     if error or delay:
         return "; ".join(filter(None, (error, delay)))
     return (

@@ -1,6 +1,7 @@
 """Tells the doctor of unfinished or partial restores, and of what off-site backups lack; pure."""
 
 from collections.abc import Iterator
+from typing import Final
 
 from cluster.features.backups.rules import failover
 from cluster.features.backups.rules.groups import group_of, volumes_in
@@ -19,6 +20,9 @@ from cluster.model.units import Timestamp
 from cluster.model.volumes.offsite import Saved
 from cluster.model.volumes.volume import VolumeBackup
 from cluster.store.state import ClusterState
+
+_RESTORE_ACTIONS: Final = (failover.ACTION, "volume recover")
+"""Entries of the audit log that a leader up to 0.7.0 has stored have the second name."""
 
 
 def restore_findings(state: ClusterState, now: Timestamp) -> Iterator[Finding]:
@@ -44,7 +48,7 @@ def _partial_failovers(state: ClusterState, now: Timestamp) -> Iterator[Finding]
     """Yield for a day the volumes that have failed over without the rest of their stack."""
     homes = homes_of(state)
     recent = (entry for entry in state.audit if now - entry.meta.created_at < DAY_NS)
-    failovers = (entry for entry in recent if entry.action == failover.ACTION)
+    failovers = (entry for entry in recent if entry.action in _RESTORE_ACTIONS)
     for name in sorted({change.name for entry in failovers for change in entry.changes}):
         group = group_of(state, name)
         origin = homes[name].origin if name in homes else None

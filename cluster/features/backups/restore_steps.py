@@ -4,19 +4,11 @@
 container uses it.
 """
 
-from typing import Final
-
 from cluster.features.volumes.steps import TransferStep
 from cluster.model.images.registry_login import RegistryAuth
 from cluster.model.messages.node_step import NodeStep
 from cluster.model.spec_struct import ObjectStruct
 from cluster.model.volumes.volume import VolumeBackup
-
-RESTING_FEATURE: Final = "backups of resting data"
-"""What a node reports if it accepts these steps, and as a leader carries out a whole rollback."""
-
-FETCH_FEATURE: Final = "images for failovers"
-"""What a node reports if it accepts `FetchImage`."""
 
 
 class FetchImage(NodeStep, frozen=True, kw_only=True, tag="fetch image"):

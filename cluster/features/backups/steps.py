@@ -51,7 +51,7 @@ class Describe(TransferStep, frozen=True, kw_only=True, tag="describe"):
 
 
 class NoteRun(NodeStep, frozen=True, kw_only=True, tag="note run"):
-    """Raises the `last_run` that `Describe` returns; only for nodes that have returned one."""
+    """Raises the `last_run` that `Describe` returns."""
 
     volume: str
     number: int

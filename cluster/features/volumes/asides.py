@@ -5,7 +5,7 @@ An *aside* is a volume that keeps such data. Its name ends with the time of the 
 """
 
 import functools
-from collections.abc import Iterable, Mapping, Sequence
+from collections.abc import Mapping, Sequence
 from typing import Final, NamedTuple
 
 from cluster.errors import RUN_AGAIN, FailedPrecondition, NotFound, Unavailable
@@ -18,7 +18,7 @@ from cluster.model.spec_struct import Labels
 from cluster.model.stack import stack_of
 from cluster.model.tasks.volume_mounts import volumes_of_service
 from cluster.model.units import SECOND_NS, Timestamp
-from cluster.model.volumes.volume_exchange import EXCHANGES, KEPT_UNTIL_LABEL, TOGETHER_LABEL
+from cluster.model.volumes.volume_exchange import KEPT_UNTIL_LABEL, TOGETHER_LABEL
 from cluster.model.volumes.volume_recovery import ASIDE_LABEL
 from cluster.store.backup_pins import pins_in
 from cluster.store.state import ClusterState
@@ -135,13 +135,6 @@ def set_aside_together(state: ClusterState, name: str) -> list[Aside]:
     return found
 
 
-def older_nodes(state: ClusterState, targets: Iterable[Node]) -> list[str]:
-    """Return the names of the nodes whose release keeps a restore from using exchanges."""
-    nodes = (*targets, *state.nodes.find("role", "manager"))
-    older = (node for node in nodes if node.description and not node.supports(EXCHANGES))
-    return sorted({node.shown_name for node in older})
-
-
 def about_present_data(
     state: ClusterState, targets: Mapping[str, Node], *, keeps_former: bool
 ) -> list[str]:
@@ -150,13 +143,6 @@ def about_present_data(
     if not present:
         return []
     subject = f"The present data of {', '.join(present)}"
-    if older := older_nodes(state, targets.values()):
-        return [
-            (
-                f"{subject} is deleted, and a failure may leave only some volumes restored,"
-                f" until stackd is upgraded on {', '.join(older)}."
-            )
-        ]
     if not keeps_former:
         return [f"{subject} is deleted, so this cannot be undone."]
     sentences = [f"{subject} is set aside for {ASIDE_DAYS} days, so this can be undone."]

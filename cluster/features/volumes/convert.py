@@ -16,7 +16,6 @@ from cluster.locality.homes import homes_of, left_volumes
 from cluster.locality.left_volumes import aside_time
 from cluster.locality.places import VolumePlaces
 from cluster.locality.renewal import (
-    STAYS_WITH_STACK,
     is_dispensable,
     is_renewable,
     stays_with_stack,
@@ -162,7 +161,7 @@ def _unreported(
 ) -> dict[str, Any]:
     """Return the entry for a volume that its home node does not report."""
     node = state.node(home.node_id)
-    # A task has used the volume on a node that reports no volumes, as in the first release.
+    # A task has used the volume on a node that has not reported its volumes yet.
     is_silent = node is not None and node.volumes is None and not home.may_create
     is_away = node is not None and node.status.state != "ready"  # a task may have made the volume
     entry = {
@@ -198,14 +197,12 @@ def _renewal_members(state: ClusterState, name: str) -> dict[str, bool]:
     """Say whether the services of a volume could move to another node without its data.
 
     A renewable volume can be made anew there without loss. A dispensable one is an anonymous volume
-    whose data is given up when its node is lost. One that stays with its stack outlasts a drain,
-    whichever manager leads.
+    whose data is given up when its node is lost. One that stays with its stack outlasts a drain.
     """
     if is_renewable(state, name):
         return {"IsRenewable": True}
     shown = {"IsDispensable": True} if is_dispensable(state, name) else {}
-    managers = state.nodes.find("role", "manager")
-    if stays_with_stack(state, name) and all(one.supports(STAYS_WITH_STACK) for one in managers):
+    if stays_with_stack(state, name):
         shown["StaysWithStack"] = True
     return shown
 

@@ -6,7 +6,6 @@
 from collections.abc import Iterator, Mapping
 from typing import Final
 
-from cluster.features.volumes.asides import older_nodes
 from cluster.features.volumes.directory_steps import KEEPS_DIRECTORIES, is_whole_project
 from cluster.features.volumes.path_table import table_of
 from cluster.features.volumes.rules import directory_of, reported_labels, users_on
@@ -27,11 +26,6 @@ from stack.engine_api.host_paths import (
 
 _MAX_DELAY_NS: Final = 24 * 3600 * SECOND_NS
 """The directory of an old copy is not touched later than this, as it may have a new use by then."""
-
-
-def can_keep(state: ClusterState, node: Node) -> bool:
-    """Whether restores on a node can put their data into its directories."""
-    return node.supports(KEEPS_DIRECTORIES) and not older_nodes(state, [node])
 
 
 def about_directories(state: ClusterState, targets: Mapping[str, Node]) -> list[str]:
@@ -77,15 +71,14 @@ def _is_old_copy(state: ClusterState, name: str, node: Node) -> bool:
 
 
 def _fate(state: ClusterState, name: str, node: Node, target: Node) -> str:
-    is_here = node.id == target.id
-    if not node.supports(KEEPS_DIRECTORIES) or (is_here and not can_keep(state, node)):
+    if not node.offers(KEEPS_DIRECTORIES):
         return f"stays as it is, but is no longer the data of {name}"
     if is_whole_project(reported_labels(state, name)):
         return (
             f"holds the project itself, so it keeps its files, but is no longer the data of {name}:"
             f" it gets the note {OUTDATED_NOTE}"
         )
-    if is_here:
+    if node.id == target.id:
         return (
             f"gets the new data in place of its files, and stays the data of {name}; if deployments"
             " read files in it, or its disk cannot take the data, it is marked as outdated instead"

@@ -8,21 +8,17 @@ from cluster.features.volumes.node.directories import Directories
 from cluster.features.volumes.node.exchanges import Exchanges
 from cluster.features.volumes.node.host_directories import HostDirectories
 from cluster.features.volumes.node.steps import VolumeSteps
-from cluster.features.volumes.steps import COMPARES, MAKES_ROOM, TAKES_OVER
-from cluster.locality.renewal import STAYS_WITH_STACK
-from cluster.model.volumes.volume import FEATURE
-from cluster.model.volumes.volume_exchange import EXCHANGES
+from cluster.features.volumes.steps import TAKES_OVER
 
 
 def set_up(node: NodeContext) -> None:
     """Add the feature to a node that starts."""
-    steps = node.add(VolumeSteps(node.engine, node.directories.tasks))
+    steps = node.add(VolumeSteps(node.engine))
     steps.report_change = node.volume_reports.report_soon
     steps.room.provide(node.executor.room.make_room)
     directories = Directories(steps, node.engine, node.directories.tasks.parent)
     steps.handle(Comparisons(steps).action, directories.looking)
     Exchanges(steps, node.engine)
-    node.capabilities += (FEATURE, COMPARES, EXCHANGES, MAKES_ROOM, STAYS_WITH_STACK)
     if "host-binds" not in node.forbidden:
         steps.handle(*directories.taking)
         HostDirectories(steps, node.engine)

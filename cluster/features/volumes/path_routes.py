@@ -19,7 +19,6 @@ from cluster.features.volumes.routes import record
 from cluster.features.volumes.take_overs import SetAside, TakeOver, check_token
 from cluster.model.spec_struct import SpecStruct
 from cluster.store.audit_log import record_paths
-from cluster.store.formats import can_use_format
 from cluster.store.transaction import Transaction
 from stack.engine_api.path_records import PathRecord
 
@@ -32,22 +31,20 @@ class _Records(SpecStruct, frozen=True, kw_only=True, gc=False):
 
 @ROUTES.add("PUT", "/stackyard/project-paths/{name}", audit="stack deploy", tokens="stack")
 async def store_paths(api: RequestContext, request: ApiRequest) -> web.StreamResponse:
-    """Replace the records of a stack's paths, unless a manager is too old to keep them."""
+    """Replace the records of a stack's paths."""
     store = api.store
     stack = request.parameter("name")
     records = (await request.decoded(decode_body, _Records)).paths
     path_table.check_records(stack, records)
 
-    def work(tx: Transaction) -> bool:
-        if not can_use_format(tx.state, path_table.FORMAT):
-            return False
+    def work(tx: Transaction) -> None:
         token = api.caller.token
         allowed = path_table.allowed_records(tx.state, stack, records, token) if token else records
         if path_table.store_records(tx, stack, allowed):
             record_paths(tx, api.author, api.action, stack)
-        return True
 
-    return json_response({"IsStored": await store.update(work)})
+    await store.update(work)
+    return json_response({"IsStored": True})
 
 
 @ROUTES.add("POST", "/stackyard/volumes/{name}/compare", audit=NOT_AUDITED, tokens="stack")

@@ -27,9 +27,6 @@ from cluster.store.transaction import Transaction
 from stack.engine_api.host_paths import normal_path
 from stack.engine_api.path_records import MOST_RECORDS, PathRecord
 
-FORMAT: Final = 4
-"""The stored format that has the table."""
-
 MOST_KIB: Final = 512
 """The largest size of one stack's records, as each change of the cluster object logs them all."""
 

@@ -56,7 +56,6 @@ from cluster.store.audit_log import record_volume
 from cluster.store.state import ClusterState
 from cluster.store.transaction import Transaction
 from stack.engine_api.anonymous_volumes import is_anonymous
-from stack.engine_api.project_files import FEATURE_2
 from stack.engine_api.spare_volumes import unused_volumes
 
 ROUTES = Routes()
@@ -109,7 +108,7 @@ async def delete_volume(api: RequestContext, request: ApiRequest) -> web.StreamR
         # The node may have made the volume after its last report. Its labels are unknown then, so
         # only an administrator who has named it may remove it.
         may_remove = api.caller.token is None and not is_spare
-        if may_remove and node is not None and _can_look_for_volume(node):
+        if may_remove and node is not None and node.status.state == "ready":
             await api.node.leading_part(VolumeControl).remove(name, node)
         else:
             await store.update(lambda tx: forget_home(tx, name, home.node_id))
@@ -125,11 +124,6 @@ async def delete_volume(api: RequestContext, request: ApiRequest) -> web.StreamR
     await api.node.leading_part(VolumeControl).remove(name, node)
     await record(api, name, "removed", node)
     return empty_response(HTTPStatus.NO_CONTENT)
-
-
-def _can_look_for_volume(node: Node) -> bool:
-    """Whether a node can remove a volume that it may lack; before release 0.5.0, that failed."""
-    return node.status.state == "ready" and node.supports(FEATURE_2)
 
 
 @ROUTES.add("POST", "/stackyard/volumes/{name}/use", audit="volume use")
@@ -457,7 +451,7 @@ def _answer(
 ) -> dict[str, Any]:
     answer: dict[str, Any] = {"Volumes": volumes_json(state, now, sizes)}
     answer["ProjectPaths"] = table_of(state)
-    answer["ArchiveFormat"] = _archive_format(state)
+    answer["ArchiveFormat"] = 2  # The client of 0.7.0 reads this.
     if paths := list(paths_json(state)):
         answer["Paths"] = paths
     waiting = parts_that_would_wait(state) if is_own is None else ()  # tokens reboot no nodes
@@ -466,9 +460,3 @@ def _answer(
     for listing in listings:
         answer |= listing(state, now, is_own)
     return answer | {"Unreported": sorted(n.shown_name for n in state.nodes if n.volumes is None)}
-
-
-def _archive_format(state: ClusterState) -> int:
-    """Return the newest format of project archives that every node can read, unless it is down."""
-    nodes = (one for one in state.nodes if one.status.state != "down")
-    return 2 if all(one.supports(FEATURE_2) for one in nodes) else 1

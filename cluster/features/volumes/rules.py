@@ -13,9 +13,8 @@ from itertools import accumulate
 from shlex import quote
 from typing import Final, NamedTuple
 
-from cluster.errors import FailedPrecondition, NotFound, Unavailable, Unimplemented
+from cluster.errors import FailedPrecondition, NotFound, Unavailable
 from cluster.features.volumes.paths import kept_paths, next_task
-from cluster.features.volumes.steps import COMPARES
 from cluster.locality.fronts.places import FrontPlaces
 from cluster.locality.homes import check_free, home_node, homes_of
 from cluster.locality.paths import is_on_network
@@ -24,7 +23,6 @@ from cluster.locality.renewal import is_renewable
 from cluster.locality.restored import check_certain
 from cluster.locality.storage import Storage, mounted_by, storage_map, uses_of
 from cluster.model.ids import NodeId
-from cluster.model.messages.node_step import check_release
 from cluster.model.nodes.node import Node
 from cluster.model.services.service import Service
 from cluster.model.spec_struct import Labels
@@ -32,7 +30,7 @@ from cluster.model.stack import stack_of
 from cluster.model.tasks.task import Task
 from cluster.model.tasks.volume_mounts import volumes_of, volumes_of_service
 from cluster.model.units import SECOND_NS, Timestamp
-from cluster.model.volumes.volume import FEATURE, Measures, is_own
+from cluster.model.volumes.volume import Measures, is_own
 from cluster.scheduler.criteria import ranking_for_data
 from cluster.scheduler.filters import Pipeline
 from cluster.scheduler.node_load import NodeLoad
@@ -94,8 +92,7 @@ def source_of(state: ClusterState, name: str, now: Timestamp) -> Node:
 
     Raises:
         NotFound: no node has the volume.
-        FailedPrecondition: several nodes have one, and services do not say which counts; or the
-            node runs an older release.
+        FailedPrecondition: several nodes have one, and services do not say which counts.
         Unavailable: the node is away.
     """
     check_certain(state, name)
@@ -125,7 +122,6 @@ def source_of(state: ClusterState, name: str, now: Timestamp) -> Node:
         raise Unavailable(f"volume {name} is on {node.shown_name}, which is {node.status.state}")
     if not node.has_volume(name):
         raise NotFound(f"volume {name} is missing on {node.shown_name}")
-    check_release(node)
     _check_adopted(node, name)
     return node
 
@@ -136,7 +132,6 @@ def node_to_compare(state: ClusterState, name: str, now: Timestamp) -> Node:
     Raises:
         NotFound: no node has the volume's data.
         Unavailable: the node is away.
-        Unimplemented: it runs an older release.
     """
     home_id = VolumePlaces(state, now).home_of(name)
     having = [one for one in state.nodes if one.has_volume(name) and home_id in (None, one.id)]
@@ -145,11 +140,6 @@ def node_to_compare(state: ClusterState, name: str, now: Timestamp) -> Node:
     node = min(having, key=lambda one: (one.status.state != "ready", one.id))
     if node.status.state == "down":
         raise Unavailable(f"volume {name} is on {node.shown_name}, which is down")
-    if not node.supports(COMPARES):
-        raise Unimplemented(
-            f"volume {name} is on {node.shown_name}, whose stackd cannot compare files",
-            "finish the upgrade with `stack cluster upgrade`",
-        )
     return node
 
 
@@ -397,12 +387,12 @@ def _parts_of(
 
 
 def _check_adopted(node: Node, name: str) -> None:
-    """Refuse an anonymous volume whose files are still in a container of an earlier release."""
+    """Refuse an anonymous volume whose files are still in one of the engine's own."""
     for volume in node.volumes or ():
         if volume.name == name and UNADOPTED_LABEL in volume.labels:
             service = volume.labels.get(SERVICE_LABEL, "")
             raise FailedPrecondition(
-                f"volume {name} is still part of a container that an earlier release has started",
+                f"volume {name} is still part of its container",
                 f"restart that once, with `stack service update --force {quote(service)}`",
             )
 
@@ -494,9 +484,7 @@ def _refusal(state: ClusterState, move: Move, names: Sequence[str]) -> str:
     if not node.accepts_tasks:
         return "it accepts no tasks"
     if node.volumes is None:
-        return "it does not report its volumes: upgrade stackd there"
-    if not node.supports(FEATURE):
-        return "it has an older release of stackd: finish the upgrade first"
+        return "it has not reported its volumes yet"
     other_data = (_why_data_is_in_the_way(state, node, name) for name in move.names)
     reason = why_not_on(state, node, names) or next(filter(None, other_data), "")
     return reason or why_held(state, names, node)

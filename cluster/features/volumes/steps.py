@@ -14,14 +14,9 @@ import msgspec
 from cluster.model.messages.node_step import NodeStep
 from cluster.model.spec_struct import Labels, ObjectStruct
 
-COMPARES: Final = "volume comparisons"
-"""What a node reports if it accepts `Compare` and `LookAtVolume`."""
-
 TAKES_OVER: Final = "directories as volumes"
-"""What a node reports if it also accepts `TakeDirectory`; one that forbids host-binds does not."""
+"""What a node reports if it accepts `TakeDirectory`; one that forbids host-binds does not."""
 
-MAKES_ROOM: Final = "making room"
-"""What a node reports if it accepts `MakeRoom`."""
 
 Holding = Literal["nothing", "same", "spare", "data"]
 """What a node has under a volume's name: no volume ("nothing"), the directory that is to be taken
@@ -201,9 +196,9 @@ class Clean(TransferStep, frozen=True, kw_only=True, tag="clean"):
 
 
 class PutInPlace(TransferStep, frozen=True, kw_only=True, tag="place"):
-    """Makes the staging directory the volume's data, and deletes the former data."""
+    """Makes the staging directory the volume's data; the volume must be empty."""
 
-    is_move: bool = False
+    is_move: bool = False  # always sent as true, or a node of 0.7.0 would delete other data
 
 
 class PrepareExchange(TransferStep, frozen=True, kw_only=True, tag="prepare exchange"):

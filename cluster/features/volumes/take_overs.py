@@ -29,7 +29,6 @@ from cluster.model.token import WORKERS_ONLY, DeployToken
 from cluster.model.units import Timestamp
 from cluster.model.volumes.volume import VolumeHome
 from cluster.orchestrator.slots import with_desired_state
-from cluster.store.formats import use_format
 from cluster.store.previews import preview_owning
 from cluster.store.state import ClusterState, carried_key
 from cluster.store.transaction import Transaction
@@ -95,7 +94,7 @@ def check_token(state: ClusterState, wanted: TakeOver, token: DeployToken) -> No
         raise denied(token, f"take over a directory of the manager {node.shown_name}")
 
 
-def checked_node(state: ClusterState, wanted: TakeOver, now: Timestamp) -> Node:
+def checked_node(state: ClusterState, wanted: TakeOver) -> Node:
     """Return the node with the directory, if nothing in the cluster's state forbids the request.
 
     Raises:
@@ -111,19 +110,13 @@ def checked_node(state: ClusterState, wanted: TakeOver, now: Timestamp) -> Node:
             f"{cannot}, as preview {preview} would share it with other stacks",
             "deploy with --preview, which uploads a copy of the files",
         )
-    if not node.supports(steps.COMPARES):
-        raise FailedPrecondition(
-            f"{cannot}, as it has an older release of stackd",
-            "finish the upgrade with `stack cluster upgrade`",
-        )
-    if not node.supports(steps.TAKES_OVER):
+    if node.status.state != "ready" or node.volumes is None:
+        raise Unavailable(f"{cannot}, as it is not ready", "see `stack node ls`")
+    if not node.offers(steps.TAKES_OVER):
         raise FailedPrecondition(
             f"{cannot}, as it forbids host-binds",
             "deploy from a machine that is no node, which uploads the files",
         )
-    if node.status.state != "ready" or node.volumes is None:
-        raise Unavailable(f"{cannot}, as it is not ready", "see `stack node ls`")
-    use_format(Transaction(state, now), path_table.FORMAT, "the paths of a project")
     check_free(state, wanted.volume)
     check_certain(state, wanted.volume)
     return node

@@ -9,7 +9,7 @@ from stack.engine_api.backup_policy import BackupPolicy, policy_in
 def policy_of(mount: Mount) -> BackupPolicy:
     """Return the backup policy of a mount, or the default policy if its label is invalid.
 
-    Earlier releases have stored such labels without checking them.
+    Stored services can have such labels, from before they were checked.
     """
     try:
         policy = policy_in(mount.volume_options.labels if mount.volume_options else None)

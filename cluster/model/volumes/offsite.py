@@ -18,8 +18,6 @@ from cluster.model.spec_struct import ObjectStruct, SpecStruct
 from cluster.model.units import QUOTED_CHARACTERS, Timestamp
 from cluster.model.volumes.volume import BackupSize, RestoreTest, RunStamp
 
-FEATURE: Final = "elsewhere"
-RELAY_FEATURE: Final = "offsite relay"
 SNAPSHOT_ID_CHARACTERS: Final = 8  # as restic shows them
 
 CLUSTER: Final = ""
@@ -52,9 +50,8 @@ class Destination(SpecStruct, frozen=True, kw_only=True, gc=False):
 class Saved(ObjectStruct, frozen=True, kw_only=True, gc=False):
     """The newest snapshot of a volume, and why the last attempt to save or fetch one failed.
 
-    `before_shrinking` has the far larger snapshots that stay. Leaders up to 0.6.0 store instead
-    that the snapshot of `shrunk_at` was a fraction of the one before it, which had `larger_bytes`.
-    `is_dump` is None if a still older leader has stored the record.
+    `before_shrinking` has the far larger snapshots that stay. Only `cluster.store.migrations` reads
+    `shrunk_at` and `larger_bytes`. `is_dump` is None while the kind of the snapshot is not known.
     """
 
     at: Timestamp = Timestamp(0)
@@ -76,9 +73,8 @@ class Offsite(ObjectStruct, frozen=True, kw_only=True, gc=False):
     A line is a series of snapshots, identified by the time at which it began. `line` is when this
     cluster began to write to the destination, and 0 after a restore. A snapshot carries that time,
     or the later time at which its volume's data was replaced. `rules.offsite_retention` there says
-    which are removed. `keep` has the schedule, such as {"daily": 7}. `older_nodes` still get the
-    credentials, as their release needs them; the member is None if an older leader has stored the
-    setting.
+    which are removed. `keep` has the schedule, such as {"daily": 7}. `older_nodes` is always empty:
+    a leader of 0.7.0 gives the credentials to those workers, and chooses them itself if it is None.
     """
 
     destination: Destination

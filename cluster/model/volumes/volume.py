@@ -13,7 +13,7 @@ from typing import Annotated, Final, Literal
 import msgspec
 
 from cluster.model.ids import NodeId
-from cluster.model.spec_struct import Labels, ObjectStruct
+from cluster.model.spec_struct import Labels, ObjectStruct, always
 from cluster.model.units import Timestamp
 from cluster.model.volumes.volume_failover import Failover
 from stack.engine_api.path_records import Content
@@ -23,18 +23,6 @@ LOCAL_DRIVERS: Final = frozenset({"", "local"})
 FEATURE: Final = "volumes"
 """What a node reports if it accepts steps on its volumes."""
 
-BACKUPS_FEATURE: Final = "copies"
-"""What a node reports if it makes and keeps backups."""
-
-BLOCKS_FEATURE: Final = "block-wise backups"
-"""What a node reports if it sends, keeps and restores the large files of backups block by block."""
-
-STACK_BACKUPS_FEATURE: Final = "stack backups"
-"""What a node reports if it repairs backups, tests off-site snapshots, and knows the policy that a
-stack gives its anonymous volumes."""
-
-EXTRAS_FEATURE: Final = "extra backups"
-"""What a node reports if it removes the backups that are `is_extra` when it needs their room."""
 
 BLOCKWISE: Final = "2:"
 """Begins the digest of a backup of format 2, which stores its large files block by block."""
@@ -155,12 +143,12 @@ class VolumeBackup(ObjectStruct, frozen=True, kw_only=True, gc=False):
     is_dump: bool = False  # its only file is `DUMP_FILE`
     is_damaged: bool = False  # the next backup run takes nothing from it
     is_relayed: bool = False  # it came through the leader, as the nodes cannot reach each other
-    stamp: RunStamp | None = None  # of the run that has made it; older releases drop it
+    stamp: RunStamp | None = None  # of the run that has made it
     is_extra: bool = False  # its node keeps it only while there is room
 
     @property
     def is_blockwise(self) -> bool:
-        """Whether only nodes with `BLOCKS_FEATURE` can keep and restore it."""
+        """Whether it stores its large files block by block."""
         return self.digest.startswith(BLOCKWISE)
 
     def shows(self, moment: int) -> bool:
@@ -175,7 +163,8 @@ class FrozenVolume(ObjectStruct, frozen=True, kw_only=True, gc=False):
     digest: Annotated[str, msgspec.Meta(max_length=64)]
     size_bytes: _Bytes
     is_empty: bool
-    last_run: _Number | None = None  # the number of the last `RunStamp`; None on older nodes
+    # The number of the last `RunStamp`. A leader of 0.7.0 stamps no run unless it is sent.
+    last_run: _Number = always(0)
 
 
 class RestoreTest(ObjectStruct, frozen=True, kw_only=True, gc=False):

@@ -10,9 +10,6 @@ from cluster.model.ids import NodeId
 from cluster.model.spec_struct import ObjectStruct
 from stack.engine_api import well_known
 
-EXCHANGES: Final = "volume exchanges"
-"""What a node reports if it exchanges data in two steps, and as a leader finishes that."""
-
 KEPT_UNTIL_LABEL: Final = well_known.KEPT_UNTIL_LABEL
 """On a volume that a restore has set aside: when it is deleted, in seconds since 1970."""
 

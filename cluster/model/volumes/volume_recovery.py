@@ -13,14 +13,9 @@ from cluster.model.ids import NodeId
 from cluster.model.spec_struct import ObjectStruct
 from stack.engine_api import well_known
 
-FEATURE: Final = "recovery"
-"""What a node reports if it keeps to leases, restores backups, and sets volumes aside."""
-
 UNFENCED: Final = "unfenced"
 """What a node reports for as long as it may have a lease that never ends. It gets no failover."""
 
-SPARES_LEASES: Final = "needless leases"
-"""What a node reports if, as the leader, it heeds `UNFENCED`."""
 
 ASIDE_LABEL: Final = well_known.ASIDE_LABEL
 

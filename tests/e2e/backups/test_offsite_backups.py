@@ -265,7 +265,7 @@ def test_a_destroyed_cluster_comes_back_on_other_hosts(
     assert all("paused" in one["State"] for one in listed("ls"))
     stack("backup", "offsite", "unset")
     assert "there is no destination" in stack("volume", "ls")
-    assert "cluster elsewhere rm" in stack("audit")
+    assert "backup offsite unset" in stack("audit")
 
     said += [stack("audit"), stack("cluster", "inspect"), stack("volume", "inspect", "shop_rows")]
     for secret in SECRETS.values():

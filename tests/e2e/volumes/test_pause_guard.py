@@ -3,7 +3,6 @@
 from __future__ import annotations
 
 import contextlib
-import json
 import threading
 from concurrent.futures import ThreadPoolExecutor
 from pathlib import Path
@@ -132,24 +131,6 @@ def test_a_disturbed_pause_ends_and_its_snapshot_fails(cluster: Cluster) -> None
         app.docker("stop", "-t", "50", app.id)
         assert cluster.inspect(app.container)["State"]["ExitCode"] != 137, "it was not killed"
         assert "was stopped" in pause.finish()
-
-
-@pytest.mark.variant(of="test_a_disturbed_pause_ends_and_its_snapshot_fails")
-def test_a_pause_that_an_earlier_release_has_left_ends(cluster: Cluster) -> None:
-    """Its guard was killed at the worst moment, when it had thawed behind the engine's back."""
-    app = App(cluster)
-    app.docker("pause", app.id)
-    app.freezer.write_text("THAWED" if app.freezer.suffix == ".state" else "0")
-    with held_pause(cluster, VOLUME) as pause:
-        assert not app.is_thawed()
-        assert not pause.finish()
-    tasks = cluster.lab.host(WORKER).directory / "stackd/tasks"
-    (tasks / "paused-containers").write_text(json.dumps([app.id, "0" * 64]))
-    with cluster.long_heartbeats():
-        cluster.lab.kill_stackd(WORKER)
-        cluster.lab.start_stackd(WORKER)
-    wait_for("its end", lambda: not cluster.inspect(app.container)["State"]["Paused"])
-    assert app.is_thawed()
 
 
 @pytest.mark.variant(of="test_a_disturbed_pause_ends_and_its_snapshot_fails")

@@ -29,12 +29,10 @@ from cluster.features.volumes.leader.pipes import (
     silence_limit_s,
 )
 from cluster.features.volumes.leader.transfers import Report
-from cluster.features.volumes.steps import MAKES_ROOM, Push
+from cluster.features.volumes.steps import Push
 from cluster.model.ids import NodeId
 from cluster.model.nodes.node import Node
 from cluster.model.volumes.volume import (
-    BLOCKS_FEATURE,
-    STACK_BACKUPS_FEATURE,
     VolumeBackup,
 )
 from cluster.runtime.clock import Clock
@@ -126,7 +124,7 @@ class Deliveries:
         """Add to `made` the backups on the first nodes that take them, or raise."""
         group = frozen.group
         if not nodes:
-            raise FailedPrecondition(keepers.lack_of_nodes(self._store.view(), group, 0))
+            raise FailedPrecondition(keepers.lack_of_nodes(group, 0))
         errors = []
         for node in nodes[: group.backups + SPARE_TARGETS]:
             try:
@@ -146,7 +144,7 @@ class Deliveries:
             damaged = (
                 one for one in node.backups if one.is_damaged and one.volume in group.members
             )
-            for backup in damaged if node.supports(STACK_BACKUPS_FEATURE) else ():
+            for backup in damaged:
                 key = (node.id, backup.volume, backup.id)
                 if key in self._examined or backup.is_extra:
                     continue
@@ -170,7 +168,7 @@ class Deliveries:
         bases = (keepers.basis_on(state, node, name) for name in frozen.records)
         new_bytes = sum(record.size_bytes for record in frozen.records.values())
         growth_bytes = new_bytes - sum(basis.size_bytes for basis in bases if basis)
-        can_clean_up = node.supports(MAKES_ROOM)
+        can_clean_up = True
         while True:
             try:
                 return await self.deliver(group, frozen, node)
@@ -188,13 +186,11 @@ class Deliveries:
                     raise  # even without all of them, the new backups would not fit
             await self._removals.drop_for_room(node, older.pop(0), report)
 
-    async def deliver(
-        self, group: BackupGroup, frozen: Frozen, node: Node, *, renews: bool = True
-    ) -> list[VolumeBackup]:
+    async def deliver(self, group: BackupGroup, frozen: Frozen, node: Node) -> list[VolumeBackup]:
         """Give a node backups of all volumes, and return their records.
 
-        With `renews`, the last backup of a volume that has not changed only gets the new time. No
-        backup counts until all have arrived.
+        The last backup of a volume that has not changed only gets the new time. No backup counts
+        until all have arrived.
         """
         await self._store.update(lambda tx: keepers.add_keeper(tx, group.names, node.id))
         made: list[steps.RenewBackup | steps.PublishBackup] = []
@@ -207,8 +203,7 @@ class Deliveries:
                 basis = keepers.basis_on(state, node, name)
                 record = await self._record_for(node, basis, frozen.source, described)
                 if (
-                    renews
-                    and basis
+                    basis
                     and basis.digest == record.digest
                     and basis.generation == record.generation
                 ):
@@ -243,15 +238,13 @@ class Deliveries:
     ) -> VolumeBackup:
         """Return the record of a backup in the format that `node` is to get.
 
-        An older node gets plain files. So does a node that has plain files and no room to change
-        the format, as the first block-wise backup shares no large file with them.
+        A node that has plain files and no room to change the format gets plain files again, as the
+        first block-wise backup shares no large file with them.
         """
-        if not record.is_blockwise:
+        if not record.is_blockwise or basis is None or basis.is_blockwise:
             return record
-        if node.supports(BLOCKS_FEATURE):
-            has_plain_files = basis is not None and not basis.is_blockwise
-            if not has_plain_files or await self._removals.room_on(node) >= record.size_bytes:
-                return record
+        if await self._removals.room_on(node) >= record.size_bytes:
+            return record
         plain = await self._freezer.describe(source, record.volume, record.id, allows_blocks=False)
         return replace(record, digest=plain.digest)
 

@@ -26,7 +26,7 @@ from msgspec.structs import replace
 from cluster.dispatcher.node_requests import NodeRequests
 from cluster.errors import RUN_AGAIN, ClusterError, FailedPrecondition, PauseTimeout, Unavailable
 from cluster.features.backups import steps
-from cluster.features.backups.rules import generations, keepers, partial_runs, pauses, plans
+from cluster.features.backups.rules import generations, partial_runs, pauses, plans
 from cluster.features.backups.rules.groups import BackupGroup, group_of, volumes_in
 from cluster.features.backups.rules.stack_runs import dependencies_first
 from cluster.features.volumes.leader.pipes import NODE_TIMEOUT_S, TRANSFER_TIMEOUT_S
@@ -36,7 +36,6 @@ from cluster.model.ids import NewId, NodeId
 from cluster.model.nodes.node import Node
 from cluster.model.units import SECOND_NS, Timestamp
 from cluster.model.volumes.volume import (
-    BACKUPS_FEATURE,
     BackupPause,
     FrozenVolume,
     Measures,
@@ -356,8 +355,7 @@ class Freezer:
     async def _record_of(
         self, run: _Run, source: Node, name: str, *, is_dump: bool
     ) -> VolumeBackup:
-        allows_blocks = not is_dump and keepers.managers_know_blocks(run.state)
-        found = await self.describe(source, name, run.id, allows_blocks=allows_blocks)
+        found = await self.describe(source, name, run.id, allows_blocks=not is_dump)
         begun = VolumeBackup(
             volume=name,
             id=run.id,
@@ -369,8 +367,7 @@ class Freezer:
         )
         accept = partial(generations.accept, before=run.state, frozen=found, backup=begun)
         record = await self._store.update(accept)
-        if record.stamp is None:
-            return record
+        assert record.stamp is not None
         step = steps.NoteRun(volume=name, number=record.stamp.number)
         try:
             await self._requests.carry_out(source, step, timeout_s=NODE_TIMEOUT_S)
@@ -386,8 +383,6 @@ def _source_of(state: ClusterState, group: BackupGroup, now: Timestamp) -> Node:
         ClusterError: they cannot be frozen there now.
     """
     source = partial_runs.source_of_group(state, group, now)
-    if not source.supports(BACKUPS_FEATURE):
-        raise FailedPrecondition(f"node {source.shown_name} makes no backups: upgrade it")
     for name in group.names:
         check_free(state, name)
         if name not in homes_of(state):

@@ -50,7 +50,7 @@ from cluster.replication.backup_file import encrypt_backup
 from cluster.runtime.clock import Clock
 from cluster.runtime.log import log
 from cluster.runtime.task_group import TaskGroup, results_of
-from cluster.store.transaction import ClusterStore, Transaction
+from cluster.store.transaction import ClusterStore
 from stack.engine_api.backup_policy import rate_of
 
 LOOK_S: Final = 2.0
@@ -107,9 +107,6 @@ class OffsiteBackups:
                 ):
                     self._busy.update(job.names)
                     tasks.create_task(self._attempt(job), name="off-site backup")
-                if rules.without_upgraded_nodes(state) != rules.offsite_of(state):
-                    with suppress(ClusterError):
-                        await self._store.update(_forget_upgraded_nodes)
                 await asyncio.sleep(LOOK_S)
 
     async def _attempt(
@@ -292,10 +289,6 @@ class OffsiteBackups:
         """Return the bytes per second that each upload may send."""
         cluster = self._store.view().cluster
         return rate_of(cluster.spec.labels if cluster is not None else {})
-
-
-def _forget_upgraded_nodes(tx: Transaction) -> None:
-    rules.write_offsite(tx, rules.without_upgraded_nodes(tx.state))
 
 
 def _printable(text: str) -> str:

@@ -19,11 +19,9 @@ from cluster.model.volumes.offsite import (
 )
 from cluster.runtime.clock import Clock
 from cluster.runtime.task_group import results_of
-from cluster.store.formats import use_format
 from cluster.store.transaction import ClusterStore
 
 CHECK_TIMEOUT_S: Final = 30.0
-_FORMAT: Final = 2  # the first stored format with a destination
 _KEY_BYTES: Final = 32  # of the key from which the passwords for nodes are derived
 
 
@@ -40,7 +38,6 @@ class DestinationSetup:
 
     async def prepare(self, destination: Destination, keep: Mapping[str, int]) -> Offsite:
         """Open or create the repository at a destination; return the setting to store."""
-        await self._store.update(lambda tx: use_format(tx, _FORMAT, "off-site backups"))
         state = self._store.view()
         restic = self._repositories.restic(destination, CLUSTER)
         assert state.cluster is not None
@@ -55,22 +52,18 @@ class DestinationSetup:
             )
         if not keep:
             keep = former.keep if former else rules.DEFAULT_KEEP
-        older = rules.with_destination(former, destination).older_nodes if former else ()
         if former is not None and found:
             saved = former.saved if former.destination.url == destination.url else {}
-            return replace(
-                former, destination=destination, keep=keep, saved=saved, older_nodes=older
-            )
+            return replace(former, destination=destination, keep=keep, saved=saved)
         key = secrets.token_hex(_KEY_BYTES)
         line = self._clock.now()
-        return Offsite(destination=destination, key=key, line=line, keep=keep, older_nodes=older)
+        return Offsite(destination=destination, key=key, line=line, keep=keep, older_nodes=())
 
     async def check_nodes(self) -> list[str]:
-        """Return a warning for each node that cannot run restic, or must be upgraded first."""
+        """Return a warning for each node that cannot run restic."""
 
         async def check(node: Node) -> str:
             try:
-                rules.needs_relay(self._store.view(), node)
                 await self._requests.carry_out(node, steps.CheckRestic(), timeout_s=CHECK_TIMEOUT_S)
             except ClusterError as error:
                 return str(error)

@@ -113,8 +113,8 @@ class OffsiteTests:
             if found.room_bytes >= needed_bytes:
                 return node
         raise FailedPrecondition(
-            f"the test needs {format_size(needed_bytes)} on an active node with this release that"
-            " meets the service's constraints, and there is none"
+            f"the test needs {format_size(needed_bytes)} on an active node that meets the"
+            " service's constraints, and there is none"
         )
 
     async def _test(self, group: BackupGroup, node: Node, report: Report) -> RestoreTest:

@@ -65,7 +65,7 @@ class PinnedRuns:
         if keep_s != 0:
             try:
                 for name in names:
-                    pins.check_manual_pin(self._store.view(), name, now)
+                    pins.check_manual_pin(self._store.view(), name)
             except ClusterError as error:
                 if keep_s is not None:
                     raise

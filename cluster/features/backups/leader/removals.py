@@ -29,12 +29,11 @@ from cluster.features.volumes.leader.pipes import (
     NODE_TIMEOUT_S,
 )
 from cluster.features.volumes.leader.transfers import Report
-from cluster.features.volumes.steps import MAKES_ROOM, MakeRoom, Measure
+from cluster.features.volumes.steps import MakeRoom, Measure
 from cluster.model.audit import CLUSTER_ITSELF
 from cluster.model.nodes.node import Node
 from cluster.model.units import Timestamp
 from cluster.model.volumes.volume import (
-    EXTRAS_FEATURE,
     Measures,
     VolumeBackup,
 )
@@ -147,10 +146,11 @@ class Removals:
         for node in self._store.view().nodes:
             if node.full_disks and node.status.state == "ready":
                 older = retention.expendable(self._store.view(), group, node)
+                if not older:
+                    continue
                 with contextlib.suppress(ClusterError):  # the run itself has not failed
-                    if older and node.supports(MAKES_ROOM):
-                        await self.clean_up(node)
-                    if older and not await self.room_on(node):
+                    await self.clean_up(node)
+                    if not await self.room_on(node):
                         await self.drop_for_room(node, older[0], report)
 
     async def clean_up(self, node: Node) -> None:
@@ -194,8 +194,6 @@ class Removals:
         return (backup.volume, backup.id) in in_use
 
     async def _mark(self, node: Node, backup: VolumeBackup, *, is_extra: bool) -> None:
-        if not node.supports(EXTRAS_FEATURE):  # it has got an earlier release again
-            return
         record = replace(backup, is_extra=is_extra)
         step = steps.MarkBackup(volume=backup.volume, transfer_id=backup.id, record=record)
         await self._requests.carry_out(node, step, timeout_s=NODE_TIMEOUT_S)

@@ -169,8 +169,6 @@ class RestingBackups:
         check_free(state, name)
         check_certain(state, name)
         node = common_source(state, (name,), self._clock.now())
-        if not resting.can_back_up_on(state, [node]):
-            raise FailedPrecondition("its stack is removed, and not all nodes are upgraded")
         if resting.is_mounted(state, name):
             raise FailedPrecondition("its stack is removed, and another service uses it")
         if not await wait_for_state(
@@ -185,11 +183,10 @@ class RestingBackups:
         own = [aside for aside in resting.unpinned_asides(state) if aside.former in names]
         for node in {aside.node.id: aside.node for aside in own}.values():
             there = [aside for aside in own if aside.node.id == node.id]
-            if resting.can_back_up_on(state, [node]):
-                crowded = await self._room.crowded(node, sorted({one.former for one in there}))
-                for aside in there:
-                    if aside.former not in crowded or await self._pin(aside):
-                        own.remove(aside)
+            crowded = await self._room.crowded(node, sorted({one.former for one in there}))
+            for aside in there:
+                if aside.former not in crowded or await self._pin(aside):
+                    own.remove(aside)
         return own
 
     async def _pin(self, aside: Aside) -> bool:

@@ -15,7 +15,6 @@ from cluster.errors import ClusterError
 from cluster.features.backups import steps
 from cluster.features.backups.leader.removals import Removals
 from cluster.features.backups.restore_steps import (
-    RESTING_FEATURE,
     MeasureRestored,
     MeasureRoom,
     VolumeRoom,
@@ -24,10 +23,8 @@ from cluster.features.backups.rules import restore_room
 from cluster.features.backups.rules.restore_plan import OnNode, RestorePart, RestorePlan
 from cluster.features.backups.rules.restore_room import DiskNeeds, Need, mirrors_bytes
 from cluster.features.volumes.leader.pipes import NODE_TIMEOUT_S
-from cluster.features.volumes.steps import Measure
 from cluster.model.ids import NodeId
 from cluster.model.nodes.node import Node
-from cluster.model.volumes.volume import Measures
 from cluster.runtime.log import log
 from cluster.runtime.task_group import unavailable_after
 from cluster.store.transaction import ClusterStore
@@ -117,19 +114,8 @@ class RestoreRoom:
         return [DiskNeeds(needs[0].part.node, needs) for needs in by_disk.values()]
 
     async def _measure(self, node: Node, name: str, ample_bytes: int | None = None) -> VolumeRoom:
-        """Measure a volume's disk. An older node does not say if it has a mirror, so it may."""
-        ask = self._requests.ask
-        if node.supports(RESTING_FEATURE):
-            step = MeasureRoom(volume=name, ample_bytes=ample_bytes)
-            return await ask(node, step, VolumeRoom, timeout_s=NODE_TIMEOUT_S)
-        found = await ask(node, Measure(volumes=(name,)), Measures, timeout_s=NODE_TIMEOUT_S)
-        size_bytes = found.sizes.get(name, 0)
-        return VolumeRoom(
-            room_bytes=found.room_bytes,
-            data_bytes=size_bytes,
-            copies_bytes=0 if found.can_clone else size_bytes,
-            can_clone=found.can_clone and name in found.sizes,
-        )
+        step = MeasureRoom(volume=name, ample_bytes=ample_bytes)
+        return await self._requests.ask(node, step, VolumeRoom, timeout_s=NODE_TIMEOUT_S)
 
     async def _usable_bytes(self, disk: DiskNeeds) -> int:
         """Return the room after `make_room`; backups are measured only if they matter."""
@@ -146,7 +132,7 @@ class RestoreRoom:
             return 0
         total = 0
         for source in (need.part.source for need in disk.needs if not need.is_cloned):
-            if isinstance(source, OnNode) and source.keeper.supports(RESTING_FEATURE):
+            if isinstance(source, OnNode):
                 step = MeasureRestored(record=source.backup)
                 total += await self._requests.ask(
                     source.keeper, step, int, timeout_s=NODE_TIMEOUT_S

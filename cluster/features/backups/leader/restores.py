@@ -7,22 +7,21 @@ came from, and waits for dumps. A volume's *home* is the node with its data. The
 restored one become *stale*: no run renews them, and they expire (`rules.expiry`).
 """
 
-import asyncio
 from collections.abc import AsyncIterator, Callable, Mapping, Sequence
 from contextlib import AsyncExitStack, asynccontextmanager
 from functools import partial
-from typing import Final, NamedTuple
+from typing import NamedTuple
 
 from msgspec.structs import replace
 
-from cluster.errors import RUN_AGAIN, ClusterError, Unavailable
+from cluster.errors import RUN_AGAIN, Unavailable
 from cluster.features.backups.leader.dump_waits import until_read
 from cluster.features.backups.leader.resting_backups import RestingBackups
 from cluster.features.backups.leader.restore_room import RestoreRoom
 from cluster.features.backups.leader.runs import BackupRuns
 from cluster.features.backups.leader.staging import Staging
 from cluster.features.backups.rules.groups import BackupSet, below_dumps, restoring_service
-from cluster.features.backups.rules.lost_volumes import check_lost, lost_with
+from cluster.features.backups.rules.lost_volumes import check_lost
 from cluster.features.backups.rules.resting import is_backed_up, pin_to_undo
 from cluster.features.backups.rules.restore_plan import (
     OnNode,
@@ -30,7 +29,7 @@ from cluster.features.backups.rules.restore_plan import (
     RestorePlan,
     consequences_of,
 )
-from cluster.features.volumes.asides import Aside, older_nodes
+from cluster.features.volumes.asides import Aside
 from cluster.features.volumes.leader.cancellation import cancellable
 from cluster.features.volumes.leader.control import VolumeControl
 from cluster.features.volumes.leader.replacements import (
@@ -42,18 +41,12 @@ from cluster.features.volumes.leader.replacements import (
 )
 from cluster.features.volumes.leader.transfers import Report
 from cluster.locality.homes import homes_of, set_home
-from cluster.locality.left_volumes import LEFT_FORMAT
 from cluster.model.ids import NodeId
 from cluster.model.nodes.node import Node
 from cluster.model.units import Timestamp
 from cluster.model.volumes.volume import VolumeBackup, VolumeHome
-from cluster.store.formats import use_format
 from cluster.store.state import ClusterState
 from cluster.store.transaction import ClusterStore, Transaction
-from stack.engine_api.backup_policy import ID_CHARACTERS
-
-_BACKUP_MINUTES: Final = 10
-"""The backup of the present data may take so long. The dump of a broken database may never end."""
 
 
 class WithRevision(NamedTuple):
@@ -84,15 +77,8 @@ class Restores:
 
     def consequences(self, plan: RestorePlan) -> list[str]:
         """Return what a user must know before a restore, or raise if it could not begin now."""
-        state = self._store.view()
         self._volumes.replacements.check(Replacement(self._new_data(plan)))
-        sentences = consequences_of(state, plan)
-        if _to_back_up_first(state, plan):
-            sentences.append(
-                "The present data is backed up first. If that fails or takes over"
-                f" {_BACKUP_MINUTES} minutes, the restore goes on."
-            )
-        return sentences
+        return consequences_of(self._store.view(), plan)
 
     def begin(self, plan: RestorePlan, purpose: str = "") -> str:
         """Begin `restore` and return the job's ID, or that of a running job with this purpose."""
@@ -105,9 +91,6 @@ class Restores:
             ClusterError: as `replace`, or a service has failed to read a dump.
         """
         async with self._undisturbed(plan, report):
-            for name in _to_back_up_first(self._store.view(), plan):
-                async with cancellable():
-                    await self._back_up_present(name, report)
             await self._replace(plan, report, _nothing, _nothing)
             for part in plan.parts:
                 if part.is_dump and restoring_service(self._store.view(), part.volume):
@@ -176,8 +159,6 @@ class Restores:
             _check_homes(tx.state, plan, planned)
             for part in plan.parts:
                 _check_source(tx.state, part)
-                if part.is_lost:
-                    use_format(tx, LEFT_FORMAT, "recoveries")
                 if not part.node.has_volume(part.volume):
                     expect_data(tx, [part.volume], part.node)
 
@@ -221,20 +202,6 @@ class Restores:
                     found.append(NewData(name, part.node, volume.labels))
         return found
 
-    async def _back_up_present(self, name: str, report: Report) -> None:
-        """Back up the data that is about to be replaced, or warn: it may well be broken."""
-        report("backing up the present data")
-        try:
-            async with asyncio.timeout(_BACKUP_MINUTES * 60):
-                undo_id = await self._runs.add_backup(name, report)
-        except TimeoutError:
-            report(f"warning: the present data was not backed up within {_BACKUP_MINUTES} minutes")
-        except ClusterError as error:
-            report(f"warning: the present data was not backed up: {error.text}")
-        else:
-            command = f"stack backup restore {name} --id {undo_id[:ID_CHARACTERS]}"
-            report(f"the present data is backed up: `{command}` brings it back")
-
 
 def expect_data(tx: Transaction, names: Sequence[str], node: Node) -> None:
     """Record that whatever a failed restore leaves in these volumes of a node is an old copy."""
@@ -259,14 +226,6 @@ def follow_dumps(tx: Transaction, dumps: Sequence[str], target: Node) -> None:
 
 def _nothing(_: Transaction) -> None:
     pass
-
-
-def _to_back_up_first(state: ClusterState, plan: RestorePlan) -> list[str]:
-    """Return a volume of each group whose data older nodes would delete instead of keeping it."""
-    if not plan.options.keeps_former or not older_nodes(state, plan.targets.values()):
-        return []
-    present = (part for part in plan.parts if not part.is_lost and _own_backup(part))
-    return sorted({lost_with(state, part.volume)[0] for part in present})
 
 
 def _check_source(state: ClusterState, part: RestorePart) -> None:

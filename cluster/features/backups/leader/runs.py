@@ -20,7 +20,7 @@ from typing import Final
 from cluster.dispatcher.node_requests import NodeRequests
 from cluster.errors import RUN_AGAIN, ClusterError, FailedPrecondition, Unavailable
 from cluster.features.backups import steps
-from cluster.features.backups.leader.deliveries import SPARE_TARGETS, Deliveries, Made, Targets
+from cluster.features.backups.leader.deliveries import Deliveries, Made, Targets
 from cluster.features.backups.leader.freezes import Failures, Freezer, Frozen
 from cluster.features.backups.leader.removals import Removals
 from cluster.features.backups.leader.turns import Turns, silent
@@ -123,38 +123,6 @@ class BackupRuns:
             if warning := shrink_warning(state, group, volume):
                 report(f"warning: volume {volume} {warning.problem}: {warning.remedy}")
 
-    async def add_backup(self, name: str, report: Report) -> str:
-        """Back up a volume's group on one node, and return the ID; the caller has `suspended` runs.
-
-        Unlike a run, this neither removes nor renews a backup, so a restore that was planned before
-        finds its backups as they were.
-
-        Raises:
-            ClusterError: the backup cannot begin, or has failed.
-        """
-        group = plans.group_to_back_up(self._store.view(), name, self._clock.now())
-        turn = self.turns.transfers.turn(group.names, report)
-        await self._until_reported([group])
-        failures = Failures()
-        async with (
-            AsyncExitStack() as held,
-            self.freezer.frozen([group], failures, partial(held.enter_async_context, turn)) as run,
-        ):
-            if failures:
-                raise failures[group.names]
-            [frozen] = run
-            nodes = keepers.requested_targets(self._store.view(), group, frozen.source)
-            errors = []
-            for node in nodes[: 1 + SPARE_TARGETS]:
-                try:
-                    await self.deliveries.deliver(group, frozen, node, renews=False)
-                except ClusterError as error:
-                    errors.append(error)
-                else:
-                    return frozen.run_id
-        lack = keepers.lack_of_nodes(self._store.view(), group, 0)
-        raise FailedPrecondition(plans.error_text(errors) or lack)
-
     @asynccontextmanager
     async def suspended(self, names: Sequence[str], report: Report) -> AsyncIterator[None]:
         """Wait until no run has one of the volumes, and let none begin until the context ends."""
@@ -239,7 +207,7 @@ class BackupRuns:
             if (
                 lacks_nodes and not error
             ):  # a backup on the volumes' own node does not end that lack
-                noted = keepers.lack_of_nodes(state, group, 0)
+                noted = keepers.lack_of_nodes(group, 0)
             with contextlib.suppress(Unavailable, FailedPrecondition):  # the next run tries again
                 await self._store.update(partial(plans.note_error, group=group, error=noted))
             before = self._last.get(group.names)
@@ -262,7 +230,7 @@ class BackupRuns:
             with failures.of(group):
                 state = self._store.view()
                 if not targets(state, group, source_of_group(state, group, self._clock.now())):
-                    raise FailedPrecondition(keepers.lack_of_nodes(state, group, 0))
+                    raise FailedPrecondition(keepers.lack_of_nodes(group, 0))
         if possible := failures.spared(groups):
             turn = self.turns.transfers.turn(volumes_in(possible), report)
             async with AsyncExitStack() as held:  # keeps the turn once the freezer has taken it

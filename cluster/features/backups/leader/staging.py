@@ -10,7 +10,6 @@ from cluster.errors import FailedPrecondition
 from cluster.features.backups import steps
 from cluster.features.backups.leader.repositories import Repositories
 from cluster.features.backups.rules.groups import restoring_service
-from cluster.features.backups.rules.own_backups import can_receive
 from cluster.features.backups.rules.restore_plan import (
     DAMAGE_HINT,
     AtDestination,
@@ -23,7 +22,7 @@ from cluster.features.volumes.leader.transfers import Report
 from cluster.features.volumes.steps import Clean, Stage, TransferStep
 from cluster.model.nodes.node import Node
 from cluster.model.volumes.offsite import SNAPSHOT_ID_CHARACTERS
-from cluster.model.volumes.volume import STACK_BACKUPS_FEATURE, VolumeBackup
+from cluster.model.volumes.volume import VolumeBackup
 from cluster.store.transaction import ClusterStore
 from stack.engine_api.phrases import IS_DAMAGED
 
@@ -57,7 +56,7 @@ class Staging:
         try:
             await self._stage(part, source, backup, reader, into)
         except FailedPrecondition as error:
-            if not (IS_DAMAGED.is_in(error.text) and keeper.supports(STACK_BACKUPS_FEATURE)):
+            if not IS_DAMAGED.is_in(error.text):
                 raise
             backup = await self._repaired(source)
             clean = Clean(volume=into.volume, transfer_id=into.transfer_id)
@@ -120,9 +119,7 @@ class Staging:
 
     async def _as_it_is(self, source: OnNode, report: Report) -> VolumeBackup:
         """Name the bad files of a backup, and return a record with the digest of what it has."""
-        keeper, backup = source
-        if not keeper.supports(STACK_BACKUPS_FEATURE):
-            raise FailedPrecondition(f"--allow-damaged needs a newer stackd on {keeper.shown_name}")
+        backup = source.backup
         damage = await examine_backup(self._requests, source)
         for name in damage.files:
             report(f"warning: damaged or missing in {backup.volume}: {name!r}")
@@ -146,15 +143,10 @@ async def _send_backup(
     """Send a backup from its keeper to the staging directory of a transfer on `node`.
 
     Raises:
-        ClusterError: the transfer has failed, or `node` is too old for the backup.
+        ClusterError: the transfer has failed.
     """
     name = backup.volume
     transfer_id = into.transfer_id
-    if not can_receive(node, backup):
-        raise FailedPrecondition(
-            f"the backup of volume {name} cannot be sent to {node.shown_name} yet",
-            f"upgrade stackd on {node.shown_name}",
-        )
     idle_s = silence_limit_s(backup.size_bytes)
     if backup.is_blockwise:
         large = steps.SendLargeFiles(volume=name, transfer_id=transfer_id, record=backup)

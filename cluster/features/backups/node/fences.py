@@ -111,9 +111,8 @@ class VolumeFences:
     def follow(self, task: Task, container: ObservedContainer | None) -> None:
         """Track a container's state: renew its lease while it runs, and end the lease with it.
 
-        A running container that has no lease gets one, as an earlier release may have started it.
-        The first container of a slot gets its lease here too if it has only anonymous volumes: no
-        task names them before the node has reported their data.
+        A running container that has no lease gets one. That is so for the first container of a slot
+        that has only anonymous volumes: no task names them before the node has reported their data.
         """
         if container is None or not _limit_s(task) or not (container.has_volume or limits_of(task)):
             return

@@ -6,8 +6,7 @@
                                   segments/     their contents; see `block_store`
     checksums                     checksums     see `checksums`
 
-Only a backup with large files has format 2. Releases that know only format 1 list no directory that
-lacks `files`, so they never take the holes for data.
+Only a backup with large files has format 2.
 """
 
 import os

@@ -83,7 +83,7 @@ async def show(api: RequestContext, request: ApiRequest) -> web.StreamResponse:
     )
 
 
-@ROUTES.add("POST", "/stackyard/elsewhere", audit="cluster elsewhere set")
+@ROUTES.add("POST", "/stackyard/elsewhere", audit="backup offsite set")
 async def set_destination(api: RequestContext, request: ApiRequest) -> web.StreamResponse:
     """Set the destination once it has been opened; the warnings name nodes without restic."""
     control = api.node.leading_part(OffsiteBackups)
@@ -96,21 +96,21 @@ async def set_destination(api: RequestContext, request: ApiRequest) -> web.Strea
     )
 
 
-@ROUTES.add("DELETE", "/stackyard/elsewhere", audit="cluster elsewhere rm")
+@ROUTES.add("DELETE", "/stackyard/elsewhere", audit="backup offsite unset")
 async def remove_destination(api: RequestContext, request: ApiRequest) -> web.StreamResponse:
     """Forget the destination and its secrets; what is there stays."""
     await api.store.update(lambda tx: rules.write_offsite(tx, None))
     return empty_response(HTTPStatus.NO_CONTENT)
 
 
-@ROUTES.add("POST", "/stackyard/elsewhere/pause", audit="cluster elsewhere pause")
+@ROUTES.add("POST", "/stackyard/elsewhere/pause", audit="backup offsite pause")
 async def pause(api: RequestContext, request: ApiRequest) -> web.StreamResponse:
     """Begin nothing more that writes to the destination."""
     await api.store.update(rules.pause)
     return empty_response(HTTPStatus.NO_CONTENT)
 
 
-@ROUTES.add("POST", "/stackyard/elsewhere/resume", audit="cluster elsewhere resume")
+@ROUTES.add("POST", "/stackyard/elsewhere/resume", audit="backup offsite resume")
 async def resume(api: RequestContext, request: ApiRequest) -> web.StreamResponse:
     """Write to the destination again."""
     await api.store.update(rules.resume)
@@ -142,7 +142,7 @@ async def list_snapshots(api: RequestContext, request: ApiRequest) -> web.Stream
     return json_response([{"ID": snapshot.id, "Time": rfc3339(snapshot.at)} for snapshot in found])
 
 
-@ROUTES.add("DELETE", "/stackyard/elsewhere/generations", audit="backup offsite forget")
+@ROUTES.add("DELETE", "/stackyard/elsewhere/generations", audit="backup offsite delete")
 async def delete_snapshots(api: RequestContext, request: ApiRequest) -> web.StreamResponse:
     """Begin to delete the snapshots ``generations``, or ``all``, of ``volume`` or the cluster."""
     control = api.node.leading_part(OffsiteBackups)
@@ -155,7 +155,7 @@ async def delete_snapshots(api: RequestContext, request: ApiRequest) -> web.Stre
     return await job_begun(api, control.begin_delete(name, wanted), [name or "(cluster)"], None)
 
 
-@ROUTES.add("POST", "/stackyard/elsewhere/restore-cluster", audit="cluster restore")
+@ROUTES.add("POST", "/stackyard/elsewhere/restore-cluster", audit="backup cluster restore")
 async def restore_cluster(api: RequestContext, request: ApiRequest) -> web.StreamResponse:
     """Restore the cluster and its images from a destination; its volumes follow.
 

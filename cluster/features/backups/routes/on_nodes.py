@@ -17,7 +17,7 @@ from stack.engine_api.backup_policy import LONGEST_KEEP_S
 ROUTES = Routes()
 
 
-@ROUTES.add("DELETE", "/stackyard/volumes/{name}/copies", audit="volume rm --copies")
+@ROUTES.add("DELETE", "/stackyard/volumes/{name}/copies", audit="backup rm")
 @ROUTES.add("DELETE", "/stackyard/volumes/{name}/backups/{id}", audit="backup rm")
 async def delete_backups(api: RequestContext, request: ApiRequest) -> web.StreamResponse:
     """Remove the backups of a volume on nodes, or one; with ``old`` those that are not renewed."""
@@ -34,7 +34,7 @@ async def delete_backups(api: RequestContext, request: ApiRequest) -> web.Stream
     return json_response({"Nodes": [node.shown_name for node in nodes]})
 
 
-@ROUTES.add("POST", "/stackyard/volumes/{name}/prove", audit="volume prove")
+@ROUTES.add("POST", "/stackyard/volumes/{name}/prove", audit="backup verify")
 async def verify_volume(api: RequestContext, request: ApiRequest) -> web.StreamResponse:
     """Begin to check the newest backups of a volume, and to start its service on a clone."""
     name = _used_volume(api, request.parameter("name"))

@@ -1,10 +1,9 @@
 """Handles the requests to restore volumes. Each has a plan, which GET shows and POST carries out.
 
-What decides the volumes that change is part of the path: an older manager would ignore a new
-parameter, and restore something else. All take ``no_backup``, with which the present data is not
-kept, and ``allow_damaged``. With ``to``, lost volumes are restored on that node, where an older
-manager takes the node with the backup. With ``join``, a request that is repeated while its restore
-runs gets the same job.
+What decides the volumes that change is part of the path: a manager ignores a parameter that it does
+not know, and would restore something else. All take ``no_backup``, with which the present data is
+not kept, and ``allow_damaged``. With ``to``, lost volumes are restored on that node. With ``join``,
+a request that is repeated while its restore runs gets the same job.
 """
 
 import hashlib
@@ -48,7 +47,7 @@ async def plan_recovery(api: RequestContext, request: ApiRequest) -> web.StreamR
     return await _shown(api, _plan_volumes(api, request))
 
 
-@ROUTES.add("POST", "/stackyard/volumes/{name}/recover", audit="volume recover")
+@ROUTES.add("POST", "/stackyard/volumes/{name}/recover", audit="backup restore")
 @ROUTES.add("POST", "/stackyard/volumes/{name}/backups/{id}/restore", audit="backup restore")
 async def restore_backup(api: RequestContext, request: ApiRequest) -> web.StreamResponse:
     """Begin to give volumes and their groups the backups of one moment; commas part the names."""
@@ -61,7 +60,7 @@ async def plan_offsite_restore(api: RequestContext, request: ApiRequest) -> web.
     return await _shown(api, await _plan_offsite(api, request))
 
 
-@ROUTES.add("POST", "/stackyard/elsewhere/restore", audit="volume restore")
+@ROUTES.add("POST", "/stackyard/elsewhere/restore", audit="backup restore --offsite")
 async def restore_offsite(api: RequestContext, request: ApiRequest) -> web.StreamResponse:
     """Begin to replace the data of ``volumes`` by the snapshot ``generation``, or the newest."""
     return await _begun(api, request, await _plan_offsite(api, request))
@@ -104,7 +103,9 @@ async def plan_restore_to(api: RequestContext, request: ApiRequest) -> web.Strea
     return await _shown(api, await _plan_other_volume(api, request))
 
 
-@ROUTES.add("POST", "/stackyard/volumes/{name}/restore-to/{target}", audit="backup restore --to")
+@ROUTES.add(
+    "POST", "/stackyard/volumes/{name}/restore-to/{target}", audit="backup restore --to-volume"
+)
 async def restore_to(api: RequestContext, request: ApiRequest) -> web.StreamResponse:
     """Begin to give the target the data of a backup; one that exists needs ``replace``."""
     plan = await _plan_other_volume(api, request)

@@ -89,7 +89,7 @@ def reported_anonymous(
 
 @functools.lru_cache(maxsize=2)
 def unadopted_volumes(nodes: Table[Node]) -> frozenset[str]:
-    """Return the anonymous volumes that are still part of a container of an earlier release.
+    """Return the anonymous volumes whose data is still in one of the engine's own.
 
     No backup can read their data before their task is replaced.
     """

@@ -13,7 +13,6 @@ from cluster.features.backups.rules.anonymous import anonymous_with
 from cluster.features.backups.rules.groups import BackupGroup, group_of, groups_of
 from cluster.features.backups.rules.health import backed_up_group
 from cluster.features.backups.rules.lost_volumes import users_of
-from cluster.features.backups.rules.pins import FORMAT as PINS_FORMAT
 from cluster.locality.homes import home_node, homes_of
 from cluster.locality.storage import storage_map, uses_of
 from cluster.model.services.service import Service
@@ -26,7 +25,6 @@ from cluster.orchestrator.rollout_outcome import service_facts
 from cluster.orchestrator.scheduled_services import is_scheduled
 from cluster.orchestrator.update_failures import is_rollback
 from cluster.store.backup_pins import pins_in
-from cluster.store.formats import can_use_format
 from cluster.store.state import ClusterState
 
 STEADY_NS: Final = 10 * 60 * SECOND_NS
@@ -61,9 +59,9 @@ def left_by_stack(state: ClusterState, stack: str, named: Sequence[str]) -> list
     """Return the volumes to back up before a stack without services is deployed.
 
     They are those of the `named` volumes that a removed stack has left, and its anonymous volumes
-    that have had backups. A new stack has none, and nor has a cluster that cannot store pins.
+    that have had backups. A new stack has none.
     """
-    if state.cluster is None or not can_use_format(state, PINS_FORMAT):
+    if state.cluster is None:
         return []
     anonymous = [
         name for name, one in state.cluster.anonymous_volumes.items() if one.stack == stack

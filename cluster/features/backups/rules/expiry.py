@@ -2,7 +2,7 @@
 
 A backup is *stale* if no run renews it. It expires only if a restore or a load has given up its
 *generation* of the data (`cluster.locality.replaced_data`), or if it is *extra* (`extras`). All
-others stay until a user removes them, and so do those that an earlier release has made stale.
+others stay until a user removes them.
 """
 
 from collections import defaultdict

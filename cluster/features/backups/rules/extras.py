@@ -20,7 +20,7 @@ from cluster.features.backups.rules.stack_runs import last_whole_run, peers_of
 from cluster.features.backups.rules.thinning import DAY_NS, HOUR_NS, RECENT_NS, thin_out
 from cluster.model.ids import NodeId
 from cluster.model.nodes.node import Node
-from cluster.model.volumes.volume import EXTRAS_FEATURE, VolumeBackup
+from cluster.model.volumes.volume import VolumeBackup
 from cluster.store.state import ClusterState
 
 LAST_RUNS: Final = 3
@@ -39,10 +39,7 @@ class BackupFate(NamedTuple):
 
 
 def after_run(state: ClusterState, group: BackupGroup, made: MadeByGroup) -> Iterator[BackupFate]:
-    """Yield the changes to the earlier backups of a group.
-
-    A node of an earlier release keeps no extra backups, as it would not give their room back.
-    """
+    """Yield the changes to the earlier backups of a group."""
     own = made[group.names]
     deliveries = (backups for by_node in made.values() for backups in by_node.values())
     new = [backup for backups in deliveries for backup in backups]
@@ -60,7 +57,7 @@ def after_run(state: ClusterState, group: BackupGroup, made: MadeByGroup) -> Ite
             if backup.is_extra and _key(node, backup) not in unneeded:
                 yield BackupFate(node, backup, "regular")
     for node, backup in surplus:
-        if _key(node, backup) in unwanted or backup.is_damaged or not node.supports(EXTRAS_FEATURE):
+        if _key(node, backup) in unwanted or backup.is_damaged:
             yield BackupFate(node, backup, "removed")
         elif not backup.is_extra:
             yield BackupFate(node, backup, "extra")

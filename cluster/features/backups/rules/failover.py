@@ -26,7 +26,7 @@ from itertools import islice
 from typing import Final, Literal
 
 from cluster.errors import FailedPrecondition
-from cluster.features.backups.restore_steps import FETCH_FEATURE, FetchImage
+from cluster.features.backups.restore_steps import FetchImage
 from cluster.features.backups.rules.anonymous import holds_no_data
 from cluster.features.backups.rules.groups import BackupSet, backup_sets
 from cluster.features.backups.rules.lost_volumes import (
@@ -55,7 +55,7 @@ from cluster.model.units import SECOND_NS, Timestamp
 from cluster.model.volumes.volume_recovery import LeftVolume
 from cluster.store.state import ClusterState
 
-ACTION: Final = "volume recover"
+ACTION: Final = "backup restore"
 """In the audit log."""
 
 DRIFT: Final = 1.05
@@ -99,12 +99,7 @@ def images_to_fetch(state: ClusterState, plan: RestorePlan) -> Iterator[tuple[No
         service = state.service(task.service_id)
         nodes = (plan.targets[one.name] for one in volumes_of(task) if one.name in plan.targets)
         node = next(nodes, None)
-        if (
-            service is None
-            or not task.is_wanted
-            or node is None
-            or not node.supports(FETCH_FEATURE)
-        ):
+        if service is None or not task.is_wanted or node is None:
             continue
         for run in (task, *(step_task(task, number) for number in task.steps)):
             image = run.spec.container.image

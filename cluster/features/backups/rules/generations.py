@@ -76,17 +76,14 @@ def accept(
     is_other_directory = home.mark not in ("", frozen.mark)
     if is_other_directory or has_gone_back(before, name, frozen):
         home = _after_setback(tx.state, backup, is_other_directory=is_other_directory)
-    stamp = None
-    if frozen.last_run is not None:
-        number = max(frozen.last_run, _last_stamped(before, name, frozen.mark)) + 1
-        stamp = RunStamp(mark=frozen.mark, number=number % _RUN_NUMBERS)
+    number = max(frozen.last_run, _last_stamped(before, name, frozen.mark)) + 1
     record = replace(
         backup,
         generation=home.generation or backup.taken_at,
         size_bytes=frozen.size_bytes,
         digest=frozen.digest,
         is_empty=frozen.is_empty,
-        stamp=stamp,
+        stamp=RunStamp(mark=frozen.mark, number=number % _RUN_NUMBERS),
     )
     shrinkage = shrinkage_after(tx.state, record) if home.generation else None
     home = replace(home, generation=record.generation, mark=frozen.mark, shrinkage=shrinkage)
@@ -96,7 +93,7 @@ def accept(
 
 def has_gone_back(state: ClusterState, name: str, frozen: FrozenVolume) -> bool:
     """Whether the disk of a frozen volume is in an earlier state than at one of its backups."""
-    if frozen.last_run is None or homes_of(state)[name].mark != frozen.mark:
+    if homes_of(state)[name].mark != frozen.mark:
         return False
     is_unchanged = any(one.digest == frozen.digest for one in current_backups(state, name)[-1:])
     return not is_unchanged and frozen.last_run < _last_stamped(state, name, frozen.mark)

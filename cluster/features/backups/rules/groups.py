@@ -21,7 +21,6 @@ from cluster.features.backups.rules.anonymous import (
     anonymous_with,
     unadopted_volumes,
 )
-from cluster.features.backups.rules.pins import FORMAT as PINS_FORMAT
 from cluster.features.backups.rules.pins import pins_of_backup
 from cluster.locality.homes import homes_of
 from cluster.locality.renewal import is_renewable
@@ -35,15 +34,12 @@ from cluster.model.tasks.volume_mounts import mounts_of
 from cluster.model.units import SECOND_NS, Timestamp
 from cluster.model.volumes.mount_policy import policy_of
 from cluster.model.volumes.volume import VolumeBackup, VolumeHome
-from cluster.store.formats import use_format
-from cluster.store.state import ClusterState, Writer
+from cluster.store.state import ClusterState
 from cluster.store.table import Table
 from stack.engine_api.anonymous_volumes import SERVICE_LABEL, SLOT_LABEL, is_anonymous
 from stack.engine_api.backup_policy import (
     BACKUPS_LABEL,
-    BEFORE_DEPLOY_LABEL,
     DEFAULTS_LABEL,
-    KEEP_LABEL,
     BackupPolicy,
 )
 
@@ -51,9 +47,6 @@ MOST_BACKUPS: Final = 5000
 MOST_OF_VOLUME: Final = 100
 """A node may report so many backups in all, and of one volume. Managers store them, and compare
 those of a volume with each other."""
-
-_BACKUPS_FORMAT: Final = 2  # the first stored format whose managers make backups
-_KEEP_DAYS_FORMAT: Final = 3  # the first one whose managers keep older backups
 
 
 class DesiredBackup(NamedTuple):
@@ -126,20 +119,6 @@ class BackupSet(NamedTuple):
         return any(backup.is_damaged for backup in self.backups)
 
 
-def check_backups(tx: Writer, spec: ServiceSpec) -> None:
-    """Accept a service that asks for backups only if every manager would make them.
-
-    Raises:
-        ClusterError: as `use_format`.
-    """
-    if _has_label(spec, BACKUPS_LABEL):
-        use_format(tx, _BACKUPS_FORMAT, "backups of volumes")
-    if _has_label(spec, KEEP_LABEL):
-        use_format(tx, _KEEP_DAYS_FORMAT, "keep_days of backups")
-    if _has_label(spec, BEFORE_DEPLOY_LABEL):
-        use_format(tx, PINS_FORMAT, "before_deploy of backups")
-
-
 def desired_backups(state: ClusterState) -> dict[str, DesiredBackup]:
     """Return the volumes with a policy by name.
 
@@ -192,8 +171,7 @@ class _Groups(NamedTuple):
 def _groups(services: Table[Service], storage: StorageMap, unadopted: frozenset[str]) -> _Groups:
     """Group the volumes with a policy as their tasks need them.
 
-    The `unadopted` volumes are left out, as their data is still in containers of an earlier
-    release.
+    The `unadopted` volumes are left out, as their data is still in the engine's own volumes.
     """
     members: dict[str, DesiredBackup] = {}
     asking = (service for service in services if _may_ask(service))

@@ -6,7 +6,7 @@ Where no other node could ever keep a group's backups, a run that a user or a de
 leaves them on the volumes' own node. They can undo a mistake, but `health.good_sets` never counts
 them as protection. Scheduled runs make no such backups.
 
-This module matches text of older nodes, tar and rsync.
+This module matches text of tar and rsync.
 """
 
 from collections import Counter
@@ -27,22 +27,15 @@ from cluster.locality.storage import Storage, storage_map
 from cluster.model.ids import NodeId
 from cluster.model.nodes.constraint import node_fits, parse
 from cluster.model.nodes.node import Node
-from cluster.model.tasks.hooks import has_project_files
 from cluster.model.volumes.volume import (
-    BACKUPS_FEATURE,
-    BLOCKS_FEATURE,
     VolumeBackup,
 )
 from cluster.store.state import ClusterState
 from cluster.store.transaction import Transaction
-from stack.engine_api import legacy_phrases
-from stack.engine_api.project_files import FEATURE as FILES
 
 _MOST_KEEPERS: Final = 32
 """How many of the nodes that were last sent a volume's backups are recorded with its home."""
 
-_NAMED_NODES: Final = 5
-"""How many nodes a message names."""
 
 _NO_SPACE: Final = "No space left on device"
 
@@ -66,9 +59,6 @@ def targets(state: ClusterState, group: BackupGroup, source: Node) -> list[Node]
     A failover starts the services where the backups are, so the size of a node counts. But backups
     go to a node that has none yet only if the present one is too small for the services' limits.
     """
-    services = storage_map(state).group_of(Storage("volume", group.names[0])).services
-    has_files = any(has_project_files(service.spec.task_template) for service in services)
-
     needed_bytes = limits_with(state, group.names[0])
 
     def rank(node: Node) -> tuple[float | str, ...]:
@@ -76,11 +66,9 @@ def targets(state: ClusterState, group: BackupGroup, source: Node) -> list[Node]
             (backup.taken_at for backup in current_on(state, node, group.members)), default=0
         )
         kept_bytes = sum(backup.size_bytes for backup in node.backups if not backup.is_extra)
-        is_old = has_files and not node.supports(FILES)  # it could not take the services over
         size = size_class(node)
         return (
             bool(node.full_disks),
-            is_old,
             is_too_small(node, needed_bytes),
             not newest,
             -min(size, size_class(source)),  # a node like the present one is large enough
@@ -91,7 +79,7 @@ def targets(state: ClusterState, group: BackupGroup, source: Node) -> list[Node]
         )
 
     others = _fitting_nodes(state, group, source)
-    able = (node for node in others if node.accepts_tasks and node.supports(BACKUPS_FEATURE))
+    able = (node for node in others if node.accepts_tasks)
     return sorted(able, key=rank)
 
 
@@ -107,7 +95,7 @@ def requested_targets(state: ClusterState, group: BackupGroup, source: Node) -> 
 
 
 def is_alone(state: ClusterState, group: BackupGroup, source: Node) -> bool:
-    """Whether no other node could keep backups, even if all were ready, active and upgraded."""
+    """Whether no other node could keep backups, even if all were ready and active."""
     return not _fitting_nodes(state, group, source)
 
 
@@ -131,14 +119,12 @@ def _names_one_node(text: str) -> bool:
     return constraint.is_equal and constraint.key.lower() in ("node.hostname", "node.id")
 
 
-def lack_of_nodes(state: ClusterState, group: BackupGroup, found: int) -> str:
+def lack_of_nodes(group: BackupGroup, found: int) -> str:
     """Return why there are only so many nodes for the backups."""
-    old = sorted(n.shown_name for n in state.nodes if not n.supports(BACKUPS_FEATURE))
-    named = ", ".join(old[:_NAMED_NODES])
-    way_out = f"upgrade stackd on {named}" if old else "start or add one, or ask for fewer"
     return (
         f"too few nodes can keep a backup, as backups: {group.backups} needs as many other active"
-        f" nodes that meet the service's constraints, and has {found}: {way_out}"
+        f" nodes that meet the service's constraints, and has {found}: start or add one, or ask"
+        " for fewer"
     )
 
 
@@ -156,18 +142,9 @@ def basis_on(state: ClusterState, node: Node, name: str) -> VolumeBackup | None:
     return next((b for b in reversed(current_on(state, node, [name])) if not b.is_damaged), None)
 
 
-def managers_know_blocks(state: ClusterState) -> bool:
-    """Whether any manager could restore a block-wise backup, if it came to lead."""
-    return all(node.supports(BLOCKS_FEATURE) for node in state.nodes.find("role", "manager"))
-
-
 def is_lack_of_room(error: ClusterError) -> bool:
-    """Whether a node has refused a backup as its disk is full.
-
-    Older nodes say so only in words, and so do tar and rsync.
-    """
-    is_in_words = legacy_phrases.DISK_FULL in error.text or _NO_SPACE in error.text
-    return isinstance(error, DiskFull) or is_in_words
+    """Whether a node has refused a backup as its disk is full; tar and rsync say so in words."""
+    return isinstance(error, DiskFull) or _NO_SPACE in error.text
 
 
 def add_keeper(tx: Transaction, names: Sequence[str], node_id: NodeId) -> None:

@@ -6,7 +6,7 @@ from cluster.errors import Unavailable
 from cluster.features.backups.rules.lost_volumes import can_never_fail_over
 from cluster.locality.homes import homes_of
 from cluster.model.nodes.node import Node
-from cluster.model.volumes.volume_recovery import SPARES_LEASES, UNFENCED, Lease
+from cluster.model.volumes.volume_recovery import UNFENCED, Lease
 from cluster.store.state import ClusterState
 
 SAFE_MANAGERS: Final = 3
@@ -26,14 +26,12 @@ def granted_lease(state: ClusterState, node: Node | None, request: Lease) -> Lea
     return Lease(
         volumes=request.volumes - others,
         is_needless=is_needless,
-        is_endless=is_needless and node.supports(UNFENCED),
+        is_endless=is_needless and node.offers(UNFENCED),
     )
 
 
 def _is_needless(state: ClusterState, node: Node, request: Lease) -> bool:
-    """Whether no failover could follow, and each node that may lead would refuse one."""
-    if not all(one.supports(SPARES_LEASES) for one in state.nodes.each("role", "manager")):
-        return False
+    """Whether no failover could follow."""
     if node.manager_status is not None and state.nodes.count("manager", "") < SAFE_MANAGERS:
         return True
     return bool(request.volumes) and all(

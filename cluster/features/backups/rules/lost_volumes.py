@@ -13,7 +13,6 @@ from typing import Final, NamedTuple
 
 from cluster.errors import FailedPrecondition, NotFound
 from cluster.features.backups.rules import groups
-from cluster.features.backups.rules.anonymous import anonymous_with
 from cluster.features.backups.rules.health import max_age_ns, with_data
 from cluster.features.backups.rules.lease_limits import limits_of
 from cluster.features.backups.rules.memory import size_class
@@ -31,10 +30,10 @@ from cluster.model.tasks.task import Task
 from cluster.model.tasks.task_state import TaskState
 from cluster.model.tasks.volume_mounts import volumes_of
 from cluster.model.units import SECOND_NS, Timestamp
-from cluster.model.volumes.volume import STACK_BACKUPS_FEATURE
-from cluster.model.volumes.volume_recovery import FEATURE, UNFENCED
+from cluster.model.volumes.volume_recovery import UNFENCED
 from cluster.store.state import ClusterState
 from stack.engine_api.phrases import FAILS_OVER_AFTER, RESTORE_COMMAND
+from stack.engine_api.releases import is_too_old
 from stack.engine_api.wording import counted
 
 _UNITS_S: Final = {"day": 86400, "hour": 3600, "minute": 60}
@@ -215,7 +214,7 @@ def stops_after_s(state: ClusterState, name: str) -> int:
     users = list(users_of(state, node, lost_with(state, name)))
     if reason := next(_against_failover(state, name, group, node, users), ""):
         raise FailedPrecondition(reason)
-    if node.supports(UNFENCED):
+    if node.offers(UNFENCED):
         raise FailedPrecondition(
             f"{node.shown_name} stops no containers, since no failover was possible before"
         )
@@ -322,8 +321,7 @@ def _against_failover(
         if volume.name in names:
             for writer in volume.writers:
                 yield f"container {writer} is not a task and may still write"
-    is_anonymous = group.members.keys() <= anonymous_with(state, name).keys()
-    if not node.supports(STACK_BACKUPS_FEATURE if is_anonymous else FEATURE):
+    if is_too_old(node.stackd_version):  # it is refused, and may not stop its containers
         yield f"{node.shown_name} has an older stackd"
     if not any(limits_of(task) for task in users):
         yield f"it is not known what runs on {node.shown_name}"
@@ -382,8 +380,6 @@ def obstacle_on_keeper(
         return "and is damaged"
     if node.status.state != "ready":
         return f"which is {node.status.state}"
-    if not node.supports(FEATURE):
-        return "which has an older stackd"
     for name in set(backups.names) & {volume.name for volume in node.volumes or ()}:
         if name not in homes or node.id not in homes[name].former_nodes:
             remove = f"stack volume rm --node {quote(node.shown_name)} {name}"

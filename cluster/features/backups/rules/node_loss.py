@@ -260,7 +260,7 @@ class _Loss:
                 continue
             limits_s = limits_of(task).values()
             node = self._before.node(task.node_id)
-            is_fenced = limits_s and node is not None and not node.supports(UNFENCED)
+            is_fenced = limits_s and node is not None and not node.offers(UNFENCED)
             if is_fenced and _is_serving(self._before, task):
                 text = (
                     "It runs on another node, but failover_after stops it there after"

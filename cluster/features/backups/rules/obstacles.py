@@ -176,7 +176,7 @@ def _nodes_of_path(
 ) -> frozenset[NodeId]:
     """Return the nodes with the data of a bind mount, unless it is on a network file system."""
     nodes = {one.node_id for one in kept if one.path == path}
-    if not nodes:  # services of earlier releases have no record
+    if not nodes:  # a stored service may have no record of its bind mounts
         tasks = (task for service in group.services for task in state.tasks_of_service(service.id))
         nodes = {task.node_id for task in tasks if task.is_wanted and task.node_id}
     return frozenset(node_id for node_id in nodes if not is_on_network(state, node_id, path))
@@ -272,7 +272,7 @@ def _uses_with_peers(state: ClusterState, volume: Storage) -> Iterator[Use]:
 
 
 def adoption_advice(service: Service) -> str:
-    """Return how the anonymous volumes of a container of an earlier release get backups."""
+    """Return how the engine's own anonymous volumes of a service get backups."""
     return (
         "backups reach it once its task was replaced, which keeps the data: run"
         f" `stack service update --force {service.spec.name}`"

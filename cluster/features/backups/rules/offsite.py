@@ -31,8 +31,6 @@ from cluster.model.tasks.volume_mounts import mounts_of
 from cluster.model.units import SECOND_NS, Timestamp
 from cluster.model.volumes.offsite import (
     CLUSTER,
-    FEATURE,
-    RELAY_FEATURE,
     Destination,
     Offsite,
     Saved,
@@ -145,47 +143,11 @@ def write_offsite(tx: Transaction, setting: Offsite | None) -> None:
     tx.update(replace(tx.state.cluster, offsite=setting))
 
 
-def with_destination(setting: Offsite, destination: Destination) -> Offsite:
-    """Return the setting with another destination.
-
-    If the credentials change, `older_nodes` is emptied, so that no worker gets the new ones.
-    """
-    is_same = destination.credentials == setting.destination.credentials
-    return replace(
-        setting, destination=destination, older_nodes=setting.older_nodes if is_same else ()
-    )
-
-
-def without_upgraded_nodes(state: ClusterState) -> Offsite | None:
-    """Return the setting without the `older_nodes` that have been upgraded or removed.
-
-    These are the nodes that get the credentials, as they cannot use the relay. A setting of an
-    earlier release has no such list, and begins with all nodes that cannot.
-    """
-    if (setting := offsite_of(state)) is None:
-        return None
-    nodes = state.nodes if setting.older_nodes is None else map(state.node, setting.older_nodes)
-    older = (node.id for node in nodes if node and not node.supports(RELAY_FEATURE))
-    return replace(setting, older_nodes=tuple(older))
-
-
 def needs_relay(state: ClusterState, node: Node) -> bool:
-    """Whether a node reaches the destination through the leader, and gets no credentials.
-
-    Raises:
-        FailedPrecondition: it would have to, and says that it cannot.
-    """
-    setting = without_upgraded_nodes(state)
+    """Whether a node reaches the destination through the leader, and gets no credentials."""
     known = state.node(node.id)
     is_manager = known is not None and known.role == known.spec.role == "manager"
-    is_older = setting is not None and node.id in (setting.older_nodes or ())
-    is_relayed = not is_manager and not is_older
-    if not (known or node).supports(RELAY_FEATURE if is_relayed else FEATURE):
-        raise FailedPrecondition(
-            f"node {node.shown_name} has an older release, which cannot make off-site backups"
-            " without the destination's credentials: run `stack cluster upgrade`"
-        )
-    return is_relayed
+    return not is_manager
 
 
 def pause(tx: Transaction, *, is_replaced: bool = False) -> None:
@@ -206,7 +168,7 @@ def after_restore(tx: Transaction, source: Destination | None) -> None:
         return
     destination = source or setting.destination
     saved = {name: replace(last, error="") for name, last in setting.saved.items()}
-    paused = replace(with_destination(setting, destination), is_paused=True, line=0, saved=saved)
+    paused = replace(setting, destination=destination, is_paused=True, line=0, saved=saved)
     write_offsite(tx, paused)
     if source is None:
         return

@@ -161,7 +161,6 @@ def note_snapshots(
             is_dump=new.is_dump,
             stamp=record.stamp,
             before_shrinking=tuple(before_shrinking([*earlier, new])),
-            shrunk_at=0,
             newer_at=0,
             whole_at=0 if is_whole else last.whole_at or last.at,
         )

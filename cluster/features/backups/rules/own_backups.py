@@ -9,7 +9,7 @@ import contextlib
 from collections.abc import Sequence
 from functools import partial
 from shlex import quote
-from typing import Final, NamedTuple
+from typing import NamedTuple
 
 from cluster.commands.stack_revisions import services_of_stack
 from cluster.errors import FailedPrecondition, NotFound
@@ -39,12 +39,9 @@ from cluster.model.nodes.node import Node
 from cluster.model.services.cron import exact_time, time_text
 from cluster.model.tasks.volume_mounts import volumes_of_service
 from cluster.model.units import Timestamp
-from cluster.model.volumes.volume import BLOCKS_FEATURE, VolumeBackup
-from cluster.store.formats import newest_format_of
+from cluster.model.volumes.volume import VolumeBackup
 from cluster.store.state import ClusterState
 from stack.engine_api.backup_policy import ID_CHARACTERS
-
-_SENDING_FORMAT: Final = 3  # the releases that read this format can send a backup to another node
 
 
 class WantedBackup(NamedTuple):
@@ -108,7 +105,7 @@ def plan_lost(
     """Plan to restore a lost volume and its group on `target`, or else where the backups are."""
     if target is None:
         target = chosen.node
-    elif obstacle := _obstacle(chosen, target, options):
+    elif obstacle := _obstacle(chosen, options):
         raise FailedPrecondition(f"the backup of volume {name} {obstacle}")
     lost_volumes.check_lost(state, name, chosen.names, target)
     parts = parts_from(chosen, target)
@@ -186,10 +183,10 @@ def _plan_in_place(
     options: RestoreOptions,
 ) -> RestorePlan:
     def rank(copy: groups.BackupSet) -> tuple[bool, bool, bool]:
-        return bool(_obstacle(copy, home, options)), copy.is_damaged, copy.node.id != home.id
+        return bool(_obstacle(copy, options)), copy.is_damaged, copy.node.id != home.id
 
     chosen = min(found, key=rank)
-    if obstacle := _obstacle(chosen, home, options):
+    if obstacle := _obstacle(chosen, options):
         backup_id = chosen.backups[chosen.names.index(name)].id[:ID_CHARACTERS]
         raise FailedPrecondition(f"backup {backup_id} of volume {name} {obstacle}")
     plan = RestorePlan(parts_from(chosen, home), (), options)
@@ -328,23 +325,12 @@ def _about_loss(state: ClusterState, chosen: BackupSet, target: Node, now: Times
     return sentences
 
 
-def _obstacle(backups: groups.BackupSet, home: Node, options: RestoreOptions) -> str:
-    """Return why backups cannot be restored on `home`, as words that follow their ID; else ""."""
+def _obstacle(backups: groups.BackupSet, options: RestoreOptions) -> str:
+    """Return why backups cannot be restored, as words that follow their ID; else ""."""
     there = backups.node.shown_name
     if backups.is_damaged and not options.allows_damage:
         way_out = f"choose another one in `stack backup ls`; {DAMAGE_HINT}"
         return f"on {there} is damaged: {way_out}"
     if backups.node.status.state != "ready":
         return f"is on {there}, which is {backups.node.status.state}"
-    ends = (backups.node, home)
-    old = [node.shown_name for node in ends if newest_format_of(node) < _SENDING_FORMAT]
-    if not old and not all(can_receive(home, backup) for backup in backups.backups):
-        old = [home.shown_name]
-    if old and backups.node.id != home.id:
-        return f"cannot be sent to {home.shown_name} yet: upgrade stackd on {' and '.join(old)}"
     return ""
-
-
-def can_receive(node: Node, backup: VolumeBackup) -> bool:
-    """Whether a node knows the format of a backup."""
-    return node.supports(BLOCKS_FEATURE) or not backup.is_blockwise

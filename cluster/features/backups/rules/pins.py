@@ -1,8 +1,7 @@
 """Decides which backups are pinned, and for how long; `retention` keeps what is pinned.
 
 A *pin* (`cluster.model.volumes.backup_pin`) keeps the backups that a user has asked for, and those
-from before a deployment or a rollback with data. Only the leader removes backups, and pins need a
-stored format that earlier releases cannot read. So no manager that would ignore a pin can lead.
+from before a deployment or a rollback with data.
 """
 
 from collections.abc import Iterable, Iterator, Mapping, Sequence
@@ -17,13 +16,9 @@ from cluster.model.units import SECOND_NS, Timestamp, after
 from cluster.model.volumes.backup_pin import BackupPin, Occasion
 from cluster.model.volumes.volume import VolumeBackup
 from cluster.store.backup_pins import data_rollback_of, has_backups, keeps, pinned_backups, pins_in
-from cluster.store.formats import use_format
 from cluster.store.state import ClusterState
 from cluster.store.transaction import Transaction
 from stack.engine_api.backup_policy import MOST_MANUAL_BACKUPS
-
-FORMAT: Final = 4
-"""The first stored format that has pins."""
 
 REVISION_PIN_NS: Final = 30 * 24 * 3600 * SECOND_NS
 """How long the backups of a revision are kept. Few would give up the writes of a longer time."""
@@ -39,13 +34,12 @@ _LABELS: Final[Mapping[Occasion, str]] = {
 }
 
 
-def check_manual_pin(state: ClusterState, name: str, now: Timestamp) -> None:
+def check_manual_pin(state: ClusterState, name: str) -> None:
     """Check that one more backup of a volume can be pinned at a user's request.
 
     Raises:
-        ClusterError: a manager is too old or away, or the volume has too many such backups.
+        FailedPrecondition: the volume has too many such backups.
     """
-    use_format(Transaction(state, now), FORMAT, "kept backups")
     named = (_named_part(pin) for pin in _manual_pins(state, name) if name not in pin.unnamed)
     if sum(has_backups(state, pin) for pin in named) >= MOST_MANUAL_BACKUPS:
         raise FailedPrecondition(

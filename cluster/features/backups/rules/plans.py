@@ -48,7 +48,6 @@ from cluster.model.tasks.task_state import TaskState
 from cluster.model.tasks.volume_mounts import volumes_of
 from cluster.model.units import SECOND_NS, Timestamp
 from cluster.orchestrator.outdated_tasks import OutdatedCheck
-from cluster.store.formats import can_use_format
 from cluster.store.state import ClusterState
 from cluster.store.transaction import Transaction
 
@@ -63,9 +62,6 @@ _MOST_DOUBLINGS: Final = 8
 
 _ERROR_CHARACTERS: Final = 600
 """How much of a run's errors is stored; every volume of the group has a copy."""
-
-_BACKUPS_FORMAT: Final = 2
-"""The first stored format that has the records of backups."""
 
 
 class LastRun(NamedTuple):
@@ -205,14 +201,12 @@ def group_to_back_up(state: ClusterState, name: str, now: Timestamp) -> BackupGr
         ClusterError: no run can begin.
     """
     group = backed_up_group(state, name)
-    if not can_use_format(state, _BACKUPS_FORMAT):
-        raise FailedPrecondition("a manager has an older stackd", "finish the upgrade first")
     for volume in group.names:
         check_free(state, volume)
         check_certain(state, volume)
     source = source_of_group(state, group, now)
     if not requested_targets(state, group, source):
-        raise FailedPrecondition(lack_of_nodes(state, group, 0))
+        raise FailedPrecondition(lack_of_nodes(group, 0))
     return group
 
 
@@ -244,8 +238,6 @@ def is_due(state: ClusterState, group: BackupGroup, now: Timestamp) -> bool:
     if source is None or any(home.hold for home in homes):
         return False
     if not unfinished_volumes(state).isdisjoint(group.names):
-        return False
-    if not can_use_format(state, _BACKUPS_FORMAT):  # an older leader has stored the label
         return False
     if any(doubt_about(state, name) for name in group.names):  # this may be an outdated copy
         return False

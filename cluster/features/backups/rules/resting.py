@@ -9,7 +9,6 @@ So any leader can tell what is left to do, and an undo finds the data in one pla
 from collections.abc import Iterator, Sequence
 from typing import Final, NamedTuple
 
-from cluster.features.backups.restore_steps import RESTING_FEATURE
 from cluster.features.backups.rules import keepers, pins
 from cluster.features.backups.rules.groups import group_of
 from cluster.features.volumes.asides import ASIDE_NS, Aside, asides_on, set_aside_together
@@ -34,12 +33,6 @@ class Keepers(NamedTuple):
 
     nodes: Sequence[Node]
     wanted: int
-
-
-def can_back_up_on(state: ClusterState, nodes: Sequence[Node]) -> bool:
-    """Whether these nodes back up resting data, and any leader would go on with that."""
-    managers = state.nodes.find("role", "manager")
-    return all(node.supports(RESTING_FEATURE) for node in (*nodes, *managers))
 
 
 def keepers_of(state: ClusterState, name: str, source: Node) -> Keepers:
@@ -110,7 +103,7 @@ def pin_asides(tx: Transaction, aside: Aside, new_id: str) -> None:
     """Pin all asides of one restore, for as long as they would have stayed.
 
     Raises:
-        ClusterError: as `set_aside_together`, or a manager cannot store pins.
+        ClusterError: as `set_aside_together`.
     """
     if pin_to_undo(tx.state, aside.name) is not None:
         return

@@ -22,13 +22,11 @@ from cluster.model.messages.restore_test import RestoreTestOrder, RestoreTestRes
 from cluster.model.nodes.node import Node
 from cluster.model.services.service import Service, TaskSpec
 from cluster.model.tasks.anonymous_volumes import anonymous_mounts
-from cluster.model.tasks.hooks import has_project_files
 from cluster.model.tasks.volume_mounts import volumes_of_slot
 from cluster.model.volumes.offsite import OffsiteSnapshot, Saved
 from cluster.model.volumes.volume import RestoreTest, VolumeBackup
 from cluster.store.state import ClusterState
 from stack.engine_api.host_paths import normal_path
-from stack.engine_api.project_files import FEATURE as FILES
 
 _NO_CHECK: Final = "it has no health check: it ran without failing, but may not have read its data"
 _OFFSITE: Final = "(off-site)"  # in place of the name of a backup's source, which no node can have
@@ -85,8 +83,7 @@ def first_fitting(sets: Sequence[BackupSet], spec: TaskSpec) -> BackupSet | None
     """Return the first backups whose node may run a task with this spec."""
     for backups in sets:
         node = backups.node
-        lacks_files = has_project_files(spec) and not node.supports(FILES)
-        if node.accepts_tasks and suits(spec, node) and not lacks_files:
+        if node.accepts_tasks and suits(spec, node):
             return backups
     return None
 

@@ -19,7 +19,7 @@ from cluster.model.nodes.node import Node
 from cluster.model.services.cron import next_time, schedule_problem
 from cluster.model.units import SECOND_NS, Timestamp
 from cluster.model.volumes.offsite import Saved
-from cluster.model.volumes.volume import STACK_BACKUPS_FEATURE, RestoreTest, VolumeBackup
+from cluster.model.volumes.volume import RestoreTest, VolumeBackup
 from cluster.store.state import ClusterState
 from cluster.store.transaction import Transaction
 from stack.engine_api.backup_policy import BackupPolicy
@@ -115,9 +115,7 @@ def next_offsite_test(state: ClusterState, group: groups.BackupGroup, now: Times
 def nodes_for_offsite_test(state: ClusterState, group: groups.BackupGroup) -> list[Node]:
     """Return the nodes that may get the data and the secrets of a group, its own node last."""
     services = storage_map(state).group_of(Storage("volume", group.names[0])).services
-    able = (
-        node for node in state.nodes if node.accepts_tasks and node.supports(STACK_BACKUPS_FEATURE)
-    )
+    able = (node for node in state.nodes if node.accepts_tasks)
     fitting = (
         node for node in able if all(suits(one.spec.task_template, node) for one in services)
     )

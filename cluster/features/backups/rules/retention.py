@@ -197,8 +197,7 @@ def _moments_of_volume(backups: Sequence[VolumeBackup], home: VolumeHome) -> Ite
     """Yield the moments that are kept for the sake of one volume, which has these backups."""
     yield Moment(max(backup.taken_at for backup in backups), KEPT_AS_NEWEST)
     test = home.restore_test
-    # Earlier releases have recorded only when a test passed, and not which backup it was of.
-    verified_at = (test.taken_at or test.worked_at) if test is not None else 0
+    verified_at = test.taken_at if test is not None else 0
     if verified_at:
         yield Moment(verified_at, "verified")
     if home.origin is not None:

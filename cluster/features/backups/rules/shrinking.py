@@ -49,11 +49,8 @@ def offsite_sizes(saved: Saved) -> list[BackupSize]:
     """Return the sizes of a volume's snapshots from before shrinking, and of its newest one."""
     if not saved.at or saved.is_dump is None:
         return []
-    sizes = list(saved.before_shrinking)
-    if saved.shrunk_at:  # an older leader has not stored the time of the larger snapshot
-        at = Timestamp(saved.shrunk_at - SECOND_NS)
-        sizes.append(BackupSize(at=at, size_bytes=saved.larger_bytes, is_dump=saved.is_dump))
-    return [*sizes, BackupSize(at=saved.at, size_bytes=saved.size_bytes, is_dump=saved.is_dump)]
+    newest = BackupSize(at=saved.at, size_bytes=saved.size_bytes, is_dump=saved.is_dump)
+    return [*saved.before_shrinking, newest]
 
 
 def has_shrunk(before: VolumeBackup, after: VolumeBackup) -> bool:

@@ -40,7 +40,7 @@ async def keep_directory(
     if not directory or home is None or home.node_id != node.id:
         return ""
     fate = UNCHANGED
-    if directory_rules.can_keep(state, node):
+    if node.offers(KEEPS_DIRECTORIES):
         fate = await requests.ask(node, step, str, timeout_s=TRANSFER_TIMEOUT_S)
     return f"{directory} on {node.shown_name} {fate}"
 
@@ -57,7 +57,7 @@ async def leave_directory(
     if not directory:
         return ""
     fate = UNCHANGED
-    if node.supports(KEEPS_DIRECTORIES):
+    if node.offers(KEEPS_DIRECTORIES):
         step = LeaveDirectory(volume=name, user=directory_rules.service_in(state, directory))
         fate = await requests.ask(node, step, str, timeout_s=LEAVE_TIMEOUT_S)
         log.info("directory left", volume=name, node=node.id, directory=directory, fate=fate)

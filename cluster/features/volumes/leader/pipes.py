@@ -1,7 +1,7 @@
 """Connects a step on one node with a step on another, so that each reads what the other writes.
 
-The data goes from node to node (`cluster.features.volumes.node.direct_links`). If a firewall or an
-older release is in the way, it passes through this manager.
+The data goes from node to node (`cluster.features.volumes.node.direct_links`). If a firewall is in
+the way, it passes through this manager.
 
 A *step* is one action that the leader asks a node to carry out (`cluster.features.volumes.steps`).
 """
@@ -17,7 +17,7 @@ from cluster.errors import FailedPrecondition
 from cluster.features.volumes.steps import PipedStep, Push
 from cluster.model.ids import NodeId
 from cluster.model.nodes.node import Node
-from cluster.model.volumes.volume import BACKUPS_FEATURE, LINK_PORT, LINKED, LISTEN
+from cluster.model.volumes.volume import LINK_PORT, LINKED, LISTEN
 from cluster.rpc.running_request import RunningRequest
 from cluster.runtime.log import log
 from cluster.runtime.task_group import run_beside, unavailable_after
@@ -105,7 +105,6 @@ async def pipe(
 
     source_node, _ = source
     target_node, _ = target
-    can_link = source_node.supports(BACKUPS_FEATURE) and target_node.supports(BACKUPS_FEATURE)
     is_watched = pace is not None or idle_s < TRANSFER_TIMEOUT_S
     granted = LINKED if is_watched else LINKED + b"%d" % _UNPACED_GRANT_BYTES
     stalled = f"the transfer from {source_node.shown_name} has made no progress for {idle_s:.0f} s"
@@ -113,7 +112,7 @@ async def pipe(
         time_limit(target_node, TRANSFER_TIMEOUT_S),
         unavailable_after(idle_s, stalled) as idle_limit,
     ):
-        if can_link and tries_link:
+        if tries_link:
             obstacle = await _directly(requests, source, target, count, granted)
             if not obstacle:
                 return Piped(size, is_relayed=False)

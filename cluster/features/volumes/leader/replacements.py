@@ -11,9 +11,6 @@
 The log entry of step 4 also changes the *homes*, the records of which node has each volume's data.
 The former data ends in an *aside*, a volume with another name (`asides`). `node.exchange_files`
 says what a crash within steps 3 and 5 leaves. A user can cancel until step 4 (`cancellation`).
-
-While a manager or one of the nodes has an older release, the data is put in place volume by volume
-before step 4, and the former data is deleted.
 """
 
 import asyncio
@@ -25,7 +22,7 @@ from typing import Final, NamedTuple
 from msgspec.structs import replace
 
 from cluster.dispatcher.node_requests import NodeRequests
-from cluster.errors import RUN_AGAIN, ClusterError, FailedPrecondition, Unavailable
+from cluster.errors import RUN_AGAIN, ClusterError, Unavailable
 from cluster.features.volumes import asides, rules, steps
 from cluster.features.volumes.directory_steps import KeepDirectory
 from cluster.features.volumes.leader import cancellation
@@ -39,10 +36,9 @@ from cluster.features.volumes.leader.transfers import (
 from cluster.features.volumes.paused_updates import end_paused_updates
 from cluster.locality.exchanges import exchanges_in, node_of_exchange
 from cluster.locality.homes import check_free, claim_home, homes_of, left_volumes
-from cluster.locality.left_volumes import LEFT_FORMAT, aside_name, with_left
+from cluster.locality.left_volumes import aside_name, with_left
 from cluster.locality.replaced_data import note_replaced
 from cluster.model.ids import NewId, NodeId
-from cluster.model.messages.node_step import check_release
 from cluster.model.nodes.node import Node
 from cluster.model.services.cron import time_text
 from cluster.model.spec_struct import Labels
@@ -56,7 +52,6 @@ from cluster.runtime.clock import Clock
 from cluster.runtime.log import log
 from cluster.runtime.state_waits import wait_for_state
 from cluster.runtime.task_group import TaskGroup, run_beside
-from cluster.store.formats import can_use_format
 from cluster.store.state import ClusterState
 from cluster.store.transaction import ClusterStore, Transaction
 
@@ -154,17 +149,10 @@ class VolumeReplacements:
         """Refuse a replacement that cannot begin now."""
         state = self._store.view()
         for part in wanted.parts:
-            check_release(part.node)
             check_free(state, part.volume)
             if not wanted.wait_stops_tasks:
                 rules.check_pause(state, part.volume, part.node.id)
             rules.check_no_bind_mount(state, part.volume, part.node)
-        older = asides.older_nodes(state, wanted.targets.values())
-        if older and any(part.aside for part in wanted.parts):
-            raise FailedPrecondition(
-                f"an undo needs this release of stackd on {', '.join(older)}",
-                "run `stack cluster upgrade`",
-            )
 
     async def replace(self, wanted: Replacement, report: Report) -> None:
         """Replace the data. Services run until all new data is on its nodes.
@@ -246,13 +234,8 @@ class VolumeReplacements:
             report("replacing the data")
             other_stamp = self._new_stamp()
             stamp = self._new_stamp()
-            kept = {}
             async with self._transfers.limited_outage(began_s):
-                if asides.older_nodes(state, wanted.targets.values()):
-                    cancellation.decide()
-                    await self._put_in_place(wanted, transfer_id)
-                else:
-                    kept = await self._prepare(wanted, transfer_id, stamp, other_stamp)
+                kept = await self._prepare(wanted, transfer_id, stamp, other_stamp)
             undo = asides.undo_command(min(kept)) if kept and wanted.advises_undo else ""
             cancellation.decide(wanted.undo or undo)
             await self._store.update(
@@ -292,12 +275,6 @@ class VolumeReplacements:
             if step.aside and name in in_use:
                 kept[step.aside] = part.node
         return kept
-
-    async def _put_in_place(self, wanted: Replacement, transfer_id: str) -> None:
-        for part in wanted.parts:
-            if part.fill is not None:  # the task that reads a dump empties the volumes below it
-                place = steps.PutInPlace(volume=part.volume, transfer_id=transfer_id)
-                await self._requests.carry_out(part.node, place, timeout_s=TRANSFER_TIMEOUT_S)
 
     def _new_stamp(self) -> Timestamp:
         """Return the present time, but never the same second twice."""
@@ -371,7 +348,7 @@ def leave_behind(tx: Transaction, names: Sequence[str], target: Node, stamp: Tim
     """
     for name in names:
         home = homes_of(tx.state)[name]
-        if home.node_id in ("", target.id) or not can_use_format(tx.state, LEFT_FORMAT):
+        if home.node_id in ("", target.id):
             continue
         assert tx.state.cluster is not None
         tx.update(with_left(tx.state.cluster, name, home.node_id, home.node_name, stamp))

@@ -37,7 +37,7 @@ class TakeOvers:
 
     async def try_out(self, wanted: TakeOver) -> list[SetAside]:
         """Do a dry run of `carry_out`, with the same result and errors; nothing changes."""
-        node = take_overs.checked_node(self._store.view(), wanted, self._clock.now())
+        node = take_overs.checked_node(self._store.view(), wanted)
         others = take_overs.other_places(self._store.view(), wanted)
         found = await self._inspect_and_check(node, others, wanted)
         aside = aside_name(wanted.volume, self._clock.now())
@@ -53,7 +53,7 @@ class TakeOvers:
         name = wanted.volume
         now = self._clock.now()
         aside = aside_name(name, now)
-        node = take_overs.checked_node(self._store.view(), wanted, now)
+        node = take_overs.checked_node(self._store.view(), wanted)
         others = take_overs.other_places(self._store.view(), wanted)
         found = await self._inspect_and_check(node, others, wanted)
         home = homes_of(self._store.view()).get(name)
@@ -88,7 +88,7 @@ class TakeOvers:
         )
         found: dict[NodeId, steps.Holding] = {node.id: await self._ask(node, look)}
         for other in others:
-            if other.status.state == "ready" and other.supports(steps.COMPARES):
+            if other.status.state == "ready":
                 found[other.id] = await self._ask(other, steps.LookAtVolume(volume=wanted.volume))
             else:
                 found[other.id] = take_overs.reported_holding(other, wanted.volume)

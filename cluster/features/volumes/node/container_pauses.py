@@ -8,22 +8,18 @@ it: Docker 20.10 does not inspect a container whose health check is frozen halfw
 
 import asyncio
 import contextlib
-import json
 import signal
 import sys
-import time
 from collections.abc import Awaitable, Callable, Collection, Mapping
-from pathlib import Path
 from typing import Final
 
 from cluster.engine import freeze_guard
 from cluster.engine.engine import Engine
 from cluster.engine.freezes import POLL_S, engine_time_s, freezes
-from cluster.errors import RUN_AGAIN, ClusterError, FailedPrecondition, PauseTimeout, Unavailable
+from cluster.errors import RUN_AGAIN, FailedPrecondition, PauseTimeout
 from cluster.executor.early_checks import next_check_s
 from cluster.executor.observed_container import engine_health, failures_left
 from cluster.features.volumes.node.child_process import ChildProcess
-from cluster.features.volumes.node.files import in_thread
 from cluster.features.volumes.node.volume_users import (
     inspect_all,
     mounters_of,
@@ -47,7 +43,6 @@ CHECK_GAP_S: Final = 3.0
 
 _CHECK_POLL_S: Final = 0.1
 _MAX_CHECK_WAIT_S: Final = 2 * CHECK_GAP_S
-_MAX_FREEZING_S: Final = 10.0
 _LIVE: Final = ("running", "paused", "restarting")
 _NEVER: Final = "0001-01-01T00:00:00Z"
 _GUARD: Final = (sys.executable, "-I", "-S", freeze_guard.__file__)
@@ -56,26 +51,8 @@ _GUARD: Final = (sys.executable, "-I", "-S", freeze_guard.__file__)
 class ContainerPauses:
     """The pauses of one node."""
 
-    def __init__(self, engine: Engine, former_list: Path) -> None:
-        """Pause containers of `engine`; releases up to 0.6.0 kept theirs in `former_list`."""
+    def __init__(self, engine: Engine) -> None:
         self._engine = engine
-        self._former_list = former_list
-
-    async def recover(self) -> None:
-        """Let the containers continue that an earlier release has paused through the engine.
-
-        Raises:
-            Unavailable: the engine does not respond; retry.
-        """
-        if not self._former_list.exists():
-            return
-        ids = []
-        with contextlib.suppress(ValueError):  # a power failure has ended the containers too
-            ids = json.loads(self._former_list.read_text())
-        for container_id, inspected in (await inspect_all(self._engine, ids)).items():
-            if inspected["State"]["Status"] == "paused":
-                await self._unpause(container_id, inspected["State"]["Pid"])
-        self._former_list.unlink()
 
     async def check_unused(self, volumes: Collection[str]) -> None:
         """Check that no container reads or writes the volumes.
@@ -122,23 +99,6 @@ class ContainerPauses:
                 raise FailedPrecondition(text, RUN_AGAIN)
         log.info("containers paused", volumes=",".join(volumes), seconds=round(pause_s, 3))
         return pause_s
-
-    async def _unpause(self, container_id: str, pid: int) -> None:
-        """End a pause of the engine, which refuses that unless the container is really frozen."""
-        freezer = None
-        try:
-            with contextlib.suppress(OSError):
-                if freezer := freeze_guard.freezer_of(container_id, pid):
-                    await in_thread(freezer.freeze, time.monotonic() + _MAX_FREEZING_S)
-            await self._engine.unpause(container_id)
-        except Unavailable:
-            raise
-        except ClusterError as error:  # it has ended, or the earlier guard was quicker
-            log.info("container not continued", container=container_id, error=str(error))
-        finally:
-            if freezer is not None:
-                with contextlib.suppress(OSError):
-                    freezer.thaw()
 
     async def _wait_until_unused(
         self, volume: str, find: Callable[[Engine, Collection[str]], Awaitable[dict[str, str]]]

@@ -16,7 +16,6 @@ from typing import Final
 import msgspec
 
 from cluster.engine import volume_directory
-from cluster.engine.directory_trees import remove_tree
 from cluster.engine.engine import Engine
 from cluster.engine.volume_directory import data_directory
 from cluster.errors import ClusterError, FailedPrecondition, NotFound, Unavailable
@@ -64,8 +63,8 @@ class VolumeSteps:
         room: cleans up the node's disk.
     """
 
-    def __init__(self, engine: Engine, state_dir: Path) -> None:
-        """Work on the volumes of `engine`, which the caller opens; `state_dir` outlasts reboots."""
+    def __init__(self, engine: Engine) -> None:
+        """Work on the volumes of `engine`, which the caller opens."""
         self._engine = engine
         self.kinds: dict[str, type[NodeStep]] = {}
         self._actions: dict[type[NodeStep], Action] = {}
@@ -74,8 +73,7 @@ class VolumeSteps:
         self.room = RoomMaker()
         # Removes what is kept only while there is room, until so many bytes fit.
         self.give_way = ExtensionPoint[Callable[[int], Awaitable[None]] | None](None)
-        self._former_records = state_dir / "copied-volumes"  # of tar, in earlier releases
-        self.pauses = ContainerPauses(engine, state_dir / "paused-containers")
+        self.pauses = ContainerPauses(engine)
         self._is_recovered = asyncio.Event()
         volumes = LocalVolumes(engine)
         self._source = TransferSource(volumes, self.pauses)
@@ -106,11 +104,9 @@ class VolumeSteps:
             self._actions[action.kind] = action
 
     async def recover(self) -> None:
-        """Undo the pauses and unfinished transfers of an earlier process; no step begins before."""
+        """Undo the unfinished transfers of an earlier process; no step begins before."""
         while not self._is_recovered.is_set():
             try:
-                await self.pauses.recover()
-                await in_thread(remove_tree, self._former_records)
                 for cleanup in self.cleanups:
                     await cleanup()
                 for volume in filter(has_files, await self._engine.list_volumes()):

@@ -194,16 +194,12 @@ class TransferTarget:
         with self._changing.setdefault(step.volume, Lock()):
             if not staged.exists():
                 raise NotFound(f"nothing was received for volume {step.volume}")
-            if not step.is_move:
-                volume_directory.forget_source(root)
-                exchange(root, staged)
-            elif root.is_symlink() or not _is_empty(root):
+            if root.is_symlink() or not _is_empty(root):
                 raise FailedPrecondition(
                     f"volume {step.volume} was replaced here meanwhile",
                     f"{RUN_AGAIN} to replace it",
                 )
-            else:
-                staged.rename(root)  # in one step, too
+            staged.rename(root)  # in one step
             place_dump(staged)
             write_out(root)  # before anybody relies on it
 

@@ -14,22 +14,16 @@ from cluster.features.backups.rules.lost_volumes import choose_backups
 from cluster.features.backups.rules.obstacles import lacking_with
 from cluster.locality.homes import homes_of, report_volumes
 from cluster.model.ids import NodeId
-from cluster.model.messages.container_request import FEATURE as CONTAINERS
 from cluster.model.messages.diagnosis import Finding
 from cluster.model.nodes.node import Node
 from cluster.model.services.container import Mount, VolumeOptions
 from cluster.model.services.service import Service, TaskExtensions
 from cluster.model.tasks.task_state import TaskState
 from cluster.model.tasks.volume_mounts import volumes_of_service
-from cluster.model.volumes.volume import FEATURE as VOLUMES
 from cluster.model.volumes.volume import NodeVolume, VolumeBackup, VolumeHome
-from cluster.model.volumes.volume_recovery import FEATURE
-from cluster.store.formats import FORMAT_FEATURES
 from stack.engine_api.anonymous_volumes import anonymous_labels, anonymous_name
 from stack.engine_api.backup_policy import BackupPolicy
 from stack.engine_api.extensions import ContainerExtensions, VolumeFill
-from stack.engine_api.project_files import FEATURE as FILES
-from stack.engine_api.project_files import FEATURE_2
 from stack.engine_api.well_known import NAMESPACE_LABEL
 from tests.support.manual_clock import ManualClock
 from tests.support.memory_store import MemoryStore
@@ -73,8 +67,7 @@ class Site:
         self.clock = ManualClock()
         names = sorted({name for one in services for name in volumes_of_service(one)})
         home = VolumeHome(node_id=NodeId("a"), node_name="a", generation=7)
-        features = (VOLUMES, FEATURE, CONTAINERS, FILES, FEATURE_2, *FORMAT_FEATURES)
-        nodes = [make_node(one, features=features) for one in "abc"]
+        nodes = [make_node(one) for one in "abc"]
         self.store = MemoryStore(
             replace(make_cluster(), volume_homes=dict.fromkeys(names, home)),
             *(replace(node, volumes=()) for node in nodes),

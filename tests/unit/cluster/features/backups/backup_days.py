@@ -13,16 +13,10 @@ from cluster.features.backups.rules.groups import backup_sets
 from cluster.features.backups.rules.shrinking import SHRUNK_FROM_BYTES
 from cluster.features.backups.rules.thinning import DAY_NS, HOUR_NS
 from cluster.locality.homes import homes_of, set_home
-from cluster.model.ids import NodeId
-from cluster.model.messages.container_request import FEATURE as CONTAINERS
 from cluster.model.units import Timestamp
-from cluster.model.volumes.volume import STACK_BACKUPS_FEATURE, RestoreTest
-from cluster.model.volumes.volume_exchange import EXCHANGES
-from cluster.model.volumes.volume_recovery import FEATURE as RECOVERY
+from cluster.model.volumes.volume import RestoreTest
 from cluster.runtime.clock import SystemClock
-from cluster.store.formats import FORMAT_FEATURES
 from tests.unit.cluster.features.backups.backup_lab import NAMES, Lab
-from tools.support.builders import make_node
 
 
 class Days(SystemClock):
@@ -90,12 +84,4 @@ def size_bytes() -> int:
 def days(lab: Lab, monkeypatch: pytest.MonkeyPatch) -> Days:
     # No power fails here, and each of the many runs would wait for all that the machine writes.
     monkeypatch.setattr("cluster.system.libc.syncfs", lambda *_: None)
-    for name in "abc":
-        add_features(lab, name, RECOVERY, EXCHANGES, STACK_BACKUPS_FEATURE, *FORMAT_FEATURES)
     return Days(lab)
-
-
-def add_features(lab: Lab, name: str, *features: str) -> None:
-    node = lab.store.view().node(NodeId(name))
-    new = make_node(name, features=(CONTAINERS, "volumes", "copies", *features), addr=node.address)
-    lab.store.put(replace(node, description=new.description))

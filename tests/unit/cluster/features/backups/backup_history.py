@@ -14,7 +14,7 @@ from cluster.features.backups.rules.thinning import DAY_NS, HOUR_NS
 from cluster.locality.homes import homes_of
 from cluster.locality.replaced_data import note_replaced
 from cluster.model.ids import NodeId
-from cluster.model.volumes.volume import EXTRAS_FEATURE, VolumeBackup, VolumeHome
+from cluster.model.volumes.volume import VolumeBackup, VolumeHome
 from cluster.store.state import ClusterState
 from cluster.store.transaction import Transaction
 from tests.support.memory_store import MemoryStore
@@ -29,10 +29,11 @@ HOME = VolumeHome(node_id=NodeId("a"), node_name="a")
 class History:
     """Two services of a stack have one volume each on node a, and node b keeps their backups."""
 
-    def __init__(self, features: tuple[str, ...] = (EXTRAS_FEATURE,), **policy: Any) -> None:
+    def __init__(self, *, has_room: bool = True, **policy: Any) -> None:
+        self.has_room = has_room  # without room, b gives up each extra backup at once
         self.now = 20_000 * DAY_NS
         self.store = MemoryStore(replace(make_cluster(), volume_homes=dict.fromkeys(NAMES, HOME)))
-        self.store.put(make_node("a"), make_node("b", features=features))
+        self.store.put(make_node("a"), make_node("b"))
         self.ask(**policy)
 
     @property
@@ -56,6 +57,8 @@ class History:
         fates = [fate for group in groups for fate in after_run(self.state, group, made)]
         marked = (replace(fate.backup, is_extra=fate.becomes == "extra") for fate in fates)
         self.report([*marked, *new], [fate.backup for fate in fates if fate.becomes == "removed"])
+        if not self.has_room:
+            self.report((), [one for name in NAMES for one in self.backups(name) if one.is_extra])
         self.expire()
         return self.backups()[-1]
 

@@ -4,9 +4,7 @@ from __future__ import annotations
 
 import asyncio
 import os
-import random
 from concurrent.futures import ThreadPoolExecutor
-from functools import partial
 from pathlib import Path
 from tempfile import TemporaryDirectory
 from typing import Any
@@ -14,7 +12,6 @@ from unittest.mock import Mock
 
 from msgspec.structs import replace
 
-from cluster.agent.node_lines import NodeLines
 from cluster.dispatcher.node_requests import NodeRequests
 from cluster.features.backups.findings import backup_findings
 from cluster.features.backups.leader.control import BackupControl
@@ -29,34 +26,23 @@ from cluster.features.backups.rules.groups import (
 from cluster.features.backups.rules.own_backups import WantedBackup, plan_volumes
 from cluster.features.backups.rules.restore_plan import RestoreOptions, RestorePlan
 from cluster.features.volumes.leader.control import VolumeControl
-from cluster.features.volumes.node.direct_links import DirectLinks
 from cluster.model.ids import NodeId
-from cluster.model.messages.container_request import FEATURE as CONTAINERS
 from cluster.model.services.container import ContainerSpec, Mount, VolumeOptions
 from cluster.model.units import SECOND_NS, Timestamp
 from cluster.model.volumes.volume import (
-    BACKUPS_FEATURE,
-    BLOCKS_FEATURE,
-    FEATURE,
-    STACK_BACKUPS_FEATURE,
     NodeVolume,
     VolumeBackup,
     VolumeHome,
 )
-from cluster.model.volumes.volume_exchange import EXCHANGES
-from cluster.rpc.channel import NodeChannel
 from cluster.rpc.messages import LineOrder
-from cluster.rpc.settings import SESSION_OPTIONS
 from cluster.runtime.clock import SystemClock
 from stack.engine_api.backup_policy import BackupPolicy
 from tests.support.memory_store import MemoryStore
 from tests.support.volume_trees import MIB, digest
 from tests.unit.cluster.features.volumes.volume_nodes import FakeNode
 from tools.support.builders import counting_ids, make_cluster, make_node, make_service
-from tools.support.identities import credentials
 
 NAMES = ("data", "logs")
-FEATURES = (CONTAINERS, FEATURE, BACKUPS_FEATURE, BLOCKS_FEATURE, EXCHANGES, STACK_BACKUPS_FEATURE)
 
 
 class Lab:
@@ -99,18 +85,9 @@ class Lab:
         self.runs.deliveries._pace = count
 
     def add_node(self, name: str, directory: Path) -> FakeNode:
-        address = "127.{}.{}.{}".format(*random.SystemRandom().sample(range(2, 250), 3))
-        made = make_node(name, features=FEATURES, addr=address)
+        node = FakeNode(name, directory, self.store)
         volumes = tuple(NodeVolume(name=one) for one in self.names if name == "a")
-        self.store.put(replace(made, volumes=volumes))
-        node, identity = FakeNode(name, directory, self.store), credentials(name, "worker")
-        node.links = DirectLinks(node.carry_out, lambda: identity, partial(str, address))
-        node.lines = NodeLines(
-            lambda to: NodeChannel(to, identity, options=SESSION_OPTIONS),
-            Mock(),
-            node.links.carry_out,
-            node.steps.kinds,
-        )
+        self.store.put(replace(make_node(name, addr=node.address), volumes=volumes))
         return node
 
     async def order_line(self, node_id: NodeId) -> None:
@@ -157,6 +134,10 @@ class Lab:
 
     def backups(self, name: str = "data") -> list[tuple[str, VolumeBackup]]:
         return [(n.id, c) for n in self.store.view().nodes for c in n.backups if c.volume == name]
+
+    def regular_backups(self, name: str = "data") -> list[tuple[str, VolumeBackup]]:
+        """The backups without the extra ones, which nodes keep only while they have room."""
+        return [(node, backup) for node, backup in self.backups(name) if not backup.is_extra]
 
     def files(self, node: str, backup: VolumeBackup) -> Path:
         return (

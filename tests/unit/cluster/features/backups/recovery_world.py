@@ -24,13 +24,9 @@ from cluster.model.services.service import Service
 from cluster.model.tasks.task import Task
 from cluster.model.tasks.task_state import TaskState
 from cluster.model.units import SECOND_NS, Timestamp
-from cluster.model.volumes.volume import FEATURE as VOLUMES
 from cluster.model.volumes.volume import NodeVolume, VolumeBackup, VolumeHome
-from cluster.model.volumes.volume_exchange import EXCHANGES
-from cluster.model.volumes.volume_recovery import FEATURE
 from cluster.scheduler.schedule import PENDING_TASKS, Scheduler
 from cluster.store.change import ChangePlan
-from cluster.store.formats import FORMAT_FEATURES
 from stack.engine_api.backup_policy import BackupPolicy
 from tests.support.manual_clock import ManualClock
 from tests.support.memory_store import MemoryStore
@@ -54,10 +50,7 @@ class World:
         self.clock = ManualClock()
         self.service = database(*volumes, **policy)
         home = VolumeHome(node_id=NodeId("a"), node_name="a", generation=7)
-        nodes = [
-            make_node(one, features=(VOLUMES, FEATURE, EXCHANGES, *FORMAT_FEATURES))
-            for one in "abc"
-        ]
+        nodes = [make_node(one) for one in "abc"]
         self.store = MemoryStore(
             replace(make_cluster(), volume_homes=dict.fromkeys(volumes, home)),
             *(replace(node, volumes=()) for node in nodes),

@@ -49,13 +49,10 @@ from cluster.features.volumes.node.mirror import Mirror
 from cluster.model.ids import NodeId
 from cluster.model.messages.node_step import NodeStep
 from cluster.model.volumes.backup_pin import BackupPin
-from cluster.model.volumes.volume import BLOCKS_FEATURE, LINK_PORT, VolumeBackup
-from cluster.model.volumes.volume_recovery import FEATURE as RECOVERY
-from cluster.store.formats import FORMAT_FEATURES
+from cluster.model.volumes.volume import LINK_PORT, VolumeBackup
 from tests.support.root_mark import needs_root
 from tests.support.volume_trees import MIB, access_list, digest, fill
-from tests.unit.cluster.features.backups.backup_lab import FEATURES, NAMES, Lab
-from tools.support.builders import make_node
+from tests.unit.cluster.features.backups.backup_lab import NAMES, Lab
 
 pytestmark = pytest.mark.slow
 
@@ -76,20 +73,11 @@ def _one_target(lab: Lab, monkeypatch: pytest.MonkeyPatch) -> None:
     monkeypatch.setattr("cluster.system.libc.syncfs", lambda *_: None)
     monkeypatch.setattr("cluster.features.backups.leader.deliveries.rate_of", lambda _: 1e12)
     lab.c.mark("down")
-    for name in "ab":
-        set_release(lab, name, is_old=False)
 
 
 @pytest.fixture
 def keeps_all(monkeypatch: pytest.MonkeyPatch) -> None:
     monkeypatch.setattr(retention, "surplus", lambda *_: ())
-
-
-def set_release(lab: Lab, name: str, *, is_old: bool) -> None:
-    features = {*FEATURES, RECOVERY, *FORMAT_FEATURES} - ({BLOCKS_FEATURE} if is_old else set())
-    node = lab.store.view().node(NodeId(name))
-    made = make_node(name, features=tuple(features), addr=node.address)
-    lab.store.put(replace(node, description=made.description))
 
 
 def write(file: Path, offset: int, data: bytes) -> None:
@@ -396,7 +384,7 @@ async def test_a_backup_that_is_being_read_holds_up_no_run(lab: Lab) -> None:
         for _ in range(3):
             scatter(lab, 100)
             await back_up(lab)
-    assert len(lab.backups()) == 2
+    assert [backup.is_extra for _, backup in lab.backups()] == [False, True, True, False]
     assert await taken(lab, read) == before
 
 
@@ -458,34 +446,34 @@ async def test_no_slot_is_reused_while_a_link_to_its_file_is_unknown(lab: Lab) -
     assert all(block_store.Segment(saved, one).check() for one in files[0].segments.values())
 
 
+async def back_up_as_plain_files(lab: Lab, monkeypatch: pytest.MonkeyPatch) -> VolumeBackup:
+    """Make a backup of format 1 with a large file, as nodes may still keep one."""
+    describe = lab.runs.freezer.describe
+    with monkeypatch.context() as patch:
+        patch.setattr(
+            lab.runs.freezer, "describe", lambda *a, **_: describe(*a, allows_blocks=False)
+        )
+        return await back_up(lab)
+
+
 @needs_root
-async def test_older_nodes_get_plain_files_and_see_no_other_kind(lab: Lab) -> None:
-    set_release(lab, "b", is_old=True)
-    plain = await back_up(lab)
+async def test_plain_files_are_followed_by_a_blockwise_backup(
+    lab: Lab, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    plain = await back_up_as_plain_files(lab, monkeypatch)
     assert (plain.is_blockwise, lab.newest()) == (False, lab.present())
 
-    set_release(lab, "b", is_old=False)
     scatter(lab, 1)
     blockwise = await back_up(lab)
-    assert blockwise.is_blockwise
-    assert not lab.files("b", blockwise).exists(), "earlier releases list what has this directory"
-
-    set_release(lab, "a", is_old=True)
-    with pytest.raises(FailedPrecondition, match="upgrade stackd on a"):
-        await restore(lab, blockwise)
-
-    lab.store.put(make_node("old", role="manager", features=FORMAT_FEATURES))
-    assert not (await back_up(lab)).is_blockwise
-    assert lab.newest() == lab.present()
+    assert (blockwise.is_blockwise, lab.newest()) == (True, lab.present())
+    assert not lab.files("b", blockwise).exists(), "its holes must not pass for the files"
 
 
 @needs_root
 async def test_plain_files_stay_where_there_is_no_room_to_change_the_format(
     lab: Lab, monkeypatch: pytest.MonkeyPatch
 ) -> None:
-    set_release(lab, "b", is_old=True)
-    await back_up(lab)
-    set_release(lab, "b", is_old=False)
+    await back_up_as_plain_files(lab, monkeypatch)
     monkeypatch.setattr(lab.runs.removals, "room_on", AsyncMock(return_value=MIB))
     (lab.a.data() / "small").write_text("new")
     assert not (await back_up(lab)).is_blockwise
@@ -537,7 +525,7 @@ async def test_damage_costs_only_its_file_until_the_next_run_repairs_it(
     pin = BackupPin(
         id="p", occasion="manual", made_at=0, until=2**62, moments={"data": first.taken_at}
     )
-    lab.store.put(replace(lab.store.view().cluster, backup_pins=(pin,), stored_format=4))
+    lab.store.put(replace(lab.store.view().cluster, backup_pins=(pin,)))
     (lab.a.data() / "deleted").unlink()
     await back_up(lab)
     kept = stored(lab, first)

@@ -19,13 +19,13 @@ from cluster.features.backups.rules.groups import BackupSet, groups_of
 from cluster.features.backups.rules.retention import expendable
 from cluster.features.backups.rules.thinning import DAY_NS, HOUR_NS
 from cluster.features.volumes.node.files import room_at
-from cluster.model.volumes.volume import EXTRAS_FEATURE, RestoreTest, VolumeBackup
+from cluster.model.volumes.volume import RestoreTest, VolumeBackup
 from stack.engine_api.well_known import NAMESPACE_LABEL
 from tests.support.root_mark import needs_root
 from tests.support.volume_trees import MIB
-from tests.unit.cluster.features.backups.backup_days import Days, add_features, days, size_bytes
+from tests.unit.cluster.features.backups.backup_days import Days, days, size_bytes
 from tests.unit.cluster.features.backups.backup_history import MINUTE_NS, History
-from tests.unit.cluster.features.backups.backup_lab import FEATURES, NAMES, Lab
+from tests.unit.cluster.features.backups.backup_lab import NAMES, Lab
 from tests.unit.cluster.features.backups.stack_lab import deploy_stack, texts, write_texts
 
 __all__ = ["days", "size_bytes"]
@@ -47,8 +47,8 @@ def test_the_last_hour_is_dense_and_the_last_day_hourly() -> None:
 
 @pytest.mark.parametrize(
     ("settings", "every_ns", "count"),
-    [({"keep_days": 0}, MINUTE_NS, 1), ({"keep_days": 2}, DAY_NS, 3), ({"features": ()}, 1, 1)],
-    ids=["no history", "rare runs", "an older node"],
+    [({"keep_days": 0}, MINUTE_NS, 1), ({"keep_days": 2}, DAY_NS, 3)],
+    ids=["no history", "rare runs"],
 )
 def test_where_no_extra_backup_is_kept(settings: dict, every_ns: int, count: int) -> None:
     history = History(**settings)
@@ -61,7 +61,7 @@ def test_where_no_extra_backup_is_kept(settings: dict, every_ns: int, count: int
 def test_each_hour_keeps_a_whole_run_and_the_regular_backups_do_not_change(seed: int) -> None:
     rng = random.Random(seed)
     history = History()
-    plain = History(features=())
+    plain = History(has_room=False)
     whole = {}
     for _ in range(110):
         changed = [name for name in NAMES if rng.random() < 0.3]
@@ -150,7 +150,6 @@ async def test_extra_backups_give_way_to_a_restore_and_to_growing_data(
         watch.cancel()
         return await hours()
 
-    add_features(lab, "b", *FEATURES, EXTRAS_FEATURE)
     for hour in range(6):
         (lab.a.data() / "file").write_bytes(os.urandom(MIB))
         await days.run(0, hour)
@@ -198,4 +197,4 @@ async def test_a_manual_backup_keeps_its_whole_run(lab: Lab, days: Days, monkeyp
     await lab.restore(own_backups.plan_stack(lab.store.view(), "shop", wanted, days.now()))
     assert texts(lab) == ["asked for"] * 2
     monkeypatch.setattr(pins, "MOST_MANUAL_BACKUPS", 1)
-    pins.check_manual_pin(lab.store.view(), "logs", days.now())
+    pins.check_manual_pin(lab.store.view(), "logs")

@@ -11,7 +11,7 @@ from cluster.features.backups.rules import plans
 from cluster.features.backups.rules.groups import backup_sets, current_backups, last_backup_at
 from cluster.features.backups.rules.restore_tests import due_restore_tests
 from cluster.features.backups.rules.stack_runs import sets_at
-from cluster.features.backups.steps import Describe, NoteRun, SumBackup
+from cluster.features.backups.steps import NoteRun, SumBackup
 from cluster.features.volumes.node.handlers import plain
 from cluster.features.volumes.steps import Freeze
 from cluster.locality.homes import forget_home, homes_of, set_home
@@ -217,6 +217,8 @@ async def test_a_disk_that_goes_back_does_not_replace_the_newer_backup(lab, days
         lab.store.put(cluster)
     await days.run(0, 3)
     await days.run(60)
+    await lab.runs.removals.expire(days.now())
+    await lab.report()
     [finding] = days.findings()
     assert "volume data has gone back in time" in finding
     assert f"`stack backup restore data --id {newer[:8]}" in finding
@@ -227,10 +229,7 @@ async def test_a_disk_that_goes_back_does_not_replace_the_newer_backup(lab, days
 
 
 @one_volume
-async def test_clocks_failed_runs_and_older_nodes_raise_no_alarm(lab, days):
-    async def describe_as_older_node(step):
-        return replace(await lab.a.backups._describe(step), last_run=None)
-
+async def test_clocks_failed_runs_and_a_run_without_a_stamp_raise_no_alarm(lab, days):
     def refuse(_):
         raise DiskFull("no room")
 
@@ -241,9 +240,9 @@ async def test_clocks_failed_runs_and_older_nodes_raise_no_alarm(lab, days):
     assert await lab.back_up()
     for node in (lab.b, lab.c):
         node.before = lambda _: None
-    lab.a.steps.handle(plain(Describe, describe_as_older_node), plain(NoteRun, refuse))
+    lab.a.steps.handle(plain(NoteRun, refuse))
     await days.run(6)
-    lab.a.steps.handle(plain(Describe, lab.a.backups._describe))
+    lab.a.steps.handle(plain(NoteRun, lab.a.backups._note_run))
     await days.run(7)
     await days.run(8)
     assert not days.findings()

@@ -9,12 +9,12 @@ from cluster.errors import NotFound, Unavailable
 from cluster.features.backups.failover_findings import cost_findings, key_findings, key_warnings
 from cluster.features.backups.leader import recovery
 from cluster.features.backups.loss_findings import left_findings
-from cluster.features.backups.restore_steps import FETCH_FEATURE, FetchImage
+from cluster.features.backups.restore_steps import FetchImage
 from cluster.locality.homes import homes_of, left_volumes
 from cluster.model.nodes.node import ManagerStatus
 from cluster.model.services.cron import exact_time
 from cluster.model.volumes.volume import NodeVolume
-from cluster.model.volumes.volume_recovery import ASIDE_LABEL, SPARES_LEASES, UNFENCED, Lease
+from cluster.model.volumes.volume_recovery import ASIDE_LABEL, UNFENCED, Lease
 from tests.unit.cluster.features.backups.recovery_world import World, database
 from tools.support.identities import credentials
 
@@ -33,11 +33,10 @@ def add_features(world, name, *features):
     world.change(name, description=replace(description, features=description.features + features))
 
 
-def promote(world, names, *features):
+def promote(world, names):
     for name in names:
         status = ManagerStatus(raft_id=ord(name), addr=f"{name}:1")
         world.change(name, role="manager", manager_status=status)
-        add_features(world, name, *features)
 
 
 async def fail_over(world):
@@ -80,7 +79,6 @@ async def test_the_data_stays_where_it_is_unless_the_target_gets_the_image(world
         if isinstance(step, FetchImage) and not has_image:
             raise NotFound("No such image: db")
 
-    add_features(world, "b", FETCH_FEATURE)
     world.on_step = fetch
     async with world.leading():
         await world.wait(1)
@@ -108,20 +106,13 @@ async def test_a_node_whose_engine_hangs_keeps_its_data_while_it_renews_its_leas
 
 
 @pytest.mark.parametrize(
-    ("managers", "features", "is_needless"),
-    [
-        ("a", (SPARES_LEASES,), True),
-        ("ab", (SPARES_LEASES,), True),
-        ("abc", (SPARES_LEASES,), False),
-        ("b", (SPARES_LEASES,), False),
-        ("ab", (), False),  # an older leader would fail the volume over all the same
-    ],
+    ("managers", "is_needless"), [("a", True), ("ab", True), ("abc", False), ("b", False)]
 )
 async def test_a_lease_is_needless_if_no_majority_could_outlive_its_node(
-    world, managers, features, is_needless
+    world, managers, is_needless
 ):
     world.mark("a", "ready")
-    promote(world, managers, *features)
+    promote(world, managers)
     granted = await world.recovery.lease(A, DATA)
     assert (granted.is_needless, granted.is_endless) == (is_needless, False)
     add_features(world, "a", UNFENCED)

@@ -10,7 +10,7 @@ from cluster.features.backups.rules.node_loss import LossForecast
 from cluster.model.messages.usage import NodeUsage, TaskUsage, UsageSample
 from cluster.model.nodes.node import ManagerStatus
 from cluster.model.services.resources import Limits, ResourceRequirements
-from cluster.model.volumes.volume import BACKUPS_FEATURE, VolumeBackup
+from cluster.model.volumes.volume import VolumeBackup
 from tests.unit.cluster.features.backups.backed_up_site import DATA, Site, service, volume
 from tools.support.builders import GIB
 
@@ -30,8 +30,7 @@ def sized(*services, **gib):
         site.change(name, manager_status=ManagerStatus(raft_id=raft_id, addr=f"{name}:2377"))
         described = site.node(name).description
         resources = replace(described.resources, memory_bytes=round(size * GIB))
-        features = (*described.features, BACKUPS_FEATURE)
-        site.change(name, description=replace(described, resources=resources, features=features))
+        site.change(name, description=replace(described, resources=resources))
     return site
 
 

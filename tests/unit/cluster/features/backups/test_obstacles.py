@@ -176,7 +176,7 @@ async def test_an_anonymous_volume_below_a_dump_begins_empty_where_the_dump_is_r
     assert [one.name for one in site.state.cluster.left_volumes] == [ANONYMOUS]
 
 
-async def test_data_that_a_container_of_an_earlier_release_holds_is_not_green() -> None:
+async def test_data_in_an_anonymous_volume_of_the_engine_is_not_green() -> None:
     site = Site(service("db", DATA))
     await site.report(anonymous(**{UNADOPTED_LABEL: ""}))
     group = group_of(site.state, "shop_data")

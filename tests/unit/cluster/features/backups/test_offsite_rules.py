@@ -12,15 +12,13 @@ from cluster.features.backups.rules import offsite_choice, offsite_jobs
 from cluster.features.backups.rules.groups import desired_backups
 from cluster.features.backups.rules.health import offsite_statuses
 from cluster.locality.homes import homes_of, report_volumes, set_home, use_volume
-from cluster.model.nodes.node import Node, NodeDescription
+from cluster.model.nodes.node import Node
 from cluster.model.services.container import ContainerSpec, Mount, VolumeOptions
 from cluster.model.services.timetable import Timetable
 from cluster.model.tasks.task_state import TaskState
 from cluster.model.units import Timestamp
 from cluster.model.volumes.offsite import (
     CLUSTER,
-    FEATURE,
-    RELAY_FEATURE,
     Destination,
     Offsite,
     OffsiteSnapshot,
@@ -29,6 +27,7 @@ from cluster.model.volumes.offsite import (
 from cluster.model.volumes.volume import BackupPause, NodeVolume, VolumeBackup, VolumeHome
 from cluster.orchestrator.restored_state import begin_restored
 from cluster.rules.storage import backup_problems
+from cluster.store.migrations import migrate
 from cluster.store.transaction import Transaction
 from stack.engine_api.backup_policy import BackupPolicy
 from tools.support.builders import (
@@ -229,31 +228,17 @@ def test_a_job_waits_while_its_volume_is_busy_and_longer_after_each_failure() ->
         assert due(retry, 1000 + wait_s, CLUSTER) == [("data",)]
 
 
-def test_only_managers_and_workers_that_were_always_older_get_credentials() -> None:
-    def node(name: str, *features: str) -> Node:
-        return replace(make_node(name), description=NodeDescription(features=(FEATURE, *features)))
-
-    def seen(setting: Offsite | None, one: Node) -> Offsite | None:
-        return rules.without_upgraded_nodes(
-            make_state(replace(make_cluster(), offsite=setting), one)
-        )
-
-    def is_relayed(setting: Offsite | None, one: Node) -> bool:
+def test_only_managers_get_credentials() -> None:
+    def is_relayed(one: Node) -> bool:
+        setting = replace(SETTING, older_nodes=(one.id,))
         return rules.needs_relay(make_state(replace(make_cluster(), offsite=setting), one), one)
 
-    old, new = node("n1"), node("n1", RELAY_FEATURE)
-    during = seen(SETTING, old)
-    assert during is not None
-    assert not is_relayed(during, old)
-    assert not is_relayed(rules.with_destination(during, THERE), old)
-    assert is_relayed(during, new)
-    demoted = replace(new, role="manager")
-    assert is_relayed(during, demoted)
-    assert not is_relayed(during, replace(demoted, spec=replace(new.spec, role="manager")))
-    replaced = rules.with_destination(during, replace(THERE, credentials=S3))
-    for setting, one in ((seen(during, new), old), (during, node("n2")), (replaced, old)):
-        with pytest.raises(FailedPrecondition, match="stack cluster upgrade"):
-            is_relayed(seen(setting, one), one)
+    worker = make_node("n1")
+    assert is_relayed(worker)
+    assert is_relayed(replace(worker, role="manager")), "it is being demoted"
+    manager = make_node("n1", role="manager")
+    assert not is_relayed(manager)
+    assert rules.needs_relay(make_state(make_cluster()), manager), "it was removed"
 
 
 def shrink_findings(now_s: float, saved: Saved, generation_s: float = 0) -> list[str]:
@@ -271,13 +256,14 @@ def saved_after_8_mb(size_bytes: int, **facts) -> Saved:
     return rules.saved_of(tx.state, "data")
 
 
-@pytest.mark.parametrize("is_of_older_leader", [False, True])
-def test_the_doctor_warns_for_three_days_of_a_volume_that_has_shrunk(
-    is_of_older_leader: bool,
-) -> None:
+@pytest.mark.parametrize("is_of_0_6_0", [False, True])
+def test_the_doctor_warns_for_three_days_of_a_volume_that_has_shrunk(is_of_0_6_0: bool) -> None:
     saved = saved_after_8_mb(1000)
-    if is_of_older_leader:
-        saved = replace(saved, before_shrinking=(), shrunk_at=saved.at, larger_bytes=8_000_000)
+    if is_of_0_6_0:
+        stored = replace(saved, before_shrinking=(), shrunk_at=saved.at, larger_bytes=8_000_000)
+        tx = cluster_with_volume(30, stored)
+        migrate(tx)
+        saved = rules.saved_of(tx.state, "data")
     assert shrink_findings(30, saved) == ["volume data has shrunk from 8 MB to 1 kB"]
     assert not shrink_findings(30 + 3 * 24 * 3600, saved)
     assert not shrink_findings(30, replace(saved, size_bytes=7_000_000)), "it has grown again"

@@ -12,7 +12,7 @@ from cluster.features.backups.leader import offsite, repositories
 from cluster.features.backups.rules.offsite import write_offsite
 from cluster.features.backups.steps import SaveOffsite
 from cluster.features.volumes.node.handlers import plain
-from cluster.model.volumes.offsite import FEATURE, RELAY_FEATURE, Destination, Offsite
+from cluster.model.volumes.offsite import Destination, Offsite
 from cluster.runtime.clock import SystemClock
 from tests.support.root_mark import needs_root
 from tests.unit.cluster.features.backups.backup_lab import Lab
@@ -30,10 +30,8 @@ async def test_a_worker_gets_no_credentials_and_cannot_choose_the_time(
     await lab.back_up()
     lab.ask(offsite=True)
     for node in lab.store.view().nodes:
-        features = (*node.description.features, FEATURE, RELAY_FEATURE)
         ahead = tuple(replace(one, taken_at=clock.now() + seconds(10**6)) for one in node.backups)
-        description = replace(node.description, features=features)
-        lab.store.put(replace(node, description=description, backups=ahead))
+        lab.store.put(replace(node, backups=ahead))
     # tests/integration/test_offsite_relay.py has the real ones
     monkeypatch.setattr(repositories, "Restic", lambda *_: AsyncMock())
     monkeypatch.setattr(repositories, "relay", lambda request, *_: request.result())

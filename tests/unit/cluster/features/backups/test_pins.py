@@ -13,7 +13,7 @@ from cluster.errors import FailedPrecondition
 from cluster.features.backups.leader.pinned_runs import PinnedRuns
 from cluster.features.backups.rules import pins
 from cluster.features.backups.rules.data_rollbacks import Target, plan_revision
-from cluster.features.backups.rules.groups import check_backups, removable_backups
+from cluster.features.backups.rules.groups import removable_backups
 from cluster.features.backups.rules.retention import DAY_NS, expendable
 from cluster.model.ids import NodeId, RevisionId
 from cluster.model.meta import Meta
@@ -23,7 +23,6 @@ from stack.engine_api.backup_policy import BACKUPS_LABEL, BackupPolicy, policy_i
 from tests.support.root_mark import needs_root
 from tests.unit.cluster.features.backups.backup_days import Days, days, names, size_bytes
 from tests.unit.cluster.features.backups.backup_lab import NAMES, Lab
-from tools.support.builders import make_node
 
 __all__ = ["days", "names", "size_bytes"]
 
@@ -85,15 +84,12 @@ async def test_a_pinned_backup_stays_on_a_node_that_gets_no_new_ones(
 
 @needs_root
 @pytest.mark.slow
-@pytest.mark.parametrize("obstacle", ["an older release", "already has 1 manual backups"])
 async def test_a_backup_that_cannot_be_kept_says_so_or_is_refused(
-    lab: Lab, pinned: PinnedRuns, monkeypatch: pytest.MonkeyPatch, obstacle: str
+    lab: Lab, pinned: PinnedRuns, monkeypatch: pytest.MonkeyPatch
 ) -> None:
-    if obstacle == "an older release":
-        lab.store.put(make_node("old", role="manager", features=("format 2", "format 3")))
-    else:
-        monkeypatch.setattr(pins, "MOST_MANUAL_BACKUPS", 1)
-        await reporting(lab, pinned.run_manual(["data"], None, lab.said.append))
+    obstacle = "already has 1 manual backups"
+    monkeypatch.setattr(pins, "MOST_MANUAL_BACKUPS", 1)
+    await reporting(lab, pinned.run_manual(["data"], None, lab.said.append))
     before = pins_in(lab.store.view())
     with pytest.raises(FailedPrecondition, match=obstacle):
         await pinned.run_manual(["data"], 60, lab.said.append)
@@ -138,13 +134,7 @@ async def test_a_revision_gets_no_pin_unless_all_its_backups_are_made(
     assert not pins_in(lab.store.view())
 
 
-async def test_before_deploy_leaves_the_policy_readable_and_needs_new_managers(lab: Lab) -> None:
+def test_before_deploy_is_stored_in_a_label_of_its_own() -> None:
     labels = BackupPolicy(backups=1, before_deploy=True).labels()
     assert labels[BACKUPS_LABEL] == BackupPolicy(backups=1).labels()[BACKUPS_LABEL]
     assert policy_in(labels).before_deploy
-    lab.ask(backups=1, before_deploy=True)
-    lab.store.put(replace(lab.store.view().cluster, stored_format=3))
-    lab.store.put(make_node("old", role="manager", features=("format 2", "format 3")))
-    spec = lab.group.members["data"].service.spec
-    with pytest.raises(FailedPrecondition, match="before_deploy of backups while a manager"):
-        await lab.store.update(lambda tx: check_backups(tx, spec))

@@ -13,6 +13,7 @@ from cluster.errors import FailedPrecondition, NotFound, Unavailable
 from cluster.features.backups.leader import recovery as volume_recovery
 from cluster.features.backups.rules.groups import group_of
 from cluster.features.backups.rules.plans import note_error
+from cluster.features.backups.steps import RestoreBackup
 from cluster.features.doctor.findings.services import service_findings
 from cluster.locality.homes import forget_home, homes_of, set_home
 from cluster.model.ids import NodeId
@@ -24,7 +25,6 @@ from cluster.model.volumes.volume import NodeVolume
 from cluster.model.volumes.volume_recovery import Lease
 from cluster.orchestrator.outdated_tasks import OutdatedCheck
 from tests.unit.cluster.features.backups.recovery_world import World, database
-from tools.support.builders import make_node
 from tools.support.identities import credentials
 
 
@@ -179,7 +179,7 @@ async def test_no_failover_happens_unless_the_node_has_stopped_the_writers(why: 
     elif why == "is not a task":
         world.change("a", volumes=(NodeVolume(name="data", writers=("backup",)),))
     elif why == "older stackd":
-        world.change("a", description=make_node("a").description)
+        world.change("a", description=replace(world.node("a").description, stackd_version="0.5.0"))
     elif why == "not known":
         await world.store.update(lambda tx: tx.delete(world.old_task))
     assert why in world.reason
@@ -312,7 +312,8 @@ async def test_a_failover_has_the_node_check_the_paths_that_the_service_only_rea
     async with world.leading():
         await world.wait(60)
         await world.recover(is_automatic=True)
-    assert sent[0].paths == ("/srv/db.conf",)
+    [restore] = [step for step in sent if isinstance(step, RestoreBackup)]
+    assert restore.paths == ("/srv/db.conf",)
 
 
 @pytest.mark.parametrize("event", ["", "back", "back and down", "newer backup"])
@@ -320,7 +321,9 @@ async def test_a_large_backup_is_staged_early_and_used_only_after_the_lease(even
     world = World(failover_after_s=100)
     world.keep("b", age_s=250, size_bytes=5 * 10**9)
     staged = asyncio.Event()
-    world.on_step = lambda _: staged.set()
+    # The leader fetches the image while it waits, and the failover makes sure of it.
+    until_staged = [("b", "fetch image", ""), ("b", "fetch image", ""), ("b", "recover", "data")]
+    world.on_step = lambda step: isinstance(step, RestoreBackup) and staged.set()
     async with world.leading():
         await world.wait(59)
         assert not world.started
@@ -330,7 +333,7 @@ async def test_a_large_backup_is_staged_early_and_used_only_after_the_lease(even
         await staged.wait()
         await world.wait(48)
         home = homes_of(world.store.view())["data"]
-        assert (home.node_id, home.hold, len(world.steps)) == ("a", None, 1)
+        assert (home.node_id, home.hold, world.steps) == ("a", None, until_staged)
         if event.startswith("back"):
             world.mark("a", "ready")
         if event == "back and down":
@@ -344,5 +347,5 @@ async def test_a_large_backup_is_staged_early_and_used_only_after_the_lease(even
         with pytest.raises(Unavailable, match="meanwhile"):
             await recovering
     home = homes_of(world.store.view())["data"]
-    assert (home.node_id, len(world.steps)) == ("a", 1)
+    assert (home.node_id, world.steps) == ("a", until_staged)
     assert bool(home.failover_error) == (event != "back")

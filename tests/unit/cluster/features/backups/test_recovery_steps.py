@@ -180,7 +180,7 @@ async def test_setting_aside_fails_while_the_agent_removes_the_container_of_a_ta
     """The leader repeats a step that fails, and forgets the volume after one that succeeds."""
     monkeypatch.setattr("cluster.features.volumes.node.local_volumes.RETRY_S", 0)
     engine = volume_with_container(tmp_path, "removing", TASK_ID_LABEL)
-    remove = VolumeSteps(engine, tmp_path).remove
+    remove = VolumeSteps(engine).remove
     with pytest.raises(FailedPrecondition, match="in use"):
         await set_aside(engine, "data", "aside", remove)
     engine.containers.clear()
@@ -194,7 +194,7 @@ async def test_only_a_container_of_the_user_keeps_the_old_name(
     tmp_path: Path, state: str, labels: tuple[str, ...]
 ) -> None:
     engine = volume_with_container(tmp_path, state, *labels)
-    await set_aside(engine, "data", "aside", VolumeSteps(engine, tmp_path).remove)
+    await set_aside(engine, "data", "aside", VolumeSteps(engine).remove)
     assert (tmp_path / "data").exists() == (not labels)
     assert (tmp_path / "aside/file").read_text() == "newer"
 
@@ -204,7 +204,7 @@ async def test_setting_aside_leaves_a_directory_that_was_taken_over(tmp_path: Pa
     (tmp_path / "project").mkdir()
     (tmp_path / "project/file").write_text("the user's")
     (tmp_path / "data").symlink_to(tmp_path / "project")
-    await set_aside(engine, "data", "aside", VolumeSteps(engine, tmp_path).remove)
+    await set_aside(engine, "data", "aside", VolumeSteps(engine).remove)
     assert (tmp_path / "project/file").read_text() == "the user's"
     assert (tmp_path / "aside").readlink() == tmp_path / "project"
     assert not (tmp_path / "data").exists()
@@ -237,6 +237,6 @@ async def test_a_node_looks_again_before_it_discards_a_volume(
     await engine.create_volume("data", {PATH_LABEL: "data"})
     if is_written:
         (tmp_path / "data/file").write_text("after the last report")
-    backups = BackupSteps(VolumeSteps(engine, tmp_path), engine, tmp_path, frozenset())
+    backups = BackupSteps(VolumeSteps(engine), engine, tmp_path, frozenset())
     assert await backups._discard(DiscardUnwritten(volume="data")) != is_written
     assert (tmp_path / "data").exists() == is_written

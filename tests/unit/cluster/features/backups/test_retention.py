@@ -20,7 +20,7 @@ from cluster.features.backups.convert import backups_json
 from cluster.features.backups.leader.dump_waits import until_read
 from cluster.features.backups.leader.restore_tests import RestoreTests
 from cluster.features.backups.rules import groups, keepers
-from cluster.features.backups.rules.groups import check_backups, desired_backups
+from cluster.features.backups.rules.groups import desired_backups
 from cluster.features.backups.rules.lost_volumes import choose_backups
 from cluster.features.backups.rules.retention import expendable
 from cluster.features.backups.steps import ReceiveBackup, VerifyChecksums
@@ -29,20 +29,16 @@ from cluster.features.volumes.steps import Measure
 from cluster.locality.homes import homes_of, set_home
 from cluster.model.ids import NodeId
 from cluster.model.services.container import ContainerSpec, Mount, VolumeOptions
-from cluster.model.services.service import TaskExtensions
 from cluster.model.tasks.task import TaskStatus
 from cluster.model.tasks.task_state import TaskState
 from cluster.model.units import Timestamp
 from cluster.model.volumes.volume import Measures, VolumeBackup
 from stack.engine_api.backup_policy import BACKUPS_LABEL, KEEP_LABEL, BackupPolicy, policy_in
-from stack.engine_api.extensions import ContainerExtensions, VolumeFill
-from stack.engine_api.project_files import FEATURE as FILES
 from stack.engine_api.well_known import NAMESPACE_LABEL, SHARED, VOLUME_LABEL
 from tests.support.root_mark import needs_root
 from tests.support.volume_trees import MIB, fill
 from tests.unit.cluster.features.backups.backup_days import (
     Days,
-    add_features,
     days,
     names,
     size_bytes,
@@ -74,7 +70,12 @@ async def test_the_last_backup_of_each_day_stays_and_shares_its_files(lab: Lab, 
     lab.ask(backups=1, keep_days=2)
     for day, hour in ((0, 9), (1, 9), (1, 23), (2, 0), (2, 5), (3, 1), (3, 2)):
         await days.run(day, hour)
-    assert days.kept() == {("b", 1, 23): "daily", ("b", 2, 5): "daily", ("b", 3, 2): "newest"}
+    assert days.kept() == {
+        ("b", 1, 23): "daily",
+        ("b", 2, 5): "daily",
+        ("b", 3, 1): "recent",
+        ("b", 3, 2): "newest",
+    }
     assert len({(lab.files(*one) / "file").stat().st_ino for one in lab.backups()}) == 1
     assert days.findings() == []
     await days.run(50)
@@ -104,7 +105,11 @@ async def test_a_ruin_is_a_warning_and_its_remedy_undoes_it(lab: Lab, days: Days
     ruin(lab)
     await days.run(0, 2)
     ruined, after = await days.run(0, 3), lab.present()
-    assert days.kept() == {("b", 0, 1): "before shrinking", ("b", 0, 3): "newest"}
+    assert days.kept() == {
+        ("b", 0, 1): "before shrinking",
+        ("b", 0, 2): "recent",
+        ("b", 0, 3): "newest",
+    }
     [finding] = days.findings()
     assert "volume data has shrunk from " in finding
     assert f"`stack backup restore data --id {good}" in finding
@@ -115,7 +120,7 @@ async def test_a_ruin_is_a_warning_and_its_remedy_undoes_it(lab: Lab, days: Days
     assert {home.node_id for home in homes_of(lab.store.view()).values()} == {"a"}
     await days.run(0, 4)
     reasons = [text.partition(" until ")[0] for text in days.kept().values()]
-    assert reasons == ["restored from", "replaced", "newest"]
+    assert reasons == ["restored from", "extra", "replaced", "newest"]
     assert days.findings() == []
     await days.restore(ruined)
     assert lab.present() == after, "a restore can be undone"
@@ -160,31 +165,6 @@ async def test_a_run_keeps_the_backup_that_is_being_verified_and_has_been(
 
 
 @needs_root
-async def test_a_node_that_is_too_old_for_project_files_comes_last_and_starts_no_test(
-    lab: Lab, days: Days
-) -> None:
-    [service] = lab.store.view().services
-    fills = ContainerExtensions(volume_fills=(VolumeFill(volume="data", path="data"),))
-    template = replace(service.spec.task_template, extensions=TaskExtensions(container=fills))
-    lab.store.put(replace(service, spec=replace(service.spec, task_template=template)))
-
-    async def read(_: VerifyChecksums) -> str:
-        return ""
-
-    lab.b.steps.handle(plain(VerifyChecksums, read))
-    await days.run(0, 1)
-    await RestoreTests(lab.store, lab.requests, lab.runs, days, counting_ids("t")).verify(
-        "data", lab.said.append
-    )
-    assert "db was not started" in lab.said[-1]
-
-    a, c = map(lab.store.view().node, "ac")
-    features = (*c.description.features, FILES)
-    lab.store.put(replace(c, description=replace(c.description, features=features)))
-    assert [one.id for one in keepers.targets(lab.store.view(), lab.group, a)] == ["c", "b"]
-
-
-@needs_root
 @pytest.mark.slow
 async def test_the_origin_stays_and_what_was_before_it_until_a_test(lab: Lab, days: Days) -> None:
     lab.ask(backups=1, keep_days=0)
@@ -208,7 +188,12 @@ async def test_a_former_node_keeps_the_days_that_its_successor_lacks(lab: Lab, d
     await days.run(1, 2)
     lab.b.mark("ready")
     await days.run(1, 3)
-    assert days.kept() == {("b", 0, 12): "daily", ("c", 1, 3): "newest"}
+    assert days.kept() == {
+        ("b", 0, 12): "daily",
+        ("b", 1, 1): "hourly",
+        ("c", 1, 2): "recent",
+        ("c", 1, 3): "newest",
+    }
     await days.run(2)
     assert list(days.kept()) == [("c", 1, 3), ("c", 2, 12)]
 
@@ -238,10 +223,7 @@ async def test_a_backup_is_restored_with_the_others_of_its_moment(lab: Lab, days
     ("why", "names"),
     [
         ("is damaged", NAMES),
-        *(
-            (why, NAMES[:1])
-            for why in ("which is down", "upgrade stackd on b", "no backup", "several", "a dump")
-        ),
+        *((why, NAMES[:1]) for why in ("which is down", "no backup", "several", "a dump")),
     ],
 )
 async def test_a_restore_that_fails_changes_nothing(lab: Lab, days: Days, why: str) -> None:
@@ -251,8 +233,6 @@ async def test_a_restore_that_fails_changes_nothing(lab: Lab, days: Days, why: s
         (lab.files(*lab.backups("logs")[0]) / "written").write_text("rot")
     elif why == "which is down":
         lab.b.mark("down")
-    elif why == "upgrade stackd on b":
-        add_features(lab, "b")
     elif why == "a dump":
         await lab.b.backups.directories.write(replace(lab.backups()[0][1], is_dump=True))
         await lab.report()
@@ -264,8 +244,24 @@ async def test_a_restore_that_fails_changes_nothing(lab: Lab, days: Days, why: s
     assert (lab.present(), homes_of(lab.store.view())) == (before, homes)
 
 
+@needs_root
+async def test_a_restore_test_starts_no_service_on_a_node_that_must_not_run_it(
+    lab: Lab, days: Days
+) -> None:
+    async def read(_: VerifyChecksums) -> str:
+        return ""
+
+    lab.ask("node.hostname==a", backups=1)
+    lab.b.steps.handle(plain(VerifyChecksums, read))
+    await days.run(0, 1)
+    await RestoreTests(lab.store, lab.requests, lab.runs, days, counting_ids("t")).verify(
+        "data", lab.said.append
+    )
+    assert "db was not started" in lab.said[-1]
+
+
 FULL = DiskFull("no room is left for volume data")
-FULL_ON_AN_OLDER_NODE = FailedPrecondition("the disk has no room for volume data")
+FULL_IN_WORDS_OF_RSYNC = FailedPrecondition("rsync: write failed: No space left on device (28)")
 
 
 def limit_disk(lab: Lab, most: int, refusal: ClusterError = FULL) -> None:
@@ -287,7 +283,7 @@ def limit_disk(lab: Lab, most: int, refusal: ClusterError = FULL) -> None:
 @needs_root
 @pytest.mark.slow
 @with_two_volumes
-@pytest.mark.parametrize("refusal", [FULL, FULL_ON_AN_OLDER_NODE])
+@pytest.mark.parametrize("refusal", [FULL, FULL_IN_WORDS_OF_RSYNC])
 async def test_a_full_disk_gives_up_the_oldest_and_says_so(
     lab: Lab, days: Days, refusal: ClusterError
 ) -> None:
@@ -406,7 +402,7 @@ async def test_replicas_have_one_group_on_shared_volumes_and_one_for_each_slot(l
     assert await lab.back_up() == ""
     own = Mount(source="s{{.Task.Slot}}", target="/s", volume_options=VolumeOptions(labels=labels))
     service = mount(lab, make_service("db", replicas=2), own)
-    for slot in (1, 3):  # as an earlier release has scaled it down
+    for slot in (1, 3):  # the slots of stored tasks may have gaps
         lab.store.put(make_task(f"t{slot}", service, node="a", slot=slot))
     assert set(desired_backups(lab.store.view())) == {"s1", "s3"}
 
@@ -418,14 +414,10 @@ def test_older_backups_do_not_crowd_the_newest_out_of_a_report(monkeypatch) -> N
     assert [(one.volume, one.id) for one in kept] == [("v1", "c"), ("v2", "b"), ("v2", "c")]
 
 
-async def test_keep_days_leaves_the_policy_readable_for_older_nodes(lab: Lab) -> None:
+def test_keep_days_is_stored_in_a_label_of_its_own() -> None:
     labels = BackupPolicy(backups=1, keep_days=7).labels()
     assert labels == {BACKUPS_LABEL: '{"copies":1}', KEEP_LABEL: "7"}
     assert policy_in(labels).keep_days == 7
     for wrong in ({BACKUPS_LABEL: '{"copies":1,"keep_days":7}'}, {**labels, KEEP_LABEL: "a week"}):
         with pytest.raises(msgspec.DecodeError, match=KEEP_LABEL):
             policy_in(wrong)
-    lab.ask(backups=1, keep_days=7)
-    lab.store.put(make_node("old", role="manager", features=("format 2",)))
-    with pytest.raises(FailedPrecondition, match="keep_days of backups while a manager has an old"):
-        await lab.store.update(lambda tx: check_backups(tx, lab.group.members["data"].service.spec))

@@ -22,7 +22,7 @@ from cluster.commands.stack_revisions import archive_if_empty, record_revision
 from cluster.engine.delivery_records import record_beside
 from cluster.errors import ClusterError, DiskFull, FailedPrecondition
 from cluster.features.backups.leader.rollbacks import RollbackOrder
-from cluster.features.backups.restore_steps import RESTING_FEATURE, MeasureRoom
+from cluster.features.backups.restore_steps import MeasureRoom
 from cluster.features.backups.rules import data_rollbacks, pins, rollback_stops
 from cluster.features.backups.rules.restore_plan import USUAL_OPTIONS
 from cluster.features.backups.rules.undo import plan_undo
@@ -38,7 +38,6 @@ from cluster.model.units import Timestamp
 from cluster.model.volumes.backup_pin import BackupPin, DataRollback
 from cluster.model.volumes.room import MIN_RESERVE_BYTES
 from cluster.store.backup_pins import data_rollback_of, pins_in
-from cluster.store.formats import FORMAT_FEATURES
 from cluster.store.transaction import Transaction
 from stack.engine_api.host_paths import RECORD_FILE
 from tests.support.root_mark import needs_root
@@ -164,9 +163,6 @@ async def site(lab: Lab, monkeypatch: pytest.MonkeyPatch) -> AsyncIterator[Site]
     monkeypatch.setattr("cluster.features.volumes.leader.transfers.REPORTING_S", 30)
     monkeypatch.setattr("cluster.features.backups.leader.resting_backups.LOOK_EVERY_S", 0.01)
     monkeypatch.setattr("cluster.system.libc.syncfs", lambda *_: None)  # no power fails here
-    for node in lab.store.view().nodes:
-        features = (*node.description.features, *FORMAT_FEATURES, RESTING_FEATURE)
-        lab.store.put(replace(node, description=replace(node.description, features=features)))
     async with beside(report()):
         yield Site(lab)
 

@@ -58,7 +58,7 @@ from stack.engine_api.backup_policy import RATE_LABEL
 from tests.support.root_mark import needs_root
 from tests.support.volume_trees import MIB, digest, fill
 from tests.unit.cluster.features.backups.backup_lab import NAMES, Lab
-from tools.support.builders import make_node, make_task
+from tools.support.builders import make_task
 
 
 @needs_root
@@ -74,10 +74,10 @@ async def test_only_changes_travel_and_nothing_for_an_unchanged_volume(lab: Lab)
     assert await lab.back_up() == ""
     assert 8192 < lab.sent < 200_000
     assert lab.newest() == lab.present()
-    [(node, backup)] = lab.backups()
+    [(node, backup)] = lab.regular_backups()
     assert not backup.is_relayed
     assert await lab.back_up() == ""
-    [(same_node, same)] = lab.backups()
+    [(same_node, same)] = lab.regular_backups()
     assert (lab.sent, same_node, same.id) == (0, node, backup.id)
     assert same.taken_at > backup.taken_at
     assert lab.findings() == []
@@ -113,7 +113,7 @@ async def test_changes_that_rsync_passes_over_arrive(lab: Lab, change: str) -> N
     ("who", "action", "count"),
     [
         *(("a", action, 1) for action in ("lend", "freeze", "describe", "push")),
-        *(("b", action, 2) for action in ("copy", "sums", "publish", "drop")),
+        *(("b", action, 2) for action in ("copy", "sums", "publish", "mark", "drop")),
         ("leader", "publish", 2),
     ],
 )
@@ -121,6 +121,8 @@ async def test_a_whole_moment_remains_wherever_a_run_ends(
     lab: Lab, who: str, action: str, count: int
 ) -> None:
     lab.c.mark("down")
+    if action == "drop":
+        lab.ask(backups=1, keep_days=0)  # or the earlier backups would stay as extra ones
     assert await lab.back_up() == ""
     before = lab.present()
     lab.change()
@@ -138,12 +140,12 @@ async def test_a_whole_moment_remains_wherever_a_run_ends(
     await asyncio.wait([running])
     assert running.cancelled() or "went away" in running.result()
     await lab.report()
-    assert lab.newest() == (lab.present() if action == "drop" else before)
+    assert lab.newest() == (lab.present() if action in ("mark", "drop") else before)
     node.breaks, node.before = "", lambda _: None
     node.mark("ready")
     assert await lab.back_up() == ""
     assert lab.newest() == lab.present()
-    assert [len(lab.backups(name)) for name in NAMES] == [1, 1]
+    assert [len(lab.regular_backups(name)) for name in NAMES] == [1, 1]
     async with asyncio.timeout(30):
         while list(lab.b.engine.root.parent.glob("stackyard-copies/*/.*")):
             await asyncio.sleep(0.05)
@@ -187,7 +189,7 @@ async def test_another_node_takes_over_and_the_surplus_goes(lab: Lab) -> None:
     assert [node for node, _ in lab.backups()] == ["b", "c"]
     lab.b.mark("ready")
     assert await lab.back_up() == ""
-    assert len(lab.backups()) == 1
+    assert len(lab.regular_backups()) == 1
     lab.ask(backups=3)
     assert plans.is_due(lab.store.view(), lab.group, SystemClock().now())
     assert await lab.back_up() == ""
@@ -296,12 +298,6 @@ async def test_the_leader_begins_by_itself_and_removes_the_mirror_with_the_key(l
             await asyncio.sleep(0.05)
     running.cancel()
     assert "no service asks for backups" in lab.findings()[0]
-
-
-async def test_nothing_is_paused_while_a_manager_cannot_store_the_result(lab: Lab) -> None:
-    """An older leader accepts the label unchecked."""
-    lab.store.put(make_node("old", role="manager", features=()))
-    assert not plans.is_due(lab.store.view(), lab.group, SystemClock().now())
 
 
 async def test_no_first_backup_is_made_while_the_service_starts(lab: Lab) -> None:

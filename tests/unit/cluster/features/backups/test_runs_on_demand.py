@@ -104,7 +104,7 @@ async def test_a_run_passes_over_drained_nodes_and_reads_a_drained_source(lab: L
     drain("b")
     lab.change()
     await lab.run_now()
-    assert [node for node, _ in lab.backups()] == ["c"]
+    assert [node for node, _ in lab.regular_backups()] == ["c"]
     assert lab.newest() == lab.present()
     lab.ask(backups=1, dump=("dump",), restore=("restore",))
     with pytest.raises(FailedPrecondition, match="the dump needs a task of service db"):

@@ -11,7 +11,6 @@ from msgspec.structs import replace
 
 from cluster.errors import FailedPrecondition
 from cluster.features.volumes.node.comparisons import MOST_MIB, Comparisons
-from cluster.features.volumes.steps import COMPARES
 from cluster.model.volumes.volume import NodeVolume
 from cluster.store.transaction import Transaction
 from stack.engine_api.project_files import Entry, Stored, pack
@@ -25,9 +24,6 @@ from tools.support.builders import make_node
 
 @pytest.fixture
 def comparing(lab: Lab) -> Lab:  # noqa: F811
-    node = lab.node("a")
-    features = (*node.description.features, COMPARES)
-    lab.store.put(replace(node, description=replace(node.description, features=features)))
     lab.a.steps.handle(Comparisons(lab.a.steps).action)
     return lab
 
@@ -69,11 +65,8 @@ async def test_the_route_says_why_no_node_can_compare(
     assert local_node.memory is not None
     route = "/stackyard/volumes/shop_dir-a/compare?path=a"
     assert (await manager("POST", route, {}))[0] == 404
-    older = replace(make_node(WORKER_ID), volumes=(NodeVolume(name="shop_dir-a"),))
-    await local_node.memory.update(lambda tx: tx.create(older))
-    assert (await manager("POST", route, {}))[0] == 501
-    down = replace(older, status=replace(older.status, state="down"))
-    await local_node.memory.update(lambda tx: tx.update(down))
+    down = replace(make_node(WORKER_ID, state="down"), volumes=(NodeVolume(name="shop_dir-a"),))
+    await local_node.memory.update(lambda tx: tx.create(down))
     assert (await manager("POST", route, {}))[0] == 503
 
 

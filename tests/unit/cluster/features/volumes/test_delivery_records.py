@@ -192,7 +192,7 @@ def with_many(lab: Lab) -> Path:
 async def test_a_move_takes_the_record_along(lab: Lab, options: dict[str, bool]) -> None:
     with_many(lab)
     assert not (await lab.move(**options)).error
-    assert RECORD_FILE in names(lab.b.data()), "an older node looks for it there"
+    assert RECORD_FILE in names(lab.b.data())
     check_that_an_edit_arrives(lab.b.data())
 
 

@@ -28,8 +28,7 @@ from cluster.model.services.service import (
 )
 from cluster.model.tasks.task_state import TaskState
 from cluster.model.tasks.volume_mounts import volumes_of
-from cluster.model.volumes.volume import FEATURE, HomeDoubt, NodeVolume, VolumeHome
-from cluster.store.formats import FORMAT_FEATURES
+from cluster.model.volumes.volume import HomeDoubt, NodeVolume, VolumeHome
 from cluster.store.transaction import Transaction
 from stack.engine_api.spare_volumes import unused_volumes
 from stack.engine_api.well_known import NAMESPACE_LABEL, SCRATCH, SHARED, VOLUME_LABEL
@@ -52,7 +51,7 @@ def service(name: str, *sources: str, stack: str = "shop", **settings: Any) -> S
 
 
 def node(name: str, *volumes: str, **settings: Any) -> Any:
-    made = make_node(name, features=(FEATURE, *FORMAT_FEATURES), **settings)
+    made = make_node(name, **settings)
     return replace(made, volumes=tuple(NodeVolume(name=one) for one in volumes))
 
 
@@ -190,7 +189,7 @@ def test_a_move_ends_if_a_path_has_come_to_hold_its_group() -> None:
         cluster.move("data", "b", lambda: cluster.change_service("app", task_template=template))
 
 
-def test_a_move_names_a_path_of_a_service_that_an_earlier_release_has_placed() -> None:
+def test_a_move_names_a_path_whose_node_is_not_recorded() -> None:
     db = service("db", "data", "/srv/files")
     ran = make_task("t", db, node="a", at=5)
     state = make_state(make_cluster(), node("a", "data"), node("b"), db, ran)

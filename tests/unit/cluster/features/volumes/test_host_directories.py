@@ -110,7 +110,7 @@ class Host:
         return said
 
     async def restart(self) -> None:
-        await VolumeSteps(self.node.engine, self.node.engine.root.parent).recover()
+        await VolumeSteps(self.node.engine).recover()
 
     def data_of(self, name: str) -> tuple[dict[str, str], str]:
         data = volume_directory.data_of_aside(self.node.data(name))
@@ -334,7 +334,7 @@ def lab_with_directory(directory: Path, *features: str) -> Lab:
 
 
 @needs_root
-async def test_an_older_node_or_one_that_forbids_host_binds_changes_no_directory(
+async def test_a_node_that_forbids_host_binds_changes_no_directory(
     tmp_path: Path, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     monkeypatch.setattr(transfers, "REPORTING_S", 0)

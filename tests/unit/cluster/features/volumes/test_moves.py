@@ -5,7 +5,9 @@ from __future__ import annotations
 import asyncio
 import os
 import shutil
+import socket
 import subprocess
+from contextlib import nullcontext
 from unittest.mock import AsyncMock
 
 import msgspec
@@ -14,22 +16,18 @@ from msgspec.structs import replace
 
 from cluster.engine.directory_trees import exchange
 from cluster.errors import FailedPrecondition, NotFound, Unavailable
+from cluster.features.volumes.leader import pipes
 from cluster.features.volumes.node.handlers import streaming
 from cluster.features.volumes.node.local_volumes import STAGED_PREFIX
 from cluster.features.volumes.steps import Freeze, Measure, Push, PutInPlace
 from cluster.locality.homes import homes_of
 from cluster.model.ids import NodeId, TaskId
-from cluster.model.messages.container_request import FEATURE as CONTAINERS
 from cluster.model.messages.node_step import NodeStep
 from cluster.model.nodes.node import NodeDescription
 from cluster.model.services.container import ContainerSpec, Mount
 from cluster.model.services.resources import ResourceRequirements, Resources
 from cluster.model.services.service import RestartPolicy
-from cluster.model.volumes.volume import (
-    FEATURE,
-    NodeVolume,
-    VolumeHome,
-)
+from cluster.model.volumes.volume import LINK_PORT, NodeVolume, VolumeHome
 from tests.support.root_mark import needs_root
 from tests.support.volume_trees import digest, fill
 from tests.unit.cluster.features.volumes.transfer_lab import Lab, is_left, lab
@@ -40,9 +38,16 @@ __all__ = ["lab"]
 
 
 @needs_root
-async def test_a_volume_is_moved_completely(lab: Lab) -> None:
-    job = await lab.finished(lab.control.move("data", lab.node("b")))
+@pytest.mark.parametrize("can_link", [True, False], ids=["directly", "through the manager"])
+async def test_a_volume_is_moved_completely(
+    lab: Lab, monkeypatch: pytest.MonkeyPatch, can_link: bool
+) -> None:
+    relayed = AsyncMock(wraps=pipes._relayed)
+    monkeypatch.setattr(pipes, "_relayed", relayed)
+    with nullcontext() if can_link else socket.create_server((lab.b.address, LINK_PORT)):
+        job = await lab.finished(lab.control.move("data", lab.node("b")))
     assert (job.error, job.steps[-1]) == ("", "moved to b")
+    assert relayed.called != can_link
     assert lab.home == VolumeHome(node_id=NodeId("b"), node_name="b", former_nodes=(NodeId("a"),))
     assert digest(lab.a.data()) == digest(lab.b.data())
     await is_left(lab.a, "_data/file")
@@ -68,22 +73,6 @@ async def test_data_written_at_the_target_during_a_move_is_not_overwritten(lab: 
     with pytest.raises(FailedPrecondition, match="was replaced here meanwhile"):
         await lab.requests.carry_out(lab.node("b"), step, timeout_s=10)
     assert (lab.b.data() / "new").exists()
-
-
-@needs_root
-async def test_a_move_from_or_to_an_outdated_node_is_rejected(lab: Lab) -> None:
-    for name, error in (
-        ("a", "node a has an older release of stackd: finish the upgrade there before you work on"),
-        ("b", "cannot be moved to b: it has an older release of stackd: finish the upgrade first"),
-    ):
-        new = lab.node(name)
-        assert new.description is not None
-        old = replace(new.description, features=(CONTAINERS,))
-        lab.store.put(replace(new, description=old))
-        assert error in (await lab.finished(lab.control.move("data", lab.node("b")))).error
-        assert (lab.a.actions, lab.b.actions, lab.home.hold) == ([], [], None)
-        lab.store.put(new)
-    assert not (await lab.finished(lab.control.move("data", lab.node("b")))).error
 
 
 @needs_root
@@ -272,9 +261,7 @@ async def test_other_data_under_the_same_name_is_not_overwritten(lab: Lab) -> No
     lab.store.put(replace(lab.node("b"), volumes=(NodeVolume(name="data"),)))
     job = await lab.finished(lab.control.move("data", lab.node("b")))
     assert "it has a volume data with data of its own" in job.error
-    described = replace(
-        lab.node("b"), description=NodeDescription(hostname="b;reboot", features=(FEATURE,))
-    )
+    described = replace(lab.node("b"), description=NodeDescription(hostname="b;reboot"))
     lab.store.put(described)
     job = await lab.finished(lab.control.move("data", described))
     assert "`stack volume rm --node 'b;reboot' data`" in job.error, "people copy commands"
@@ -295,6 +282,6 @@ async def test_volumes_that_cannot_be_moved_are_refused(lab: Lab) -> None:
     lab.store.remove(log)
     lab.store.put(replace(lab.node("b"), volumes=None))
     job = await lab.finished(lab.control.move("data", lab.node("b")))
-    assert "upgrade stackd there" in job.error
+    assert "it has not reported its volumes yet" in job.error
     with pytest.raises(FailedPrecondition, match="there is no other node"):
         await lab.control.transfers.move("data", None, lambda _: None, is_mirrored=True)

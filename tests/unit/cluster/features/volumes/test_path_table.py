@@ -13,11 +13,8 @@ from cluster.features.volumes.path_table import store_records, table_of
 from cluster.model.ids import NodeId
 from cluster.model.units import Timestamp
 from cluster.model.volumes.volume import NodeVolume, VolumeHome
-from cluster.store.formats import FORMAT_FEATURES
-from cluster.store.transaction import Transaction
 from stack.engine_api.path_records import MOST_RECORDS, PathRecord
-from stack.engine_api.project_files import FEATURE_2
-from tests.compat.memory_node import MANAGER_ID, WORKER_ID, MemoryNode
+from tests.compat.memory_node import MANAGER_ID, MemoryNode
 from tests.support.memory_store import MemoryStore
 from tests.unit.cluster.api.api_client import Client
 from tests.unit.cluster.features.volumes.token_requests import with_token
@@ -28,21 +25,6 @@ DATA = {"Path": "data", "Kind": "volume", "Volume": "shop_dir-data", "Mounts": [
 BIND = {"Path": "etc", "Kind": "bind", "Directory": "/etc", "NodeID": MANAGER_ID}
 TAKEN = PathRecord(path="data", kind="volume", volume="v", directory="/srv/data", node_id="a")
 NOW = Timestamp(7)
-
-
-async def describe(local_node: MemoryNode, *features: str) -> None:
-    def work(tx: Transaction) -> None:
-        node = tx.state.node(MANAGER_ID)
-        assert node is not None
-        tx.update(replace(node, description=replace(node.description, features=features)))
-
-    assert local_node.memory is not None
-    await local_node.memory.update(work)
-
-
-@pytest.fixture(autouse=True)
-async def _upgraded(local_node: MemoryNode, manager: Client) -> None:
-    await describe(local_node, *FORMAT_FEATURES)
 
 
 async def table(call: Any) -> Any:
@@ -65,24 +47,7 @@ async def test_records_are_stored_listed_and_audited_once(
     assert await table(manager) == {}
 
 
-async def test_nothing_is_stored_while_a_manager_is_older(
-    manager: Client, local_node: MemoryNode
-) -> None:
-    await describe(local_node, *FORMAT_FEATURES[:2])
-    assert await manager("PUT", f"{ROUTE}/shop", {"Paths": [DATA]}) == (200, {"IsStored": False})
-    assert await table(manager) == {}
-
-
-async def test_archives_have_format_2_once_all_nodes_that_are_up_read_it(
-    manager: Client, local_node: MemoryNode
-) -> None:
-    assert local_node.memory is not None
-    await describe(local_node, FEATURE_2)
-    older = make_node(WORKER_ID)
-    await local_node.memory.update(lambda tx: tx.create(older))
-    assert (await manager("GET", "/stackyard/volumes"))[1]["ArchiveFormat"] == 1
-    down = replace(older, status=replace(older.status, state="down"))
-    await local_node.memory.update(lambda tx: tx.update(down))
+async def test_the_client_of_0_7_0_is_told_to_write_archives_of_format_2(manager: Client) -> None:
     assert (await manager("GET", "/stackyard/volumes"))[1]["ArchiveFormat"] == 2
 
 
@@ -148,7 +113,7 @@ def cluster_with(record: PathRecord, home: str | None, **directories: str) -> Me
         replace(make_node(name), volumes=(NodeVolume(name="v", directory=directory),))
         for name, directory in directories.items()
     ]
-    return MemoryStore(replace(cluster, stored_format=path_table.FORMAT), *nodes)
+    return MemoryStore(cluster, *nodes)
 
 
 @pytest.mark.parametrize(

@@ -6,7 +6,6 @@ import pytest
 from msgspec.structs import replace
 
 from cluster.model.volumes.volume import NodeVolume
-from cluster.store.formats import FORMAT_FEATURES
 from cluster.store.transaction import Transaction
 from stack.engine_api.anonymous_volumes import anonymous_labels, anonymous_name
 from stack.engine_api.well_known import NAMESPACE_LABEL
@@ -26,7 +25,7 @@ async def test_volumes_are_listed_filtered_and_forgotten(
         node = tx.state.node(MANAGER_ID)
         assert node is not None
         tx.update(replace(node, volumes=(made,)))
-        tx.create(make_node(WORKER_ID, hostname="worker"))
+        tx.create(replace(make_node(WORKER_ID, hostname="worker"), volumes=None))
 
     await local_node.memory.update(work)
     shown = {
@@ -44,7 +43,7 @@ async def test_volumes_are_listed_filtered_and_forgotten(
     assert await manager("GET", "/stackyard/volumes") == (
         200,
         {"Volumes": [shown], "Copies": [], "KeepDays": 3, "Unreported": ["worker"]}
-        | {"ProjectPaths": {}, "ArchiveFormat": 1, "CanKeep": True},
+        | {"ProjectPaths": {}, "ArchiveFormat": 2, "CanKeep": True},
     )
     status, content = await manager("POST", "/stackyard/volumes/data/use?node=worker")
     assert (status, content) == (200, {"NodeID": WORKER_ID})
@@ -143,15 +142,8 @@ async def test_the_leader_refuses_a_prune_of_what_has_become_the_data(
 
 
 async def test_the_node_of_a_path_is_named_listed_for_its_stack_and_forgotten(
-    manager: Client, local_node: MemoryNode
+    manager: Client,
 ) -> None:
-    assert local_node.memory is not None
-
-    def work(tx: Transaction) -> None:
-        node = tx.state.node(MANAGER_ID)
-        tx.update(replace(node, description=replace(node.description, features=FORMAT_FEATURES)))
-
-    await local_node.memory.update(work)
     for stack in ("shop", "blog"):
         mounts = [{"Type": "bind", "Source": f"/srv/{stack}", "Target": "/data"}]
         template = {"ContainerSpec": {"Image": "busybox", "Mounts": mounts}}

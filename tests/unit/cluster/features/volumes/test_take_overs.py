@@ -18,11 +18,10 @@ from cluster.features.volumes.convert import paths_json
 from cluster.features.volumes.leader import transfers
 from cluster.features.volumes.node.directories import Directories
 from cluster.features.volumes.path_table import table_of
-from cluster.features.volumes.steps import COMPARES, TAKES_OVER
+from cluster.features.volumes.steps import TAKES_OVER
 from cluster.features.volumes.take_overs import TakeOver
 from cluster.locality.homes import homes_of, left_volumes
 from cluster.model.volumes.volume import DUMP_FILE, PENDING_DUMP, PathHome
-from cluster.store.formats import NEWEST_FORMAT
 from stack.engine_api.host_paths import DIRECTORY_LABEL
 from stack.engine_api.path_records import PathRecord
 from tests.compat.memory_node import MANAGER_ID
@@ -34,8 +33,7 @@ from tests.unit.cluster.features.volumes.transfer_lab import Lab, running
 
 def describe(lab: Lab, name: str, *features: str) -> None:
     node = lab.node(name)
-    kept = (one for one in node.description.features if one not in {COMPARES, TAKES_OVER})
-    lab.store.put(replace(node, description=replace(node.description, features=(*kept, *features))))
+    lab.store.put(replace(node, description=replace(node.description, features=features)))
 
 
 @pytest.fixture
@@ -43,11 +41,10 @@ async def lab(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> AsyncIterator[
     """The volume ``data`` has a file on node a."""
     monkeypatch.setattr(transfers, "REPORTING_S", 0)  # these nodes send no reports
     lab = Lab(tmp_path)
-    lab.store.put(replace(lab.store.view().cluster, stored_format=NEWEST_FORMAT))
     for node in (lab.a, lab.b):
         directories = Directories(node.steps, node.engine, tmp_path / "state")  # type: ignore[arg-type]
         node.steps.handle(directories.looking, *directories.taking)
-        describe(lab, node.id, COMPARES, TAKES_OVER)
+        describe(lab, node.id, TAKES_OVER)
     async with running(lab):
         yield lab
 
@@ -260,14 +257,12 @@ async def test_what_is_no_directory_of_this_project_alone_is_refused(
     assert names(lab.a.engine.root) == {"data", "first"}
 
 
-@pytest.mark.parametrize(
-    ("features", "said"), [((), "an older release"), ((COMPARES,), "forbids host-binds")]
-)
-async def test_an_older_node_and_one_without_bind_mounts_take_nothing_over(
-    lab: Lab, directory: Path, features: tuple[str, ...], said: str
-) -> None:
-    describe(lab, "a", *features)
-    with pytest.raises(FailedPrecondition, match=said):
+async def test_a_node_without_bind_mounts_takes_nothing_over(lab: Lab, directory: Path) -> None:
+    describe(lab, "a")
+    with pytest.raises(FailedPrecondition, match="forbids host-binds"):
+        await take(lab, directory)
+    lab.store.put(replace(lab.node("a"), description=None, volumes=None))
+    with pytest.raises(ClusterError, match="as it is not ready"):
         await take(lab, directory)
 
 

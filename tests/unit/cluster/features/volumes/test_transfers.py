@@ -21,7 +21,6 @@ from cluster.features.volumes.leader import transfers
 from cluster.features.volumes.node.local_volumes import STAGED_PREFIX
 from cluster.features.volumes.steps import Digest, Freeze
 from cluster.model.ids import NodeId
-from cluster.model.messages.container_request import FEATURE as CONTAINERS
 from cluster.model.messages.node_step import NodeStep
 from cluster.model.volumes.volume import (
     SaveOptions,
@@ -31,7 +30,6 @@ from tests.support.root_mark import needs_root
 from tests.support.volume_trees import MIB, digest
 from tests.unit.cluster.features.volumes.transfer_lab import Lab, is_left, lab, running
 from tests.unit.cluster.features.volumes.volume_nodes import FakeNode
-from tools.support.builders import make_node
 
 __all__ = ["lab"]
 
@@ -271,15 +269,3 @@ async def test_without_room_for_a_mirror_the_other_way_is_offered(lab: Lab) -> N
         assert "--no-mirror" in (await lab.move()).error
         assert len(await lab.save(is_mirrored=False)) > 3_000_000
         assert not (await lab.move(is_mirrored=False)).error
-
-
-async def test_nothing_is_stopped_or_stored_for_a_transfer_on_an_outdated_node(lab: Lab) -> None:
-    old = replace(make_node("a", features=(CONTAINERS,)), volumes=lab.node("a").volumes)
-    lab.store.put(old)
-    before = lab.store.view().cluster
-    text = "node a has an older release of stackd"
-    with pytest.raises(FailedPrecondition, match=text):
-        await lab.save(when="stopped")
-    assert text in (await lab.finished(lab.control.load("data", old))).error
-    assert text in (await lab.finished(lab.control.move("data", lab.node("b")))).error
-    assert lab.store.view().cluster == before

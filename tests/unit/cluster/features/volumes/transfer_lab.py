@@ -17,17 +17,14 @@ from cluster.features.volumes.leader import transfers
 from cluster.features.volumes.leader.control import VolumeControl
 from cluster.locality.homes import homes_of
 from cluster.model.ids import NodeId
-from cluster.model.messages.container_request import FEATURE as CONTAINERS
 from cluster.model.nodes.node import Node
 from cluster.model.services.container import ContainerSpec, Mount
 from cluster.model.volumes.volume import (
-    FEATURE,
     NodeVolume,
     SaveOptions,
     VolumeHome,
     VolumeJob,
 )
-from cluster.model.volumes.volume_exchange import EXCHANGES
 from cluster.rpc.messages import LineOrder
 from cluster.runtime.clock import SystemClock
 from tests.support.memory_store import MemoryStore
@@ -37,19 +34,19 @@ from tools.support.builders import counting_ids, make_cluster, make_node, make_s
 
 class Lab:
     def __init__(self, directory: Path) -> None:
-        def node(name: str, *volumes: str) -> Node:
-            described = make_node(name, features=(CONTAINERS, FEATURE, EXCHANGES))
-            return replace(described, volumes=tuple(NodeVolume(name=v) for v in volumes))
-
         home = VolumeHome(node_id=NodeId("a"), node_name="a")
         cluster = replace(make_cluster(), volume_homes={"data": home})
-        self.store = MemoryStore(cluster, node("a", "data"), node("b"))
+        self.store = MemoryStore(cluster)
         self.requests = NodeRequests(self.store, self.order_line, counting_ids("o"))
         self.control = VolumeControl(self.store, self.requests, SystemClock(), counting_ids("j"))
         self.addr = ""
         self.new_id = counting_ids("l")
         self.a = FakeNode("a", directory, self.store)
         self.b = FakeNode("b", directory, self.store)
+        self.store.put(
+            replace(make_node("a", addr=self.a.address), volumes=(NodeVolume(name="data"),)),
+            replace(make_node("b", addr=self.b.address), volumes=()),
+        )
         self.a.data().mkdir(parents=True)
         (self.a.data() / "file").write_bytes(os.urandom(3_000_000))
         if os.geteuid() == 0:  # the tests that copy the file need root anyway

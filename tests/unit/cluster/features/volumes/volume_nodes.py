@@ -4,6 +4,7 @@ from __future__ import annotations
 
 import asyncio
 import os
+import random
 import shutil
 from collections.abc import AsyncIterator, Callable, Collection
 from contextlib import asynccontextmanager
@@ -18,6 +19,7 @@ from cluster.dispatcher.node_requests import NodeRequests
 from cluster.engine.freezes import freezes
 from cluster.errors import NotFound
 from cluster.features.backups.node.steps import BackupSteps
+from cluster.features.volumes.node.direct_links import DirectLinks
 from cluster.features.volumes.node.exchanges import Exchanges
 from cluster.features.volumes.node.steps import VolumeSteps
 from cluster.model.ids import NodeId
@@ -118,14 +120,17 @@ class FakeNode:
         self.id = NodeId(name)
         self.engine = FakeEngine(directory / name / "volumes")
         self.engine.root.mkdir(parents=True)
-        self.steps = VolumeSteps(self.engine, directory / name)  # type: ignore[arg-type]
+        self.steps = VolumeSteps(self.engine)  # type: ignore[arg-type]
         self.backups = BackupSteps(self.steps, self.engine, directory / name, frozenset())  # type: ignore[arg-type]
         Exchanges(self.steps, self.engine)  # type: ignore[arg-type]
         identity = credentials(name, "worker")
+        # All nodes listen for links on one port, and so do those of tests that run meanwhile.
+        self.address = "127.{}.{}.{}".format(*random.SystemRandom().sample(range(2, 250), 3))
+        self.links = DirectLinks(self.carry_out, lambda: identity, lambda: self.address)
         self.lines = NodeLines(
             lambda addr: NodeChannel(addr, identity, options=SESSION_OPTIONS),
             Mock(),
-            self.carry_out,
+            self.links.carry_out,
             self.steps.kinds,
         )
         self.store = store
