@@ -13,6 +13,7 @@ from collections import defaultdict
 from functools import partial
 from pathlib import Path
 from typing import Final
+from weakref import WeakValueDictionary
 
 from msgspec.structs import replace
 
@@ -88,6 +89,7 @@ class BackupSteps:
         self._mirror_digests: dict[str, MirrorDigests] = {}
         self._mirror_expiry_s: dict[str, float] = {}
         self._mirror_locks: defaultdict[str, asyncio.Lock] = defaultdict(asyncio.Lock)
+        self._attempt_locks = WeakValueDictionary[str, asyncio.Lock]()  # by run
         self._run_number_lock = asyncio.Lock()
         volumes.give_way.provide(self.directories.make_room)
         volumes.cleanups.append(self.directories.tidy)
@@ -275,12 +277,14 @@ class BackupSteps:
         directories = [
             await self.directories.incoming(name, step.transfer_id) for name in step.volumes
         ]
-        try:
-            for directory in directories:
-                directory.mkdir(parents=True)
-            await stay(send)
-        finally:
-            await clean_up(lambda: list(map(remove_backup, directories)))
+        # The leader tries again after a full disk, without waiting for the last attempt to end.
+        async with self._attempt_locks.setdefault(step.transfer_id, asyncio.Lock()):
+            try:
+                for directory in directories:
+                    directory.mkdir(parents=True)
+                await stay(send)
+            finally:
+                await clean_up(lambda: list(map(remove_backup, directories)))
 
     async def _receive_blocks(
         self, step: steps.ReceiveBlocks, received: Received, send: Send

@@ -35,7 +35,7 @@ from cluster.features.backups.rules.groups import (
     with_backups,
 )
 from cluster.features.backups.rules.pauses import WAYS_OUT
-from cluster.features.backups.steps import Dump
+from cluster.features.backups.steps import Dump, ExpectBackups
 from cluster.features.volumes.node.handlers import plain
 from cluster.features.volumes.steps import Create, Freeze, Push
 from cluster.locality.homes import forget_home, homes_of, set_home
@@ -180,6 +180,7 @@ async def test_the_backup_of_a_volume_that_was_made_anew_stays_beside_the_new_on
 @needs_root
 @pytest.mark.slow
 async def test_another_node_takes_over_and_the_surplus_goes(lab: Lab) -> None:
+    lab.ask(backups=1, keep_days=0)  # or the surplus would stay as an extra backup
     await lab.back_up()
     lab.b.mark("down")
     state, now = lab.store.view(), SystemClock().now()
@@ -189,7 +190,7 @@ async def test_another_node_takes_over_and_the_surplus_goes(lab: Lab) -> None:
     assert [node for node, _ in lab.backups()] == ["b", "c"]
     lab.b.mark("ready")
     assert await lab.back_up() == ""
-    assert len(lab.regular_backups()) == 1
+    assert len(lab.backups()) == 1
     lab.ask(backups=3)
     assert plans.is_due(lab.store.view(), lab.group, SystemClock().now())
     assert await lab.back_up() == ""
@@ -471,3 +472,20 @@ def test_a_stored_error_has_no_advice_for_the_command_line() -> None:
     again = Unavailable("it is gone", "run the command again")
     text = plans.error_text([again, again, PauseTimeout("too slow", MAX_PAUSE_HINT)])
     assert text == f"it is gone; too slow: {WAYS_OUT}"
+
+
+async def test_a_second_attempt_of_a_run_waits_until_the_first_has_cleaned_up(lab: Lab) -> None:
+    step = ExpectBackups(volumes=("data",), transfer_id="run")
+    incoming = await lab.b.backups.directories.incoming("data", "run")
+    begun: asyncio.Queue[bytes] = asyncio.Queue()
+    async with asyncio.timeout(30), asyncio.TaskGroup() as group:
+        first = group.create_task(lab.b.steps.carry_out(step, Mock(), begun.put))
+        await begun.get()
+        (incoming / "half").touch()
+        second = group.create_task(lab.b.steps.carry_out(step, Mock(), begun.put))
+        await asyncio.wait([second], timeout=0.2)  # the end of the first is still on its way
+        first.cancel()
+        await begun.get()
+        assert first.done()
+        assert not list(incoming.iterdir())
+        second.cancel()
