@@ -135,8 +135,6 @@ LEASE_HEADER: Final = "X-Stackyard-Lease"
 RESTORE_HEADER: Final = "X-Stackyard-Restore"
 """How a cluster is to be restored from the backup in the request's body."""
 
-OLDEST_RELEASE_HEADER: Final = "X-Stackyard-Oldest-Release"
-"""On a manager's responses: the oldest release that reads what the cluster stores."""
 
 PAGE_HEADER: Final = "X-Stackyard-Page"
 """On requests that `stack dashboard` relays: the response has no values of settings, and the
