@@ -7,7 +7,6 @@ from collections.abc import Coroutine
 from typing import Any
 
 import pytest
-from msgspec.structs import replace
 
 from cluster.errors import FailedPrecondition
 from cluster.features.backups.leader.pinned_runs import PinnedRuns

@@ -59,7 +59,12 @@ async def test_volumes_are_listed_filtered_and_forgotten(
     assert listed == [chosen, {**shown, "Use": "own"}]
     assert (await manager("DELETE", "/stackyard/volumes/data?node=worker"))[0] == 404
     assert (await manager("POST", "/stackyard/volumes/nothing/move?node=worker"))[0] == 404
-    assert (await manager("DELETE", f"/stackyard/volumes/data?node={WORKER_ID}"))[0] == 204
+    forget = f"/stackyard/volumes/data?node={WORKER_ID}"
+    assert (await manager("DELETE", forget))[0] == 503, "a ready node is asked, as it may have it"
+    worker = local_node.store().view().node(WORKER_ID)
+    down = replace(worker, status=replace(worker.status, state="down"))
+    await local_node.memory.update(lambda tx: tx.update(down))
+    assert (await manager("DELETE", forget))[0] == 204
     assert (await manager("GET", "/stackyard/volumes"))[1]["Volumes"] == [shown]
     entries = (await manager("GET", "/stackyard/audit"))[1][:2]
     assert [(one["Action"], one["Changes"][0]["Name"]) for one in entries] == [
