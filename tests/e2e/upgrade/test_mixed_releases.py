@@ -13,6 +13,7 @@ import pytest
 
 from cluster.features.backups.node.segments import LARGE_BYTES
 from cluster.features.backups.node.stored_backup import StoredBackup
+from stack.engine_api.releases import OLDEST_RELEASE, release_of
 from stack.version import VERSION
 from tests.support.canary import chatter, listening, network, place, wait_for_echo
 from tools.lab.cluster import HOSTS, MANAGER, WORKERS, Cluster, lean, wait_for
@@ -58,14 +59,62 @@ def is_upgraded(cluster: Cluster, host: int) -> bool:
     return cluster.node(host)["Description"]["StackdVersion"].startswith(VERSION)
 
 
-def upgrade(cluster: Cluster, host: int) -> None:
+def restart(cluster: Cluster, host: int) -> None:
     """Restart the daemons as `stackd install` does, but without systemd."""
     cluster.lab.kill_stackd(host, signal.SIGTERM)
     cluster.lab.kill_netd(host, signal.SIGTERM)
     cluster.lab.start_netd(host)
     cluster.lab.start_stackd(host)
+
+
+def go_back(cluster: Cluster, host: int) -> None:
+    warm_starts = cluster.lab.warm_starts
+    cluster.lab.checkout = released_checkout()
+    cluster.lab.warm_starts = None
+    restart(cluster, host)
+    cluster.lab.checkout = ROOT
+    cluster.lab.warm_starts = warm_starts
+
+
+def upgrade(cluster: Cluster, host: int) -> None:
+    restart(cluster, host)
     wait_for(f"h{host} to report its release", lambda: is_upgraded(cluster, host))
     cluster.wait_for_node(host, "ready")
+
+
+def test_the_reached_release_waits_for_all_nodes_and_falls_only_with_a_manager(
+    cluster: Cluster,
+) -> None:
+    def reached() -> str:
+        return cluster.api("GET", "/swarm")["StackyardRelease"]
+
+    def said(*command: str) -> str:
+        done = cluster.stack(*command, code=None)
+        return " ".join((done.stdout + done.stderr).split())
+
+    release = release_of(VERSION)
+    content = {"services": {"web": {**lean(placement=on(3)), "command": ["sh", "-c", STAY]}}}
+    cluster.stack("deploy", "-c", cluster.compose_file(content), *AT_ONCE, "shop")
+    containers = cluster.containers()
+    for host in (MANAGER, 2):
+        upgrade(cluster, host)
+    assert reached() == OLDEST_RELEASE
+    assert f"keeps the cluster from reaching {release}" in said("cluster", "doctor")
+    upgrade(cluster, 3)
+    wait_for("the new release", lambda: reached() == release)
+
+    go_back(cluster, 3)
+    refusal = f"h3 has {OLDEST_RELEASE}, but {release} or newer is needed"
+    wait_for("the refusal", lambda: refusal in said("node", "ls"))
+    assert reached() == release
+    assert cluster.containers() == containers
+
+    go_back(cluster, MANAGER)
+    cluster.wait_for_node(3, "ready")
+    upgrade(cluster, MANAGER)
+    cluster.wait_for_node(3, "ready")
+    assert reached() == OLDEST_RELEASE
+    assert cluster.containers() == containers
 
 
 class Shop:
