@@ -16,7 +16,6 @@ from cluster.model.units import Timestamp
 from cluster.model.volumes.volume import NodeVolume
 from cluster.model.volumes.volume_recovery import LeftVolume
 
-LEFT_FORMAT: Final = 2
 KEPT_LEFT: Final = 1000
 _NAME_CHARACTERS: Final = 200  # of the new name, before its ending
 

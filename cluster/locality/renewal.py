@@ -45,9 +45,6 @@ from stack.engine_api.well_known import DRAIN_MOVES_LABEL
 REBOOT_NS: Final = 90 * SECOND_NS
 """For so long after its node is down, a task waits for the data in its anonymous volumes."""
 
-STAYS_WITH_STACK: Final = "anonymous volumes stay with stack"
-"""The capability of a node that follows `stays_with_stack` when it leads."""
-
 
 class Renewal(NamedTuple):
     """The volumes that a group makes anew, and where it may do so.

@@ -36,7 +36,6 @@ from cluster.control.controller import Controller
 from cluster.daemon.feature_list import FEATURES
 from cluster.daemon.membership import cluster_init
 from cluster.daemon.membership.addresses import NodeAddresses
-from cluster.daemon.roles.former_features import FORMER_FEATURES
 from cluster.daemon.roles.leader_duties import all_reconcilers
 from cluster.dispatcher import restarts
 from cluster.dispatcher.leader_term import LeaderTerm
@@ -94,7 +93,7 @@ POLL_S = 2.0
 """Commands and the leader's loops look so seldom, which makes a seed cheap."""
 
 _ROUTES = RouteTable((*CORE_ROUTES, *(route for one in FEATURES for route in one.routes)))
-_CAPABILITIES = (*FORMER_FEATURES, ONE_OFF, node_paths.FEATURE, steps.TAKES_OVER)
+_CAPABILITIES = (ONE_OFF, node_paths.FEATURE, steps.TAKES_OVER)
 
 
 class DataCluster:

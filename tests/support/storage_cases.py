@@ -51,9 +51,8 @@ def host(name: str, *volumes: str, network: tuple[str, ...] = (), **settings: An
     """Make a node that has reported its volumes, and its `network` file systems."""
     node = make_node(name, **settings)
     assert node.description is not None
-    features = (*node.description.features, "volumes")
     return replace(
         node,
-        description=replace(node.description, features=features, network_mounts=network),
+        description=replace(node.description, network_mounts=network),
         volumes=tuple(NodeVolume(name=one) for one in volumes),
     )

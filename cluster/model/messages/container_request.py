@@ -10,9 +10,6 @@ from typing import Any, Final, Literal
 from cluster.model.ids import ID_LENGTH, NodeId, id_from_int
 from cluster.model.spec_struct import ObjectStruct
 
-FEATURE: Final = "containers"
-"""The feature that a node reports if it accepts requests for its tasks' containers."""
-
 Reach = Literal["reads", "enters"]
 """Whether a request only shows a container, or gets into it or changes it."""
 

@@ -5,10 +5,8 @@ from typing import ClassVar
 
 import msgspec
 
-from cluster.errors import FailedPrecondition, InvalidArgument, Unimplemented
-from cluster.model.nodes.node import Node
+from cluster.errors import InvalidArgument, Unimplemented
 from cluster.model.spec_struct import ObjectStruct
-from cluster.model.volumes.volume import FEATURE
 
 
 class NodeStep(ObjectStruct, frozen=True, kw_only=True, gc=False, tag_field="action"):
@@ -42,16 +40,3 @@ def decode_step(encoded: msgspec.Raw, kinds: Mapping[str, type[NodeStep]]) -> No
         if action not in kinds:
             raise Unimplemented(f"this stackd cannot {action} volumes", "upgrade it")
         return msgspec.msgpack.decode(encoded, type=kinds[action])
-
-
-def check_release(node: Node) -> None:
-    """Check that a node knows steps on volumes, before anything is stopped for them.
-
-    Raises:
-        FailedPrecondition: it runs an older release.
-    """
-    if not node.supports(FEATURE):
-        raise FailedPrecondition(
-            f"node {node.shown_name} has an older release of stackd: finish the upgrade there"
-            " before you work on its volumes"
-        )

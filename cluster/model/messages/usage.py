@@ -11,9 +11,6 @@ from typing import Final
 from cluster.model.ids import ServiceId, TaskId
 from cluster.model.spec_struct import ObjectStruct
 
-FEATURE: Final = "usage"
-"""Marks a node whose stackd reports usage; see `NodeDescription.features`."""
-
 STEP_S: Final = 15
 LONG_STEP_S: Final = 120
 """Nodes keep the mean of each short step for an hour, and of each long step for a day."""

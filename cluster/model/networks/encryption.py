@@ -28,8 +28,6 @@ UDP and IPv4 headers (28) of the vxlan tunnel inside."""
 
 KEY_BYTES: Final = 32
 
-FEATURE: Final = "encryption"
-"""Marks a node whose stackd knows encrypted networks; see `NodeDescription.features`."""
 
 KERNEL: Final = "kernel"
 USER_SPACE: Final = "wireguard-go"

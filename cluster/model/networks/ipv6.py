@@ -21,8 +21,6 @@ if TYPE_CHECKING:
 _CACHED_ADDRESSES: Final = 16384  # each view has mostly the addresses of the last one
 _CACHED_RANGES: Final = 4096  # one for each network
 
-FEATURE: Final = "ipv6"
-"""Marks a node that gives containers IPv6 addresses; see `NodeDescription.features`."""
 
 VNIS: Final = range(0x80000, 0x100000)
 """The vxlan IDs of networks with IPv6. Older releases accepted ``EnableIPv6`` without effect, and

@@ -4,12 +4,7 @@
 those in mode host on the order of the executor, before the container starts.
 """
 
-from typing import Final
-
 from cluster.model.spec_struct import ObjectStruct
-
-FEATURE: Final = "ports"
-"""Marks a node that knows allowed sources of ports, and publishes ports over IPv6."""
 
 
 class PortGuard(ObjectStruct, frozen=True, kw_only=True, gc=False, order=True):

@@ -25,12 +25,6 @@ _ID_CHARACTERS_IN_NAME: Final = 12  # of a one-off task; as many as lists show o
 ONE_OFF: Final = "run"
 """What a node reports if it accepts one-off tasks."""
 
-RUN_OPTIONS: Final = "run-options"
-"""What a node reports if it knows the names and the ports of one-off tasks."""
-
-STOP_TIMEOUTS: Final = "stop-timeouts"
-"""What a node reports if it follows a `StopTimeout`."""
-
 
 class ContainerStatus(ObjectStruct, frozen=True, kw_only=True, gc=False):
     """The engine's state of the task's container; `hostname` is the container's own."""

@@ -198,12 +198,12 @@ def test_a_plain_network_that_comes_back_encrypted_uses_wireguard(secret: DataPl
         secret.send()
 
 
-def test_views_of_a_leader_without_keys_change_nothing(secret: DataPlane) -> None:
+def test_views_without_keys_change_nothing(secret: DataPlane) -> None:
     wait_reached(secret)
     for host in (1, 2):
         view = secret.view(host)
         nodes = tuple(replace(node, public_key="") for node in view.nodes)
-        assert not put(secret, host, replace(view, nodes=nodes, encryption_port=0))
+        assert not put(secret, host, replace(view, nodes=nodes))
     assert secret.answering("secret.1", "tcp", TWO) == {"secret.2": 1}
     secret.send()
 

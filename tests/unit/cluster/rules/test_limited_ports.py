@@ -12,7 +12,6 @@ from msgspec.structs import replace
 from cluster.commands.limited_ports import as_written
 from cluster.dispatcher.published_ports import published_ports
 from cluster.model.tasks.hooks import extensions_of
-from cluster.model.tasks.task import RUN_OPTIONS
 from cluster.store.transaction import Transaction
 from stack.engine_api.well_known import UNLIMITED_PORTS_LABEL, WRITTEN_PORTS_LABEL
 from stack.translate.to_compose import to_compose
@@ -232,12 +231,6 @@ async def test_a_new_port_of_a_running_service_ends_its_exemption(shop: Shop) ->
 @pytest.mark.with_features
 @pytest.mark.parametrize("network", [INTERNAL, BOUND])
 async def test_a_run_publishes_no_more_than_its_service(shop: Shop, network: Any) -> None:
-    def offer_ports(tx: Transaction) -> None:
-        [node] = tx.state.nodes
-        features = (*node.description.features, RUN_OPTIONS)
-        tx.update(replace(node, description=replace(node.description, features=features)))
-
-    await shop.node.store().update(offer_ports)
     await shop(*DEPLOY, file=project(network))
     [spec] = wanted_by(project(network, port="81:80")).services
     status, made = await shop.api("POST", "/stackyard/runs?ports=1", {"Services": [{"Spec": spec}]})
