@@ -64,6 +64,7 @@ from cluster.model.volumes import volume_recovery
 from cluster.rpc.messages import SessionRequest, TaskStatusUpdate
 from cluster.runtime.extension_point import ExtensionPoint
 from cluster.runtime.log import LEVELS, log
+from cluster.store.migrations import migrate
 from cluster.store.state import ClusterState
 from stack.cli.main import run
 from stack.cli.projects import project_paths
@@ -400,6 +401,7 @@ class Leader:
         self.tasks.append(self._cluster.spawn(wait()))
 
     async def _dispatch(self) -> None:
+        await self.store.update(migrate)
         async with self.store.subscribe() as feed:
             await self._term.begin()
             self._has_begun = True
