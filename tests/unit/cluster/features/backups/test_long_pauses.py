@@ -3,7 +3,7 @@
 import pytest
 from msgspec.structs import replace
 
-from cluster.errors import FailedPrecondition
+from cluster.errors import FailedPrecondition, PauseTimeout
 from cluster.features.backups.rules import plans
 from cluster.features.backups.rules.pauses import (
     LESS_LOAD,
@@ -39,7 +39,7 @@ def need_for_each_volume(lab, length_s):
         attempts.append(step.volumes)
         needed_s = length_s * len(step.volumes)
         if needed_s > step.pause_s:
-            raise FailedPrecondition("the pause has reached its limit", MAX_PAUSE_HINT)
+            raise PauseTimeout("the pause has reached its limit", MAX_PAUSE_HINT)
         await lab.a.steps._source._freeze(step)
         return needed_s
 

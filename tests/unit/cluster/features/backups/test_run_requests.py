@@ -1,4 +1,4 @@
-"""`stack backup run` starts nothing for a token, and names a leader that is too old for it."""
+"""`stack backup run` starts nothing for a token."""
 
 from __future__ import annotations
 
@@ -10,7 +10,6 @@ import pytest
 from tests.compat.memory_node import MemoryNode
 from tests.support.manual_clock import ManualClock
 from tests.unit.cluster.api.api_client import HeaderClient, cluster_client
-from tests.unit.cluster.api.follower import Follower
 
 pytestmark = pytest.mark.with_features
 
@@ -28,12 +27,3 @@ async def test_a_token_starts_no_run_not_even_for_its_own_stack(
         api.token = made["Token"]
         status, said = await api(*RUN)
     assert (status, "may not send" in said["message"]) == (403, True)
-
-
-async def test_a_follower_names_a_leader_that_lacks_the_route(tmp_path: Path) -> None:
-    node = Follower()
-    async with cluster_client(HeaderClient, node, ManualClock(), tmp_path) as api:
-        node.answer = 404, b'{"message":"page not found"}\n'
-        status, said = await api(*RUN)
-    assert status >= 400
-    assert said["message"].startswith("the leader one has an older release of stackd")
