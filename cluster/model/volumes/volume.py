@@ -20,8 +20,6 @@ from stack.engine_api.path_records import Content
 from stack.engine_api.well_known import SCRATCH, VOLUME_LABEL
 
 LOCAL_DRIVERS: Final = frozenset({"", "local"})
-FEATURE: Final = "volumes"
-"""What a node reports if it accepts steps on its volumes."""
 
 
 BLOCKWISE: Final = "2:"
