@@ -26,7 +26,7 @@ def package_version() -> str:
 
 
 def source_version() -> str:
-    """Return the release, or add the commit's time and ID: ``0.5.0.dev1798761600+g6ad1bf7``."""
+    """Return the release, or add the commit's time and ID: ``0.8.0.dev1798761600+g6ad1bf7``."""
     if not VERSION.endswith(".dev"):
         return VERSION
     import subprocess

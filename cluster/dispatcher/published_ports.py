@@ -1,7 +1,6 @@
 """Lists the ports that services publish, for `network_views` and the doctor; pure."""
 
 from collections.abc import Iterator
-from typing import Final
 
 from msgspec.structs import replace
 
@@ -10,8 +9,6 @@ from cluster.model.services.service import Service, numbers_of
 from cluster.model.tasks.hooks import extensions_of
 from cluster.store.state import ClusterState
 from stack.engine_api.extensions import EVERY_ADDRESS, PortExtensions, port_settings_of
-
-ALL_ADDRESSES: Final = "0.0.0.0"  # noqa: S104 - what a service may say
 
 
 def published_ports(state: ClusterState) -> list[PublishedPort]:

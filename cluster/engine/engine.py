@@ -373,10 +373,6 @@ class Engine:
         """
         await self._sdk.call(lambda sdk: sdk.remove_volume(name))
 
-    async def unpause(self, container_id: str) -> None:
-        """Let the processes of a container continue."""
-        await self._sdk.call(lambda sdk: sdk.unpause(container_id))
-
     # ---- images
 
     async def image_origin(self, image: str) -> ImageOrigin | None:

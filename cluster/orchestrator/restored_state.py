@@ -89,7 +89,7 @@ def _in_doubt(home: VolumeHome, now: Timestamp) -> VolumeHome:
 
 
 def _unrecorded_homes(state: ClusterState, now: Timestamp) -> dict[str, VolumeHome]:
-    """Return the nodes of volumes in use; earlier releases have recorded them only with reports."""
+    """Return the nodes of volumes in use, as some get their home only with a node's next report."""
     places = VolumePlaces(state, now)
     nodes: defaultdict[str, set[NodeId]] = defaultdict(set)
     for task in state.tasks:

@@ -19,9 +19,8 @@ from cluster.model.ids import ConfigId, NetworkId, NodeId, SecretId, ServiceId, 
 from cluster.model.networks.address_family import family_of
 from cluster.model.networks.attachment import Attachment
 from cluster.model.networks.network import Network
-from cluster.model.networks.reach import WATCHES_PATHS
 from cluster.model.nodes.node import Node
-from cluster.model.services.endpoint import LASTING_ADDRESSES, PortConfig, address_key
+from cluster.model.services.endpoint import PortConfig, address_key
 from cluster.model.services.secrets_configs import Config, Secret
 from cluster.model.services.service import Service, ServiceSpec
 from cluster.model.spec_struct import ObjectStruct
@@ -150,11 +149,6 @@ class ClusterState(ObjectStruct, frozen=True, kw_only=True, gc=False, eq=False):
                 else ()
             ),
             "state": lambda node: (node.status.state,),
-            "lacks": lambda node: tuple(
-                feature
-                for feature in (LASTING_ADDRESSES, WATCHES_PATHS)
-                if node.description and not node.supports(feature)
-            ),
             "release": lambda node: (
                 (release_of(node.stackd_version),)
                 if node.description and not node.status.has_left

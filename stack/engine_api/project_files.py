@@ -27,12 +27,6 @@ FILES_LABEL: Final = "com.stackyard.files-digest"
 SOURCE_LABEL: Final = "com.stackyard.source-digest"
 """On the archive for a volume: the digest of all its files, and the digest of its source files."""
 
-FEATURE: Final = "project files"
-"""Nodes that list it in their description unpack archives; no others get such tasks."""
-
-FEATURE_2: Final = "project files 2"
-"""Nodes that list it read archives of format 2, and deliver changes all together or not at all."""
-
 TARGETS: Final = "/.project-files/"
 MOST_BYTES: Final = 8 << 20
 """The limit of an archive, and of all archives of a stack, which must fit into one request."""

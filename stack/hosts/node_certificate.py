@@ -12,13 +12,7 @@ from stack.engine.payloads import Json, Node
 from stack.hosts.host import Host, HostError
 from stack.hosts.installed import installed_on
 
-# A release without the command ends with the exit code for bad usage.
-_STEP: Final = """
-printf %s "$4" | env "$1" -H "unix://$2" system certificate "$3" || {
-    [ $? = 2 ] || exit 1
-    fail "its release cannot renew an expired certificate: install this release there first"
-}
-"""
+_STEP: Final = 'printf %s "$4" | env "$1" -H "unix://$2" system certificate "$3"'
 _UNLOCK: Final = 'STACK_UNLOCK_KEY=$3 env "$1" -H "unix://$2" cluster unlock'
 
 

@@ -117,15 +117,11 @@ def test_no_module_has_a_meaningless_name() -> None:
     assert not bad, f"name these after what they hold: {bad}"
 
 
-def test_a_module_for_earlier_releases_says_when_it_can_be_removed() -> None:
-    legacy = [path for path in _modules() if path.name.startswith("legacy_")]
-    assert legacy
-    for path in legacy:
-        head = ast.get_docstring(ast.parse(path.read_text()))
-        assert "can be removed once" in " ".join(head.split()), _relative(path)
+def test_no_module_is_kept_for_earlier_releases() -> None:
+    assert [_relative(path) for path in _modules() if path.name.startswith("legacy_")] == []
 
 
-def test_each_root_package_loads_the_c_library_in_one_module() -> None:
+def test_one_module_loads_the_c_library() -> None:
     loading = re.compile(r"""CDLL\((None|"libc)|pythonapi|ctypes\.cdll""")
     modules = [_relative(path) for path in _modules() if loading.search(path.read_text())]
-    assert modules == ["cluster/system/libc.py", "stack/hosts/building/legacy_sitecustomize.py"]
+    assert modules == ["cluster/system/libc.py"]

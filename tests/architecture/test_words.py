@@ -46,13 +46,9 @@ ALLOWED = (
     Allowed(r"round[\s-](trip|robin)", "", "terms of networking"),
     Allowed(r"reload the page", "", "what a browser shows"),
     Allowed(r'"copies"|stackyard[.-]copies|/copies', "", "names of a label and of paths"),
+    Allowed(r"\| `[A-Z]+ /[^|]*\|[^|]*", "docs/reference/api.md", "routes keep theirs"),
     Allowed(
-        r"\| `[A-Z]+ /[^|]*\|[^|]*", "docs/reference/api.md", "routes and audit actions keep theirs"
-    ),
-    Allowed(
-        r"\A(cluster elsewhere( \w+)?|volume (prove|recover|restore|rm --copies))\Z",
-        "cluster/features/",
-        "the former names of commands, which are also the actions in the audit log",
+        r"\Avolume recover\Z", "cluster/features/", "an action in stored entries of the audit log"
     ),
     Allowed(r"(?s:.+)", "stack/cli/former_names.py", "the former names of commands"),
     Allowed(r"the entry", "docs/design/raft.md|cluster/raft/", "an entry of the Raft log"),

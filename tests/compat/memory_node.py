@@ -99,7 +99,6 @@ from cluster.rpc.channel import NodeChannel
 from cluster.rpc.messages import AttachRequest, ForwardPart, ForwardRequest, ManagerAddress
 from cluster.runtime.clock import Clock, SystemClock
 from cluster.runtime.extension_point import ExtensionPoint
-from cluster.store.formats import FORMAT_FEATURES
 from cluster.store.state import ClusterState
 from cluster.store.transaction import ClusterStore
 from stack.version import VERSION
@@ -130,7 +129,6 @@ def node(node_id: NodeId, hostname: str, *, is_manager: bool = False) -> Node:
             platform=Platform(architecture="x86_64", os="linux"),
             resources=Resources(nano_cpus=2_000_000_000, memory_bytes=8 << 30),
             engine=EngineDescription(engine_version="20.10.24"),
-            features=("ipv6", "project files", *FORMAT_FEATURES),
             tls_info=TlsInfo(
                 trust_root=root, cert_issuer_subject="c3ViamVjdA==", cert_issuer_public_key="a2V5"
             ),

@@ -10,11 +10,10 @@ from cluster.model.cluster import Cluster, ClusterSpec, OrchestrationConfig, Roo
 from cluster.model.ids import ClusterId, NetworkId, NewId, NodeId, ServiceId, TaskId
 from cluster.model.meta import Meta
 from cluster.model.networks.network import Network, NetworkAllocation, NetworkSpec
-from cluster.model.networks.reach import WATCHES_PATHS
 from cluster.model.nodes.node import EngineDescription, Node, NodeDescription, NodeSpec, NodeStatus
 from cluster.model.placement import Placement, PlacementPreference, Platform, SpreadOver
 from cluster.model.services.container import ContainerSpec
-from cluster.model.services.endpoint import LASTING_ADDRESSES, EndpointSpec, PortConfig
+from cluster.model.services.endpoint import EndpointSpec, PortConfig
 from cluster.model.services.resources import ResourceRequirements, Resources
 from cluster.model.services.service import (
     GlobalJobMode,
@@ -30,14 +29,14 @@ from cluster.model.services.service import (
     TaskSpec,
     UpdateConfig,
 )
-from cluster.model.tasks.hooks import FEATURE
 from cluster.model.tasks.task import Task, TaskStatus
 from cluster.model.tasks.task_state import TaskState
 from cluster.model.units import SECOND_NS, Timestamp
 from cluster.store.change import Created, StoredObject
-from cluster.store.formats import FORMAT_FEATURES
+from cluster.store.formats import BASE_FORMAT
 from cluster.store.state import ClusterState
 from stack.engine_api.extensions import ContainerExtensions, DeviceRequest, PreStartStep
+from stack.engine_api.releases import release_of
 from stack.version import VERSION
 
 GIB = 1 << 30
@@ -76,13 +75,7 @@ def make_node(
     arch: str = "x86_64",
     since: float = 0,
     version: str = VERSION,
-    features: Sequence[str] = (
-        FEATURE,
-        "project files",
-        LASTING_ADDRESSES,
-        WATCHES_PATHS,
-        *FORMAT_FEATURES,
-    ),
+    features: Sequence[str] = (),
 ) -> Node:
     return Node(
         id=NodeId(node_id),
@@ -275,6 +268,8 @@ def make_cluster(*, task_history: int | None = None) -> Cluster:
         root_ca=RootCa(cert_pem="", key_pem=""),
         worker_token="",
         manager_token="",
+        stored_format=BASE_FORMAT,
+        reached_release=release_of(VERSION),
     )
 
 

@@ -137,7 +137,7 @@ async def unlock(api: RequestContext, request: ApiRequest) -> web.StreamResponse
     return empty_response()
 
 
-@ROUTES.add("POST", "/stackyard/backup", audit="cluster backup")
+@ROUTES.add("POST", "/stackyard/backup", audit="backup cluster create")
 async def backup(api: RequestContext, request: ApiRequest) -> web.StreamResponse:
     """Send an encrypted backup of the cluster."""
     passphrase = await request.decoded(swarm.decode_backup)
@@ -148,7 +148,7 @@ async def backup(api: RequestContext, request: ApiRequest) -> web.StreamResponse
     return web.Response(body=content, content_type="application/octet-stream")
 
 
-@ROUTES.add("POST", "/stackyard/restore", audit="cluster restore")
+@ROUTES.add("POST", "/stackyard/restore", audit="backup cluster restore")
 async def restore(api: RequestContext, request: ApiRequest) -> web.StreamResponse:
     """Restore the cluster from the backup in the body, with this node as its only manager."""
     if api.node.info().local_state != "inactive":

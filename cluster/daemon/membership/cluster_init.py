@@ -130,7 +130,7 @@ def restore_cluster(
         tx, cluster, node_id, first_id(generation), request.availability, addresses
     )
     author = replace(request.author, node_id=node_id)
-    record(tx, state, author, "cluster restore")
+    record(tx, state, author, "backup cluster restore")
     return membership, credentials, state.apply(tx.changes)
 
 

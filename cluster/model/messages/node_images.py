@@ -1,15 +1,12 @@
 """Images on the engines of nodes, and the messages with which the leader has them cleaned up."""
 
 from collections.abc import Mapping
-from typing import Final, NamedTuple
+from typing import NamedTuple
 
 from cluster.model.ids import NodeId
 from cluster.model.images.registry_login import RegistryAuth
 from cluster.model.spec_struct import ObjectStruct
 from cluster.model.units import Timestamp
-
-REMOVES_IMAGES: Final = "remove-images"
-"""What a node reports if it follows `ImagesOrder.remove`."""
 
 
 class UsedImages(NamedTuple):

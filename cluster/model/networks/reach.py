@@ -10,9 +10,6 @@ from cluster.model.ids import NodeId
 from cluster.model.spec_struct import ObjectStruct
 from cluster.model.units import DurationNs, Timestamp
 
-WATCHES_PATHS: Final = "path watch"
-"""What a node reports if it answers the probes of others, and knows the tasks of silent nodes."""
-
 SHORT_SILENCE_S: Final = 30.0
 """A stall of a server, or systemd's restart of a daemon that hangs, is over within this time."""
 

@@ -45,9 +45,6 @@ MOST_ROUTES: Final = 64
 
 GOODBYE_MESSAGE: Final = "the node has shut down or left"
 
-ANNOUNCES_RESTART: Final = "restart"
-"""The feature of a stackd that informs the leader when it is told to end."""
-
 
 class EngineDescription(SpecStruct, frozen=True, kw_only=True, gc=False):
     """The node's Docker Engine."""
@@ -171,10 +168,6 @@ class Node(ObjectStruct, frozen=True, kw_only=True, gc=False, tag="node", tag_fi
     def offers(self, capability: str) -> bool:
         """Whether it reports something that depends on its settings or state, such as `ONE_OFF`."""
         return self.description is not None and capability in self.description.features
-
-    def supports(self, feature: str) -> bool:
-        """Whether its stackd knows something that the first release did not."""
-        return self.description is not None and feature in self.description.features
 
     def has_volume(self, name: str) -> bool:
         """Whether it has reported a volume of this name."""

@@ -1,6 +1,6 @@
 """Endpoints of services and tasks: published ports, virtual IPs and addresses."""
 
-from typing import Final, Literal
+from typing import Literal
 
 from msgspec.structs import replace
 
@@ -10,9 +10,6 @@ from cluster.model.units import Uint32
 
 Protocol = Literal["tcp", "udp", "sctp"]
 PublishMode = Literal["ingress", "host"]
-
-LASTING_ADDRESSES: Final = "lasting-addresses"
-"""What a node reports if an address can safely pass from a task to its replacement there."""
 
 
 class PortConfig(SpecStruct, frozen=True, kw_only=True, gc=False):

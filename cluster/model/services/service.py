@@ -50,11 +50,6 @@ class TaskExtensions(ExtensionStruct, frozen=True, kw_only=True, gc=False):
     pre_stop: tuple[Hook, ...] = ()
     has_http: bool = False  # the reverse proxy reaches it, in the ingress network
 
-    @property
-    def has_hooks(self) -> bool:
-        """Whether something runs before the container starts, after that, or before it stops."""
-        return bool(self.pre_start or self.post_start or self.pre_stop)
-
 
 RestartCondition = Literal["none", "on-failure", "any"]
 UpdateOrder = Literal["stop-first", "start-first"]

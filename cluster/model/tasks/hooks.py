@@ -20,9 +20,6 @@ from cluster.model.tasks.task import Task
 from cluster.model.units import SECOND_NS
 from stack.engine_api.extensions import PreStartStep
 
-FEATURE: Final = "hooks"
-"""Nodes that list it in their description run hooks; others must not get tasks that have some."""
-
 PRE_STOP_TIMEOUT_NS: Final = 600 * SECOND_NS
 """A container is stopped this long after its first `pre_stop` hook has begun, at the latest."""
 
@@ -40,19 +37,6 @@ _INHERITED_MEMBERS: Final = ("Configs", "Env", "Healthcheck", "Secrets")
 def extensions_of(spec: TaskSpec) -> TaskExtensions:
     """Return the settings beyond the Engine API."""
     return spec.extensions or TaskExtensions()
-
-
-def has_hooks(spec: TaskSpec) -> bool:
-    """Whether tasks of this spec need a node that runs hooks."""
-    return spec.extensions is not None and spec.extensions.has_hooks
-
-
-def has_project_files(spec: TaskSpec) -> bool:
-    """Whether tasks of this spec, or their steps, need a node that unpacks files of a project."""
-    if spec.extensions is None:
-        return False
-    containers = (spec.extensions.container, *(one.container for one in spec.extensions.pre_start))
-    return any(one.project_files or one.volume_fills for one in containers)
 
 
 def step_task(task: Task, number: int) -> Task:

@@ -33,7 +33,7 @@ from cluster.model.units import SECOND_NS, Timestamp
 from cluster.model.volumes.volume_recovery import UNFENCED
 from cluster.store.state import ClusterState
 from stack.engine_api.phrases import FAILS_OVER_AFTER, RESTORE_COMMAND
-from stack.engine_api.releases import is_too_old
+from stack.engine_api.releases import OLDEST_RELEASE, is_too_old
 from stack.engine_api.wording import counted
 
 _UNITS_S: Final = {"day": 86400, "hour": 3600, "minute": 60}
@@ -322,7 +322,7 @@ def _against_failover(
             for writer in volume.writers:
                 yield f"container {writer} is not a task and may still write"
     if is_too_old(node.stackd_version):  # it is refused, and may not stop its containers
-        yield f"{node.shown_name} has an older stackd"
+        yield f"{node.shown_name} has a release before {OLDEST_RELEASE}"
     if not any(limits_of(task) for task in users):
         yield f"it is not known what runs on {node.shown_name}"
     if not live:

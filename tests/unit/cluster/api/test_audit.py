@@ -148,7 +148,7 @@ async def test_reading_join_tokens_and_unlock_keys_is_recorded(
     assert answer["UnlockKey"]
     assert (await last(api))["Action"] == "read unlock key"
     assert (await api("POST", "/stackyard/backup", {"Passphrase": "correct horse"}))[0] == 200
-    assert (await last(api))["Action"] == "cluster backup"
+    assert (await last(api))["Action"] == "backup cluster create"
     entries = json.dumps(await audit(api))
     assert answer["UnlockKey"] not in entries
     assert shown["JoinTokens"]["Worker"] not in entries

@@ -199,7 +199,7 @@ def test_the_restore_is_recorded_in_the_audit_log() -> None:
     membership, _, state = restored(STATE.apply(tx.changes))
     before, last = state.audit
     assert before.action == "service create"
-    assert (last.action, last.author.node_id) == ("cluster restore", membership.node_id)
+    assert (last.action, last.author.node_id) == ("backup cluster restore", membership.node_id)
     assert {(one.deed, one.name) for one in last.changes} >= {("removed", "m1"), ("removed", "m2")}
 
 

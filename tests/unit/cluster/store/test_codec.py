@@ -12,11 +12,11 @@ from cluster.store.codec import decode_entry, decode_snapshot, encode_entry, enc
 from cluster.store.state import ClusterState
 from tests.unit.cluster.store.stored_members import stored_members
 
-RELEASED = Path(__file__).with_name("format_1.txt")
-"""What `stored_members.py` has printed for release f05db087; it is never written anew."""
+RELEASED = Path(__file__).with_name("format_4.txt")
+"""What `stored_members.py` has printed for release 0.7.0; it is never written anew."""
 
 
-def test_format_1_is_as_released_and_all_else_is_declared() -> None:
+def test_format_4_is_as_released_and_all_else_is_declared() -> None:
     """A new member or kind needs a line in `cluster/store/added_members.py`.
 
     A released member keeps name, type and default. A new value of a `Literal` needs a new member.

@@ -93,12 +93,6 @@ def test_a_network_is_shown_with_its_counters(engine: Any, capsys: Any) -> None:
     assert "Counters" not in capsys.readouterr().out
 
 
-def test_an_older_manager_cannot_say_what_a_loss_would_do(engine: Any, capsys: Any) -> None:
-    _, host = engine
-    assert run(["-H", host, "cluster", "doctor", "--if-lost", "alpha"]) == 1
-    assert "upgrade stackd on the managers" in capsys.readouterr().err
-
-
 def test_a_remedy_is_never_cut_off(engine: Any, capsys: Any, monkeypatch: Any) -> None:
     server, host = engine
     remedy = "stack volume rm" + " shop_data" * 200

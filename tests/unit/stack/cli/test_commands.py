@@ -198,7 +198,7 @@ def test_a_server_without_revisions_is_explained(cli: Cli) -> None:
         cli(*command, code=1)
         assert "the server does not support stack revisions: connect to stackd" in cli.err
     cli("token", "ls", code=1)
-    assert cli.err.startswith("error: page not found: not supported by Docker Swarm, nor by older")
+    assert cli.err.startswith("error: page not found: not supported by Docker Swarm")
 
 
 def test_detach_does_not_wait(cli: Cli) -> None:
@@ -328,13 +328,17 @@ def test_nodes_are_listed_and_changed(cli: Cli) -> None:
         "2.0",
     ]
     cli.engine.nodes[0]["Description"]["StackdVersion"] = "1.0"
-    older = {**cli.engine.nodes[0], "ID": "node2", "Description": {"Hostname": "beta"}}
+    older = {
+        **cli.engine.nodes[0],
+        "ID": "node2",
+        "Description": {"Hostname": "beta", "StackdVersion": "0.9"},
+    }
     away = {"State": "down", "Message": "cannot reach the local Docker Engine"}
     cli.engine.nodes += [older, {**older, "ID": "node3", "Status": away}]
     cli("node", "ls")
     assert cli.err.splitlines() == [
         "warning: beta is down: cannot reach the local Docker Engine",
-        "warning: nodes run different releases of stackd: 1.0 on alpha; older on beta",
+        "warning: nodes run different releases of stackd: 1.0 on alpha; 0.9 on beta",
     ]
     del cli.engine.nodes[1:]
     cli(

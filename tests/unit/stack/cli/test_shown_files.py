@@ -21,6 +21,7 @@ from cluster.model.stack import KEPT_REVISIONS
 from stack.cli.main import run
 from stack.deploy.planning import file_versions
 from stack.engine.client import EngineClient
+from stack.project_files.content import MOST_PATH_BYTES
 from tests.compat.memory_node import MemoryNode
 from tests.support.manual_clock import ManualClock
 from tests.unit.cluster.api.api_client import HeaderClient, cluster_client
@@ -187,7 +188,7 @@ def _quick_scrypt(content: bytes, *, salt: bytes, **_: int) -> bytes:
 def test_a_large_path_is_announced_and_one_beyond_the_limit_refused_at_its_line(
     stack: Stack,
 ) -> None:
-    os.truncate("app.db", 10**7)
+    os.truncate("app.db", MOST_PATH_BYTES + 1)
     shown = stack(*DIFF, code=10)
     assert shown[:2] == [
         "+ volume shop_file-app.db: create",

@@ -9,10 +9,7 @@ from pathlib import Path
 
 import pytest
 import yaml
-from msgspec import structs
 
-from cluster.model.tasks.hooks import FEATURE as HOOKS_FEATURE
-from cluster.store.transaction import Transaction
 from stack.compose.loader import load
 from stack.compose.render import render
 from stack.compose.source import read_source
@@ -88,14 +85,6 @@ networks:
       {BRIDGE}.name: br-shop
       {BRIDGE}.gateway_mode_ipv4: nat-unprotected
 """
-
-
-def allow_hooks(tx: Transaction) -> None:
-    for node in tx.state.nodes:
-        description = structs.replace(
-            node.description, features=(*node.description.features, HOOKS_FEATURE)
-        )
-        tx.update(structs.replace(node, description=description))
 
 
 async def deployed(shop: Shop, file: str) -> ClusterFacts:
@@ -177,7 +166,6 @@ async def test_each_applied_key_returns_with_its_value_or_is_named(shop: Shop, m
     Path("part").mkdir()
     for name, text in FILES.items():
         Path(name).write_text(text)
-    await shop.node.store().update(allow_hooks)
     for name in ("outer", "older"):
         await shop("secret", "create", name, "web.env")
         await shop("config", "create", name, "web.env")

@@ -13,7 +13,6 @@ from cluster.api.serving import request_handler, token_port
 from cluster.commands.access.tokens import remote_key
 from cluster.errors import NotLeader
 from cluster.rpc.connection_limit import ConnectionLimit
-from stack.engine.client import EngineClient
 from stack.engine.endpoint import find_endpoint
 from stack.engine.raw_stream import open_stream
 from stack.engine_api.well_known import TOKEN_PORT
@@ -272,16 +271,6 @@ async def test_a_damaged_text_is_refused_and_not_shown(shell: Shell, end: str) -
     await shell.stack("ls", token=f"stk_a_canary{end}", code=2)
     assert "invalid deploy token" in shell.err
     assert "canary" not in shell.err
-
-
-async def test_a_leader_that_ignores_the_options_keeps_no_token(
-    shell: Shell, monkeypatch: pytest.MonkeyPatch
-) -> None:
-    create = EngineClient.create_token
-    monkeypatch.setattr(EngineClient, "create_token", lambda *it: {"Token": create(*it)["Token"]})
-    assert not await shell.remote(code=1)
-    assert "stack cluster upgrade" in shell.err
-    assert not await shell.stack("token", "ls", "-q")
 
 
 async def test_a_port_that_is_given_up_while_it_opens_does_not_stay_open(

@@ -170,7 +170,7 @@ async def test_the_time_that_the_old_task_was_started_with_counts() -> None:
 
 
 @pytest.mark.parametrize(
-    "why", ["", "started without", "is not a task", "older stackd", "not known"]
+    "why", ["", "started without", "is not a task", "a release before", "not known"]
 )
 async def test_no_failover_happens_unless_the_node_has_stopped_the_writers(why: str) -> None:
     world = World(failover_after_s=0 if why in ("", "started without") else 10)
@@ -178,7 +178,7 @@ async def test_no_failover_happens_unless_the_node_has_stopped_the_writers(why: 
         world.store.put(database("data", failover_after_s=10, version=2))
     elif why == "is not a task":
         world.change("a", volumes=(NodeVolume(name="data", writers=("backup",)),))
-    elif why == "older stackd":
+    elif why == "a release before":
         world.change("a", description=replace(world.node("a").description, stackd_version="0.5.0"))
     elif why == "not known":
         await world.store.update(lambda tx: tx.delete(world.old_task))

@@ -79,11 +79,9 @@ def test_the_output_of_a_health_check_does_not_choose_the_remedy() -> None:
     assert remedy.startswith("fix what its health check reports")
 
 
-def test_the_remedy_names_the_first_failure_if_the_node_keeps_logs() -> None:
-    node = make_node("n2")
-    node = replace(node, description=replace(node.description, features=("kept-logs",)))
+def test_the_remedy_names_the_first_failure() -> None:
     crashes = [failed(f"t{i}", NOW - 100 + i, "task: non-zero exit (3)") for i in range(3)]
-    state = make_state(make_node("n1"), node, WEB, *crashes, running())
+    state = make_state(make_node("n1"), make_node("n2"), WEB, *crashes, running())
     [finding] = service_findings(state, seconds(NOW))
     assert finding.remedy == "stack logs --first-failure web"
 

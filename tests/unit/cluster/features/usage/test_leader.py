@@ -25,8 +25,7 @@ from cluster.model.messages.usage import (
     UsageSample,
     UsageSeries,
 )
-from cluster.model.nodes.node import NodeDescription
-from cluster.rpc.messages import ReportRequest, SessionRequest
+from cluster.rpc.messages import ReportRequest
 from tests.unit.cluster.dispatcher.peers import Peer, leading, node
 from tests.unit.cluster.features.leader_parts import usage_of
 
@@ -39,11 +38,6 @@ class Measured(Peer):
         self.says = says
         self.orders: list[UsageOrder] = []
         self.messages = 0
-
-    def open(self, addr: str = "10.0.0.5"):
-        description = NodeDescription(hostname=self.hostname)
-        request = SessionRequest(description=description, addr=addr)
-        return self.dispatcher.session(self.caller, request)
 
     async def run(self) -> None:
         async with aclosing(self.open()) as stream, asyncio.TaskGroup() as group:

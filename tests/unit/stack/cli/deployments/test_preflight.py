@@ -18,9 +18,7 @@ from cluster.model.ids import NodeId
 from cluster.model.messages.node_paths import FEATURE, PathsOrder, PathsReport
 from cluster.model.nodes.node import Node
 from cluster.model.services.resources import DiscreteResource, GenericResource
-from cluster.model.tasks.hooks import FEATURE as HOOKS
 from cluster.model.tasks.task_state import TaskState
-from cluster.store.formats import FORMAT_FEATURES
 from stack.check.deploy_warnings import selinux_warnings
 from stack.check.refusals import translated
 from stack.cli.main import run
@@ -54,7 +52,7 @@ class Shop:
                 states=tuple("present" if p in has else "missing" for p in order.paths)
             )
 
-        node: Node = make_node(name, **{"features": [FEATURE, HOOKS, *FORMAT_FEATURES], **settings})
+        node: Node = make_node(name, **{"features": [FEATURE], **settings})
         assert self.node.memory is not None
         await self.node.memory.update(lambda tx: tx.create(node))
         self.node.path_lookups[NodeId(name)] = respond
@@ -85,8 +83,7 @@ async def shop(
     with serving(EngineServer(), tmp_path):
         async with cluster_client(HeaderClient, node, ManualClock(), tmp_path) as api:
             assert node.memory is not None
-            features = (HOOKS, *FORMAT_FEATURES)
-            drained = make_node(MANAGER_ID, availability="drain", role="manager", features=features)
+            drained = make_node(MANAGER_ID, availability="drain", role="manager")
             manager = node.memory.view().node(MANAGER_ID)
             assert manager is not None
             manager = replace(manager, spec=drained.spec, description=drained.description)
@@ -159,7 +156,7 @@ async def test_what_works_gets_no_word(shop: Shop, web: str) -> None:
     assert not await shop.deploy(web, "--dry-run", "--strict", code=10)
 
 
-@pytest.mark.parametrize("node", [{"state": "down"}, {"features": FORMAT_FEATURES}])
+@pytest.mark.parametrize("node", [{"state": "down"}, {"features": ()}])
 async def test_a_node_that_cannot_be_asked_may_have_the_path(shop: Shop, node: Any) -> None:
     await shop.add("h4", **node)
     said = await shop.deploy("volumes: ['/none:/a']", "--dry-run", code=10)
