@@ -429,7 +429,7 @@ class EngineClient(Connection):
 
     def version(self) -> Json:
         """Return the versions of the engine and its API; ``Components`` may name stackd."""
-        return self.request("GET", "/version")
+        return self.request("GET", "/version", newest=True)  # also of a server that is too old
 
     def info(self) -> Json:
         """Return information about the connected node; ``Swarm`` is about its cluster."""

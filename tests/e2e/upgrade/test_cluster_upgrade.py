@@ -19,6 +19,7 @@ from pathlib import Path
 import pytest
 
 from stack.engine_api.proxy import OUTDATED
+from stack.engine_api.releases import OLDEST_RELEASE
 from stack.version import source_version
 from tools.lab.cluster import wait_for
 from tools.lab.host import ROOT, environment, in_parallel, run
@@ -214,6 +215,15 @@ def test_a_dry_run_shows_the_order_and_a_host_that_is_another_node_stops_all(sit
     assert "nothing was changed, as h4 cannot be upgraded" in said
     assert [site.hosts.run(host, "ls /opt") for host in HOSTS] == installed
     assert not list((site.hosts.home / "backups").iterdir())
+
+
+def test_the_deb_replaces_no_manager_of_a_cluster_before_the_oldest_release(site: Site) -> None:
+    for host in (1, 4):
+        shutil.copy(ROOT / "packaging/debian/preinst", site.hosts.path_in(host, "/root"))
+    said = site.hosts.run(1, "! /root/preinst upgrade 0.6.0 2>&1")
+    assert f"{OLDEST_RELEASE} or newer is needed" in said
+    site.hosts.run(1, f"/root/preinst upgrade {OLDEST_RELEASE}")
+    site.hosts.run(4, "/root/preinst upgrade 0.6.0")
 
 
 def test_rules_that_begin_to_count_are_shown_and_need_consent(site: Site) -> None:

@@ -358,7 +358,7 @@ def _absence(
     elif any(other.address == node.address for other in namesakes):
         remedy = old_entry
     elif node.description and member_refusal(state, node, node.stackd_version):
-        remedy = f"it gets no session with its release: {UPGRADE_OR_REMOVE}"
+        remedy = f"its release is too old: {UPGRADE_OR_REMOVE}"
     elif node.status.has_outage:
         remedy = (
             "start the Docker Engine there; 'journalctl -u docker' says why it stopped; if it runs,"

@@ -10,7 +10,7 @@ from typing import Final
 from cluster.model.messages.diagnosis import Finding, finding
 from cluster.store.reached_release import has_reached
 from cluster.store.state import ClusterState
-from stack.engine_api.releases import rank, release_of
+from stack.engine_api.releases import is_too_old, rank, release_of
 
 UPGRADE_OR_REMOVE: Final = "run 'stack cluster upgrade', or remove the node if it will not return"
 
@@ -27,12 +27,13 @@ def release_findings(state: ClusterState) -> Iterator[Finding]:
         if node.stackd_version != usual:
             text = f"runs stackd {node.stackd_version}, others {usual}"
             yield finding("warning", "versions", node, text, _UPGRADE)
-    if has_reached(state, newest):  # an older node is refused, and has a finding as it is down
+    # A node that is refused is down, and that finding names its release.
+    if has_reached(state, newest):
         return
     for node in state.nodes:
-        is_counted = node.description is not None and not node.status.has_left
-        if is_counted and release_of(node.stackd_version) != newest:
-            version = node.stackd_version or "of an early release"
+        version = node.stackd_version
+        is_admitted = not node.status.has_left and not is_too_old(version)
+        if is_admitted and release_of(version) != newest:
             text = f"runs stackd {version}, and keeps the cluster from reaching {newest}"
             remedy = UPGRADE_OR_REMOVE if node.status.state == "down" else _UPGRADE
             yield finding("warning", "versions", node, text, remedy)

@@ -102,6 +102,7 @@ async def test_an_older_member_gets_no_session_until_it_is_upgraded(store, dispa
     [one] = found(store.view(), "nodes")
     assert str(refusal.value) in one.text
     assert "stack cluster upgrade" in one.remedy
+    assert not found(make_state(*store.view().everything(), manager("0.8.0")), "versions")
     peer.version = "0.7.0"
     await peer.register()
     assert status(store, "w") == ("ready", "")

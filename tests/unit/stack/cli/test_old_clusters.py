@@ -55,6 +55,11 @@ def test_an_older_manager_is_refused_with_the_way_forward(engine, stack, version
     assert not engine.networks
 
 
+def test_the_version_of_an_older_manager_is_shown(engine, stack):
+    engine.components = [{"Name": "stackd", "Version": "0.6.0"}]
+    assert stack("version") == (0, "")
+
+
 @pytest.mark.parametrize("is_swarm", [False, True])
 def test_the_last_release_and_docker_swarm_are_served(engine, stack, is_swarm):
     if is_swarm:
