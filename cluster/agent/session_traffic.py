@@ -91,7 +91,7 @@ class SessionTraffic:
             if period_ns is not None:
                 return period_ns
             timeout_s = max(self._times.heartbeat_timeout_s, self.response_timeout_s())
-            if first.heartbeat_key and turns.may_skip_call():
+            if turns.may_skip_call():
                 period_ns = await link.beat(first.heartbeat_key, timeout_s=timeout_s)
                 if period_ns is not None:
                     turns.skipped_call()

@@ -152,7 +152,7 @@ class ForwardedRequests:
             (FORWARDED, caller.node_id),
             (CALLER, quote(request.caller or f"manager {caller.node_id}")),
             (ORIGIN, quote(request.origin)),
-            *(((NEWEST_VERSION, request.newest),) if request.newest else ()),
+            (NEWEST_VERSION, request.newest),
         ]
         with Unavailable.wraps("the leader's API does not respond", aiohttp.ClientError, OSError):
             send = partial(session.request, headers=headers, data=request.body or None)

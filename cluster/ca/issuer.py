@@ -55,7 +55,7 @@ class CertificateIssuer:
         csr_pem: str,
         availability: Availability,
         manager_addr: str,
-        network_addr: str = "",
+        network_addr: str,
         *,
         version: str,
     ) -> Issued:
@@ -69,7 +69,7 @@ class CertificateIssuer:
             csr_pem: the certificate request.
             availability: initial availability of the node.
             manager_addr: address (host:port) of the node as a manager.
-            network_addr: its IP address for the traffic of networks, "" if it does not say.
+            network_addr: its IP address for the traffic of networks.
             version: that of its stackd, "" if it does not say.
 
         Raises:
@@ -181,7 +181,7 @@ def _check_release(tx: Transaction, version: str) -> None:
 
 def _check_family(tx: Transaction, address: str) -> None:
     used = tx.state.nodes.index("family")
-    if address and used and family_of(address) not in used:
+    if used and family_of(address) not in used:
         raise FailedPrecondition(
             f"this node's address {address[:_LONGEST_ADDRESS]!r} is {family_of(address)}, but"
             f" {ONE_FAMILY}, and these use {min(used)}: give it an {min(used)} address, and name"

@@ -26,7 +26,8 @@ def node_json(node: Node, *, is_leader: bool, lag: ManagerLag | None = None) -> 
 
 def node_summary_json(node: Node) -> dict[str, Any]:
     """Return only a node's name, role and state."""
-    features = ["kept-logs"] if node.description else []  # The client of 0.7.0 reads this.
+    # `stack logs` tells stackd from Docker Swarm by any feature; the client of 0.7.0 by this one.
+    features = ["kept-logs"] if node.description else []
     return common_members(node.id, node.meta) | {
         "Spec": {"Role": node.spec.role, "Availability": node.spec.availability},
         "Description": {"Hostname": node.hostname, **kept(Features=features)},

@@ -44,7 +44,7 @@ async def store_paths(api: RequestContext, request: ApiRequest) -> web.StreamRes
             record_paths(tx, api.author, api.action, stack)
 
     await store.update(work)
-    return json_response({"IsStored": True})
+    return json_response({})
 
 
 @ROUTES.add("POST", "/stackyard/volumes/{name}/compare", audit=NOT_AUDITED, tokens="stack")

@@ -62,7 +62,8 @@ async def back_up_volume(api: RequestContext, request: ApiRequest) -> web.Stream
         expected = "seconds, up to a year"
         keep_s = read_number("keep", request.query["keep"], expected, high=LONGEST_KEEP_S)
     job_id = api.node.leading_part(BackupControl).back_up(names, keep_s)
-    return await job_begun(api, job_id, names, None, {"Volumes": names})
+    more = {"Volumes": names}  # The client of 0.7.0 reads this.
+    return await job_begun(api, job_id, names, None, more)
 
 
 @ROUTES.add(

@@ -130,8 +130,6 @@ async def _shown(api: RequestContext, plan: RestorePlan) -> web.Response:
         "Consequences": restores.consequences(plan) + await restores.room.check(plan),
         "Choice": _choice_of(plan),
     }
-    if isinstance(first.source, OnNode):
-        shown |= {"NodeID": first.source.keeper.id, "Node": first.source.keeper.shown_name}
     return json_response(shown)
 
 

@@ -69,9 +69,9 @@ class FakeManagers:
         self.orders: asyncio.Queue[LogOrder] = asyncio.Queue()
         self.published: list[PublishLogsRequest] = []
         self.refuses_beats = False
-        self.key = ""
+        self.key = "secret"
         self.beats_with_key = 0
-        self.accepts_only_calls = False
+        self.accepts_only_calls = True
         self.late_beats = 0  # so many are not answered in time
         self.is_cut_off = False
         self.is_crowded = False
@@ -382,7 +382,7 @@ async def test_heartbeats_to_the_manager_in_this_process_need_no_call(tmp_path: 
 async def test_most_heartbeats_need_no_call(tmp_path: Path) -> None:
     bench = Bench(tmp_path, ("m1:1",))
     managers = bench.managers
-    managers.key = "secret"
+    managers.accepts_only_calls = False
     async with at_work(tmp_path, bench=bench):
         await until(lambda: len(managers.beats) == 3)
         assert managers.beats_with_key == 3 * (CALL_EVERY - 1)
@@ -604,7 +604,7 @@ async def test_a_lost_report_is_repeated_and_only_a_refused_one_ends_the_session
 async def test_heartbeats_keep_the_session_while_no_call_gets_through(tmp_path: Path) -> None:
     async with at_work(tmp_path) as bench:
         managers = bench.managers
-        managers.key, managers.late_beats = "secret", 100
+        managers.accepts_only_calls, managers.late_beats = False, 100
         await until(lambda: managers.late_beats < 98)
         assert managers.sessions == ["session1"]
 

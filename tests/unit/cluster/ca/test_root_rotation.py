@@ -63,7 +63,7 @@ class Rig:
     async def join(self) -> NodeId:
         key, csr = new_key_and_request()
         issued = await self.issuer.admit(
-            self.cluster.worker_token, csr, "active", "", version=VERSION
+            self.cluster.worker_token, csr, "active", "", "10.0.0.9", version=VERSION
         )
         self._hold(issued, key)
         self.report(issued.node_id, "ready")

@@ -136,7 +136,7 @@ async def test_an_older_host_gets_no_certificate(version):
     token = store.view().cluster.worker_token
     _, csr = new_key_and_request()
     with pytest.raises(FailedPrecondition, match="stack node add"):
-        await issuer.admit(token, csr, "active", "", version=version)
+        await issuer.admit(token, csr, "active", "", "10.0.0.9", version=version)
     assert not list(store.view().nodes)
-    await issuer.admit(token, csr, "active", "", version="0.9.0.dev5+gff")
+    await issuer.admit(token, csr, "active", "", "10.0.0.9", version="0.9.0.dev5+gff")
     assert len(store.view().nodes) == 1

@@ -35,9 +35,9 @@ async def test_records_are_stored_listed_and_audited_once(
     manager: Client, local_node: MemoryNode
 ) -> None:
     assert local_node.memory is not None
-    assert await manager("PUT", f"{ROUTE}/shop", {"Paths": [DATA]}) == (200, {"IsStored": True})
+    assert await manager("PUT", f"{ROUTE}/shop", {"Paths": [DATA]}) == (200, {})
     revision = local_node.memory.view().revision
-    assert await manager("PUT", f"{ROUTE}/shop", {"Paths": [DATA]}) == (200, {"IsStored": True})
+    assert await manager("PUT", f"{ROUTE}/shop", {"Paths": [DATA]}) == (200, {})
     assert local_node.memory.view().revision == revision
     assert await table(manager) == {"shop": [DATA]}
     entries = (await manager("GET", "/stackyard/audit"))[1]
