@@ -106,7 +106,7 @@ def test_a_read_only_token_opens_the_dashboard_over_tcp(cluster: Cluster) -> Non
 def ui_with_a_token(cluster: Cluster, directory: Path, token: str) -> None:
     """``stack dashboard`` over TCP, beside a browser on the same host."""
     script = (
-        f"{STACK} ui --no-browser --port 8123 >{directory}/url & ui=$!; "
+        f"{STACK} dashboard --no-browser --port 8123 >{directory}/url & ui=$!; "
         f"until test -s {directory}/url; do sleep 0.1; done; "
         f'curl -sS -c {directory}/jar "$(cat {directory}/url)" >/dev/null; '
         f"curl -sS -b {directory}/jar http://127.0.0.1:8123/ui/session; kill $ui"
