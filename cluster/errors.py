@@ -4,6 +4,7 @@
     ├── InvalidArgument      the request is invalid: change it               (HTTP 400)
     ├── FailedPrecondition   the state does not allow the request now        (HTTP 400)
     │   ├── DiskFull         a node's disk has no room for the data
+    │   ├── Unaccepted       the change takes something away without consent
     │   ├── PauseTimeout     containers would be paused for longer than allowed
     │   ├── Superseded       a newer generation of the cluster exists
     │   └── Contested        two generations run, and a person has to choose
@@ -27,11 +28,12 @@ forcibly reinitialized.
 """
 
 import errno
-from collections.abc import Iterator
+from collections.abc import Iterator, Sequence
 from contextlib import contextmanager
 from typing import Final, NamedTuple, Self
 
 from stack.engine_api.docker_phrases import OUT_OF_SEQUENCE
+from stack.engine_api.losses import Loss, accept_options
 
 RUN_AGAIN: Final = "run the command again"
 """The hint for a failure that is unlikely to repeat."""
@@ -130,6 +132,21 @@ class FailedPrecondition(ClusterError):
 
 class DiskFull(FailedPrecondition):
     """A node's disk has no room for the data of a volume or a backup."""
+
+
+class Unaccepted(FailedPrecondition):
+    """A change would take something from a stack, or open it, and the request does not accept that.
+
+    The hint is for other clients than ``stack``, which reads `losses` and prints its own command.
+    """
+
+    def __init__(self, losses: Sequence[Loss]) -> None:
+        hint = (
+            "if this is intended, make the change once with `stack` of release 0.8 or later, and"
+            f" add `{accept_options(losses)}`"
+        )
+        super().__init__("".join(f"{loss.text}\n" for loss in losses) + "nothing was changed", hint)
+        self.losses = tuple(losses)
 
 
 class PauseTimeout(FailedPrecondition):

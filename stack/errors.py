@@ -10,6 +10,7 @@
     │   ├── Conflict               the name is in use                    (409)
     │   ├── OutOfSequence          the object changed since it was read  (500, "out of sequence")
     │   └── Unavailable            not a manager, or there is no leader  (503)
+    ├── Unaccepted             1   the change takes something away, or opens it, without consent
     ├── EngineUnreachable      1   no response from the Engine API
     └── NotConverged           1   the cluster does not run the stack as requested
         ├── RolledBack         3   an update failed and was rolled back
@@ -25,6 +26,7 @@ from typing import TYPE_CHECKING
 
 if TYPE_CHECKING:
     from stack.deploy.waiting.progress import FailedTask
+    from stack.engine_api.losses import Loss
 
 
 class StackError(Exception):
@@ -80,6 +82,17 @@ class OutOfSequence(EngineError):
 
 class Unavailable(EngineError):
     """The node is not a manager, or the managers have no leader."""
+
+
+class Unaccepted(StackError):
+    """A change would take something away, or open it, and the command does not accept that.
+
+    `stack.cli.root_command` adds the command that does.
+    """
+
+    def __init__(self, losses: tuple[Loss, ...]) -> None:
+        super().__init__("\n".join(loss.text for loss in losses))
+        self.losses = losses
 
 
 class EngineUnreachable(StackError):

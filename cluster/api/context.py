@@ -53,6 +53,7 @@ from cluster.runtime.task_group import TaskGroup
 from cluster.store.audit_log import may_record_read, may_record_refusal, record_read, record_refusal
 from cluster.store.change import StoredObject
 from cluster.store.state import ClusterState
+from stack.engine_api.losses import NO_CONSENT, Consent
 from stack.engine_api.redaction import without_values
 
 T = TypeVar("T")
@@ -86,11 +87,14 @@ class RequestContext(msgspec.Struct, frozen=True, kw_only=True):
     jobs: dict[str, VolumeJob] = msgspec.field(default_factory=dict)
     caller: Caller = Caller("the node itself")
     action: str = ""
+    consent: Consent = NO_CONSENT
     fixed_state: ClusterState | None = None
 
-    def for_request(self, caller: Caller, action: str) -> RequestContext:
+    def for_request(
+        self, caller: Caller, action: str, consent: Consent = NO_CONSENT
+    ) -> RequestContext:
         """Return the context of one request; the audit log names it by its `action`."""
-        context = msgspec.structs.replace(self, caller=caller, action=action)
+        context = msgspec.structs.replace(self, caller=caller, action=action, consent=consent)
         if not context.is_limited:
             return context
         return msgspec.structs.replace(context, json_cache=JsonCache(), throttle=PollThrottle())
@@ -164,7 +168,9 @@ class RequestContext(msgspec.Struct, frozen=True, kw_only=True):
         token = self.caller.token
         images = TokenImages(self.engine, lambda: self.node.manager().image_records())
         limits = TokenLimits(token, self.write_rates, self.sizes, images) if token else None
-        return GuardedStore(self.node.store(), self.author, self.action, lease, limits)
+        return GuardedStore(
+            self.node.store(), self.author, self.action, lease, limits, self.consent
+        )
 
     # -- the audit log -----------------------------------------------------------------------
 

@@ -45,6 +45,9 @@ def error_response(error: errors.ClusterError) -> web.Response:
         (status for kind, status in _STATUS if isinstance(error, kind)),
         HTTPStatus.INTERNAL_SERVER_ERROR,
     )
+    if isinstance(error, errors.Unaccepted):
+        losses = [loss.as_json() for loss in error.losses]
+        return json_response({"message": str(error), "Losses": losses}, status=status)
     return message_response(status, str(error))
 
 

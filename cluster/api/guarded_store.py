@@ -13,8 +13,10 @@ operation of `commands`:
    of other stacks. If a registry has to confirm an image, all steps are repeated after it has.
 4. With `leased_store`, a change of a stack that another client is deploying is refused: that client
    holds the stack's lease, a lock that expires.
-5. Features add their own changes, such as the timetable of a new cron job.
-6. The audit entry is added to the same transaction.
+5. A change that takes something from a stack, or opens it, is refused unless the request accepts
+   that (`cluster.commands.guard`).
+6. Features add their own changes, such as the timetable of a new cron job.
+7. The audit entry is added to the same transaction.
 
 All steps run outside the event loop, as one computation (`cluster.runtime.computation`). So the
 work must not use anything that the event loop changes.
@@ -41,7 +43,7 @@ from cluster.commands.access.token_scope import (
 from cluster.commands.deployments.leases import check_leased_changes
 from cluster.commands.deployments.stack_trial import Outcome
 from cluster.commands.images.private_images import UnconfirmedImages
-from cluster.errors import ClusterError, Unauthenticated, Unavailable
+from cluster.errors import ClusterError, Unaccepted, Unauthenticated, Unavailable
 from cluster.model.audit import Author
 from cluster.model.token import DeployToken
 from cluster.model.units import SECOND_NS, Timestamp
@@ -51,6 +53,7 @@ from cluster.store.audit_log import record
 from cluster.store.change import Deleted
 from cluster.store.state import ClusterState
 from cluster.store.transaction import ClusterStore, Transaction
+from stack.engine_api.losses import NO_CONSENT, Consent
 
 T = TypeVar("T")
 
@@ -92,6 +95,7 @@ class GuardedStore:
     _action: str
     _lease: str | None  # the client's lease token, "" for none; None skips the check of leases
     _limits: TokenLimits | None
+    _consent: Consent = NO_CONSENT
 
     def view(self) -> ClusterState:
         """Return the last committed state; a deploy token sees only its part of it."""
@@ -106,6 +110,7 @@ class GuardedStore:
             PermissionDenied: the deploy token may not make these changes.
             Unavailable: the deploy token has written too much in a short time.
             AlreadyExists: a changed object belongs to a stack that another client is deploying.
+            Unaccepted: the changes take something away, and the request does not accept that.
         """
         return await self._update(work, is_rehearsal=False)
 
@@ -144,6 +149,8 @@ class GuardedStore:
                 limits.images.check(tx, before, token)
             if self._lease is not None:
                 check_leased_changes(tx, before, self._lease)
+            if losses := self._consent.unaccepted(tx.losses):
+                raise Unaccepted(losses)
             if limits is not None:
                 limits.charge(tx, before)
             for feature in before.admission:

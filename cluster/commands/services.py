@@ -13,10 +13,11 @@ from msgspec.structs import replace
 
 from cluster.allocator.ports import Released, waiting_services, with_ports
 from cluster.commands.files import with_references
+from cluster.commands.guard.guard import note_losses
+from cluster.commands.guard.service_change import ServiceChange
 from cluster.commands.images.data_images import remember_image
 from cluster.commands.limited_ports import limit_warnings, limited_again
 from cluster.commands.lookup import find_service
-from cluster.commands.removal_warnings import removal_warnings
 from cluster.commands.service_names import name_from_id
 from cluster.commands.service_validation import check_references, validate_service_spec
 from cluster.commands.service_warnings import (
@@ -111,7 +112,7 @@ def create_service(
     if spec.is_job:
         service = replace(service, job_began_at=tx.now)
     tx.create(with_ports(tx.state, service, released, outgoing))
-    return _accepted(before, tx.state, service, is_deployed=must_start)
+    return _accepted(tx, before, service, is_deployed=must_start)
 
 
 def update_service(
@@ -157,7 +158,7 @@ def update_service(
         service = replace(service, update_status=None)
     service = replace(service, registry_auth=auth)
     tx.update(service, expected_version=version)
-    return _accepted(before, tx.state, service, is_deployed=must_start)
+    return _accepted(tx, before, service, is_deployed=must_start)
 
 
 def roll_back_service(tx: Transaction, service_text: str, version: int) -> Accepted:
@@ -191,7 +192,7 @@ def roll_back_service(tx: Transaction, service_text: str, version: int) -> Accep
     if not service.spec.is_job and service.timetable is None:
         service = replace(service, update_status=status)
     tx.update(service, expected_version=version)
-    return _accepted(before, tx.state, service, is_deployed=False)
+    return _accepted(tx, before, service, is_deployed=False, is_rollback=True)
 
 
 def remove_service(tx: Transaction, service_text: str) -> ServiceId:
@@ -282,13 +283,19 @@ def with_next_spec(tx: Transaction, service: Service, spec: ServiceSpec) -> Serv
 
 
 def _accepted(
-    before: ClusterState, state: ClusterState, service: Service, *, is_deployed: bool
+    tx: Transaction,
+    before: ClusterState,
+    service: Service,
+    *,
+    is_deployed: bool,
+    is_rollback: bool = False,
 ) -> Accepted:
     """Return the result of a change, with its warnings.
 
-    With `is_deployed` the change is part of a stack's deployment. The warnings about changed
-    storage are then left out, as the deployment compares all its services at its end.
+    With `is_deployed` the change is part of a stack's deployment. The guard is then not asked, as
+    the deployment compares all its services at its end.
     """
+    state = tx.state
     spec = service.spec
     former = before.service(service.id)
     of_ports = limit_warnings(state, spec, former.spec if former else None)
@@ -300,8 +307,9 @@ def _accepted(
         warnings = (*failure_warnings(spec), *unapplied, *warnings, *anonymous, *changed)
         warnings = (*warnings, *missing_volume_warnings(state, [spec]))
         warnings = (*warnings, *_skipped_backups(before, spec))
-        if former is not None:
-            warnings = (*warnings, *removal_warnings([former], state))
+        stack = stack_of((former.spec if former else spec).labels)
+        change = ServiceChange(before, state, stack, (spec.name,), is_rollback=is_rollback)
+        warnings = (*warnings, *note_losses(tx, change))
     return Accepted(service_id=service.id, warnings=warnings)
 
 

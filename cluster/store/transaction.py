@@ -57,6 +57,7 @@ from cluster.store.added_members import additions_in
 from cluster.store.change import Change, ChangePlan, Created, Deleted, StoredObject, Updated
 from cluster.store.formats import NEWEST_FORMAT, format_of, use_format
 from cluster.store.state import ClusterState, Leaving
+from stack.engine_api.losses import Loss
 
 T = TypeVar("T")
 
@@ -76,6 +77,7 @@ class Transaction:
         self.now = now  # the timestamp of the changes
         self.revision = base.revision + 1  # of the state after the commit
         self.guard: Callable[[Service], None] = lambda _: None  # may refuse each new spec
+        self.losses: list[Loss] = []  # that a user has to accept (`cluster.commands.guard`)
         self._base = base
         self.state = base  # with the changes so far
         self._format = format_of(base)

@@ -18,9 +18,9 @@ from stack.cli.commands import (
     without_alias,
 )
 from stack.cli.former_names import renaming_of
-from stack.console.command_context import add_server_notes
+from stack.console.command_context import ARGUMENTS, add_server_notes
 from stack.console.terminal import ANSI_CHOICES, say, use_ansi
-from stack.errors import StackError
+from stack.errors import StackError, Unaccepted
 from stack.help_layout import SectionedGroup
 
 if TYPE_CHECKING:
@@ -46,6 +46,11 @@ class RootGroup(SectionedGroup):
 
             complete_names(command)
         return command
+
+    def parse_args(self, ctx: click.Context, args: list[str]) -> list[str]:
+        """Parse the command line, and keep it for errors that repeat it."""
+        ctx.meta[ARGUMENTS] = list(args)
+        return super().parse_args(ctx, args)
 
     def resolve_command(
         self, ctx: click.Context, args: list[str]
@@ -83,6 +88,11 @@ class RootGroup(SectionedGroup):
         """Run the command; add to its error which server was asked, if that may matter."""
         try:
             return super().invoke(ctx)
+        except Unaccepted as error:
+            from stack.console.consent import way_past  # `stack --help` does not need it
+
+            error.add_note(way_past(ctx, error.losses))
+            raise
         except StackError as error:
             add_server_notes(error, ctx)
             raise

@@ -25,6 +25,9 @@ if TYPE_CHECKING:
     from stack.engine.client import EngineClient
     from stack.engine.endpoint import FollowedContext
 
+ARGUMENTS = "stack.arguments"
+"""The key in click's `meta` for the command line after the program's name."""
+
 _IS_REMOTE = "stack.has_remote_token"
 """The key in click's `meta` that says whether the command connects with a remote token."""
 
@@ -94,6 +97,7 @@ def pass_client(command: Callable[..., Any]) -> Callable[..., Any]:
 
 def new_client(ctx: click.Context) -> EngineClient:
     """Like `api_client`, but the caller closes the client."""
+    from stack.console.consent import consent_of
     from stack.console.files import read_text  # `stack --help` needs none of these
     from stack.engine.client import EngineClient
     from stack.engine.endpoint import remembered_host
@@ -113,7 +117,8 @@ def new_client(ctx: click.Context) -> EngineClient:
 
         if ctx.meta[_IS_PERSONAL] or not ctx.meta[_IS_REMOTE]:
             _note_ignored_context(ctx, client.endpoint.url)
-        return FollowingClient(client.endpoint)
+        client = FollowingClient(client.endpoint)
+    client.consent = consent_of(ctx)
     return client
 
 

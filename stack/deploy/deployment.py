@@ -54,6 +54,7 @@ from stack.deploy.planning.plan import (
 from stack.deploy.planning.plan_file import PlanFile, check_plan
 from stack.deploy.planning.stack_reader import adopt, read_stack, superseded_files
 from stack.deploy.poller import Poller
+from stack.deploy.project_losses import project_losses
 from stack.deploy.stopping.removal import Removal
 from stack.deploy.trial import pruning_warnings, try_steps
 from stack.deploy.waiting.converge import converge, list_ended
@@ -244,9 +245,13 @@ class Deployment:
         except StackError:
             judge()  # a mistake in the files may be the cause
             raise
+        steps = [*found.steps, *found.removals]
+        if project_losses(self._client, self._described, steps):
+            judge()
+            self._check_accepted(found)  # which lists them together with those of the managers
         if not self._is_unchanged(found):
             judge()
-            self._options.foresee([*found.steps, *found.removals])
+            self._options.foresee(steps)
         return found
 
     def _compare(self) -> Comparison:
@@ -379,9 +384,7 @@ class Deployment:
         """Have the managers try the steps, and raise `StackError` with their refusals."""
         steps = [*found.steps, *found.removals]
         logins = self._logins()
-        verdict = try_steps(self._client, self._described, steps, prune=self._prunes, logins=logins)
-        if verdict.refusals:
-            raise StackError("\n".join(verdict.refusals))
+        try_steps(self._client, self._described, steps, prune=self._prunes, logins=logins).check()
 
     def _apply(self, lease: StackLease, found: Comparison) -> tuple[Applied, Comparison]:
         """Send the changes, in one step if the server can."""

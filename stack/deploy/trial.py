@@ -14,10 +14,12 @@ from stack.deploy.planning.file_versions import base_of
 from stack.deploy.planning.plan import Step, make_plan, services_to_remove_first
 from stack.deploy.planning.running_compose import RunningProject, running_projects, unexplained
 from stack.deploy.planning.stack_reader import read_stack
+from stack.deploy.project_losses import project_losses
 from stack.engine.client import EngineClient
+from stack.engine_api.losses import Loss, accept_options, loss_from
 from stack.engine_api.phrases import LOCAL_NETWORK
 from stack.engine_api.rollout_rules import RolloutFailure
-from stack.errors import EngineError, StackError
+from stack.errors import EngineError, StackError, Unaccepted
 from stack.translate.stack_spec import StackSpec
 
 _NOT_ASKED = (
@@ -36,15 +38,24 @@ class Lack(NamedTuple):
 class Verdict(msgspec.Struct, frozen=True):
     """What the managers would refuse, each with its place, and what they would warn of.
 
-    `lacks` has the paths and devices that nodes lack. `data_warnings` has those of the warnings
-    that are about data; it is None if the managers were not asked.
+    `losses` has what the command would have to accept, also those of `project_losses`. `lacks` has
+    the paths and devices that nodes lack. `data_warnings` has what managers of 0.7.0, which have
+    no guard, warn of instead; it is None if the managers were not asked.
     """
 
     refusals: tuple[str, ...] = ()
     warnings: tuple[str, ...] = ()
+    losses: tuple[Loss, ...] = ()
     lacks: tuple[Lack, ...] = ()
     is_tried: bool = False
     data_warnings: tuple[str, ...] | None = ()
+
+    def check(self) -> None:
+        """Raise `StackError` if the deployment would be refused."""
+        if self.refusals:
+            raise StackError("\n".join(self.refusals))
+        if self.losses:
+            raise Unaccepted(self.losses)
 
 
 def try_stack(
@@ -63,8 +74,7 @@ def try_stack(
     verdict = try_steps(client, wanted, steps, prune=prune)
     if beside_compose:
         verdict = _beside_compose(verdict, running_projects(client, wanted))
-    if verdict.refusals:
-        raise StackError("\n".join(verdict.refusals))
+    verdict.check()
     if observed.unfilled:
         from stack.deploy.data.first_fills import check_fills  # few projects need it
 
@@ -96,7 +106,10 @@ def foreseen(
         verdict = try_steps(client, wanted, steps, prune=prune)
     except EngineError:  # a comparison needs fewer rights than a deployment
         return []
-    refusals = (f"{text} (stack deploy fails)" for text in verdict.refusals)
+    refusals = [f"{text} (stack deploy fails)" for text in verdict.refusals]
+    refusals += (
+        f"{one.text} (stack deploy fails without {accept_options([one])})" for one in verdict.losses
+    )
     lacks = (
         f"{lack.message} (stack deploy fails)" if lack.failure else lack.message
         for lack in verdict.lacks
@@ -134,18 +147,23 @@ def try_steps(
         EngineError: the deploy token may not run one of the images.
     """
     changes = [step for step in steps if step.action in {"create", "update"}]
+    losses = list(project_losses(client, wanted, steps))
     if not changes:
-        return Verdict(warnings=pruning_warnings(client, wanted, steps), is_tried=True)
+        warnings = pruning_warnings(client, wanted, steps)
+        return Verdict(warnings=warnings, losses=tuple(losses), is_tried=True)
     first = services_to_remove_first(changes, (one for one in steps if one.action == "remove"))
     request = {**deployment_request(changes, logins or {}), "Remove": sorted(first)}
     request |= named_services(wanted, prune=prune)
     answer = client.try_stack(wanted.name, request, checks_images=logins is not None)
     if answer is None:
-        return Verdict(warnings=(_NOT_ASKED,), data_warnings=None)
+        return Verdict(warnings=(_NOT_ASKED,), losses=tuple(losses), data_warnings=None)
     # The managers name the version of a secret or config, and the files know its plain name.
     names_in_files = {(step.kind, step.name): base_of(step.request) for step in changes}
     refusals = []
     for refusal in answer["Refusals"]:
+        if "Loss" in refusal:
+            losses.append(loss_from(refusal["Loss"]))
+            continue
         kind = refusal["Kind"]
         name = names_in_files.get((kind, refusal["Name"]), refusal["Name"])
         refusals.append(refusal_of(wanted, kind, name, refusal["Member"], refusal["Message"]))
@@ -157,6 +175,7 @@ def try_steps(
     return Verdict(
         refusals=tuple(refusals),
         warnings=tuple(answer["Warnings"]),
+        losses=tuple(losses),
         lacks=tuple(lacks),
         is_tried=True,
         data_warnings=tuple(answer["DataWarnings"]),

@@ -32,6 +32,7 @@ from stack.engine.endpoint import (
 from stack.engine.http_connection import HttpError, Response, exchange
 from stack.engine.transport import TIMEOUT_S, open_socket
 from stack.engine_api.docker_phrases import OUT_OF_SEQUENCE, PAGE_NOT_FOUND
+from stack.engine_api.losses import NO_CONSENT, loss_from
 from stack.engine_api.releases import BY_WAY_OF_OLDEST, RELEASE_HEADER, is_too_old, too_old
 from stack.errors import (
     Conflict,
@@ -40,6 +41,7 @@ from stack.errors import (
     NotFound,
     OutOfSequence,
     ServerTooOld,
+    Unaccepted,
     Unavailable,
     reason_of,
 )
@@ -86,6 +88,7 @@ class Connection:
         self._socket: socket | None = None
         self._lock = RLock()
         self.default_headers: Mapping[str, str] = {}
+        self.consent = NO_CONSENT  # goes with every POST of `request`
         self.timeout_s = TIMEOUT_S  # for the response to a `request`
         self.is_pinned = False  # the command is about this node: no other manager may stand in
 
@@ -160,6 +163,8 @@ class Connection:
             EngineUnreachable: there was no response.
         """
         path = _target(path, query)
+        if method == "POST" and self.consent != NO_CONSENT:
+            path += ("&" if "?" in path else "?") + self.consent.as_query()
         version = "" if newest else self._version()
         try:
             return self._exchange(method, version + path, body, headers)
@@ -410,9 +415,12 @@ def _decode(content_type: str, data: bytes) -> Any:
         raise EngineError(HTTPStatus.OK, f"the server sent invalid JSON: {error}") from None
 
 
-def _error(status: int, data: bytes) -> EngineError:
+def _error(status: int, data: bytes) -> EngineError | Unaccepted:
     try:
-        message = json.loads(data)["message"]
+        body = json.loads(data)
+        message = body["message"]
+        if "Losses" in body:
+            return Unaccepted(tuple(map(loss_from, body["Losses"])))
     except (ValueError, KeyError, TypeError):
         text = " ".join(data.decode(errors="replace").split())  # perhaps a page of a web server
         message = text[:_MAX_ERROR_TEXT] or f"HTTP status {status}"

@@ -10,6 +10,7 @@ from stack.compose.tree import Notice
 from stack.compose.types import Compose, DeclaredObject
 from stack.engine.payloads import Json
 from stack.engine_api.built_images import MAX_IMAGE_LENGTH, MAX_PROFILE_IMAGES
+from stack.engine_api.losses import Loss
 from stack.engine_api.path_records import PathRecord
 from stack.translate.companion_roles import add_roles
 from stack.translate.networks import link_aliases, network_request
@@ -90,6 +91,7 @@ class StackSpec(msgspec.Struct, frozen=True):
     withheld: Mapping[str, tuple[str, ...]] = {}  # by volume, edited files that do not arrive
     preview_lifetime_s: float = 0  # as in `Compose`
     has_preview_begun: bool = False  # so a deployment must not begin another
+    losses: tuple[Loss, ...] = ()  # that are known before the cluster is compared
     tree: Tree | None = None  # the merged files, where errors are to name lines
 
 

@@ -306,7 +306,9 @@ class DataCluster:
         match = _ROUTES.find(method, request.path)
         assert match is not None, f"no route for {method} {target}"
         route, request.parameters = match
-        context = self._context.for_request(self._context.caller, route.action(request.query))
+        context = self._context.for_request(
+            self._context.caller, route.action(request.query), request.consent
+        )
         try:
             self._node.leading()
             return self.loop.run_until_complete(route.handler(context, request))

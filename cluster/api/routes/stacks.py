@@ -36,7 +36,7 @@ from cluster.commands.images.image_scope import pinned
 from cluster.commands.lookup import find_each, find_network, find_service
 from cluster.commands.node_needs import Lack, NodeNeeds, paths_to_find, record_paths
 from cluster.commands.stack_revisions import has_services, services_of_stack
-from cluster.errors import AlreadyExists, NotFound, PermissionDenied
+from cluster.errors import AlreadyExists, NotFound, PermissionDenied, Unaccepted
 from cluster.model.ids import ServiceId
 from cluster.model.messages.logs import LogSelection
 from cluster.model.messages.node_paths import PathsOrder
@@ -46,6 +46,7 @@ from cluster.model.stack import StackRevision, stack_of
 from cluster.store.previews import previews_in
 from cluster.store.state import ClusterState
 from cluster.store.transaction import Transaction
+from stack.engine_api.losses import Loss
 from stack.engine_api.well_known import taken_by_local_network
 
 ROUTES = Routes()
@@ -199,14 +200,17 @@ async def try_revision(api: RequestContext, request: ApiRequest) -> web.StreamRe
     refusals = {**outcome.refusals, **refusals}
     if denied := next((one for one in refusals.values() if one.is_denied), None):
         await api.record_refusal(denied.text)
-    shown = [
+    shown: list[dict[str, object]] = [
         {"Kind": kind, "Name": called, "Member": refusal.member, "Message": refusal.text}
         for (kind, called), refusal in refusals.items()
     ]
+    losses = api.consent.unaccepted(outcome.losses)
+    shown += (_loss_json(name, loss) for loss in losses)
+    refused = {loss.text for loss in losses}
     answer: dict[str, object] = {
         "Refusals": shown,
-        "Warnings": list(outcome.warnings),
-        "DataWarnings": list(outcome.data_warnings),
+        "Warnings": [text for text in outcome.warnings if text not in refused],
+        "DataWarnings": [],  # The client of 0.7.0 reads this.
     }
     if outcome.tx is not None and strict_flag(request.query, "nodes"):
         names = (one.spec.name for one in wanted.services)
@@ -216,6 +220,18 @@ async def try_revision(api: RequestContext, request: ApiRequest) -> web.StreamRe
         lacks = await asyncio.to_thread(list, needs.lacks(reports))  # long with many nodes
         answer["Lacks"] = [_lack_json(lack) for lack in lacks]
     return json_response(answer)
+
+
+def _loss_json(stack: str, loss: Loss) -> dict[str, object]:
+    """Return a loss as a refusal of the whole stack."""
+    message = str(Unaccepted([loss]))
+    return {
+        "Kind": "stack",
+        "Name": stack,
+        "Member": "",
+        "Message": message,
+        "Loss": loss.as_json(),
+    }
 
 
 def _lack_json(lack: Lack) -> dict[str, str]:

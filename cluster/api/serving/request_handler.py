@@ -298,7 +298,7 @@ class RequestHandler:
                 return message_response(HTTPStatus.NOT_FOUND, PAGE_NOT_FOUND)
             return await pass_through(self._context.engine, request)
         route, request.parameters = match
-        context = self._context.for_request(caller, route.action(request.query))
+        context = self._context.for_request(caller, route.action(request.query), request.consent)
         handler = _when_current(route.handler) if route.reads_cluster else route.handler
         response = await self._on_leader_if_needed(handler, request, context)
         is_plain = caller.sees_values or route.is_plain
@@ -347,7 +347,7 @@ class RequestHandler:
         else:
             request.parameters = match.parameters
             action = match.route.action(request.query)
-        context = self._context.for_request(caller, action)
+        context = self._context.for_request(caller, action, request.consent)
         is_plain = caller.sees_values or match is None or match.route.is_plain
         if match is not None and match.route.tokens == "engine":
             response = await match.route.handler(context, request)

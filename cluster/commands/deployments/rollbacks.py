@@ -14,8 +14,9 @@ from cluster.allocator.subnets import restored
 from cluster.commands.deployments.leases import check_lease
 from cluster.commands.deployments.stacks import Deployed, specs_of
 from cluster.commands.deployments.unreported_rollbacks import acknowledge_rollbacks
+from cluster.commands.guard.guard import note_losses
+from cluster.commands.guard.service_change import ServiceChange
 from cluster.commands.limited_ports import limit_warnings, limited_again
-from cluster.commands.removal_warnings import removal_warnings
 from cluster.commands.removed_stacks import restore_archive
 from cluster.commands.service_validation import check_fixed_addresses, check_references
 from cluster.commands.service_warnings import missing_volume_warnings, service_warnings
@@ -131,7 +132,9 @@ def restore_revision(
         warnings += service_warnings(tx.state, spec)
     warnings += missing_volume_warnings(tx.state, specs_of(tx.state, ids))
     warnings += change_warnings(found, tx.state, wanted, unnamed_services(found, name, wanted))
-    warnings += removal_warnings(services_of_stack(found, name), tx.state)
+    unnamed = unnamed_services(found, name, wanted)
+    change = ServiceChange(found, tx.state, name, tuple(wanted), unnamed, is_rollback=True)
+    warnings += note_losses(tx, change)
     archive_if_empty(tx, name)
     reached = record_revision(tx, name, new_id, message=message, author=author)
     return Deployed(

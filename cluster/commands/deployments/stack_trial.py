@@ -14,8 +14,7 @@ from cluster.commands.access.name_owners import OtherStacks
 from cluster.commands.access.token_quota import Sizes, check_quota, limit_mounts
 from cluster.commands.access.token_scope import anonymous, check_change, without_others
 from cluster.commands.deployments.leases import held_lease
-from cluster.commands.deployments.stacks import Deployed, Deployment, deploy_stack
-from cluster.commands.storage.storage_warnings import unshared_volumes
+from cluster.commands.deployments.stacks import Deployment, deploy_stack
 from cluster.errors import ClusterError, NotFound, OutOfSequence, PermissionDenied
 from cluster.model.ids import NewId
 from cluster.model.networks.network import Network
@@ -25,6 +24,7 @@ from cluster.model.token import DeployToken
 from cluster.model.units import Timestamp
 from cluster.store.state import ClusterState
 from cluster.store.transaction import Transaction
+from stack.engine_api.losses import Loss
 
 
 class Refusal(NamedTuple):
@@ -40,13 +40,13 @@ class Outcome(NamedTuple):
 
     `refusals` has the first refusal of each object, by its kind and name. A refusal of the whole
     deployment has the kind "stack". If nothing is refused, `tx` is the uncommitted transaction that
-    has deployed the stack on the whole state. `data_warnings` are the warnings about data.
+    has deployed the stack on the whole state. `losses` has what a user would have to accept.
     """
 
     refusals: Mapping[tuple[str, str], Refusal]
     warnings: tuple[str, ...]
     tx: Transaction | None = None
-    data_warnings: tuple[str, ...] = ()
+    losses: tuple[Loss, ...] = ()
 
 
 def try_deployment(
@@ -112,11 +112,9 @@ def _run_trial(
             refused_kinds.add(kind)
 
     warnings: tuple[str, ...] = ()
-    about_data: tuple[str, ...] = ()
     with attempt("stack", name):
         deployed = deploy_stack(tx, name, wanted, new_id, attempt)
         warnings = deployed.warnings
-        about_data = _data_warnings(tx.state, deployed)
     if token is not None:
         others = OtherStacks(tx.state, token)
         for change in tx.changes:
@@ -128,12 +126,6 @@ def _run_trial(
                 check_change(change, tx.state, before, token, others)
         with attempt("stack", name):
             check_quota(tx, before, token, sizes)
-    return Outcome(refusals, warnings, None if refusals else tx, about_data)
-
-
-def _data_warnings(state: ClusterState, deployed: Deployed) -> tuple[str, ...]:
-    """Return the warnings of a deployment that are about data, in their order."""
-    about_data = set(deployed.data_warnings)
-    for service in filter(None, map(state.service, deployed.service_ids)):
-        about_data.update(unshared_volumes(state, service.spec))
-    return tuple(text for text in deployed.warnings if text in about_data)
+    if refusals:  # a refused service is missing from the state, which only seems to lose something
+        return Outcome(refusals, warnings)
+    return Outcome(refusals, warnings, tx, tuple(tx.losses))

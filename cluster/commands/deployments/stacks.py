@@ -19,9 +19,10 @@ from cluster.commands.deployments.previews import (
 )
 from cluster.commands.deployments.unreported_rollbacks import acknowledge_rollbacks
 from cluster.commands.files import FileKind, FileSpec, files_of_kind, kind_of, with_references
+from cluster.commands.guard.guard import note_losses
+from cluster.commands.guard.service_change import ServiceChange
 from cluster.commands.lookup import find_each, find_network, find_service
 from cluster.commands.networks import create_network
-from cluster.commands.removal_warnings import removals_of_deployment
 from cluster.commands.secrets_configs import create_file
 from cluster.commands.service_validation import with_expected_ports
 from cluster.commands.service_warnings import missing_volume_warnings
@@ -141,7 +142,6 @@ class Deployed(ObjectStruct, frozen=True, kw_only=True, gc=False):
     former_revision: int
     is_watched: bool = False
     warnings: tuple[str, ...] = ()
-    data_warnings: tuple[str, ...] = ()  # those for which --protect-data refuses
 
 
 Attempt = Callable[[str, str], AbstractContextManager[None]]
@@ -218,17 +218,21 @@ def deploy_stack(
         with attempt("service", one.spec.name):
             tx.admit(one.spec, leaving)
     pruned = {one.spec.name for one in unnamed} if wanted.prunes else set()
-    removed = removals_of_deployment(
-        services_of_stack(before, name), tx.state, leaving | pruned, wanted.no_backups
+    change = ServiceChange(
+        before,
+        tx.state,
+        name,
+        names=tuple(one.spec.name for one in wanted.services),
+        unnamed=None if wanted.named is None else unnamed,
+        leaving=leaving | pruned,
+        declined=wanted.no_backups,
     )
-    names = (one.spec.name for one in wanted.services)
-    data_warnings = (
-        *removed.about_data,
-        *missing_volume_warnings(tx.state, specs_of(tx.state, ids)),
-        *map(_second_writer_warning, writers),
-        *change_warnings(before, tx.state, names, None if wanted.named is None else unnamed),
-    )
-    warnings += (*removed.texts, *data_warnings)
+    warnings += note_losses(tx, change)
+
+    warnings += missing_volume_warnings(tx.state, specs_of(tx.state, ids))
+    warnings += map(_second_writer_warning, writers)
+    warnings += change_warnings(before, tx.state, change.names, change.unnamed)
+
     warnings += encryption_warnings(filter(None, map(tx.state.network, made.networks)), tx.state)
     number = record_revision(tx, name, new_id, message=message, author=wanted.author)
     watched = _rollout(tx, name, wanted, former, made, surplus) if is_change else None
@@ -241,7 +245,6 @@ def deploy_stack(
         former_revision=former,
         is_watched=watched is not None,
         warnings=tuple(dict.fromkeys(warnings)),
-        data_warnings=data_warnings,
     )
 
 

@@ -17,6 +17,7 @@ from stack.cli.stacks.anonymous_data import Renewal, check_recreated, renew_opti
 from stack.compose.path_choices import PathChoices
 from stack.console.build_node import build_on_option
 from stack.console.command_context import api_client
+from stack.console.consent import accept_option, insists_on_protection, protect_data_option
 from stack.console.files import read_bytes
 from stack.console.image_options import ImageOptions, StackPinning, build_only_option, image_options
 from stack.console.option_groups import option_group, repeated_option, text_option
@@ -61,7 +62,7 @@ and the last lines of its log.
 """
 
 DEPLOYMENT_SECTIONS = {
-    "Safety checks for pipelines": "--atomic --strict --require-variables --protect-data",
+    "Safety checks for pipelines": "--accept --protect-data --atomic --strict --require-variables",
     "Compose files": "--env-file --profile --project-directory --ignore",
     "Images": (
         "--build-only --no-build --build-on --store-images --resolve-image --with-registry-auth"
@@ -156,13 +157,8 @@ _path_options = option_group(
     is_flag=True,
     help="Fail if a ${VARIABLE} in a compose or environment file is not set and has no default.",
 )
-@click.option(
-    "--protect-data",
-    "protects_data",
-    is_flag=True,
-    help="Fail if a service would start without its data, or write to data that another "
-    "container writes to, or if backups would end although the files do not say so.",
-)
+@accept_option
+@protect_data_option
 @repeated_option("--ignore RULE", "Silence a rule of stack check. Repeatable.", "ignored")
 @click.pass_context
 def deploy(  # noqa: PLR0913, PLR0915 (one for each group of options)
@@ -184,7 +180,6 @@ def deploy(  # noqa: PLR0913, PLR0915 (one for each group of options)
     no_build: bool,
     stores: bool,
     require_variables: bool,
-    protects_data: bool,
     ignored: tuple[str, ...],
     names: tuple[str, ...] = (),  # the rest and the returned stack are for `stack up`
     no_deps: bool = False,
@@ -225,7 +220,7 @@ def deploy(  # noqa: PLR0913, PLR0915 (one for each group of options)
             is_detached=waiting.is_detached,
             is_dry=dry_run,
             ignored=ignored,
-            protects_data=protects_data,
+            insists=insists_on_protection(ctx),
         )
         connect = functools.cache(lambda: api_client(ctx))
         data_from = preview.data_from if preview else ""

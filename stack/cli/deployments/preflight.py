@@ -27,7 +27,7 @@ class Preflight(msgspec.Struct):
     is_detached: bool  # if so, what nodes lack is only a warning, as a node may join later
     is_dry: bool
     ignored: Collection[str]  # IDs of rules
-    protects_data: bool = False  # if so, a warning about data stops the deployment
+    insists: bool = False  # on --protect-data, also where the server has no guard
     shown: set[str] = set()
 
     def __post_init__(self) -> None:
@@ -57,20 +57,19 @@ class Preflight(msgspec.Struct):
     ) -> None:
         """Check the planned steps; refusals are left to the deployment, which reports them."""
         verdict = Verdict()
-        if self.protects_data:  # without a verdict nothing may be deployed
-            verdict = try_steps(client, wanted, steps, prune=self.prune)
-            if verdict.refusals:
-                raise StackError("\n".join(verdict.refusals))
-        elif any(map(_needs_nodes, steps)):
+        if any(map(_needs_nodes, steps)):
             with suppress(EngineError):
                 verdict = try_steps(client, wanted, steps, prune=self.prune)
-        self._judge(client, wanted, steps, Verdict() if verdict.refusals else verdict)
+        if verdict.refusals:
+            verdict = Verdict()
+        verdict.check()
+        self._judge(client, wanted, steps, verdict)
 
     def _judge(
         self, client: EngineClient, wanted: StackSpec, steps: Sequence[Step], verdict: Verdict
     ) -> None:
         """Show the warnings about the steps, and fail if nodes lack what tasks need to start."""
-        if self.protects_data:
+        if self.insists:
             _check_data(verdict)
         # An unchanged stack needs no rules.
         from stack.check.deploy_warnings import deploy_warnings, selinux_warnings
@@ -93,7 +92,7 @@ class Preflight(msgspec.Struct):
 
 
 def _check_data(verdict: Verdict) -> None:
-    """Refuse a deployment of which the managers say that it endangers data, or cannot tell."""
+    """Refuse where no guard protects the data: on a Docker Swarm, or if 0.7.0 warns of a loss."""
     if verdict.data_warnings is None:
         raise StackError(
             "--protect-data: the managers cannot check this deployment's data, as that needs stackd"

@@ -1,0 +1,44 @@
+"""Finds all that a change of services would take from a stack, or open.
+
+Every command that gives a service another spec calls `note_losses`. The API's store then refuses
+the transaction unless the request accepts each loss (`cluster.api.guarded_store`), whichever client
+has sent it. What the leader does by itself, such as an automatic rollback, does not pass there.
+"""
+
+from collections.abc import Iterator
+from typing import Final
+
+from cluster.commands.guard.ended_backups import ended_backups
+from cluster.commands.guard.left_data import left_data
+from cluster.commands.guard.lost_domains import lost_domains
+from cluster.commands.guard.opened_ports import opened_ports
+from cluster.commands.guard.service_change import ServiceChange
+from cluster.store.transaction import Transaction
+from stack.engine_api.losses import OPENING, Loss, LossKind
+
+_OF_ROLLBACKS: Final[frozenset[LossKind]] = OPENING | {"data"}
+"""A rollback is the way out of trouble, and returns to settings that the stack has had."""
+
+
+def note_losses(tx: Transaction, change: ServiceChange) -> tuple[str, ...]:
+    """Add the losses of a change that need consent to `tx`, and return the texts of all losses.
+
+    A user sees these texts as warnings only if the change is made nevertheless.
+    """
+    losses = list(dict.fromkeys(_losses_of(change)))
+    tx.losses += (loss for loss in losses if _needs_consent(change, loss))
+    return tuple(loss.text for loss in losses)
+
+
+def _losses_of(change: ServiceChange) -> Iterator[Loss]:
+    yield from left_data(change)
+    yield from ended_backups(change)
+    yield from lost_domains(change)
+    yield from opened_ports(change)
+
+
+def _needs_consent(change: ServiceChange, loss: Loss) -> bool:
+    stack = change.state.stack_by_name(change.stack)
+    if stack is not None and stack.preview is not None:  # its data and domains are temporary
+        return loss.kind in OPENING
+    return loss.kind in _OF_ROLLBACKS or not change.is_rollback

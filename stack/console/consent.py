@@ -1,0 +1,69 @@
+"""Declares the options with which a user accepts a loss, and prints the command that does so.
+
+`stack.engine_api.losses` defines losses and consent. A command's clients send its consent with each
+change (`command_context.new_client`), so no function passes these options on.
+"""
+
+from collections.abc import Sequence
+from shlex import join
+from typing import Final
+
+import click
+
+from stack.console.command_context import ARGUMENTS
+from stack.engine_api.losses import Consent, Loss, accept_options
+
+_NAMES: Final = "stack.accepted_names"
+_PROTECTS_DATA: Final = "stack.protects_data"
+"""The keys in click's `meta` for the values of the options."""
+
+
+def _keep_names(ctx: click.Context, _option: object, names: tuple[str, ...]) -> None:
+    ctx.meta[_NAMES] = (*ctx.meta.get(_NAMES, ()), *names)
+
+
+def _keep_protection(ctx: click.Context, _option: object, protects: bool | None) -> None:  # noqa: FBT001
+    if protects is not None:
+        ctx.meta[_PROTECTS_DATA] = protects
+
+
+accept_option = click.option(
+    "--accept",
+    multiple=True,
+    metavar="NAME",
+    callback=_keep_names,
+    expose_value=False,
+    help="Make the change although it takes away or opens this volume, port, domain, variable or "
+    "path; the refusal prints the name. Repeatable.",
+)
+
+protect_data_option = click.option(
+    "--protect-data/--no-protect-data",
+    default=None,
+    callback=_keep_protection,
+    expose_value=False,
+    help="With --no-protect-data, accept every loss of data or backups, as for a throwaway stack. "
+    "It opens no port and removes no password.",
+)
+
+
+def consent_of(ctx: click.Context) -> Consent:
+    """Return what the running command accepts."""
+    names = frozenset(ctx.meta.get(_NAMES, ()))
+    return Consent(names, accepts_data=ctx.meta.get(_PROTECTS_DATA) is False)
+
+
+def insists_on_protection(ctx: click.Context) -> bool:
+    """Whether the command line says ``--protect-data``, although that is the default."""
+    return ctx.meta.get(_PROTECTS_DATA) is True
+
+
+def way_past(ctx: click.Context, losses: Sequence[Loss]) -> str:
+    """Return the sentence with the whole command that accepts some losses."""
+    options = accept_options(losses)
+    if _NAMES not in ctx.meta:  # the command lacks the option
+        return f"nothing was changed; if this is intended, first run `stack deploy {options}`"
+    arguments: list[str] = ctx.meta[ARGUMENTS]
+    end = arguments.index("--") if "--" in arguments else len(arguments)
+    parts = ("stack", join(arguments[:end]), options, join(arguments[end:]))
+    return f"nothing was changed; if this is intended, run:\n  {' '.join(filter(None, parts))}"

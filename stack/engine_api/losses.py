@@ -1,0 +1,94 @@
+"""Says what a change would take from a stack or open, and how a user consents to that.
+
+The managers find the *losses* of a change (`cluster.commands.guard`), and the client adds those
+that only the project shows (`stack.deploy.project_losses`). A change with a loss is refused, unless
+its request has the user's *consent*, which names the thing that is lost.
+"""
+
+from collections.abc import Iterable, Mapping
+from shlex import join
+from typing import Any, Final, Literal, NamedTuple
+from urllib.parse import urlencode
+
+LossKind = Literal[
+    "data",  # a service no longer gets what it has written
+    "empty",  # a service starts on a new volume in place of one that should exist
+    "writer",  # data gets a second writer
+    "backup",  # backups or a failover end
+    "domain",
+    "password",
+    "port",
+    "setting",  # a variable, or a file of the project, is not what the stack should get
+]
+
+OF_DATA: Final[frozenset[LossKind]] = frozenset({"data", "empty", "writer", "backup"})
+"""The kinds that ``--no-protect-data`` accepts."""
+
+OPENING: Final[frozenset[LossKind]] = frozenset({"password", "port"})
+"""The kinds that let strangers in."""
+
+ACCEPT_PARAMETER: Final = "accept"
+ACCEPT_DATA_PARAMETER: Final = "acceptDataLoss"
+"""The parameters of a request's query that carry the consent; the first has one name a line."""
+
+
+class Loss(NamedTuple):
+    """Something that a change takes away or opens.
+
+    `text` says what happens, and how to avoid it. It names nothing of another stack, as a deploy
+    token gets it too.
+    """
+
+    kind: LossKind
+    name: str  # of the volume, port, domain, variable or path, as ``--accept`` takes it
+    text: str
+    other_names: tuple[str, ...] = ()  # that accept it too, such as the volume's key in the files
+
+    def as_json(self) -> dict[str, Any]:
+        """Return the loss as the API shows it."""
+        return {"Kind": self.kind, "Name": self.name, "Message": self.text}
+
+
+class Consent(NamedTuple):
+    """The losses that a user has accepted for one command."""
+
+    names: frozenset[str] = frozenset()
+    accepts_data: bool = False  # all kinds in `OF_DATA`
+
+    def unaccepted(self, losses: Iterable[Loss]) -> tuple[Loss, ...]:
+        """Return the losses that it does not cover, each once."""
+        return tuple(loss for loss in dict.fromkeys(losses) if not self._covers(loss))
+
+    def as_query(self) -> str:
+        """Return it as parameters of a request, "" if it accepts nothing."""
+        query = {}
+        if self.names:
+            query[ACCEPT_PARAMETER] = "\n".join(sorted(self.names))
+        if self.accepts_data:
+            query[ACCEPT_DATA_PARAMETER] = "true"
+        return urlencode(query)
+
+    def _covers(self, loss: Loss) -> bool:
+        if self.accepts_data and loss.kind in OF_DATA:
+            return True
+        return not self.names.isdisjoint((loss.name, *loss.other_names))
+
+
+NO_CONSENT: Final = Consent()
+
+
+def loss_from(shown: Mapping[str, Any]) -> Loss:
+    """Return the loss that `Loss.as_json` has made."""
+    return Loss(shown["Kind"], shown["Name"], shown["Message"])
+
+
+def accept_options(losses: Iterable[Loss]) -> str:
+    """Return the options of ``stack`` that accept some losses, quoted for a shell."""
+    names = dict.fromkeys(loss.name for loss in losses)
+    return join(word for name in names for word in ("--accept", name))
+
+
+def names_in_files(stack: str, name: str) -> tuple[str, ...]:
+    """Return the key by which a stack's files know a volume, for `Loss.other_names`."""
+    key = name.removeprefix(f"{stack}_")
+    return (key,) if stack and key != name else ()
