@@ -25,10 +25,13 @@ DECLARED_NETWORKS_LABEL: Final = "com.stackyard.declared-networks"
 """On a service: what its file says of networks that limit ports, if these exist otherwise."""
 
 WRITTEN_PORTS_LABEL: Final = "com.stackyard.written-ports"
-"""On a stored service whose networks limit its ports: the ports that its client has sent."""
+"""On a stored service whose ports the managers have limited: those that its client has sent."""
 
 UNLIMITED_PORTS_LABEL: Final = "com.stackyard.unlimited-ports"
-"""Shown on a service whose ports are more open than its networks say, until it is deployed."""
+"""Shown on a service whose ports are more open than a deployment would leave them."""
+
+PUBLIC_PORTS_LABEL: Final = "com.stackyard.public-ports"
+"""On a service: the published ports that are meant for everybody, separated by commas."""
 
 MAY_COMPLETE_LABEL: Final = "com.stackyard.may-complete"
 """On a service without a restart policy: a task that exits with 0 by itself is not replaced."""
