@@ -108,6 +108,9 @@ resume=$(od -An -N16 -tx1 /dev/urandom | tr -d ' ')
 tell_github "::stop-commands::$resume"
 code=0
 { { deploy | tee "$logs/out"; } 2>&1 >&3 | tee "$logs/err"; } 3>&1 || code=$?
+# The printed command is of no use to the author of a workflow, who sets inputs.
+accepts=$(sed -n '/^  stack deploy /p' "$logs/err" | { grep -oE -- "--accept ('[^']*'|[^ ]+)" || true; } | tr -d "'" | sed 's/ /=/')
+[ -z "$accepts" ] || printf "In a workflow, add these lines to the input 'options':\n%s\n" "$accepts" | tee -a "$logs/err" >&2
 tell_github "::$resume::"
 
 case $code,$removes in

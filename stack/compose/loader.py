@@ -52,7 +52,7 @@ from stack.compose.service_reader import LoadContext, read_mounts, read_service
 from stack.compose.shell_words import has_operators
 from stack.compose.source import Source
 from stack.compose.structure import one_of
-from stack.compose.top_level_keys import has_number_of_backups
+from stack.compose.top_level_keys import default_members
 from stack.compose.tree import Mapping, Notice, fail, is_null
 from stack.compose.types import (
     Compose,
@@ -195,7 +195,7 @@ def _project(root: Mapping, name: str, context: LoadContext) -> Compose:
         networks={k: _network(k, one, name, context) for k, one in declared("networks", networks)},
         volumes={key: _volume(key, one, name, context) for key, one in volumes},
         volume_defaults=context.volume_defaults,
-        declines_backups=has_number_of_backups(root) and not context.volume_defaults.backups,
+        default_members=default_members(root),
         configs=files("configs", configs),
         secrets=files("secrets", secrets),
     )

@@ -12,6 +12,7 @@ from stack.compose.keys import ROOT
 from stack.compose.own_keys import (
     DEFAULT_KEYS,
     OTHER_WORDS,
+    POLICY_KEYS,
     RENAMED_KEYS,
     SERVICE_KEYS,
     VOLUME_KEYS,
@@ -33,9 +34,10 @@ def looks_like_defaults(node: Node | None) -> bool:
     return any(near_key(key, VOLUME_KEYS) for key in scalars)
 
 
-def has_number_of_backups(root: Mapping) -> bool:
-    """Whether the stack's block has the key ``backups``."""
-    return bool(root.below("x-stack").below("volumes").text_at("backups"))
+def default_members(root: Mapping) -> frozenset[str]:
+    """Return the members of a backup policy for which the stack's block has a key."""
+    block = root.below("x-stack").below("volumes")
+    return frozenset(member for key, member in POLICY_KEYS.items() if block.text_at(key))
 
 
 def gives_way_to_defaults(base: Node, override: Node, path: str) -> bool:

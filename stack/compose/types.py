@@ -338,7 +338,7 @@ class Compose(_Part, frozen=True, kw_only=True):
     configs: Mapping[str, FileObject] = {}
     secrets: Mapping[str, FileObject] = {}
     volume_defaults: BackupPolicy = BackupPolicy()  # from x-stack at the top level
-    declines_backups: bool = False  # those defaults say ``backups: 0``
+    default_members: frozenset[str] = frozenset()  # those of the defaults that the files set
     built_images: tuple[str, ...] = ()  # those of services with a `build`
     disabled: tuple[str, ...] = ()  # the services whose profiles are not enabled
     profile_images: tuple[str, ...] = ()  # of all services with a profile

@@ -15,11 +15,16 @@ from stack.engine_api.losses import Consent, Loss, accept_options
 
 _NAMES: Final = "stack.accepted_names"
 _PROTECTS_DATA: Final = "stack.protects_data"
-"""The keys in click's `meta` for the values of the options."""
+_TAKES_LAST: Final = "stack.takes_accept_last"
+"""The keys in click's `meta`: the options' values, and whether they may follow the arguments."""
+
+_WITH_VALUES: Final = ("--args", "--build-arg", "--env-add", "--health-cmd", "--label-add")
+"""These options may carry a secret, so no error repeats a command that has one of them."""
 
 
 def _keep_names(ctx: click.Context, _option: object, names: tuple[str, ...]) -> None:
     ctx.meta[_NAMES] = (*ctx.meta.get(_NAMES, ()), *names)
+    ctx.meta.setdefault(_TAKES_LAST, ctx.allow_interspersed_args)
 
 
 def _keep_protection(ctx: click.Context, _option: object, protects: bool | None) -> None:  # noqa: FBT001
@@ -64,6 +69,8 @@ def way_past(ctx: click.Context, losses: Sequence[Loss]) -> str:
     if _NAMES not in ctx.meta:  # the command lacks the option
         return f"nothing was changed; if this is intended, first run `stack deploy {options}`"
     arguments: list[str] = ctx.meta[ARGUMENTS]
+    if not ctx.meta[_TAKES_LAST] or any(word.startswith(_WITH_VALUES) for word in arguments):
+        return f"nothing was changed; if this is intended, run the command again with {options}"
     end = arguments.index("--") if "--" in arguments else len(arguments)
     parts = ("stack", join(arguments[:end]), options, join(arguments[end:]))
     return f"nothing was changed; if this is intended, run:\n  {' '.join(filter(None, parts))}"

@@ -24,7 +24,7 @@ OFFSITE_DECLINED: Final = '{"elsewhere":false}'
 """The label of a volume that gets no backups at all, and says ``offsite: false``."""
 
 ALL_VOLUMES: Final = "*"
-"""Among the ``NoBackups`` of a deployment: the stack's block itself says ``backups: 0``."""
+"""Among the ``NoBackups`` or ``NoFailover`` of a deployment: the stack's block says so."""
 
 POLICY_LABELS: Final = frozenset({BACKUPS_LABEL, KEEP_LABEL, BEFORE_DEPLOY_LABEL})
 

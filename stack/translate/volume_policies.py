@@ -31,14 +31,14 @@ def defaults_label(compose: Compose, service: Service) -> dict[str, str]:
     return {DEFAULTS_LABEL: msgspec.json.encode(defaults).decode()}
 
 
-def without_backups(compose: Compose) -> tuple[str, ...]:
-    """Return the volumes for which the files say ``backups: 0``, which no label shows."""
-    if compose.declines_backups:
+def declining(compose: Compose, member: str) -> tuple[str, ...]:
+    """Return the volumes whose files turn a member of the policy off, which no label shows."""
+    if member in compose.default_members and not getattr(compose.volume_defaults, member):
         return (ALL_VOLUMES,)
     return tuple(
         full_name(compose.name, volume)
         for volume in compose.volumes.values()
-        if "backups" in volume.policy_members and not volume.policy.backups
+        if member in volume.policy_members and not getattr(volume.policy, member)
     )
 
 

@@ -10,6 +10,7 @@ from cluster.api.payloads.secrets_configs import file_spec_of
 from cluster.api.payloads.services import decode_login, service_spec_of
 from cluster.commands.deployments.previews import WantedPreview
 from cluster.commands.deployments.stacks import Deployment, WantedService, Watch
+from cluster.commands.guard.service_change import Declined
 from cluster.engine.api_version import ApiVersion
 from cluster.errors import InvalidArgument
 from cluster.model.services.secrets_configs import ConfigSpec, SecretSpec
@@ -37,7 +38,8 @@ class _Deployment(SpecStruct, frozen=True, kw_only=True, gc=False):
     outgoing: tuple[str, ...] = ()
     named: tuple[str, ...] | None = None
     prune: bool = False
-    no_backups: tuple[str, ...] | None = None
+    no_backups: frozenset[str] | None = None
+    no_failover: frozenset[str] | None = None
     profile_images: tuple[str, ...] | None = None
     message: str = ""
     author: str = ""
@@ -101,7 +103,7 @@ def decode_deployment(body: bytes, version: ApiVersion) -> Deployment:
         outgoing=wanted.outgoing,
         named=wanted.named,
         prunes=wanted.prune,
-        no_backups=None if wanted.no_backups is None else frozenset(wanted.no_backups),
+        declined=_declined(wanted),
         profile_images=_checked_images(wanted.profile_images),
         message=wanted.message,
         author=wanted.author,
@@ -110,6 +112,12 @@ def decode_deployment(body: bytes, version: ApiVersion) -> Deployment:
         atomic=wanted.atomic,
         preview=wanted.preview,
     )
+
+
+def _declined(wanted: _Deployment) -> Declined:
+    if wanted.no_backups is None:
+        return Declined()
+    return Declined(wanted.no_backups, wanted.no_failover or frozenset())
 
 
 def _checked_images(images: tuple[str, ...] | None) -> tuple[str, ...] | None:

@@ -20,7 +20,7 @@ from cluster.commands.deployments.previews import (
 from cluster.commands.deployments.unreported_rollbacks import acknowledge_rollbacks
 from cluster.commands.files import FileKind, FileSpec, files_of_kind, kind_of, with_references
 from cluster.commands.guard.guard import note_losses
-from cluster.commands.guard.service_change import ServiceChange
+from cluster.commands.guard.service_change import Declined, ServiceChange
 from cluster.commands.lookup import find_each, find_network, find_service
 from cluster.commands.networks import create_network
 from cluster.commands.secrets_configs import create_file
@@ -96,9 +96,9 @@ class Deployment(ObjectStruct, frozen=True, kw_only=True, gc=False):
 
     `named` lists all services in the compose files, also unchanged ones. Other tools may leave it
     out. With `prunes`, a service that is not listed is removed first if another service takes
-    over its storage. With `preview`, a new stack is a preview (`previews`). `no_backups` has the
-    volumes for which the files say ``backups: 0`` (`ended_backups`), and `profile_images` the
-    images of their services with a profile.
+    over its storage. With `preview`, a new stack is a preview (`previews`). `declined` has the
+    volumes whose backups or failover the files end (`guard.ended_backups`), and `profile_images`
+    the images of their services with a profile.
     """
 
     networks: tuple[NetworkSpec, ...] = ()
@@ -109,7 +109,7 @@ class Deployment(ObjectStruct, frozen=True, kw_only=True, gc=False):
     outgoing: tuple[str, ...] = ()
     named: tuple[str, ...] | None = None
     prunes: bool = False
-    no_backups: frozenset[str] | None = None
+    declined: Declined = Declined()
     profile_images: tuple[str, ...] | None = None
     message: str = ""
     author: str = ""
@@ -225,7 +225,7 @@ def deploy_stack(
         names=tuple(one.spec.name for one in wanted.services),
         unnamed=None if wanted.named is None else unnamed,
         leaving=leaving | pruned,
-        declined=wanted.no_backups,
+        declined=wanted.declined,
     )
     warnings += note_losses(tx, change)
 

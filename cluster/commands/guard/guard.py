@@ -10,7 +10,7 @@ from typing import Final
 
 from cluster.commands.guard.ended_backups import ended_backups
 from cluster.commands.guard.left_data import left_data
-from cluster.commands.guard.lost_domains import lost_domains
+from cluster.commands.guard.lost_domains import lost_domains, lost_passwords, removed_domains
 from cluster.commands.guard.opened_ports import opened_ports
 from cluster.commands.guard.service_change import ServiceChange
 from cluster.store.transaction import Transaction
@@ -21,19 +21,23 @@ _OF_ROLLBACKS: Final[frozenset[LossKind]] = OPENING | {"data"}
 
 
 def note_losses(tx: Transaction, change: ServiceChange) -> tuple[str, ...]:
-    """Add the losses of a change that need consent to `tx`, and return the texts of all losses.
+    """Add the losses of a change that need consent to `tx`, and return its warnings.
 
-    A user sees these texts as warnings only if the change is made nevertheless.
+    These include the texts of all losses, for a change that is made nevertheless.
     """
     losses = list(dict.fromkeys(_losses_of(change)))
     tx.losses += (loss for loss in losses if _needs_consent(change, loss))
-    return tuple(loss.text for loss in losses)
+    warnings = [loss.text for loss in losses]
+    if not any(loss.kind == "domain" for loss in losses):
+        warnings += removed_domains(change)
+    return tuple(warnings)
 
 
 def _losses_of(change: ServiceChange) -> Iterator[Loss]:
     yield from left_data(change)
     yield from ended_backups(change)
     yield from lost_domains(change)
+    yield from lost_passwords(change)
     yield from opened_ports(change)
 
 

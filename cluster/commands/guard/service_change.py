@@ -3,11 +3,18 @@
 from collections.abc import Collection
 from typing import NamedTuple
 
-from cluster.model.services.service import Service
+from cluster.model.ids import ServiceId
+from cluster.model.meta import Meta
+from cluster.model.services.service import Service, ServiceSpec
+from cluster.model.stack import archived_name
 from cluster.store.state import ClusterState
 
-Declined = Collection[str] | None
-"""The sources of the mounts for which the files say ``backups: 0``; None if that is not known."""
+
+class Declined(NamedTuple):
+    """The sources of the mounts for which the files end something; None if that is not told."""
+
+    backups: frozenset[str] | None = None  # by ``backups: 0``
+    failover: frozenset[str] | None = None  # by ``failover_after: never``
 
 
 class ServiceChange(NamedTuple):
@@ -23,10 +30,49 @@ class ServiceChange(NamedTuple):
     names: tuple[str, ...]  # of the services that it creates or updates
     unnamed: Collection[Service] | None = None
     leaving: Collection[str] = ()  # services that are still in `state`, and are pruned next
-    declined: Declined = None
+    declined: Declined = Declined()
     is_rollback: bool = False
 
     @property
     def services(self) -> list[Service]:
         """The services that it creates or updates, as they are afterwards."""
         return list(filter(None, map(self.state.service_by_name, self.names)))
+
+    @property
+    def subject(self) -> str:
+        """The stack, or the service if it has none, in words."""
+        return f"stack {self.stack}" if self.stack else f"service {', '.join(self.names)}"
+
+    @property
+    def running_before(self) -> list[ServiceSpec]:
+        """The specs of the stack's services before the change."""
+        return [service.spec for service in self._of_stack(self.before)]
+
+    @property
+    def former_services(self) -> list[Service]:
+        """The stack's services before the change; for a removed stack, those that it had last."""
+        if services := self._of_stack(self.before):
+            return services
+        revisions = self.before.revisions_of(archived_name(self.stack))
+        last = next((one.services for one in reversed(revisions) if one.services), ())
+        return [
+            Service(
+                id=ServiceId(spec.name),
+                meta=Meta(),
+                spec=spec,
+                spec_version=1,
+                follows_storage=True,
+            )
+            for spec in last
+        ]
+
+    @property
+    def staying(self) -> list[ServiceSpec]:
+        """The specs of the stack's services after the change, and after its pruning."""
+        specs = (service.spec for service in self._of_stack(self.state))
+        return [spec for spec in specs if spec.name not in self.leaving]
+
+    def _of_stack(self, state: ClusterState) -> list[Service]:
+        if self.stack:
+            return state.services.find("stack", self.stack)
+        return list(filter(None, map(state.service_by_name, self.names)))

@@ -62,7 +62,7 @@ and the last lines of its log.
 """
 
 DEPLOYMENT_SECTIONS = {
-    "Safety checks for pipelines": "--accept --protect-data --atomic --strict --require-variables",
+    "Safety": "--accept --protect-data --atomic --strict --require-variables",
     "Compose files": "--env-file --profile --project-directory --ignore",
     "Images": (
         "--build-only --no-build --build-on --store-images --resolve-image --with-registry-auth"

@@ -11,6 +11,7 @@ from stack.cli.builds.build import built_stack
 from stack.cli.projects.deployable import deployable
 from stack.console.build_node import build_on_option
 from stack.console.command_context import api_client, print_warnings
+from stack.console.consent import accept_option, protect_data_option
 from stack.console.files import write_private
 from stack.console.image_options import ImageOptions, StackPinning, build_only_option, image_options
 from stack.console.option_groups import choice_option, text_option
@@ -48,7 +49,7 @@ Exit codes:
 @click.command(
     cls=SectionedCommand,
     sections={
-        "Options": "--compose-file --build --prune --out --format",
+        "Options": "--compose-file --build --prune --out --format --accept --protect-data",
         "Compose files": "--env-file --profile --project-directory --strict",
         "Images": "--build-only --build-on --resolve-image --with-registry-auth",
         "Previews (temporary stacks)": "--preview*",
@@ -70,6 +71,8 @@ Exit codes:
 )
 @build_only_option
 @build_on_option
+@accept_option
+@protect_data_option
 @click.pass_context
 def diff(  # noqa: PLR0913 (one for each group of options)
     ctx: click.Context,

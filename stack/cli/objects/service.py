@@ -14,6 +14,7 @@ from stack.cli.filters import SERVICE_KEYS, TASK_KEYS, Wanted, filter_option, of
 from stack.cli.objects.service_spec import create, rollback, update
 from stack.console.command_context import pass_client, print_warnings
 from stack.console.confirmation import confirm, yes_option
+from stack.console.consent import accept_option
 from stack.console.option_groups import default_flag
 from stack.console.output.listings import SERVICE_COLUMNS, service_rows, show_schedules, show_tasks
 from stack.console.output.tables import Listing, list_options, object_format_option, show_objects
@@ -81,6 +82,7 @@ def inspect(client: EngineClient, names: tuple[str, ...], *, form: str) -> None:
 @click.argument("scales", nargs=-1, required=True, metavar="SERVICE=REPLICAS...")
 @default_flag("-d, --detach", "the command does not wait for the tasks")
 @default_flag("--no-deps", "no other service is started")
+@accept_option
 @pass_client
 def scale(client: EngineClient, scales: tuple[str, ...]) -> None:
     """Scale replicated services.

@@ -16,6 +16,7 @@ import msgspec
 from stack.compose.env_file import read_raw_env_text
 from stack.compose.text_encoding import decode_env_text
 from stack.console.command_context import pass_client, print_warnings
+from stack.console.consent import accept_option
 from stack.console.duration_type import TASKS_TIMEOUT_S, seconds_option
 from stack.console.files import read_bytes
 from stack.console.image_options import IMAGE_OPTIONS, ImageOptions
@@ -63,7 +64,7 @@ _SECTIONS = {
     "Placement": ("--constraint* --placement-* --replicas-max-per-node --max-concurrent"),
     "Resources": "--limit-* --reserve-* --generic-* --ulimit* --oom-score-adj",
     "Health checks and restarts": "--health-* --no-healthcheck --restart-*",
-    "Updates": "--update-*",
+    "Updates": "--update-* --accept",
     "Rollbacks": "--rollback-*",
     "Privileges": "--read-only --cap-* --sysctl*",
     "Labels and logs": "--label* --container-label* --log-*",
@@ -227,6 +228,7 @@ _SETTINGS = (
 )
 @_image_options
 @_waiting
+@accept_option
 @pass_client
 def create(  # noqa: PLR0913 - one for each option
     client: EngineClient,
@@ -281,6 +283,7 @@ def create(  # noqa: PLR0913 - one for each option
 )
 @_image_options
 @_waiting
+@accept_option
 @pass_client
 def update(  # noqa: PLR0913 - one for each option
     client: EngineClient,
@@ -326,6 +329,7 @@ def update(  # noqa: PLR0913 - one for each option
 @click.command("rollback")
 @click.argument("service", metavar="SERVICE")
 @_waiting
+@accept_option
 @pass_client
 def rollback(client: EngineClient, service: str, *, waiting: _Waiting) -> None:
     """Roll back a service to its previous spec. A second rollback undoes the first."""

@@ -14,6 +14,7 @@ from click.core import ParameterSource
 from stack.cli.stacks.service_ends import wait_for_ends
 from stack.console.command_context import if_unsupported, pass_client
 from stack.console.confirmation import confirm, yes_option
+from stack.console.consent import accept_option
 from stack.console.image_options import login_option
 from stack.console.option_groups import option_group
 from stack.console.output.deploy_output import JsonLines, Output, output_option
@@ -189,13 +190,14 @@ _data_options = option_group(
 @click.command(
     cls=SectionedCommand,
     sections={
-        "Options": "--with-data --dry-run --yes",
+        "Options": "--with-data --dry-run --yes --accept",
         "Waiting": "--detach --timeout --wait-lock --stable --output",
     },
 )
 @click.argument("stack")  # not from the directory, whose files may be of several stacks
 @click.argument("revision", required=False, default=0, type=click.IntRange(min=0))
 @_data_options
+@accept_option
 @login_option
 @waiting_options
 @wait_lock_option

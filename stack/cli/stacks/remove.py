@@ -17,6 +17,7 @@ from stack.cli.stacks.removed_volumes import NO_VOLUMES, chosen_volumes
 from stack.console.command_context import pass_client, print_warnings
 from stack.console.compose_options import stop_timeout_option, with_time_to_stop
 from stack.console.confirmation import confirm, name_cluster, yes_option
+from stack.console.consent import accept_option
 from stack.console.duration_type import seconds_option
 from stack.console.option_groups import default_flag, option_group
 from stack.console.project_choice import command_here, declared_services, stack_here
@@ -77,6 +78,7 @@ _time_options = option_group(
     is_flag=True,
     help="Remove only previews, without asking; one that is gone already is no error.",
 )
+@accept_option
 @pass_client
 def rm(
     client: EngineClient,
@@ -149,6 +151,7 @@ def rm(
     "all of the project. Images that other services use are kept.",
 )
 @default_flag("--remove-orphans", "without SERVICE, the whole stack is removed")
+@accept_option
 @pass_client
 def down(
     client: EngineClient,

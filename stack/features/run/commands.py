@@ -16,6 +16,7 @@ import click
 from stack.console.build_node import build_on_option
 from stack.console.command_context import pass_client, print_warnings
 from stack.console.compose_options import pull_option
+from stack.console.consent import accept_option
 from stack.console.container_terminal import Session, exit_code
 from stack.console.option_groups import default_flag, repeated_option
 from stack.console.process_options import Process, process_options
@@ -62,7 +63,7 @@ _RETRIES: Final = 60
         "Options": ("--env --user --workdir --entrypoint --volume --no-deps --detach --no-tty"),
         "Container": ("--name --label --env-from-file --publish --service-ports --cap-* --tty"),
         "Image": "--build* --pull --with-registry-auth",
-        "Compose files": "--compose-file --env-file --profile --project-directory",
+        "Compose files": "--compose-file --env-file --profile --project-directory --accept",
     },
     context_settings={"allow_interspersed_args": False},
 )
@@ -79,6 +80,7 @@ _RETRIES: Final = 60
 @build_on_option
 @click.option("--with-registry-auth", "with_login", is_flag=True, help="Send your registry login.")
 @source_options
+@accept_option
 @pass_client
 def run(
     client: EngineClient,

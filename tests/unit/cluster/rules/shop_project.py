@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import asyncio
+import re
 from collections.abc import AsyncIterator
 from pathlib import Path
 from typing import Any
@@ -46,6 +47,13 @@ class Shop:
         assert found == code, err + self.out[:2000]
         return str(err)
 
+    async def refused(self, *arguments: str, file: str = "") -> list[str]:
+        """Run a command that must change nothing; return what its refusal offers to accept."""
+        before = list(self.state.services)
+        said = await self(*arguments, code=1, file=file)
+        assert list(self.state.services) == before
+        return accepts_in(said)
+
     async def send(self, file: str) -> tuple[int, Any]:
         """Send a new stack to the managers, past the client's checks."""
         steps = make_plan(wanted_by(file), ObservedStack({}, {}), prune=False)
@@ -54,6 +62,10 @@ class Shop:
     async def token(self, **members: Any) -> str:
         wanted = {"Name": "ci", "Stacks": ["shop"], **members}
         return str((await self.api("POST", "/stackyard/tokens/create", wanted))[1]["Token"])
+
+
+def accepts_in(text: str) -> list[str]:
+    return re.findall(r"--accept ([^\s)]+)", text)
 
 
 def wanted_by(file: str) -> StackSpec:

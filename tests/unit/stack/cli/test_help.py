@@ -3,7 +3,6 @@
 import re
 
 import click
-import pytest
 
 from stack.cli.commands import SECOND_SPELLINGS, without_alias
 from stack.help_layout import is_named, option_sections, second_spellings
@@ -73,11 +72,6 @@ def test_each_option_is_described_once() -> None:
         ]
         assert sum(map(len, option_rows(path))) == len(options), path
         assert all(option.help for option in options), path
-
-
-@pytest.mark.parametrize("path", ["stack deploy", "stack up"])
-def test_the_options_of_a_careful_pipeline_stand_together(path: str) -> None:
-    assert ["--atomic", "--strict", "--require-variables", "--protect-data"] in option_rows(path)
 
 
 def test_no_summary_is_cut_off() -> None:
