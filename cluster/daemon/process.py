@@ -30,7 +30,12 @@ from cluster.daemon.membership.addresses import (
     with_current_address,
     with_port,
 )
-from cluster.daemon.membership.cluster_init import init_cluster, join_cluster, restore_cluster
+from cluster.daemon.membership.cluster_init import (
+    init_cluster,
+    join_cluster,
+    restore_cluster,
+    with_default_encryption,
+)
 from cluster.daemon.membership.encryption_key import require_wireguard
 from cluster.daemon.membership.membership_files import settled, write_alone, write_member
 from cluster.daemon.membership.state_archive import LOOK_EVERY_S, StateArchive, holds_work
@@ -350,6 +355,7 @@ class NodeProcess:
                 raise local_node.already_in_swarm()
             addresses = resolve_addresses(request)
             await _check_engine(self._config.engine_socket)
+            request = with_default_encryption(request)
             if encrypts_all(request.spec.labels):
                 await require_wireguard(NetworkProcessClient(self._config.network_socket))
             first = init_cluster(request, addresses, self._clock, new_id, read_host_routes())

@@ -248,7 +248,7 @@ class _Cluster:
     def add(self, destination: Destination, *, as_manager: bool) -> None:
         addresses = {destination: self.addresses.get(destination, "")}
         managers = 1 if as_manager else None
-        request = adding.Request(addresses, managers, encrypt=True, timeout_s=self.timeout_s)
+        request = adding.Request(addresses, managers, self.timeout_s)
         known = None if destination == self._unknown_manager else self._client
         if known is None:
             confirm_other_cluster(self.ctx, destination, yes=self.yes)

@@ -98,9 +98,6 @@ STOP_WRITERS: Final = Phrase("run `docker stop ")
 USE_PUSHED_IMAGE: Final = Phrase("use the pushed image")
 """In the managers' refusal to tell a deploy token the digest of an image, before its name."""
 
-CANNOT_ENCRYPT: Final = Phrase("cannot encrypt")
-"""In the output of ``stack cluster init --encrypt`` on a host without WireGuard."""
-
 MANAGER_EXPIRED: Final = Phrase("a manager's certificate has expired")
 """In the answer of the port for remote tokens, when that is why there is no leader."""
 

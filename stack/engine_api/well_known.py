@@ -96,7 +96,9 @@ CLEANUP_LABEL: Final = "com.stackyard.cleanup"
 """On the cluster: if it is "off", nodes remove no images and no build cache by themselves."""
 
 ENCRYPT_LABEL: Final = "com.stackyard.encrypt"
-"""On the cluster: unless it is "false", every new network is encrypted."""
+"""On the cluster: unless it is "false" or missing, every new network is encrypted.
+
+A new cluster gets "true" if the request has no such label."""
 
 ENCRYPTION_PORT_LABEL: Final = "com.stackyard.encryption-port"
 """On the cluster: the UDP port of WireGuard on all nodes."""

@@ -18,7 +18,6 @@ from typing import Final, NamedTuple
 from stack.deploy.poller import Poller
 from stack.engine.client import EngineClient
 from stack.engine.payloads import Json, Node, node_name
-from stack.engine_api.phrases import CANNOT_ENCRYPT
 from stack.engine_api.well_known import ENCRYPT_LABEL
 from stack.errors import StackError
 from stack.hosts.address_pools import check_same_pools
@@ -48,11 +47,11 @@ class Request(NamedTuple):
 
     addresses: Mapping[Destination, str]  # "" lets the host choose
     managers: int | None  # how many of the first hosts become managers
-    encrypt: bool
     timeout_s: float
     availability: str = ""  # of the newcomers; "" for the default
     promote: bool = False  # whether the cluster must get three managers if it has three nodes
     pools: Sequence[str] = ()  # the address ranges of a new cluster's networks
+    declines_encryption: bool = False  # for a new cluster
 
 
 class Addition:
@@ -79,7 +78,8 @@ class Addition:
         self._peers: dict[Host, Peer] = {}
         self._other_nodes: list[Peer] = []  # nodes that are ready, and were not named
         self._addresses: list[str] = []  # of all nodes
-        self._ports = Ports.of({"Spec": {"Labels": {ENCRYPT_LABEL: str(request.encrypt).lower()}}})
+        labels = {ENCRYPT_LABEL: "false" if request.declines_encryption else "true"}
+        self._ports = Ports.of({"Spec": {"Labels": labels}})  # those of a new cluster
 
     def run(
         self,
@@ -291,15 +291,11 @@ class Addition:
         """Initialize a new cluster on its first host."""
         peer = self._peers[host]
         options = self._member_options(peer)
-        if self._request.encrypt:
-            options.append("--encrypt")
+        if self._request.declines_encryption:
+            options.append("--no-encrypt")
         for pool in self._request.pools:
             options += ["--default-addr-pool", pool]
-        try:
-            host.run('stack cluster init "$@"', *options)
-        except HostError as error:
-            remedy = "; or pass --no-encrypt" if CANNOT_ENCRYPT.is_in(str(error)) else ""
-            raise HostError(f"{error}{remedy}") from None
+        host.run('stack cluster init "$@"', *options)
         peer.node_id = str(membership(host).get("NodeID"))
 
     def _withdraw_failed(self) -> None:

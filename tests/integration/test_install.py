@@ -102,7 +102,7 @@ def test_installing_makes_a_node_and_uninstalling_restores_the_host(host: System
     assert "--log-level debug --host tcp://127.0.0.1:2375 --insecure-tcp" in unit
 
     host.run("systemctl", "restart", "stackd")
-    host.run("stack", "cluster", "init", "--encrypt")  # waits until it answers
+    host.run("stack", "cluster", "init")  # waits until it answers
     check_that_wireguard_outlives_stack_netd(host)
     refused = host.run("stackd", "uninstall", check=False)
     assert refused.returncode == 1

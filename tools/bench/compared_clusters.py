@@ -29,8 +29,7 @@ def formed(lab: Lab, name: str) -> Iterator[Path]:
         socket = first.stackd_socket
         for host in hosts:
             lab.start_stackd(host.index)
-        init = {"ListenAddr": "0.0.0.0:2377", "AdvertiseAddr": first.address, "Spec": {}}
-        call(socket, "POST", "/swarm/init", init)
+        lab.init_cluster(first.index)
         token = call(socket, "GET", "/swarm")["JoinTokens"]["Worker"]
         for host in others:
             join = {"RemoteAddrs": [f"{first.address}:2377"], "JoinToken": token}

@@ -21,6 +21,7 @@ from typing import Any
 
 from tools.bench.idle_processes import IdleApi, cpu_s_of, empty_engine, start_idle, until
 from tools.lab.host import ROOT
+from tools.lab.lab import PLAIN_SPEC
 from tools.support.free_port import free_port
 
 NODES_A_PROCESS = 250  # gRPC holds several files a channel
@@ -133,7 +134,7 @@ class LargeCluster:
             way = {"RemoteAddrs": [self.managers[0].addr], "JoinToken": self._token("Manager")}
             manager.call("POST", "/swarm/join", {**own, **way})
         else:
-            manager.call("POST", "/swarm/init", own)
+            manager.call("POST", "/swarm/init", {**own, "Spec": PLAIN_SPEC})
         self.managers.append(manager)
         return manager
 

@@ -16,6 +16,7 @@ from pathlib import Path
 from typing import Any, ClassVar, TypeVar
 from urllib.parse import quote
 
+from cluster.model.networks.encryption import encrypts_all
 from tools.lab.engine import image_archive, swarm_role
 from tools.lab.host import ROOT, LabError, environment, in_parallel, run, running
 from tools.lab.lab import Lab
@@ -35,8 +36,8 @@ less often it is looked at. So what is measured is right to a tenth."""
 
 MOST_PAUSE_AFTER_SLOW_LOOK_S = 1.0
 
-OF_THE_MACHINE = (("warning", "disk"), ("note", "reboot"))
-"""Severity and check of the doctor's findings that depend on the machine under a lab."""
+OF_THE_MACHINE = (("warning", "disk"), ("note", "reboot"), ("note", "encryption"))
+"""Severity and check of the doctor's findings that are due to a lab, or the machine under it."""
 
 MANAGER = 1
 WORKERS = (2, 3)
@@ -140,8 +141,11 @@ class Cluster:
         """Power, cables, engines, membership and nodes as at the beginning; no service, no container."""
         in_parallel(lambda host: self._revive(host.index), [self.lab.host(i) for i in HOSTS])
         if self.swarm_state(MANAGER)["LocalNodeState"] != "active":
-            self.stack("cluster", "init", "--advertise-addr", self.address(MANAGER))
-        wait_for("the manager to lead", lambda: self.api("GET", "/swarm"))
+            self.lab.init_cluster(MANAGER)
+        found = wait_for("the manager to lead", lambda: self.api("GET", "/swarm"))
+        if encrypts_all(found["Spec"].get("Labels") or {}):  # a test has formed it as users do
+            self.stack("cluster", "leave", "--force")
+            self.lab.init_cluster(MANAGER)
         self._remove_plain_containers()
         self.remove_services()
         for host in WORKERS:

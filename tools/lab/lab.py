@@ -29,6 +29,7 @@ from collections.abc import Iterator, Mapping, Sequence
 from pathlib import Path
 from typing import Any, Literal, Self
 
+from stack.engine_api.well_known import ENCRYPT_LABEL
 from tools.lab import clock as lab_clock
 from tools.lab import disk as lab_disk
 from tools.lab.boot import boot
@@ -70,6 +71,12 @@ SUBNET = "198.18.77.0/24"
 MAX_SOCKET_PATH_BYTES = 107  # sockaddr_un holds 108 with the closing zero
 RELAY = ROOT / "tools/lab/relay.py"
 START_LIMIT_S = 180  # generous: a machine may have a load of 60 while labs come up
+
+PLAIN_SPEC = {"Labels": {ENCRYPT_LABEL: "false"}}
+"""The settings of a lab's clusters, which are those of `--no-encrypt`.
+
+Without the kernel's WireGuard, `wireguard-go` would take the time and memory that are measured.
+"""
 
 
 class Lab:
@@ -594,6 +601,12 @@ class Lab:
     def stackd(self, which: int | str, method: str, path: str, body: object = None) -> Any:
         """Call a host's stackd; see `call`."""
         return call(self.host(which).stackd_socket, method, path, body)
+
+    def init_cluster(self, which: int | str) -> None:
+        """Make a host the first manager of a cluster with `PLAIN_SPEC`."""
+        advertised = self.host(which).address
+        request = {"ListenAddr": "0.0.0.0:2377", "AdvertiseAddr": advertised, "Spec": PLAIN_SPEC}
+        self.stackd(which, "POST", "/swarm/init", request)
 
     def load_images(self, which: int | str, archive: Path) -> None:
         """Load an archive of images into a host's engine, unless it has exactly these."""

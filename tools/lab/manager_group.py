@@ -74,7 +74,7 @@ class ManagerGroup(Cluster):
         for host in HOSTS:
             if self.swarm_state(host)["LocalNodeState"] != "inactive":
                 self.stack("cluster", "leave", "--force", host=host)
-        self.stack("cluster", "init", "--advertise-addr", self.address(1), host=1)
+        self.lab.init_cluster(1)
 
     def _readmit(self, host: int) -> None:
         """Make a host a member of the leader's cluster, whatever its state."""

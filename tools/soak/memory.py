@@ -128,8 +128,7 @@ def _try(lab: Lab, directory: Path, options: argparse.Namespace) -> int:
         *("--tlskey", str(server / "key.pem")),
         memory_bytes=options.memory << 20,
     )
-    address = {"ListenAddr": f"{host.address}:2377", "AdvertiseAddr": host.address}
-    lab.stackd(1, "POST", "/swarm/init", address)
+    lab.init_cluster(1)
     wanted = {"Name": "ci", "Stacks": ["shop"], "Allow": ["host-namespaces"]}
     token = lab.stackd(1, "POST", "/stackyard/tokens/create", wanted)["Token"]
     pid = running(host, "stackd")

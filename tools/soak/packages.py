@@ -64,7 +64,7 @@ stack-netd >netd.log 2>&1 &
 stackd >stackd.log 2>&1 &
 patiently "stack version"
 tar -c busybox | docker import - busybox:soak >&2
-stack cluster init --advertise-addr 10.0.0.1 >&2
+stack cluster init --no-encrypt --advertise-addr 10.0.0.1 >&2
 timeout 100 stack deploy --resolve-image never -c stack.yml soak >&2 || { tail ./*.log >&2; exit 1; }
 patiently "./busybox wget -q -O answer http://10.0.0.1:8080/word"
 cmp word answer

@@ -135,7 +135,7 @@ def _form_cluster(lab: Lab, memory_bytes: int) -> list[Manager]:
     first, *others = lab.hosts()
     for host in lab.hosts():
         lab.start_stackd(host.index, memory_bytes=memory_bytes)
-    lab.stackd(first.index, "POST", "/swarm/init", _addresses(first))
+    lab.init_cluster(first.index)
     token = lab.stackd(first.index, "GET", "/swarm")["JoinTokens"]["Manager"]
     for host in others:
         joining = {"RemoteAddrs": [f"{first.address}:2377"], "JoinToken": token}

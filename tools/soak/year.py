@@ -97,7 +97,7 @@ class Year:
     def _set_up(self) -> str:
         """Do the administrator's only work; return the name of an image that was pulled by hand."""
         cluster = self._cluster
-        cluster.stack("cluster", "init", "--advertise-addr", cluster.address(MANAGER))
+        cluster.lab.init_cluster(MANAGER)
         joining = ("--token", cluster.token("manager"), f"{cluster.address(MANAGER)}:2377")
         for host in HOSTS[1:]:
             cluster.stack("cluster", "join", *joining, host=host)

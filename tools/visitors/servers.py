@@ -61,7 +61,7 @@ def start_hosts(lab: Lab) -> None:
     for host in HOSTS:
         lab.start_stackd(host)
     address = lab.host(MANAGER).address
-    output_of(stack(lab, "cluster", "init", "--encrypt", "--advertise-addr", address))
+    output_of(stack(lab, "cluster", "init", "--advertise-addr", address))
     token = output_of(stack(lab, "cluster", "token", "manager", "-q")).strip()
     for host in WORKERS:
         output_of(stack(lab, "cluster", "join", "--token", token, f"{address}:2377", host=host))

@@ -37,10 +37,20 @@ from cluster.store.migrations import migrate
 from cluster.store.state import ClusterState
 from cluster.store.transaction import Transaction
 from stack.engine_api.releases import release_of
+from stack.engine_api.well_known import ENCRYPT_LABEL
 from stack.version import VERSION
 
 FirstManager = tuple[Membership, NodeCredentials, ClusterState]
 """What the only manager of a cluster begins with."""
+
+
+def with_default_encryption(request: InitRequest) -> InitRequest:
+    """Have a new cluster encrypt all its networks, unless the request's label declines that.
+
+    The label is stored, because a cluster without it does not encrypt.
+    """
+    labels = {ENCRYPT_LABEL: "true", **request.spec.labels}
+    return replace(request, spec=replace(request.spec, labels=labels))
 
 
 def init_cluster(

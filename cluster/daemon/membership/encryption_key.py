@@ -21,7 +21,6 @@ from cluster.errors import ClusterError, FailedPrecondition, Unavailable
 from cluster.model.networks.encryption import GET_WIREGUARD, NO_WIREGUARD, NodeKey, WireGuardInfo
 from cluster.model.nodes.node import Node
 from cluster.runtime.log import log
-from stack.engine_api.phrases import CANNOT_ENCRYPT
 from stack.engine_api.well_known import RETIRED_KEY_LABEL
 
 TIMEOUT_S: Final = 2.0
@@ -42,7 +41,10 @@ async def require_wireguard(process: NetworkProcessClient) -> None:
     except ClusterError:
         return  # then the node has no networks at all, which the doctor reports
     if not status.info.implementation:
-        raise FailedPrecondition(f"{CANNOT_ENCRYPT}: this node {NO_WIREGUARD}; {GET_WIREGUARD}")
+        raise FailedPrecondition(
+            f"cannot encrypt: this node {NO_WIREGUARD}; {GET_WIREGUARD}; or pass --no-encrypt to"
+            " `stack cluster init` or `stack node add`"
+        )
 
 
 @dataclass(eq=False, repr=False)

@@ -97,9 +97,9 @@ def use(host: str) -> None:
 @node_options
 @click.option("--autolock", is_flag=True, help="Require an unlock key when managers restart.")
 @click.option(
-    "--encrypt",
-    is_flag=True,
-    help="Encrypt all networks between nodes with WireGuard, including the ingress network.",
+    "--encrypt/--no-encrypt",
+    default=None,
+    help="Encrypt all networks between nodes with WireGuard. Default: yes.",
 )
 @click.option(
     "--encryption-port",
@@ -140,7 +140,7 @@ def init(  # noqa: PLR0913 - one for each option
     *,
     node: Json,
     autolock: bool,
-    encrypt: bool,
+    encrypt: bool | None,
     encryption_port: int | None,
     pools: tuple[str, ...],
     mask_length: int | None,
@@ -151,7 +151,7 @@ def init(  # noqa: PLR0913 - one for each option
     """Initialize a cluster with this node as its first manager."""
     if depose_managers and not force_new_cluster:
         raise UsageError("--depose-managers requires --force-new-cluster")
-    labels = {ENCRYPT_LABEL: "true"} if encrypt else {}
+    labels = {} if encrypt is None else {ENCRYPT_LABEL: str(encrypt).lower()}
     if encryption_port:
         labels[ENCRYPTION_PORT_LABEL] = str(encryption_port)
     if labels and force_new_cluster:

@@ -140,11 +140,11 @@ def add(  # noqa: PLR0913
     request = Request(
         addresses,
         managers,
-        encrypt is not False,
         timeout_s,
         availability or "",
         bool(promote),
         pools,
+        declines_encryption=encrypt is False,
     )
     may_offer = promote is None and managers is None and not yes and can_ask()
     with Packages(packages) as brought, open_fleet() as fleet:

@@ -158,7 +158,7 @@ def test_a_destroyed_cluster_comes_back_on_other_hosts(
         stack("cluster", "join", "--token", token, cluster.address(cluster.asked), host=host)
         lab.enter(host, "nft", NO_BUCKET)
 
-    stack("cluster", "init", "--advertise-addr", cluster.address(OLD_MANAGER))
+    cluster.lab.init_cluster(OLD_MANAGER)
     cluster.docker("swarm", "update", "--dispatcher-heartbeat", "5s")
     join(OLD_WORKER)
     import_small(lab, OLD_MANAGER)
@@ -340,7 +340,7 @@ def test_each_remedy_works_after_a_restore_on_a_surviving_worker(
         stack(remedy.removeprefix("stack "))
         return str(said)
 
-    stack(f"cluster init --advertise-addr {cluster.address(OLD_MANAGER)}")
+    cluster.lab.init_cluster(OLD_MANAGER)
     cluster.docker("swarm", "update", "--dispatcher-heartbeat", "5s")
     for host in cluster.hosts:
         import_small(lab, host)
@@ -449,7 +449,7 @@ def test_a_rehearsal_says_what_one_command_brings_back(
     def write(service: str, text: str) -> None:
         cluster.stack("exec", service, "sh", "-c", f"echo {text} > /data/file")
 
-    stack(f"cluster init --advertise-addr {cluster.address(OLD_MANAGER)}")
+    cluster.lab.init_cluster(OLD_MANAGER)
     import_small(lab, OLD_MANAGER)
     lab.enter(
         OLD_MANAGER, "stack", "-H", f"unix://{lab.host(1).stackd_socket}", "image", "push", SMALL

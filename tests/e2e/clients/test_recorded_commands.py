@@ -160,7 +160,7 @@ def test_recorded_commands_have_the_same_result(cluster: Cluster, directory: Pat
     excused: set[str] = set()
     found = replay(cluster, 1, directory, alone, excused)
     cluster.docker("swarm", "leave", "--force", code=None)
-    cluster.docker("swarm", "init", "--advertise-addr", cluster.address(1))
+    cluster.lab.init_cluster(1)
     for host in WORKERS:
         cluster.stack(
             *("cluster", "join", "--token", cluster.token("manager")),

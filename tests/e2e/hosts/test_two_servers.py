@@ -118,7 +118,7 @@ def test_a_new_cluster_restores_the_backups_that_a_worker_has_kept(shop: Shop) -
 
     address = shop.hosts.lab.host("h2").address
     shop.hosts.run("h2", "stack cluster leave --force")
-    shop.hosts.run("h2", f"stack cluster init --encrypt --advertise-addr {address}")
+    shop.hosts.run("h2", f"stack cluster init --advertise-addr {address}")
     shop.stack("cluster", "use", "root@h2")
     assert "shop_data" in shop.stack("backup", "ls")
     shop.stack("backup", "restore", "shop_data", "--from-node", "h2")

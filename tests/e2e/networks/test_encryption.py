@@ -139,7 +139,7 @@ def test_no_canary_is_found_during_a_start_an_update_a_rotation_a_killed_netd_an
 ) -> None:
     cluster, lab = no_cluster, no_cluster.lab
     own = ("--advertise-addr", cluster.address(1))
-    cluster.stack("cluster", "init", "--encrypt", "--encryption-port", "4800", *own)
+    cluster.stack("cluster", "init", "--encryption-port", "4800", *own)
     for host in WORKERS:
         cluster.join(host)
     services = {"web": {**chatter("web", "10.61.1", placement=ON_WORKERS), "ports": PUBLISHED}}
@@ -203,6 +203,21 @@ def test_no_canary_is_found_during_a_start_an_update_a_rotation_a_killed_netd_an
     assert not has_wireguard(cluster, 1)
 
 
+def test_no_canary_is_found_in_a_cluster_that_dockers_client_has_formed(
+    no_cluster: Cluster,
+) -> None:
+    cluster = no_cluster
+    cluster.docker("swarm", "init", "--advertise-addr", cluster.address(1))
+    for host in WORKERS:
+        cluster.join(host)
+    services = {"web": chatter("web", "10.61.1", placement=ON_WORKERS)}
+    with listening(cluster.lab) as heard:
+        deploy(cluster, services, {"default": network("10.61.1")})
+        wait_for_echo(cluster, "shop_web", 2, 3)
+    assert not heard.words
+    assert heard.encrypted
+
+
 def test_a_node_without_wireguard_gets_no_task_of_an_encrypted_network(cluster: Cluster) -> None:
     services = {"web": chatter("web", "10.61.1", placement={"constraints": ["node.hostname==h3"]})}
     networks = {"default": network("10.61.1", is_encrypted=True)}
@@ -215,4 +230,6 @@ def test_a_node_without_wireguard_gets_no_task_of_an_encrypted_network(cluster: 
         assert not cluster.containers("shop_web")
         assert both in cluster.stack("cluster", "doctor", code=1).stdout
         cluster.stack("cluster", "leave", host=3)
-        assert both in cluster.stack("cluster", "init", "--encrypt", host=3, code=1).stderr
+        assert "--no-encrypt" in cluster.docker("swarm", "init", host=3, code=1).stderr
+        assert both in cluster.stack("cluster", "init", host=3, code=1).stderr
+        cluster.stack("cluster", "init", "--no-encrypt", host=3)

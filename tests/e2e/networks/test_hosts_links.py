@@ -86,7 +86,7 @@ def two_managers(family: Families, *outsider: Families) -> Iterator[Cluster]:
         families = (family, family, *outsider)
         lab.up(len(families), stackd=True, families=families)
         cluster = Cluster(lab, Path(directory), NODES)
-        cluster.stack("cluster", "init")
+        cluster.stack("cluster", "init", "--no-encrypt")  # it has both kinds of networks
         cluster.docker("swarm", "update", "--dispatcher-heartbeat", "10s")
         said = cluster.stack("cluster", "token", "manager").stdout
         [command] = (line for line in said.splitlines() if "stack cluster join" in line)
@@ -180,7 +180,7 @@ def test_a_cluster_works_inside_a_vpn_with_an_mtu_of_1280(ipv4: Cluster) -> None
     for host in reversed(NODES):
         pair.stack("cluster", "leave", "--force", host=host)
     vpn.connect(lab, NODES)
-    pair.stack("cluster", "init", "--advertise-addr", vpn.address(1))
+    pair.stack("cluster", "init", "--no-encrypt", "--advertise-addr", vpn.address(1))
     pair.docker("swarm", "update", "--dispatcher-heartbeat", "10s")
     pair.stack("cluster", "join", "--token", pair.token(), vpn.address(1), host=2)
 

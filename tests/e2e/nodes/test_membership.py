@@ -188,7 +188,7 @@ def test_a_manager_leaves_only_with_force_and_its_cluster_can_be_restored(cluste
     assert "not a swarm manager" in error
     assert "stack node add" in advice
 
-    cluster.stack("cluster", "init", "--advertise-addr", cluster.address(MANAGER))
+    cluster.lab.init_cluster(MANAGER)
     assert cluster.service_names() == set()
     assert [n["Description"]["Hostname"] for n in cluster.api("GET", "/nodes")] == ["h1"]
     assert cluster.token() != old

@@ -125,7 +125,7 @@ def test_networks_can_use_other_addresses_than_the_nodes(apart: Cluster) -> None
     mine = ("--advertise-addr", apart.address(1))
     said = apart.stack("cluster", "init", *mine, "--data-path-addr", "10.75.0.9", code=1).stderr
     assert "data path address 10.75.0.9 is not an address of this machine" in said
-    apart.stack("cluster", "init", *mine, "--data-path-addr", "10.75.0.1")
+    apart.stack("cluster", "init", "--no-encrypt", *mine, "--data-path-addr", "10.75.0.1")
     apart.docker(
         *("swarm", "join", "--token", apart.token(), f"{apart.address(1)}:2377"),
         *("--data-path-addr", "10.75.0.2"),

@@ -130,7 +130,7 @@ def test_a_recorded_plan_is_applied(tmp_path: Path) -> None:
         lab.down()  # what a run that was killed has left
         lab.up(1, stackd=True)
         cluster = Cluster(lab, tmp_path, [MANAGER])
-        cluster.stack("cluster", "init", "--advertise-addr", cluster.address(MANAGER))
+        cluster.lab.init_cluster(MANAGER)
         files = ("-c", str(samples / "planned.yaml"), "--plan", str(samples / "plan-1.json"))
         cluster.stack("deploy", *files, "--resolve-image", "never", "--stable", "0", "planned")
         cluster.wait_running("planned_web", 1)

@@ -114,12 +114,22 @@ def encryption_findings(state: ClusterState) -> Iterator[Finding]:
             yield finding("warning", "encryption", None, text, remedy)
         elif not network.is_encrypted:
             plain.append(network.spec.name)
-    addresses = (ip_address(node.status.addr) for node in state.nodes if node.status.addr)
-    if plain and len(state.nodes) > 1 and any(address.is_global for address in addresses):
-        names = name_some(sorted(plain), _NAMED_NETWORKS)
-        text = f"networks are not encrypted between public addresses: {names}"
-        yield finding("warning", "encryption", None, text, _ENCRYPT)
+    if plain and len(state.nodes) > 1:
+        yield _plain_networks(state, name_some(sorted(plain), _NAMED_NETWORKS))
     yield from _excluded_nodes(state)
+
+
+def _plain_networks(state: ClusterState, names: str) -> Finding:
+    """Return the finding about networks whose traffic is readable between the nodes.
+
+    Between private addresses it is a note: a VPN may encrypt there, and the remedy needs downtime.
+    """
+    addresses = (ip_address(node.status.addr) for node in state.nodes if node.status.addr)
+    if any(address.is_global for address in addresses):
+        text = f"networks are not encrypted between public addresses: {names}"
+        return finding("warning", "encryption", None, text, _ENCRYPT)
+    text = f"networks are not encrypted, so the nodes' private network can read them: {names}"
+    return finding("note", "encryption", None, text, _ENCRYPT)
 
 
 def _excluded_nodes(state: ClusterState) -> Iterator[Finding]:

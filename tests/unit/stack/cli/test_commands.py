@@ -433,6 +433,7 @@ def test_a_cluster_is_initialized_joined_and_left(cli: Cli) -> None:
     )
     assert cli.engine.bodies[0]["ListenAddr"] == "0.0.0.0:2377"
     cli("cluster", "init", "--depose-managers", code=2)
+    cli("cluster", "init", "--force-new-cluster", "--no-encrypt", code=2)
     cli("cluster", "init", "--force-new-cluster")
     assert "DeposeManagers" not in cli.engine.bodies[0]
     cli("cluster", "init", "--force-new-cluster", "--depose-managers")

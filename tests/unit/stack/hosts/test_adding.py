@@ -26,7 +26,9 @@ def test_the_rule_for_sudo_is_named_and_can_be_declined_before_any_step(
     monkeypatch.setattr(Host, "needs_password", lambda _: True)
     monkeypatch.setattr(Host, "_shell", lambda *_: Finished(0, "=stackyard=\n", ""))
     monkeypatch.setattr(adding, "step", lambda *_: pytest.fail("a step has run"))
-    request = adding.Request({Destination(one, "me"): "" for one in ("h1", "h2")}, 0, False, 0)
+    request = adding.Request(
+        {Destination(one, "me"): "" for one in ("h1", "h2")}, 0, 0, declines_encryption=True
+    )
     packages: Any = None
     warnings: list[str] = []
     with Fleet(lambda *_: None, lambda _: "secret", may_ask=False) as fleet:
@@ -51,7 +53,9 @@ def test_workers_get_the_password_of_managers_only_if_they_have_none_of_their_ow
     monkeypatch.setattr(Host, "connect", lambda _: None)
     monkeypatch.setattr(Host, "needs_password", lambda _: True)
     monkeypatch.setattr(Host, "use_password", refuse)
-    request = adding.Request({Destination(one): "" for one in ("h1", "h2", "h3")}, 2, False, 0)
+    request = adding.Request(
+        {Destination(one): "" for one in ("h1", "h2", "h3")}, 2, 0, declines_encryption=True
+    )
     nodes = [
         {"ID": "4", "Spec": {"Labels": {SSH_LABEL: "h4"}}, "ManagerStatus": {"Leader": True}},
         {"ID": "5", "Spec": {"Labels": {SSH_LABEL: "h5"}}},
@@ -89,7 +93,9 @@ def test_hosts_with_the_name_of_another_node_are_named_before_they_are_changed(
     monkeypatch.setattr(adding, "membership", lambda _: {})
     monkeypatch.setattr(adding.Addition, "_inspect_hosts", inspect)
     monkeypatch.setattr(adding.Addition, "_copy_package_and_test_ports", change)
-    request = adding.Request({Destination(one): "" for one in called}, None, False, 0)
+    request = adding.Request(
+        {Destination(one): "" for one in called}, None, 0, declines_encryption=True
+    )
     said: list[str] = []
     with open_fleet() as fleet, pytest.raises(StackError, match="the first change"):
         adding.Addition(fleet, None, request, said.append).run(None, print, said.append)

@@ -190,7 +190,9 @@ def test_engines_that_do_not_resolve_names_in_internal_networks_are_errors(
     one = replace(A, description=replace(A.description, engine=engine))
     internal = make_network("back", is_internal=True)
     said = found(response(reach(2)), response(reach(1)), internal, one=one)
-    assert said == ([("error", "networks", "a")] if is_named else [])
+    assert [one for one in said if one[1] != "encryption"] == (
+        [("error", "networks", "a")] if is_named else []
+    )
     assert found(response(reach(2)), response(reach(1)), one=one) == [], "without such networks"
 
 
@@ -312,15 +314,16 @@ def test_the_doctor_does_not_advise_promoting_a_node_that_is_down() -> None:
 
 
 @pytest.mark.parametrize(
-    ("addresses", "is_found"),
+    ("addresses", "severities"),
     [
-        (("11.0.0.1", "10.0.0.2"), True),
-        (("2a00::1", "2a00::2"), True),
-        (("11.0.0.1",), False),
-        (("10.0.0.1", "100.64.0.2", "fd00::1", ""), False),
+        (("11.0.0.1", "10.0.0.2"), ["warning"]),
+        (("2a00::1", "2a00::2"), ["warning"]),
+        (("11.0.0.1",), []),
+        (("10.0.0.1", "100.64.0.2", "fd00::1", ""), ["note"]),
     ],
 )
-def test_plain_networks_between_public_addresses_are_found(addresses, is_found) -> None:
+def test_plain_networks_between_nodes_are_found(addresses, severities) -> None:
     nodes = (make_node(f"h{number}", addr=one) for number, one in enumerate(addresses))
-    texts = [one.text for one in findings(make_state(*nodes, make_network("front")), None, NOW)]
-    assert texts == ["networks are not encrypted between public addresses: front"] * is_found
+    found = findings(make_state(*nodes, make_network("front")), None, NOW)
+    assert [one.severity for one in found] == severities
+    assert all(one.check == "encryption" and one.text.endswith(": front") for one in found)
