@@ -121,7 +121,7 @@ NOT_TYPED: Final = {
     **dict.fromkeys(
         (
             "stack token create ci --stack shop --remote -c docker-compose.yml",
-            "stack deploy --build --store-images --atomic --require-variables --strict --protect-data --timeout 10m shop",
+            "stack deploy --build --store-images --atomic --timeout 10m shop",
         ),
         "tests/e2e/manual/test_documents.py does, with a host as the pipeline's runner",
     ),

@@ -52,6 +52,15 @@ def test_a_failure_is_annotated_and_logs_are_no_commands(tmp_path: Path) -> None
     assert "### Reason\n\n    ::notice::log\n" in done.summary
 
 
+def test_a_refusal_says_which_input_accepts_its_losses(tmp_path: Path) -> None:
+    said = (
+        "error: lost\\n  stack deploy --atomic --accept shop_data --accept './my data' -- shop\\n"
+    )
+    done = job(tmp_path, f'printf "{said}" >&2; exit 1')
+    assert done.code == 1
+    assert done.summary.endswith("    --accept=shop_data\n    --accept=./my data\n")
+
+
 def test_the_summary_of_a_failure_has_the_warnings_and_no_successful_build(tmp_path: Path) -> None:
     said = "warning: early\nStep 1/1\nshop-web: pushed, 0 B sent\nerror: crashed"
     assert job(tmp_path, f"echo '{said}' >&2; exit 3").summary == (

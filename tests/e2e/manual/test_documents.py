@@ -194,13 +194,17 @@ def remote_token(desk: Desk) -> Iterator[str]:
     desk.run("stack token rm ci")
 
 
-def test_the_command_of_a_careful_pipeline_deploys(desk: Desk, remote_token: str) -> None:
+def test_the_command_of_a_pipeline_deploys(desk: Desk, remote_token: str) -> None:
     _, deploying = blocks(PIPELINES, "sh")
     import_small(desk.cluster.lab, RUNNER)
     (desk.directory / "Dockerfile").write_text(f"FROM {SMALL}\nENV EDITION=built\n")
     (desk.directory / "docker-compose.yml").write_text("services: {web: {build: .}}")
-    desk.run_in(RUNNER, script(deploying), {"STACK_TOKEN": remote_token}, desk.directory)
-    assert desk.shown_edition() == "EDITION=built"
+    of_last_guide = deploying.replace(
+        "--atomic", "--atomic --require-variables --strict --protect-data"
+    )
+    for command in (of_last_guide, deploying):
+        desk.run_in(RUNNER, script(command), {"STACK_TOKEN": remote_token}, desk.directory)
+        assert desk.shown_edition() == "EDITION=built"
 
 
 @pytest.mark.timeout(900)  # with the installation
@@ -234,7 +238,7 @@ def test_the_github_action_builds_deploys_and_says_why_it_fails(
 
 
 @pytest.mark.timeout(900)  # with the installation
-@pytest.mark.variant(of="test_the_command_of_a_careful_pipeline_deploys")
+@pytest.mark.variant(of="test_the_command_of_a_pipeline_deploys")
 def test_the_gitlab_job_deploys(desk: Desk, action: Path, remote_token: str) -> None:
     [document] = [b for b in blocks("docs/reference/ci.md", "yaml") if "stages" in b]
     job = yaml.safe_load(document)["deploy"]
