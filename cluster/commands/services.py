@@ -13,7 +13,7 @@ from msgspec.structs import replace
 
 from cluster.allocator.ports import Released, waiting_services, with_ports
 from cluster.commands.files import with_references
-from cluster.commands.guard.guard import note_losses
+from cluster.commands.guard.guard import note_losses, note_removal
 from cluster.commands.guard.service_change import ServiceChange
 from cluster.commands.images.data_images import remember_image
 from cluster.commands.limited_ports import limit_warnings, limited_again
@@ -203,10 +203,13 @@ def remove_service(tx: Transaction, service_text: str) -> ServiceId:
     Raises:
         NotFound: the service does not exist.
     """
-    service = find_service(tx.state, service_text)
+    before = tx.state
+    service = find_service(before, service_text)
+    stack = stack_of(service.spec.labels)
     drop_service(tx, service)
-    hand_over_ports(tx, stack_of(service.spec.labels))
-    archive_if_empty(tx, stack_of(service.spec.labels))
+    note_removal(tx, before, stack)
+    hand_over_ports(tx, stack)
+    archive_if_empty(tx, stack)
     return service.id
 
 

@@ -88,7 +88,7 @@ class Connection:
         self._socket: socket | None = None
         self._lock = RLock()
         self.default_headers: Mapping[str, str] = {}
-        self.consent = NO_CONSENT  # goes with every POST of `request`
+        self.consent = NO_CONSENT  # goes with every change by `request`
         self.timeout_s = TIMEOUT_S  # for the response to a `request`
         self.is_pinned = False  # the command is about this node: no other manager may stand in
 
@@ -163,7 +163,7 @@ class Connection:
             EngineUnreachable: there was no response.
         """
         path = _target(path, query)
-        if method == "POST" and self.consent != NO_CONSENT:
+        if method != "GET" and self.consent != NO_CONSENT:
             path += ("&" if "?" in path else "?") + self.consent.as_query()
         version = "" if newest else self._version()
         try:

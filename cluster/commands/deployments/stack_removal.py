@@ -6,8 +6,7 @@
 from collections.abc import Iterable, Iterator
 from typing import TypeVar
 
-from cluster.commands.guard.lost_domains import lost_passwords
-from cluster.commands.guard.service_change import ServiceChange
+from cluster.commands.guard.guard import note_removal
 from cluster.commands.networks import remove_network
 from cluster.commands.secrets_configs import remove_file
 from cluster.commands.services import drop_services, hand_over_ports
@@ -44,7 +43,7 @@ def remove_from_stack(tx: Transaction, name: str, wanted: Removal) -> None:
     """
     state = tx.state
     drop_services(tx, list(_of_stack(name, state.services, wanted.services, "Services")))
-    tx.losses += lost_passwords(ServiceChange(state, tx.state, name, names=()))
+    note_removal(tx, state, name)
     hand_over_ports(tx, name)
     if wanted.services:
         archive_if_empty(tx, name)

@@ -13,6 +13,7 @@ from cluster.commands.guard.left_data import left_data
 from cluster.commands.guard.lost_domains import lost_domains, lost_passwords, removed_domains
 from cluster.commands.guard.opened_ports import opened_ports
 from cluster.commands.guard.service_change import ServiceChange
+from cluster.store.state import ClusterState
 from cluster.store.transaction import Transaction
 from stack.engine_api.losses import OPENING, Loss, LossKind
 
@@ -31,6 +32,11 @@ def note_losses(tx: Transaction, change: ServiceChange) -> tuple[str, ...]:
     if not any(loss.kind == "domain" for loss in losses):
         warnings += removed_domains(change)
     return tuple(warnings)
+
+
+def note_removal(tx: Transaction, before: ClusterState, stack: str) -> None:
+    """Add the losses of removing services: only a password that the remaining ones rely on."""
+    tx.losses += lost_passwords(ServiceChange(before, tx.state, stack, names=()))
 
 
 def _losses_of(change: ServiceChange) -> Iterator[Loss]:

@@ -140,6 +140,7 @@ def _local_volumes(template: Json) -> Iterator[str]:
 @service.command("rm")
 @click.argument("names", nargs=-1, required=True, metavar="SERVICE...")
 @yes_option
+@accept_option
 @pass_client
 def rm(client: EngineClient, names: tuple[str, ...], *, yes: bool) -> None:
     """Remove services and their tasks."""
