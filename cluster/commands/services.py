@@ -27,7 +27,7 @@ from cluster.commands.service_warnings import (
     unapplied_warnings,
 )
 from cluster.commands.stack_revisions import archive_if_empty
-from cluster.commands.storage.storage_warnings import anonymous_warnings, change_warnings
+from cluster.commands.storage.storage_warnings import change_warnings
 from cluster.errors import ClusterError, FailedPrecondition, Unimplemented
 from cluster.locality.anonymous import forget_lost_replicas
 from cluster.locality.claims import remember_paths
@@ -305,9 +305,8 @@ def _accepted(
     warnings = (*of_ports, *service_warnings(state, spec))
     if not is_deployed:
         changed = change_warnings(before, state, [spec.name])
-        anonymous = anonymous_warnings(before, state, spec.name)
         unapplied = unapplied_warnings(state, spec)
-        warnings = (*failure_warnings(spec), *unapplied, *warnings, *anonymous, *changed)
+        warnings = (*failure_warnings(spec), *unapplied, *warnings, *changed)
         warnings = (*warnings, *missing_volume_warnings(state, [spec]))
         warnings = (*warnings, *_skipped_backups(before, spec))
         stack = stack_of((former.spec if former else spec).labels)

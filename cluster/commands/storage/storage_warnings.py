@@ -34,8 +34,6 @@ from cluster.model.tasks.hooks import extensions_of
 from cluster.model.tasks.host_names import data_mounts
 from cluster.model.tasks.volume_mounts import is_single, mounts_of
 from cluster.model.units import Timestamp
-from cluster.orchestrator.outdated_tasks import OutdatedCheck
-from cluster.store.deployed_services import is_deployed_by_stack
 from cluster.store.state import ClusterState
 from stack.engine_api.extensions import VolumeFill
 from stack.engine_api.host_paths import held_paths_in, is_within, normal_path
@@ -146,35 +144,6 @@ def change_warnings(
         for old in predecessors:
             yield from _replaced_storage(state, service, old)
         yield from _other_writers(service, live, neighbours)
-
-
-def anonymous_warnings(before: ClusterState, state: ClusterState, name: str) -> Iterator[str]:
-    """Yield a sentence for each anonymous volume that a service of Docker's own clients loses."""
-    service = state.service_by_name(name)
-    former = before.service_by_name(name)
-    if service is None or (former and former.spec == service.spec):
-        return
-    if is_deployed_by_stack(state, name, service.spec.labels):
-        return
-    had = _anonymous_targets(former)
-    is_outdated = OutdatedCheck(state, service)
-    tasks = state.tasks_of_service(service.id) if had else ()
-    is_replaced = any(task.is_serving and is_outdated(task) for task in tasks)
-    for target in _anonymous_targets(service):
-        if target not in had or is_replaced:
-            when = "this update" if target in had else "each update and restart"
-            yield (
-                f"service {name} has an anonymous volume at {target}, so {when} starts it "
-                f"with an empty one: to keep its data, name the volume, as in `data:{target}`"
-            )
-    if not is_replaced:
-        return
-    for target, use in _by_target(service).items():
-        if target in had:
-            yield (
-                f"service {name} gets {use.storage} at {target}: the data of the anonymous volume"
-                " that it had there is not copied"
-            )
 
 
 def _other_host_name(service: Service, former: Service | None) -> Iterator[str]:
@@ -396,11 +365,6 @@ def _by_target(service: Service) -> Mapping[str, Use]:
     """Return the lasting storage of the service's own container that its spec names."""
     uses = (use for use in uses_of(service) if use.storage.kind != "temporary")
     return {use.mount.target: use for use in uses if not (use.is_of_step or use.is_anonymous)}
-
-
-def _anonymous_targets(service: Service | None) -> list[str]:
-    mounts = mounts_of(service.spec.task_template) if service is not None else ()
-    return [one.target for one in mounts if one.type == "volume" and not one.source]
 
 
 def _may_have_data(state: ClusterState, storage: Storage) -> bool:

@@ -117,21 +117,6 @@ def test_rollbacks_and_updates_of_one_service_say_what_stays_behind() -> None:
     assert shop(roll_back_service, "db", shop.service("db").meta.version).warnings == (behind,)
 
 
-def test_dockers_clients_are_told_of_an_anonymous_volume_at_first_and_at_each_new_task() -> None:
-    shop = Shop()
-
-    def update(spec) -> str:
-        return "\n".join(shop(update_service, "db", shop.service("db").meta.version, spec).warnings)
-
-    created = shop(create_service, mounting("db", ANONYMOUS), counting_ids("s"))
-    assert "so each update and restart starts it" in created.warnings[0]
-    shop.run("db")
-    assert update(mounting("db", ANONYMOUS, replicas=2)) == ""
-    said = update(mounting("db", ANONYMOUS, image="i:2"))
-    assert "an anonymous volume at /data, so this update starts it with an empty one" in said
-    assert "is not copied" in update(mounting("db", volume("rows")))
-
-
 def test_a_deployment_keeps_anonymous_volumes_and_so_does_not_warn_of_them() -> None:
     shop = Shop()
     assert shop.files(mounting("db", ANONYMOUS)) == ""
