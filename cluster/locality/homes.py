@@ -38,6 +38,23 @@ def home_node(state: ClusterState, name: str) -> Node | None:
     return None if home is None else state.node(home.node_id)
 
 
+def is_known_empty(state: ClusterState, name: str) -> bool:
+    """Whether the nodes that have a volume's data are in touch, and see no file in it.
+
+    The last report of a silent node does not count, as its tasks may have written since.
+    """
+    home = homes_of(state).get(name)
+    nodes = [node for node in state.nodes if node.has_volume(name)]
+    if home is not None:
+        if home.hold is not None or home.is_awaited or home.doubt is not None:
+            return False
+        nodes = [node for node in nodes if node.id == home.node_id]
+    if not nodes or any(node.status.state != "ready" or node.is_unreported for node in nodes):
+        return False
+    reported = (volume for node in nodes for volume in node.volumes or ())
+    return all(volume.is_empty for volume in reported if volume.name == name)
+
+
 def left_volumes(state: ClusterState) -> Iterator[tuple[LeftVolume, Node]]:
     """Yield each volume that a recovery has left behind, with the node that has it.
 
@@ -80,7 +97,9 @@ def report_volumes(
     _add_homes_from_tasks(tx, homes, node, reported)
     for volume in volumes:
         if volume.name in homes and homes[volume.name].node_id == node.id:
-            homes[volume.name] = replace(homes[volume.name], content=volume.content)
+            homes[volume.name] = replace(
+                homes[volume.name], content=volume.content, databases=volume.databases
+            )
     _write(tx, homes)
     record_anonymous(tx, node)
     hand_down(tx, before)
@@ -279,7 +298,13 @@ def _forget_or_reset(state: ClusterState, homes: dict[str, VolumeHome], name: st
     """
     if any(state.node(one) is not None for one in homes[name].former_nodes):
         homes[name] = replace(
-            homes[name], may_create=True, generation=0, origin=None, restore_test=None, content=""
+            homes[name],
+            may_create=True,
+            generation=0,
+            origin=None,
+            restore_test=None,
+            content="",
+            databases=(),
         )
     else:
         del homes[name]
@@ -315,6 +340,7 @@ def _with_history_of(home: VolumeHome, former: VolumeHome) -> VolumeHome:
         keepers=former.keepers,
         restore_test=former.restore_test,
         content=former.content,
+        databases=former.databases,
         shrinkage=former.shrinkage,
         setbacks=former.setbacks,
     )

@@ -38,6 +38,9 @@ A member needs its format once it differs from its default. The members inside i
 PASSED_OVER: Final = frozenset(
     {
         "Cluster.reached_release",  # without it, the nodes' versions give it again
+        "NodeVolume.databases",  # the node's next report has these three again
+        "NodeVolume.is_empty",
+        "VolumeHome.databases",
     }
 )
 """Members that need no format, as nothing is lost if a manager of the last release drops them."""

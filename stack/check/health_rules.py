@@ -23,14 +23,6 @@ from stack.errors import ComposeError
 _SHORT_START_S: Final = 60  # what a database may need to create or recover its files
 _DEFAULT_INTERVAL_S: Final = 30  # these two are the engine's
 _DEFAULT_RETRIES: Final = 3
-_DATABASES: Final = frozenset((
-    "cassandra", "clickhouse-server", "elasticsearch", "mariadb", "mongo", "mysql", "mysql-server",
-    "neo4j", "opensearch", "percona", "pgvector", "postgis", "postgres", "postgresql",
-    "timescaledb",
-))  # fmt: skip
-_DATABASE_CHECKS: Final = frozenset(
-    ("pg_isready", "mysqladmin", "mariadb-admin", "mongosh", "sqlcmd")
-)
 _OWN_HOST: Final = re.compile(r"LOCALHOST|127\.0\.0\.1|0\.0\.0\.0|\[::1\]")
 _WORD: Final = re.compile(r"[\w-]+")
 
@@ -121,18 +113,11 @@ def _short_start(service: ServicePart) -> FoundInService:
     retries = check.number("retries") or _DEFAULT_RETRIES
     interval_s = _seconds(check, "interval") or _DEFAULT_INTERVAL_S
     limit_s = _seconds(check, "start_period") + retries * interval_s
-    if limit_s < _SHORT_START_S and is_database(service):
+    if limit_s < _SHORT_START_S and service.is_database:
         text = f"a deployment fails if {service.name} is not healthy after about {limit_s:g} s"
         if not _seconds(check, "start_period"):
             text += ", unless its image declares a volume"
         yield "healthcheck", text
-
-
-def is_database(service: ServicePart) -> bool:
-    """Whether the image or the health check is that of a known database."""
-    image = service.text("image").partition("@")[0].rpartition("/")[2].partition(":")[0]
-    test = " ".join(text for text, _ in service.below("healthcheck").texts("test"))
-    return image in _DATABASES or not _DATABASE_CHECKS.isdisjoint(_WORD.findall(test))
 
 
 def _seconds(check: Section, key: str) -> float:

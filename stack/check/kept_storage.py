@@ -23,7 +23,6 @@ from cluster.model.nodes.node import Node, NodeDescription, NodeSpec, NodeStatus
 from cluster.model.services.service import Service, ServiceSpec, task_extensions
 from cluster.model.tasks.hooks import extensions_of
 from cluster.rules.extensions import decode_extensions
-from stack.check.health_rules import is_database
 from stack.check.project import Project, Section, ServicePart
 from stack.check.rule import Finding
 from stack.check.storage_rules import (
@@ -91,7 +90,7 @@ def _of_mounts(
         is_of_project = mount.text("type") == "bind" and use.storage.kind != "path"
         is_data = not is_of_project or _is_data(use, has_files=use.storage.name in delivered)
         can_lose_data = use.is_binding and is_only_copy and use.is_written and is_data
-        if can_lose_data and is_database(part):
+        if can_lose_data and part.is_database:
             text = f"the database {part.name} has no backup, and is lost with its node"
             yield VOLUME_MOVES.finding(mount.place, text)
         elif is_of_project:

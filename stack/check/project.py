@@ -14,6 +14,7 @@ from typing import Protocol
 import msgspec
 
 from stack.compose.tree import EMPTY, Mapping, Mark, Node, Scalar, is_null
+from stack.engine_api.databases import is_database
 from stack.engine_api.port_limits import Membership, PortLimit, port_limit, port_policy
 from stack.engine_api.wording import counted
 
@@ -112,6 +113,12 @@ class ServicePart(Section):
     def mount_at(self, target: str) -> Section | None:
         """The first mount with this target; None if there is none."""
         return self._mounts.get(target)
+
+    @property
+    def is_database(self) -> bool:
+        """Whether its image and command are those of a database's server."""
+        words = (*self.texts("entrypoint"), *self.texts("command"))
+        return is_database(self.text("image"), [text for text, _ in words])
 
     @property
     def is_global(self) -> bool:

@@ -1,18 +1,169 @@
 """Recognizes a database, for all rules of the client and the managers that treat one specially.
 
-`cluster.locality.databases` asks here for a service of the cluster.
+A database here is a server that keeps its own files, such as PostgreSQL or Redis; SQLite is none.
+`is_database` goes by a container's image and command, and `has_database_files` by a directory.
+`cluster.locality.databases` combines the two for a service of the cluster.
 """
 
-from collections.abc import Sequence
-from typing import Final
+import posixpath
+import re
+from collections.abc import Iterable, Iterator, Sequence
+from typing import Final, Literal
+
+Role = Literal["server", "client", "unknown"]
 
 _IMAGES: Final = frozenset((
-    "cassandra", "clickhouse-server", "elasticsearch", "mariadb", "mongo", "mysql", "mysql-server",
-    "neo4j", "opensearch", "percona", "pgvector", "postgis", "postgres", "postgresql", "redis",
-    "timescaledb", "valkey",
+    "postgres", "postgresql", "postgresql-repmgr", "postgis", "pgvector", "pgvecto-rs",
+    "vchord-postgres", "pgautoupgrade", "timescaledb", "timescaledb-ha", "citus", "paradedb",
+    "spilo", "cockroach", "yugabyte",
+    "mysql", "mysql-server", "mariadb", "mariadb-galera", "percona", "percona-server",
+    "percona-xtradb-cluster",
+    "mssql/server", "mssql/rhel/server", "mssql-server-linux", "azure-sql-edge", "oracle-xe",
+    "oracle-free", "firebird",
+    "mongo", "mongodb", "mongodb-community-server", "mongodb-enterprise-server",
+    "percona-server-mongodb", "couchdb", "couchbase", "couchbase/server", "rethinkdb", "arangodb",
+    "surrealdb", "neo4j", "cassandra", "scylla",
+    "redis", "redis-cluster", "redis-stack", "redis-stack-server", "valkey", "valkey-cluster",
+    "valkey-bundle", "keydb", "redict", "dragonflydb/dragonfly", "kvrocks", "memcached", "etcd",
+    "elasticsearch", "elasticsearch-oss", "opensearch", "clickhouse", "clickhouse-server",
+    "influxdb", "questdb",
 ))  # fmt: skip
+"""The last parts of the names of images, whoever publishes them."""
+
+_VERSION_ENDING: Final = re.compile(r"-?[0-9]+(-c[0-9]+s)?$")  # as in postgresql-16-c9s
+
+_SERVERS: Final = frozenset((
+    "postgres", "postmaster", "pg_ctl", "pg_ctlcluster", "pg_autoctl", "patroni", "mysqld",
+    "mysqld_safe", "mariadbd", "mariadbd-safe", "sqlservr", "mongod", "couchdb", "neo4j",
+    "cassandra",
+    "redis-server", "redis-stack-server", "valkey-server", "keydb-server", "redict-server",
+    "dragonfly", "memcached", "etcd", "elasticsearch", "opensearch", "clickhouse-server", "influxd",
+))  # fmt: skip
+_CLIENT: Final = re.compile(
+    r"psql|pg_\w+|pgbench|(create|drop|vacuum|reindex)(db|user)|mysql\w*|mariadb(-\w+)?|sqlcmd"
+    r"|mongo\w*|\w+-(cli|benchmark|sentinel|client|shell|admin)|etcd[cu]tl|cqlsh|nodetool|influx"
+    r"|elasticsearch-.*|curl|wget|tar|rsync|restic|wal-g|init|sql|client"
+    r"|.*(backup|dump|restore|cron|migrat|seed).*"
+)
+_TOOL_IMAGE: Final = re.compile(
+    r"backup|backrest|barman|dump|restic|borg|kopia|duplica|rclone|rsync|wal-g|exporter|cron"
+    r"|filebrowser|syncthing|^(alpine|busybox)$"
+)
+_SHELLS: Final = frozenset(("sh", "bash", "ash", "dash"))
+_WRAPPERS: Final = _SHELLS | frozenset((
+    "exec", "env", "nice", "numactl", "tini", "dumb-init", "/init", "if", "then", "else", "elif",
+    "while", "until", "do", "!", "cockroach", "clickhouse",
+))  # fmt: skip
+"""Words that are followed by the name of what runs."""
+
+_USER_SWITCHES: Final = frozenset(("gosu", "su-exec", "su"))  # a user's name comes first
+_CHORES: Final = frozenset((
+    "sleep", "tail", "true", "false", ":", "echo", "printf", "cat", "cp", "mv", "rm", "mkdir",
+    "chown", "chmod", "touch", "find", "sed", "date", "cd", "set", "export", "trap", "wait", "exit",
+    "test", "[", "for", "done", "fi",
+))  # fmt: skip
+_START_SCRIPT: Final = re.compile(r".*entrypoint.*|run\.sh|start\.sh")
+_COMMAND_END: Final = re.compile(r"[;&|\n()`]")
+_QUOTES: Final = re.compile("[\"']")
+
+_MARKERS: Final = (
+    {"PG_VERSION"},
+    {"ibdata1"},
+    {"aria_log_control"},
+    {"WiredTiger"},
+    {"master.mdf"},
+    {"_dbs.couch"},
+    {"neostore"},
+    {"influxd.bolt"},
+    {"COCKROACHDB_VERSION"},
+    {"node.lock", "_state"},  # Elasticsearch and OpenSearch
+    {"commitlog", "saved_caches"},  # Cassandra
+    {"metadata", "store", "uuid"},  # ClickHouse
+    {"snap", "wal"},  # etcd
+)
+"""A directory with all names of one of these sets belongs to a server."""
+
+_OF_REDIS: Final = frozenset({"dump.rdb", "appendonly.aof", "appendonlydir"})
+_BESIDE_REDIS: Final = re.compile(r"temp-.*|.*\.(conf|acl|log|pid)|lost\+found|\..*")
 
 
-def is_database(image: str, command: Sequence[str] = ()) -> bool:  # noqa: ARG001
+def is_database(image: str, command: Sequence[str] = ()) -> bool:
     """Whether a container runs the server of a database; `command` has entrypoint and arguments."""
-    return image.partition("@")[0].rpartition("/")[2].partition(":")[0] in _IMAGES
+    return role_of(image, command) == "server"
+
+
+def role_of(image: str, command: Sequence[str] = ()) -> Role:
+    """Return whether a container is a database's server, or is known to be none.
+
+    A database's image runs its server unless the command shows otherwise, since a script of unknown
+    purpose mostly prepares something and then starts the server.
+    """
+    parts = _name_parts(image)
+    programs = list(_programs(command))
+    if "--sentinel" in " ".join(command).split():  # it only watches servers of Redis
+        return "client"
+    if not _SERVERS.isdisjoint(programs):
+        return "server"
+    is_bare_shell = posixpath.basename(" ".join(command)) in _SHELLS and len(command) == 1
+    is_idle = _CHORES.issuperset(programs) if programs else is_bare_shell
+    if is_idle or _TOOL_IMAGE.search(parts[-1]) or _is_client(programs):
+        return "client"
+    names = ("/".join(parts[start:]) for start in range(len(parts)))
+    return "unknown" if _IMAGES.isdisjoint(names) else "server"
+
+
+def has_database_files(names: Iterable[str]) -> bool:
+    """Whether the names in one directory are those of a server's data.
+
+    Redis leaves a dump wherever a developer has started it, so its files count only by themselves.
+    """
+    present = set(names)
+    if any(marker <= present for marker in _MARKERS):
+        return True
+    others = present - _OF_REDIS
+    return others != present and all(map(_BESIDE_REDIS.fullmatch, others))
+
+
+def _name_parts(image: str) -> list[str]:
+    """Return the parts of an image's name, without its tag, digest and version."""
+    *path, last = image.partition("@")[0].split("/")
+    return [*path, _VERSION_ENDING.sub("", last.partition(":")[0])]
+
+
+def _programs(command: Sequence[str]) -> Iterator[str]:
+    """Yield the names of the programs that a command runs, also those in the script of a shell."""
+    script = _QUOTES.sub("", " ".join(command)).replace("\\\n", " ")
+    lines = _COMMAND_END.split(script)
+    if _SHELLS.isdisjoint(map(posixpath.basename, lines[0].split())):
+        del lines[1:]  # a server's option may hold a script, as archive_command does
+    for line in lines:
+        if program := _program_of(line.split()):
+            yield program
+
+
+def _program_of(words: Sequence[str]) -> str:
+    """Return the program of a simple command; "" if it has only options for the image's own."""
+    if not words or words[0].startswith(("-", "#")) or words[0].isdigit():  # as after 2>&
+        return ""
+    entrypoint = ""
+    is_user = False
+    for word in words:
+        name = posixpath.basename(word)
+        if word.startswith("-") and entrypoint:
+            break
+        if word.startswith("-") or "=" in word or not _WRAPPERS.isdisjoint((name, word)):
+            continue
+        if is_user or name in _USER_SWITCHES:
+            is_user = not is_user
+        elif "entrypoint" in name and not _CLIENT.fullmatch(name):
+            entrypoint = name
+        else:
+            return name
+    return entrypoint
+
+
+def _is_client(programs: Sequence[str]) -> bool:
+    """Whether a command runs a client, other than to prepare the start of the image's server."""
+    if not any(map(_CLIENT.fullmatch, programs)):
+        return False
+    return bool(_CLIENT.fullmatch(programs[-1])) or not _START_SCRIPT.fullmatch(programs[-1])

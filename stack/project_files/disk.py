@@ -19,6 +19,7 @@ import msgspec
 from msgspec.structs import replace
 
 from stack.compose.variables import is_utf8
+from stack.engine_api.databases import has_database_files
 from stack.engine_api.host_paths import OUTDATED_FILES, OUTDATED_NOTE, PLACEHOLDERS, is_within
 from stack.engine_api.project_files import Entry
 from stack.project_files.access import Checkout
@@ -37,7 +38,6 @@ from stack.project_files.packing import packed
 from stack.project_files.tracked import Tracked, ignore_rules, tracked_in
 from stack.project_files.use_index import upwards
 
-_OF_DATABASES: Final = frozenset({"PG_VERSION", "ibdata1", "WiredTiger", "aria_log_control"})
 _DEEPEST: Final = 100
 _CACHE: Final = "__pycache__"
 _USUAL_MODE: Final = 0o644
@@ -342,7 +342,7 @@ class _Walk(msgspec.Struct):
         own = (name for name in sent if os.path.join(path, name) not in self.without)
         names = (name for name in own if not self._is_others_data(os.path.join(place, name)))
         first = sorted(islice(names, self.limits.entries + 1))
-        self._is_database |= not _OF_DATABASES.isdisjoint(first)
+        self._is_database |= has_database_files(first)
         return first
 
     def _add_file(self, path: str, place: str, found: os.stat_result) -> None:

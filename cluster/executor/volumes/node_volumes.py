@@ -1,7 +1,8 @@
 """Describes the named volumes of the local engine for the managers, and notices their changes.
 
-`volume_contents` says whether containers have written to them, and `adoptions` adds those that are
-still anonymous. It also checks the volumes of a task before its container is made.
+`volume_contents` says whether containers have written to them, `volume_glances` which are empty or
+hold a database, and `adoptions` adds those that are still anonymous. It also checks the volumes of
+a task before its container is made.
 
 A plain container is one that is not a task. A writer is a running plain container with a writable
 mount of a volume, or of the host directory that a volume has taken over as its data.
@@ -28,12 +29,14 @@ from cluster.errors import FailedPrecondition, NotFound
 from cluster.executor.payloads.create_payload import CLUSTER_LABEL
 from cluster.executor.slots.adoptions import Adoptions
 from cluster.executor.volumes.volume_contents import VolumeContents
+from cluster.executor.volumes.volume_glances import Glance, VolumeGlances
 from cluster.locality.anonymous import volumes_among
 from cluster.model.tasks.task import Task
 from cluster.model.units import SECOND_NS, Timestamp
 from cluster.model.volumes.volume import NodeVolume, is_own
 from cluster.model.volumes.volume_recovery import ASIDE_LABEL
 from cluster.runtime.log import log
+from cluster.runtime.task_group import TaskGroup
 from stack.engine_api.anonymous_volumes import UNADOPTED_LABEL
 from stack.engine_api.host_paths import DIRECTORY_LABEL, may_hold_data, normal_path, overlap
 from stack.engine_api.redaction import redacted_option
@@ -82,6 +85,7 @@ class NodeVolumes:
         self._engine = engine
         self._adoptions = adoptions
         self._contents = VolumeContents()
+        self._glances = VolumeGlances()
         self._watched: tuple[NodeVolume, ...] = ()  # those with a content, as last listed
         self._in_place: tuple[NodeVolume, ...] = ()  # those with a directory, as last listed
         self._writing: dict[str, _Writer] | None = None  # by container; events keep it current
@@ -99,12 +103,18 @@ class NodeVolumes:
         named = {one["Name"]: one for one in listed if not _ANONYMOUS.fullmatch(one["Name"])}
         contents = await self._contents.of(named.values())
         directories = await asyncio.to_thread(_directories, named.values())
-        volumes = [
-            replace(
-                described(one), content=contents.get(name, ""), directory=directories.get(name, "")
+        glances = await self._glances.of(named.values())
+        volumes = []
+        for name, one in named.items():
+            glance = glances.get(name, Glance())
+            volume = replace(
+                described(one),
+                content=contents.get(name, ""),
+                directory=directories.get(name, ""),
+                databases=glance.databases,
+                is_empty=glance.is_empty,
             )
-            for name, one in named.items()
-        ]
+            volumes.append(volume)
         self._in_place = tuple(one for one in volumes if one.directory)
         writing = await self._list_writers() if self._writing is None else self._writing
         writers = sorted(writing.values(), key=lambda one: one.name)
@@ -129,7 +139,9 @@ class NodeVolumes:
     async def watch(self, on_change: Callable[[], None]) -> NoReturn:
         """Call `on_change` for the changes that the engine knows nothing of, until cancelled."""
         self._adoptions.on_change = on_change
-        await self._contents.run(on_change)
+        async with TaskGroup() as group:
+            group.create_task(self._glances.run(on_change))
+            await self._contents.run(on_change)
 
     @asynccontextmanager
     async def changes(self) -> AsyncIterator[AsyncIterator[str]]:
@@ -141,6 +153,7 @@ class NodeVolumes:
         async with self._engine.events(_EVENTS) as events:
             self._writing = await self._list_writers()
             self._contents.look_soon()  # for the events that were missed
+            self._glances.look_soon()
             try:
                 yield self._changes(events, self._writing)
             finally:
@@ -167,12 +180,14 @@ class NodeVolumes:
         """Note an event of a volume; return what `changes` yields for it, None for nothing."""
         if action in {"mount", "unmount"}:
             self._contents.look_soon(name)
+            self._glances.look_soon(name)
             is_in_place = any(volume.name == name for volume in self._in_place)
             # With the first mount, the copy of a file that the volume has taken over is final.
             return "" if action == "mount" and is_in_place else None
         if _ANONYMOUS.fullmatch(name):
             return None
         self._contents.forget(name)
+        self._glances.forget(name)
         return name if action == "destroy" else ""
 
     async def _update_writer(

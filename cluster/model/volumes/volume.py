@@ -50,6 +50,10 @@ class NodeVolume(ObjectStruct, frozen=True, kw_only=True, gc=False):
 
     `writers` are the names of some plain containers that run with it and may write. `directory` is
     the directory of a project on this node that it has taken over in place.
+
+    `databases` are the directories in it with the files of a database's server, "." for its top.
+    `is_empty` says that it had no file a moment ago. Unlike `content`, every volume in the engine's
+    own directory has these two, and they let nothing give a volume up.
     """
 
     name: str
@@ -60,6 +64,8 @@ class NodeVolume(ObjectStruct, frozen=True, kw_only=True, gc=False):
     writers: tuple[str, ...] = ()
     content: Content = ""
     directory: str = ""
+    databases: tuple[str, ...] = ()
+    is_empty: bool = False
 
     @property
     def has_own_data(self) -> bool:
@@ -220,8 +226,8 @@ class VolumeHome(ObjectStruct, frozen=True, kw_only=True, gc=False):
 
     With `may_create` the volume may begin empty there, as a user has chosen the node.
     `former_nodes` are the nodes where the data was before. The members after that are written by
-    `cluster.features.backups.leader.runs`, and `origin` by a recovery. `content` is the node's last
-    report, and outlives the node.
+    `cluster.features.backups.leader.runs`, and `origin` by a recovery. `content` and `databases`
+    are the node's last report, and outlive the node.
     """
 
     node_id: NodeId
@@ -240,6 +246,7 @@ class VolumeHome(ObjectStruct, frozen=True, kw_only=True, gc=False):
     failover_error: str = msgspec.field(default="", name="recovery_error")
     restore_test: RestoreTest | None = msgspec.field(default=None, name="proof")  # the last one
     content: Content = ""
+    databases: tuple[str, ...] = ()
     backup_pause: BackupPause | None = None  # the last one, if it was long
     replaced: tuple[ReplacedData, ...] = ()
     shrinkage: Shrinkage | None = None

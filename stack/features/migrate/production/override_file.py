@@ -4,7 +4,6 @@ import json
 from collections.abc import Collection, Iterator, Mapping, Sequence
 from typing import Final
 
-from stack.check.health_rules import is_database
 from stack.check.project import Project, ServicePart
 from stack.check.traefik_routes import http_line
 from stack.compose.jobs import is_job
@@ -53,7 +52,7 @@ def _settings(
     if service.name in retired:
         yield f"profiles: !override [{_RETIRED_PROFILE}]  # the built-in proxy has replaced it"
         return
-    if is_database(service) and not service.has("pull_policy") and not service.has("build"):
+    if service.is_database and not service.has("pull_policy") and not service.has("build"):
         yield "pull_policy: missing  # a deployment does not upgrade the database unasked"
     if routes and not service.below("x-stack").has("http"):
         yield http_line(routes)

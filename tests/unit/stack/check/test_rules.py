@@ -132,7 +132,7 @@ FOUND = [  # rule, file, line
     ("network-driver", web("networks: [n]", top="networks:\n  n:\n    driver: macvlan\n"), 7),
     ("bind-absolute", web("volumes: [data:/d]", MANY, top=ON_DEVICE), 6),
     ("healthcheck-start", database("postgres:17", "test: 'true', interval: 5s, retries: 5"), 4),
-    ("healthcheck-start", database("a/db:1", "test: [CMD, /bin/pg_isready], interval: 10s"), 4),
+    ("healthcheck-start", database("redis:7", "test: [CMD, redis-cli], interval: 10s"), 4),
     ("healthcheck-start", database("mysql:8", "test: a, interval: 1s, start_period: 10s"), 4),
     ("healthcheck-replaces", web("healthcheck: {test: a}"), 4),
     ("healthcheck-replaces", web('build: {dockerfile_inline: "HEALTHCHECK CMD a"}'), 4),
