@@ -21,6 +21,8 @@ HOW_IT_WORKS = {
     "reference/certificates.md": {"design/certificates.md"},
     "reference/networking.md": {"design/data-plane.md"},
     "reference/performance.md": {"design/data-plane.md", "design/rpc.md"},
+    "reference/previews.md": {"design/previews.md"},
+    "reference/security.md": {"design/trust.md"},
     "reference/tokens.md": {"design/tokens.md"},
 }
 """The design pages to which a page may send the curious, after it has given the facts itself."""

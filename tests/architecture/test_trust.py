@@ -8,6 +8,7 @@ from pathlib import Path
 
 ROOT = Path(__file__).parents[2]
 PAGE = ROOT / "docs/reference/security.md"
+DESIGN = ROOT / "docs/design/trust.md"
 UNIT = "unit/cluster/"
 
 TRIAL = "e2e/access/test_trust.py::test_a_party_can_do_what_its_row_says"
@@ -198,9 +199,9 @@ IMAGES_SHOWN_BY = {
 }
 
 
-def _rows(head: str) -> dict[str, str]:
+def _rows(head: str, page: Path = PAGE) -> dict[str, str]:
     """Return the last cell of each row of a table by the first one, without links."""
-    table = PAGE.read_text().partition(f"| {head}")[2].partition("\n\n")[0]
+    table = page.read_text().partition(f"| {head}")[2].partition("\n\n")[0]
     plain = re.sub(r"\[(.*?)\]\(.*?\)", r"\1", table)
     rows = (line.strip("| ").split(" | ") for line in plain.splitlines()[2:])
     return {row[0]: row[2] if len(row) > 2 else "" for row in rows}
@@ -225,7 +226,8 @@ def test_every_limit_of_a_party_is_tested() -> None:
     shown = {row: "; ".join(parts) for row, parts in CANNOT.items()}
     promised = {row: cell for row, cell in _rows("who has or reaches").items() if cell}
     assert promised == shown, "name the tests that show a new part of a cell"
-    assert list(_rows("who | can")) == list(IMAGES_SHOWN_BY), "name the tests that show a new row"
+    with_images = _rows("who | can", DESIGN)
+    assert list(with_images) == list(IMAGES_SHOWN_BY), "name the tests that show a new row"
     named = [names for parts in CANNOT.values() for names in parts.values()]
     missing = [
         name
