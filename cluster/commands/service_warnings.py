@@ -17,15 +17,13 @@ from cluster.model.ids import NetworkId
 from cluster.model.nodes.constraint import node_fits
 from cluster.model.nodes.engine_version import HAS_START_INTERVAL, release
 from cluster.model.services.container import Mount
-from cluster.model.services.service import ServiceSpec, numbers_of
+from cluster.model.services.service import ServiceSpec
 from cluster.model.stack import stack_of
 from cluster.rules.extensions import decode_extensions
 from cluster.rules.services import fixed_address_problem, service_problems
 from cluster.store.state import ClusterState
 from stack.engine_api.extensions import (
-    EVERY_ADDRESS,
     NetworkExtensions,
-    port_settings_of,
     routes_of,
 )
 from stack.engine_api.well_known import EXTENSION_LABEL, NAMESPACE_LABEL
@@ -38,7 +36,6 @@ def service_warnings(state: ClusterState, spec: ServiceSpec) -> tuple[str, ...]:
     """Return a sentence for each setting that calls for an action."""
     return (
         *unused_addresses(state, spec),
-        *_open_beside_restricted(spec),
         *_unencrypted_ingress(state, spec),
         *spec_warnings(state, spec),
         *placement_warnings(state, spec),
@@ -95,20 +92,6 @@ def _ignored_network_settings(spec: ServiceSpec) -> Iterator[str]:
             yield (
                 f"{place} is stored but has no effect in this version: the engine chooses MAC "
                 "addresses, and the order of networks"
-            )
-
-
-def _open_beside_restricted(spec: ServiceSpec) -> Iterator[str]:
-    """Warn of each port that has an allow list, but is published a second time without a limit."""
-    settings = port_settings_of(spec.labels)
-    guarded = {(one.target, one.protocol) for one in settings if one.allow}
-    limited = {numbers_of(one) for one in settings if set(one.host_ips) - set(EVERY_ADDRESS)}
-    for port in spec.ports:
-        if (port.target_port, port.protocol) in guarded and numbers_of(port) not in limited:
-            yield (
-                f"service {spec.name}: port {port.target_port}/{port.protocol} is open to everyone "
-                f"through {port.published_port or 'a second port'}, as x-allow limits only its own "
-                "published port: remove the open one, or give it x-allow in the compose file"
             )
 
 

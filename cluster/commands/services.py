@@ -16,7 +16,7 @@ from cluster.commands.files import with_references
 from cluster.commands.guard.guard import note_losses, note_removal
 from cluster.commands.guard.service_change import ServiceChange
 from cluster.commands.images.data_images import remember_image
-from cluster.commands.limited_ports import limit_warnings, limited_again
+from cluster.commands.limited_ports import limit_warnings, limited_again, open_database_ports
 from cluster.commands.lookup import find_service
 from cluster.commands.service_names import name_from_id
 from cluster.commands.service_validation import check_references, validate_service_spec
@@ -152,6 +152,7 @@ def update_service(
     # An unchanged spec changes only the version: deploying a file twice keeps the previous spec.
     if spec != service.spec:
         service = with_ports(tx.state, with_next_spec(tx, service, spec), released, outgoing)
+        service = _with_closed_way_back(tx.state, service)
     elif not update_failures.is_in_progress(service.update_status):
         # `docker service update NAME` resumes a paused update. The client waits for the tasks only
         # if it does not read the status of a finished update.
@@ -186,7 +187,7 @@ def roll_back_service(tx: Transaction, service_text: str, version: int) -> Accep
         message=REQUESTED_ROLLBACK,
     )
     auth = service.login_for(service.previous_spec, service.previous_registry_auth)
-    spec = limited_again(tx.state, service.previous_spec)
+    spec = limited_again(tx.state, service.previous_spec, service.spec)
     service = with_ports(tx.state, with_spec(tx, service, spec))
     service = replace(service, registry_auth=auth)
     if not service.spec.is_job and service.timetable is None:
@@ -283,6 +284,17 @@ def with_next_spec(tx: Transaction, service: Service, spec: ServiceSpec) -> Serv
         previous_spec=service.previous_spec,
         previous_registry_auth=service.previous_registry_auth,
     )
+
+
+def _with_closed_way_back(state: ClusterState, service: Service) -> Service:
+    """Keep the orchestrator's rollback from opening a database's port that an update has closed."""
+    previous = service.previous_spec
+    if previous is None or not open_database_ports(state, previous):
+        return service
+    closed = limited_again(state, previous, service.spec)
+    if open_database_ports(state, closed) == open_database_ports(state, previous):
+        return service
+    return replace(service, previous_spec=closed)
 
 
 def _accepted(

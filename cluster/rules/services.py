@@ -40,6 +40,7 @@ from cluster.rules.schedules import schedule_problems, time_limit_problems
 from cluster.rules.spec_forms import form_problems
 from cluster.rules.storage import project_problems, storage_problems
 from cluster.rules.value_checks import value_problems
+from stack.engine_api.database_ports import PortNumbers, is_labelled_public
 from stack.engine_api.extensions import (
     CLUSTER_SOURCE,
     LOOPBACK_ONLY,
@@ -128,6 +129,7 @@ def _problems(spec: ServiceSpec, former: ServiceSpec | None) -> Iterator[Problem
     if EXTENSION_LABEL in spec.labels:
         yield from form_problems(extensions, PLACE)
         yield from _of_extensions(extensions, spec.name, endpoint)
+        yield from _of_second_ports(spec, extensions)
     yield from route_problems(extensions.http, spec)
     yield from containers.file_problems(container)
     yield from (
@@ -324,6 +326,21 @@ def _of_extensions(extensions: Extensions, name: str, endpoint: EndpointSpec) ->
     for other in extensions.depends_on:
         if other in {"", name}:
             yield Problem(f"{PLACE}.depends_on.{other}", "a service cannot depend on itself")
+
+
+def _of_second_ports(spec: ServiceSpec, extensions: Extensions) -> Iterator[Problem]:
+    """Refuse a port without a choice that leads to a container's port which x-allow protects."""
+    guarded = {(one.target, one.protocol) for one in extensions.ports if one.allow}
+    chosen = {numbers_of(one) for one in extensions.ports if one.host_ips}
+    for number, port in enumerate(PortNumbers(*numbers_of(one)) for one in spec.ports):
+        is_second = (port.target, port.protocol) in guarded and port not in chosen
+        if is_second and not is_labelled_public(port, spec.labels):
+            text = (
+                f"{port.published or 'a second port'} leads to port {port.target}/{port.protocol}"
+                " without the x-allow of its other entry: give it x-allow too, or an address such"
+                " as 0.0.0.0"
+            )
+            yield Problem(f"EndpointSpec.Ports[{number}]", text, "limit", may_stay=True)
 
 
 def _of_port_settings(

@@ -6,16 +6,18 @@ from typing import Any
 from stack.compose.keys import ANY, ROOT, Key
 from stack.compose.render import escaped
 from stack.engine.payloads import Json
-from stack.engine_api.well_known import IMAGE_LABEL, NAMESPACE_LABEL
+from stack.engine_api.well_known import IMAGE_LABEL, NAMESPACE_LABEL, PUBLIC_PORTS_LABEL
 
 
 def user_labels(labels: Mapping[str, str] | None) -> dict[str, str]:
     """Return labels without those that a deployment sets."""
-    return {
-        name: value
-        for name, value in (labels or {}).items()
-        if name not in (NAMESPACE_LABEL, IMAGE_LABEL) and not name.startswith("com.stackyard.")
-    }
+    return {name: value for name, value in (labels or {}).items() if _is_of_user(name)}
+
+
+def _is_of_user(label: str) -> bool:
+    if label.startswith("com.stackyard."):
+        return label == PUBLIC_PORTS_LABEL
+    return label not in (NAMESPACE_LABEL, IMAGE_LABEL)
 
 
 def for_a_file(compose: Json) -> Json:

@@ -136,8 +136,8 @@ def port_settings(service: Service) -> tuple[PortExtensions, ...]:
 
 def _addresses(named: list[str]) -> tuple[str, ...]:
     """Return the addresses without those that ``0.0.0.0`` or ``::`` includes; () for all."""
-    if "" in named:
-        return ()
+    if "" in named:  # a wildcard says that the port is meant for everybody, so it must remain
+        return () if set(named).isdisjoint(EVERY_ADDRESS) else EVERY_ADDRESS
     ipv4_wildcard, ipv6_wildcard = EVERY_ADDRESS
     kept = []
     for address in named:

@@ -58,7 +58,7 @@ PROJECT = {
         "db": {
             "image": POSTGRES_IMAGE,
             "environment": ACCOUNT,
-            "ports": ["5432:5432"],
+            "ports": ["0.0.0.0:5432:5432"],
             "volumes": [f"data:{PGDATA}"],
         },
         "notes": {

@@ -111,8 +111,9 @@ def restore_revision(
     former = stack_object(tx, name, new_id).revision
     replacements = _restore_networks(tx, name, revision.networks)
     specs = [_with_networks(tx.state, spec, replacements) for spec in revision.services]
-    specs = [limited_again(tx.state, spec) for spec in specs]
     present = {service.spec.name: service for service in services_of_stack(tx.state, name)}
+    running = {key: service.spec for key, service in present.items()}
+    specs = [limited_again(tx.state, spec, running.get(spec.name)) for spec in specs]
     wanted = {spec.name: spec for spec in specs}
     modes = {spec.name: spec.mode_name for spec in specs}
     gone = [key for key, one in present.items() if modes.get(key) != one.spec.mode_name]

@@ -1,11 +1,168 @@
-"""Finds the ports that a change would open to more sources than before."""
+"""Finds the ports that a change would open to more sources than before.
 
-from collections.abc import Iterator
+It also finds the open ports of databases that a change would close unasked (`limited_ports`), as
+their clients outside the cluster would be cut off. `port_reach` says who reaches a port.
 
+A port's *predecessors* are the ports whose limits it must keep: those with its published number,
+and those that led to the same port of the same program.
+"""
+
+from collections.abc import Iterator, Sequence
+
+from cluster.commands.guard.port_reach import PortReach, reaches_of
 from cluster.commands.guard.service_change import ServiceChange
+from cluster.commands.limited_ports import (
+    closed_database_ports,
+    how_to_open,
+    open_database_ports,
+    program_of,
+)
+from cluster.model.services.service import Service, ServiceSpec
+from stack.engine_api.database_ports import PortNumbers, is_database_port
 from stack.engine_api.losses import Loss
 
 
-def opened_ports(change: ServiceChange) -> Iterator[Loss]:  # noqa: ARG001
+def opened_ports(change: ServiceChange) -> Iterator[Loss]:
     """Yield the losses of this kind."""
-    yield from ()
+    changed = [service.spec for service in change.services if service.spec.ports]
+    if not changed:
+        return
+    former = _former_specs(change)
+    earlier = _EarlierPorts(change, former)
+    were_open = {
+        (spec.name, port) for spec in former for port in open_database_ports(change.before, spec)
+    }
+    for spec in changed:
+        closed = closed_database_ports(change.state, spec)
+        for reach in reaches_of(spec):
+            groups = earlier.predecessors(reach)
+            predecessors = [one for group in groups for one in group]
+            if wider := next((group for group in groups if _opens(change, reach, group)), None):
+                yield _loss(reach.port, _opening_text(change, reach, wider[0]))
+            elif reach.port in closed:
+                if any((one.service, one.port) in were_open for one in predecessors):
+                    yield _loss(reach.port, _closing_text(reach))
+            elif not groups and _brings_database_back(change, spec, reach):
+                text = f"service {spec.name}: database port {reach.port.name} would be published"
+                yield _loss(reach.port, f"{text} again, and be open to everybody")
+
+
+class _EarlierPorts:
+    """The ports that a stack had before a change."""
+
+    def __init__(self, change: ServiceChange, former: Sequence[ServiceSpec]) -> None:
+        self._change = change
+        self._by_number: dict[tuple[int, str], list[PortReach]] = {}
+        self._by_target: dict[tuple[int, str], list[PortReach]] = {}
+        for spec in former:
+            for reach in reaches_of(spec):
+                target, published, protocol = reach.port
+                self._by_target.setdefault((target, protocol), []).append(reach)
+                if published:
+                    self._by_number.setdefault((published, protocol), []).append(reach)
+        self._recorded = _recorded_ports(change)
+
+    def predecessors(self, reach: PortReach) -> list[list[PortReach]]:
+        """Return those with the port's number and those of its program; no group is empty."""
+        groups = (self._with_number(reach), self._of_program(reach))
+        return [group for group in groups if group]
+
+    def _with_number(self, reach: PortReach) -> list[PortReach]:
+        number = (reach.port.published, reach.port.protocol)
+        holders = self._by_number.get(number, [])
+        if own := [one for one in holders if one.service == reach.service]:
+            return own
+        holders = holders or self._recorded.get(number, [])
+        return [one for one in holders if one.service != reach.service and self._gives_up(one)]
+
+    def _of_program(self, reach: PortReach) -> list[PortReach]:
+        leading = self._by_target.get((reach.port.target, reach.port.protocol), [])
+        if self._change.before.service_by_name(reach.service) is not None:
+            return [one for one in leading if one.service == reach.service]
+        # A new service is a renamed one if a service with its image leaves the files.
+        same = (one for one in leading if one.repository == reach.repository)
+        return [one for one in same if self._is_replaced(one.service)]
+
+    def _gives_up(self, reach: PortReach) -> bool:
+        """Whether a service passes a number on; in mode host, two services may both keep one."""
+        service = self._change.state.service_by_name(reach.service)
+        if service is None or self._is_replaced(reach.service):
+            return True
+        if self._change.unnamed is None and reach.is_published:  # it may be about to be removed
+            return True
+        return all(one.port != reach.port for one in reaches_of(service.spec))
+
+    def _is_replaced(self, name: str) -> bool:
+        change = self._change
+        is_unnamed = any(one.spec.name == name for one in change.unnamed or ())
+        return is_unnamed or name in change.leaving or change.state.service_by_name(name) is None
+
+
+def _former_specs(change: ServiceChange) -> list[ServiceSpec]:
+    """Return the specs of the stack before the change, or that of a service without a stack."""
+    services: list[Service] = list(filter(None, map(change.before.service_by_name, change.names)))
+    if change.stack:
+        services = list(change.before.services.find("stack", change.stack))
+    return sorted((service.spec for service in services), key=lambda spec: spec.name)
+
+
+def _recorded_ports(change: ServiceChange) -> dict[tuple[int, str], list[PortReach]]:
+    """Return the ports of the last revision by their numbers, for a client that may need them.
+
+    Docker's client frees a number with one request, and gives it to another service with the next.
+    """
+    if change.unnamed is not None or not change.stack or change.is_rollback:
+        return {}
+    revisions = change.before.revisions_of(change.stack)
+    ports: dict[tuple[int, str], list[PortReach]] = {}
+    for spec in revisions[-1].services if revisions else ():
+        for reach in reaches_of(spec):
+            if reach.port.published:
+                ports.setdefault((reach.port.published, reach.port.protocol), []).append(reach)
+    return ports
+
+
+def _opens(change: ServiceChange, reach: PortReach, group: Sequence[PortReach]) -> bool:
+    """Whether a port admits more than each of some predecessors, and nobody has asked for that."""
+    if any(reach.is_within(one) for one in group):
+        return False
+    # A revision's words are old. Words that a port already had do not end its other limit either:
+    # that is what a forgotten override looks like.
+    return change.is_rollback or all(reach.words <= one.words for one in group)
+
+
+def _brings_database_back(change: ServiceChange, spec: ServiceSpec, reach: PortReach) -> bool:
+    """Whether a rollback publishes a database for everybody; that of a removed stack may."""
+    if not change.is_rollback or not reach.is_public or not _former_specs(change):
+        return False
+    return is_database_port(reach.port.target, reach.port.protocol, program_of(change.state, spec))
+
+
+def _opening_text(change: ServiceChange, reach: PortReach, former: PortReach) -> str:
+    whose = "it"
+    if (former.service, former.port.name) != (reach.service, reach.port.name):
+        whose = f"port {former.port.name} of {former.service}"
+    text = f"service {reach.service}: port {reach.port.name} would be {reach}, whereas {whose} is"
+    text += f" {former}"
+    if change.is_rollback:
+        return text
+    if reach.words:
+        return (
+            f"{text}; keep its limit, or list all its clients in x-allow (0.0.0.0/0 is everybody)"
+        )
+    return (
+        f"{text}; deploy the files and variables that limit it with `stack`, or"
+        f" {how_to_open(reach.port)}"
+    )
+
+
+def _closing_text(reach: PortReach) -> str:
+    return (
+        f"service {reach.service}: database port {reach.port.name} is open to everybody, and would"
+        " close to all clients outside the cluster; list those that need it in x-allow, or"
+        f" {how_to_open(reach.port)}"
+    )
+
+
+def _loss(port: PortNumbers, text: str) -> Loss:
+    return Loss("port", port.name, text, (f"{port.name}/{port.protocol}",))

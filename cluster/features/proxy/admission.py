@@ -7,6 +7,7 @@ An ordinary stack may take the domain of a preview, which is then no longer serv
 from collections.abc import Iterator, Mapping, Sequence
 from typing import Final
 
+from cluster.commands.limited_ports import as_written
 from cluster.errors import AlreadyExists, FailedPrecondition
 from cluster.features.proxy import previews
 from cluster.features.proxy.rules import MAX_LOGIN_BYTES, MAX_LOGINS, credentials
@@ -77,7 +78,7 @@ def domain_warnings(state: ClusterState, spec: ServiceSpec) -> Iterator[str]:
     yield from _taken_from_previews(state, spec)
     yield from _port_warnings(state, spec)
     yield from _private_below_public(spec, routes)
-    ports = port_settings_of(spec.labels)
+    ports = port_settings_of(as_written(spec).labels)
     guarded = {port.target for port in ports if port.allow and port.protocol == "tcp"}
     for port in sorted(guarded & {route.port for route in routes}):
         yield (

@@ -13,6 +13,7 @@ from tests.support.host_firewalls import restart_engine
 from tools.lab.client_host import ClientHost
 from tools.lab.cluster import HOSTS, Cluster, wait_for
 from tools.lab.host import LabError
+from tools.support.small_image import SMALL, import_small
 from tools.workloads.held_connection import holding
 from tools.workloads.probe_service import PORT, both, load, probe, unchecked_server
 
@@ -44,13 +45,13 @@ def on(host: int, *ports: Any, is_dual: bool = False, **more: Any) -> dict[str, 
 def test_ports_of_both_modes_are_refused_to_all_but_their_allowed_sources(
     cluster: Cluster, client: ClientHost
 ) -> None:
-    def deploy(allow: Any) -> None:
+    def deploy(allow: Any, *options: str) -> None:
         key = {"x-allow": allow} if allow else {}
         services = {
             "mesh": on(1, *both(8080, **key), *both(8081, mode="host", **key)),
             "node": on(2, *both(8082, mode="host", **key)),  # published by the engine
         }
-        cluster.deploy("shop", services)
+        cluster.deploy("shop", services, *options)
 
     def wait_seen(wanted: dict[str, bool]) -> None:
         for (host, port), family, kind in product(places, wanted, KINDS):
@@ -101,7 +102,7 @@ def test_ports_of_both_modes_are_refused_to_all_but_their_allowed_sources(
         wait_seen({"address": True, "address6": False})
         assert held.say("x") != "x"
     assert from_h3(2, 8082) == REFUSED
-    deploy(None)
+    deploy(None, *(f"--accept={port}" for _, port in places))
     wait_seen({"address": True, "address6": True})
     deploy("cluster")
     wait_open_to_nodes()
@@ -109,9 +110,46 @@ def test_ports_of_both_modes_are_refused_to_all_but_their_allowed_sources(
 
     assert "*:8082->8000/tcp (only cluster)" in cluster.stack("ps", "--no-trunc", "shop").stdout
     update = partial(cluster.docker, "service", "update", "--detach", "shop_node")
-    assert "open to everyone through 8125" in update("--publish-add", f"8125:{PORT}").stderr
     update("--publish-rm", f"target={PORT},protocol=udp,mode=host")
     assert "udp" not in str(cluster.service("shop_node")["Spec"]["Labels"])
+
+
+def test_a_databases_port_is_closed_until_its_file_opens_it_and_dockers_client_takes_no_limit(
+    cluster: Cluster, client: ClientHost
+) -> None:
+    def file_with(port: str) -> dict[str, Any]:
+        command = ["busybox", "nc", "-ll", "-p", "5432", "-e", "echo", "hi"]
+        db = {"image": SMALL, "command": command, "stop_signal": "SIGKILL", "ports": [port]}
+        return {"db": db | {"deploy": {"placement": {"constraints": ["node.hostname == h1"]}}}}
+
+    def knock(host: int) -> tuple[str, ...]:
+        return "timeout", "5", "bash", "-c", f"head -1 </dev/tcp/{cluster.address(host)}/5432"
+
+    def open_hosts() -> set[int]:
+        return {host for host in HOSTS if client.run(*knock(host)).stdout == "hi\n"}
+
+    import_small(cluster.lab, 1)
+    cluster.deploy("shop", file_with("5432:5432"))
+    for host in HOSTS:
+        wait_for(
+            f"h{host} to answer a node",
+            lambda one=host: cluster.lab.enter(3, *knock(one), check=False).stdout == "hi\n",
+        )
+    assert not open_hosts()
+
+    cluster.deploy("shop", file_with("0.0.0.0:5432:5432"))
+    wait_for("the port to open", lambda: open_hosts() == set(HOSTS))
+
+    local = file_with("127.0.0.1:5432:5432")
+    cluster.deploy("shop", local)
+    wait_for("the port to close", lambda: not open_hosts())
+    before = cluster.service("shop_db")["Spec"]
+    file = cluster.compose_file({"version": "3.8", "services": local})
+    options = ("--resolve-image", "never", "-c", file)
+    refused = cluster.docker("stack", "deploy", *options, "shop", check=False)
+    assert refused.returncode != 0
+    assert "--accept 5432" in refused.stderr
+    assert cluster.service("shop_db")["Spec"] == before
 
 
 def test_the_owners_rules_in_dockers_chain_close_ports_of_both_modes_and_ip_versions(

@@ -3,8 +3,11 @@
 from collections.abc import Iterator, Sequence
 from typing import Final, NamedTuple
 
+import msgspec
+
 from stack.engine.payloads import Json, Network
-from stack.engine_api.extensions import EVERY_ADDRESS, port_settings_of
+from stack.engine_api.database_ports import PortNumbers
+from stack.engine_api.extensions import EVERY_ADDRESS, PortExtensions, port_settings_of
 from stack.engine_api.port_limits import (
     ADDRESS_OPTION,
     Membership,
@@ -17,6 +20,8 @@ from stack.features.migrate.departure.replicas import Replica
 from stack.translate.service_to_compose import beyond_the_api
 
 LOOPBACK: Final = "127.0.0.1"
+
+_OF_DATABASE: Final = "the cluster closes a database's port to the internet"
 
 
 class PublishedPort(NamedTuple):
@@ -44,6 +49,7 @@ def ports_of(
     limit = _limit_to_write(facts, replica, networks)
     settings = port_settings_of(replica.spec.get("Labels") or {})
     by_numbers = {(one.target, one.published, str(one.protocol)): one for one in settings}
+    closed = _closed_by_managers(replica)
     for port in (replica.spec.get("EndpointSpec") or {}).get("Ports") or ():
         protocol = port.get("Protocol") or "tcp"
         wanted = port.get("PublishedPort") or 0
@@ -58,7 +64,9 @@ def ports_of(
                 yield found._replace(addresses=(LOOPBACK,), narrowed_for=limit.reason)
                 continue
             addresses = allowed
-        if not addresses:
+        if (found.target, wanted, protocol) in closed:
+            yield found._replace(addresses=(LOOPBACK,), narrowed_for=_OF_DATABASE)
+        elif not addresses:
             yield found
         elif setting and setting.allow:
             yield found._replace(addresses=(LOOPBACK,), narrowed_for="Compose has no x-allow")
@@ -67,6 +75,19 @@ def ports_of(
         else:
             reason = f"{facts.server} does not have the address {', '.join(addresses)}"
             yield found._replace(addresses=(LOOPBACK,), narrowed_for=reason)
+
+
+def _closed_by_managers(replica: Replica) -> set[PortNumbers]:
+    """Return the ports of a database that are closed to outsiders, although the spec is silent."""
+    shown = (replica.service.get("Endpoint") or {}).get("StackyardPortSettings") or ()
+    written = port_settings_of(replica.spec.get("Labels") or {})
+    chosen = {(one.target, one.published, one.protocol) for one in written if one.host_ips}
+    closed = set()
+    for one in msgspec.convert(shown, list[PortExtensions]):
+        # Without a number of its own, a port in mode host gets the loopback address instead.
+        if one.allow or (not one.published and one.host_ips == (LOOPBACK,)):
+            closed.add(PortNumbers(one.target, one.published, one.protocol))
+    return closed.difference(chosen)
 
 
 def _limit_to_write(

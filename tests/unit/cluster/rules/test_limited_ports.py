@@ -21,12 +21,13 @@ __all__ = ["shop"]
 
 STRICT = (*DEPLOY, "--strict")
 DIFF = ("diff", "--resolve-image", "never")
+ACCEPT = ("--accept", "8000")
 BRIDGE = "com.docker.network.bridge"
 INTERNAL = {"internal": True}
 CLOSED = None
 ALL = ()
 LOOPBACK = ("127.0.0.1",)
-TOLD = "service shop_db does not publish 5432/tcp, as under Compose: all its networks are internal"
+TOLD = "service shop_db does not publish 8000/tcp, as under Compose: all its networks are internal"
 
 
 def options(**values: str) -> dict[str, Any]:
@@ -36,7 +37,7 @@ def options(**values: str) -> dict[str, Any]:
 BOUND = options(host_binding_ipv4="127.0.0.1")
 
 
-def project(*networks: Any, port: Any = "5432:5432", **keys: Any) -> str:
+def project(*networks: Any, port: Any = "8000:8000", **keys: Any) -> str:
     """A file whose service db is in these networks, which are called a, b and so on."""
     declared = dict(zip("abc", networks, strict=False))
     db = {"image": "db", "ports": [port], "networks": list(declared), **keys}
@@ -101,7 +102,7 @@ async def stored_without_limit(shop: Shop, file: str) -> None:
 async def test_a_port_has_the_addresses_that_compose_gives_it(
     shop: Shop, mode: str, networks: Any, named: str, expected: Any
 ) -> None:
-    port = {"target": 5432, "published": 5432, "mode": mode} | ({"host_ip": named} if named else {})
+    port = {"target": 8000, "published": 8000, "mode": mode} | ({"host_ip": named} if named else {})
     await shop(*DEPLOY, file=project(*networks, port=port))
     assert addresses(shop) == expected
     await shop(*DIFF)
@@ -114,11 +115,11 @@ async def test_the_network_with_the_highest_gateway_priority_counts(shop: Shop) 
 
 
 async def test_a_port_with_allowed_sources_or_without_a_number_gets_the_address(shop: Shop) -> None:
-    await shop(*STRICT, file=project(BOUND, port={"target": 5432, "x-allow": "cluster"}))
+    await shop(*STRICT, file=project(BOUND, port={"target": 8000, "x-allow": "cluster"}))
     [port] = published_ports(shop.state)
     assert (port.bound_to, port.allow) == (LOOPBACK, ("cluster",))
     await shop("services", "shop")
-    assert "127.0.0.1:30000->5432/tcp (only cluster)" in shop.out
+    assert "127.0.0.1:30000->8000/tcp (only cluster)" in shop.out
 
 
 async def test_a_closed_port_is_named_once_and_listed_nowhere(shop: Shop) -> None:
@@ -129,15 +130,15 @@ async def test_a_closed_port_is_named_once_and_listed_nowhere(shop: Shop) -> Non
     assert shop.state.service_by_name("shop_db") == before
     assert "publish" not in await shop(*STRICT, file=project(INTERNAL, user="other"))
     await shop("services", "shop")
-    assert "5432" not in shop.out
+    assert "8000" not in shop.out
     await shop("check", "--offline", "--strict")
-    assert "port 5432 is not published: all its networks are internal" in shop.out
+    assert "port 8000 is not published: all its networks are internal" in shop.out
 
 
 async def test_a_closed_port_conflicts_with_none_and_is_passed_on_at_once(shop: Shop) -> None:
     await shop(*DEPLOY, file=project({}))
     file = json.loads(project({}, INTERNAL, networks=["b"]))
-    file["services"] = {"web": {"image": "web", "ports": ["5432:80"]}, **file["services"]}
+    file["services"] = {"web": {"image": "web", "ports": ["8000:80"]}, **file["services"]}
     await shop(*STRICT, file=json.dumps(file))
     assert [port.target_port for port in published_ports(shop.state)] == [80]
     await shop("check", "--offline", "--strict")
@@ -166,15 +167,15 @@ async def test_ports_follow_the_file_although_the_network_cannot_change(
     steps = [(network, expected), ({}, ALL)]
     first, second = steps if begins_limited else steps[::-1]
     for declared, wanted in (first, second):
-        assert "keeps option" not in await shop(*DEPLOY, file=project(declared))
+        assert "keeps option" not in await shop(*DEPLOY, *ACCEPT, file=project(declared))
         assert addresses(shop) == wanted
         await shop(*DIFF)
         networks = (await shop.api("GET", "/networks"))[1]
         imported = to_compose("shop", [(await shown(shop))["Spec"]], networks, {}).compose
         assert (imported["networks"]["a"] or {}) == declared
         [port] = imported["services"]["db"]["ports"]
-        assert (port["published"], port.get("host_ip")) == (5432, None)
-    await shop("rollback", "shop", "--detach")
+        assert (port["published"], port.get("host_ip")) == (8000, None)
+    await shop("rollback", "shop", "--detach", *ACCEPT)
     assert addresses(shop) == first[1]
 
 
@@ -218,7 +219,9 @@ async def test_a_client_that_sends_single_services_is_bound_too(shop: Shop) -> N
     assert shop.state.service_by_name("shop_db").spec == before
 
     await shop("network", "create", "outer")
-    await shop("service", "update", "--detach", "--network-add", "outer", "shop_db")
+    joining = ("service", "update", "--detach", "--network-add", "outer", "shop_db")
+    assert await shop.refused(*joining) == ["8000"]
+    await shop(*joining, *ACCEPT)
     assert addresses(shop) == ALL
 
 

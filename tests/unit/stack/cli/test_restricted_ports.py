@@ -1,7 +1,9 @@
 """Listings, updates and warnings know who can reach a port, with the real client and API."""
 
 import pytest
+from msgspec.structs import replace
 
+from cluster.store.transaction import Transaction
 from stack.engine_api.extensions import port_settings_of
 from tests.unit.cluster.rules.shop_project import DEPLOY, Shop, shop
 
@@ -34,7 +36,7 @@ async def test_a_port_is_listed_with_its_address(shop: Shop, port: str, shown: s
 
 
 async def test_the_dashboard_does_not_call_an_open_port_restricted(shop: Shop) -> None:
-    await shop(*DEPLOY, file=project("{target: 8080, x-allow: cluster}", "'8125:8080'"))
+    await shop(*DEPLOY, file=project("{target: 8080, x-allow: cluster}", "'0.0.0.0:8125:8080'"))
     (service,) = (await shop.api("GET", "/stackyard/changes"))[1]["Services"]
     allowed = {one["PublishedPort"]: one.get("Allow") for one in service["Endpoint"]["Ports"]}
     assert allowed == {30000: ["cluster"], 8125: None}
@@ -56,12 +58,27 @@ async def test_limits_go_and_return_with_their_port(shop: Shop, port: str) -> No
     assert not limited()
 
 
-async def test_an_open_port_beside_a_restricted_one_gets_a_warning(shop: Shop) -> None:
+async def test_a_second_port_beside_a_restricted_one_needs_an_address(shop: Shop) -> None:
+    await shop(*DEPLOY, file=project(GUARDED, "'8125:8080'"), code=2)
+    assert not shop.state.services
     harmless = project(GUARDED, "'127.0.0.1:81:8080'", "'82:8080/udp'", "'83:83'")
-    assert "everyone" not in await shop(*DEPLOY, file=harmless)
-    warning = "port 8080/tcp is open to everyone through 8125"
-    assert warning in await shop(*UPDATE, "--publish-add", "8125:8080")
-    assert warning in await shop(*DEPLOY, file=project(GUARDED, "'0.0.0.0:8125:8080'"))
+    await shop(*DEPLOY, file=harmless)
+    assert "8125" in await shop(*UPDATE, "--publish-add", "8125:8080", code=1)
+    await shop(*DEPLOY, file=project(GUARDED, "'0.0.0.0:8125:8080'"))
+
+
+async def test_a_stored_service_with_such_a_second_port_can_still_be_edited(shop: Shop) -> None:
+    def add_port(tx: Transaction) -> None:
+        service = tx.state.service_by_name("shop_web")
+        [port] = service.spec.ports
+        ports = (port, replace(port, published_port=8125))
+        endpoint = replace(service.spec.endpoint_spec, ports=ports)
+        tx.update(replace(service, spec=replace(service.spec, endpoint_spec=endpoint)))
+
+    await shop(*DEPLOY, file=project(GUARDED))
+    await shop.node.store().update(add_port)
+    await shop("service", "scale", "-d", "shop_web=2")
+    await shop(*UPDATE, "--force")
 
 
 async def test_a_port_of_an_encrypted_network_warns_of_a_plain_ingress_network(shop: Shop) -> None:

@@ -106,6 +106,19 @@ def test_deployed_files_replace_no_data_and_an_outer_copy_leaves_an_inner_one_ou
     ]
 
 
+def test_a_port_of_a_database_that_the_managers_close_stays_closed():
+    text = "services: {db: {image: db, ports: ['5432:5432', '80:80', {target: 6379, mode: host}]}}"
+    facts = facts_of({"shop": text})
+    in_force = [
+        {"target": 5432, "published": 5432, "host_ips": ["127.0.0.1"], "allow": ["cluster"]},
+        {"target": 6379, "host_ips": ["127.0.0.1"]},
+    ]
+    facts.services[0]["Endpoint"] = {"StackyardPortSettings": in_force}
+    ports = compose_of(facts)["services"]["db"]["ports"]
+    addresses = {one["target"]: one.get("host_ip") for one in ports}
+    assert addresses == {5432: "127.0.0.1", 6379: "127.0.0.1", 80: None}
+
+
 def test_no_port_is_open_to_more_clients_than_in_the_cluster():
     text = """
         services:
