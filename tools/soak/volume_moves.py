@@ -37,7 +37,7 @@ DATABASE = {
     "image": "stackyard/postgres:1",
     "environment": {"POSTGRES_PASSWORD": PASSWORD},
     "volumes": ["data:/var/lib/postgresql"],
-    "ports": [f"{PORT}:{PORT}"],
+    "ports": [f"0.0.0.0:{PORT}:{PORT}"],
     "deploy": {"restart_policy": {"condition": "any", "delay": "1s"}},
 }
 

@@ -146,8 +146,7 @@ def test_a_databases_port_is_closed_until_its_file_opens_it_and_dockers_client_t
     before = cluster.service("shop_db")["Spec"]
     file = cluster.compose_file({"version": "3.8", "services": local})
     options = ("--resolve-image", "never", "-c", file)
-    refused = cluster.docker("stack", "deploy", *options, "shop", check=False)
-    assert refused.returncode != 0
+    refused = cluster.docker("stack", "deploy", *options, "shop", code=1)
     assert "--accept 5432" in refused.stderr
     assert cluster.service("shop_db")["Spec"] == before
 
