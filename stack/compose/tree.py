@@ -25,6 +25,7 @@ class Mark(msgspec.Struct, frozen=True, gc=False):
     line: int = 0
     column: int = 0
     has_anchor: bool = False  # the value here begins with &name
+    has_alias: bool = False  # and *name refers to it somewhere
 
     def __str__(self) -> str:
         return f"{self.file}:{self.line}" if self.line else self.file

@@ -140,6 +140,8 @@ class _TreeBuilder:
         self._built: dict[int, _Built] = {}  # by the `id` of the parser's node
         self._depths: dict[int, int] = {}  # of the same, by the `id` of our node
         self._open: set[int] = set()
+        self._may_have_aliases = "&" in text
+        self._aliased: set[int] = set()
         self._size = 0  # nodes so far, with aliases expanded
         self._characters = 0  # of their keys and texts
 
@@ -149,6 +151,7 @@ class _TreeBuilder:
         self._depths = {}
         self._size = 0
         self._characters = 0
+        self._aliased = _aliased_nodes(root) if self._may_have_aliases else set()
         node = self._node(root)
         return node, Size(self._size, self._characters)
 
@@ -253,9 +256,27 @@ class _TreeBuilder:
     def _mark(self, source: nodes.Node) -> Mark:
         start = source.start_mark
         line = self._lines[start.line] if start.line < len(self._lines) else ""
-        return Mark(
-            self._file, start.line + 1, start.column + 1, line.startswith("&", start.column)
-        )
+        has_anchor = line.startswith("&", start.column)
+        has_alias = id(source) in self._aliased
+        return Mark(self._file, start.line + 1, start.column + 1, has_anchor, has_alias)
+
+
+def _aliased_nodes(root: nodes.Node) -> set[int]:
+    """Return the `id` of each node that a document has in several places."""
+    seen: set[int] = set()
+    aliased: set[int] = set()
+    left = [root]
+    while left:
+        node = left.pop()
+        if id(node) in seen:
+            aliased.add(id(node))
+            continue
+        seen.add(id(node))
+        if isinstance(node, nodes.SequenceNode):
+            left += node.value
+        elif isinstance(node, nodes.MappingNode):
+            left += (part for pair in node.value for part in pair)
+    return aliased
 
 
 def _is_merge_key(source: nodes.Node) -> bool:

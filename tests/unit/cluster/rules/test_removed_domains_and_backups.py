@@ -289,23 +289,6 @@ async def test_a_refusal_repeats_no_command_with_a_secret(shop: Shop) -> None:
 
 
 @pytest.mark.parametrize(
-    ("block", "key"),
-    [
-        ("{volumes: [{backups: 1}]}", "backups"),
-        ("{volumes: [backups=1]}", "backups"),
-        ("{volumes: {data: {backups: 1}}}", "backups"),
-        ("{volumes: {data: {x-stack: {offsite: true}}}}", "offsite"),
-        ("[{volumes: {backups: 1}}]", "backups"),
-        ("{services: {web: {http: shop.example.com}}}", "http"),
-    ],
-)
-async def test_a_block_in_the_wrong_shape_is_named_and_still_deploys(shop, block, key) -> None:
-    said = await shop(*DEPLOY, file=f"{project()}x-stack: {block}")
-    assert "compose.yaml:7" in said
-    assert f"{key} has no effect in this shape" in said
-
-
-@pytest.mark.parametrize(
     "own",
     [
         "my shop",

@@ -104,10 +104,10 @@ def test_a_misplaced_or_misspelt_former_key_leads_to_its_successor(cli: Cli, tex
     assert "{backups: …}" in cli.err or "did you mean backups?" in cli.err
 
 
-def test_an_unknown_setting_in_the_defaults_gets_a_warning(cli: Cli) -> None:
+def test_an_unknown_setting_in_the_defaults_is_refused(cli: Cli) -> None:
     write(PLACES["defaults"], "snapshots: 2")
-    cli("config", "--strict")
-    assert f"{MAIN}:3: x-stack.volumes.snapshots: unknown, so it gives no backups" in cli.err
+    cli("config", code=2)
+    assert f"{MAIN}:3: x-stack.volumes.snapshots: unknown, so 2 gives no backups" in cli.err
 
 
 def test_a_volume_may_have_the_name_of_a_former_key(cli: Cli) -> None:

@@ -67,9 +67,9 @@ def test_storage_that_cannot_have_backups_is_named(volume: str, service: str, re
 @pytest.mark.parametrize(
     ("top", "backups"),
     [
-        ("x-stack: {volumes: &saved {backups: 1}}", 0),
-        ("x-stack: &all\n  volumes: {backups: 1}", 0),
-        ("x-stack:\n  volumes:\n    backups: &count 1", 0),
+        ("x-stack: {volumes: &saved {backups: 1}}\nx-use: *saved", 0),
+        ("x-stack: &all\n  volumes: {backups: 1}\nx-use: *all", 0),
+        ("x-stack:\n  volumes:\n    backups: &count 1\nx-use: *count", 0),
         ("x-stack: {volumes: [data:/d]}", 0),
         ("x-stack: {volumes: {backups: {driver: local}}}", 0),
         ("x-saved: &saved {backups: 1}\nx-stack: {volumes: *saved}", 1),
