@@ -490,13 +490,23 @@ class Deployment:
         if waiting is None:
             return
         if revision:
-            follow_rollout(self._client, name, revision, seen, self._notify, self._poller)
-            return
-        if not is_new:
+            do_domains_answer = follow_rollout(
+                self._client, name, revision, seen, self._notify, self._poller
+            )
+            if do_domains_answer:
+                return
+        if revision or not is_new:
             waiting = msgspec.structs.replace(waiting, stable_s=0.0)
         try:
             converge(
-                self._client, name, applied.service_ids, seen, waiting, self._notify, self._poller
+                self._client,
+                name,
+                applied.service_ids,
+                seen,
+                waiting,
+                self._notify,
+                self._poller,
+                needs_all_domains=True,
             )
         except NotConverged as error:
             for event in failure_events(self._client, error.failed):

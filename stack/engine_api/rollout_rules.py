@@ -9,7 +9,7 @@ as `ServiceFacts`:
   for good, and no update is under way. The tasks of a job must have completed, and so must those of
   a service whose completion another service of the deployment waits for.
 - A running task fills no slot while it is unhealthy, or silent: the port of one of its service's
-  domains is not open. Most deployments leave out the domains that have never answered.
+  domains is not open. Most rules leave out the domains that have never answered.
 - `rollout_verdicts` concludes from these facts whether the deployment has failed.
 
 The messages of tasks and revisions below are stored, and are compared as a whole, also by other

@@ -381,7 +381,7 @@ def test_a_node_that_reports_no_ports_fails_nothing(site: Site) -> None:
     ("image", "timeout_s", "waited_s", "warnings"),
     [("deaf", 200, 30, 1), ("deaf", 10, 10, 1), ("listens-late", 200, 15, 0)],
 )
-def test_a_new_domain_gets_one_short_wait(
+def test_other_commands_than_a_deployment_give_a_new_domain_one_short_wait(
     site: Site, image: str, timeout_s: int, waited_s: int, warnings: int
 ) -> None:
     site.deploy(image, port=80, timeout_s=timeout_s)
@@ -391,6 +391,18 @@ def test_a_new_domain_gets_one_short_wait(
     before = site.now
     site.deploy(image, port=80, stable_s=0)
     assert site.now == before
+
+
+def test_a_deployment_waits_for_a_slow_first_start_until_its_timeout(site: Site) -> None:
+    site.images["slow"] = Image(0.1, {0: CLOSED, 80: OPEN})
+    site.send("slow", port=80)
+    client: Any = Api(site)
+    ids = [service.id for service in site.state.services]
+    poller = Poller(lambda: site.passed_s, site.run_for)
+    with pytest.raises(TimedOut, match=SILENT) as raised:
+        converge(client, "shop", ids, (), WaitOptions(50, 5), print, poller, needs_all_domains=True)
+    assert len(raised.value.failed) == 1
+    converge(client, "shop", ids, (), WaitOptions(50, 5), print, poller, needs_all_domains=True)
 
 
 def test_a_new_domain_fails_only_the_atomic_release_of_its_own_service(site: Site) -> None:

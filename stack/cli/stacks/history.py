@@ -359,7 +359,14 @@ def _wait_for_stack(client: EngineClient, stack: str, waiting: WaitOptions, outp
             ids = [service["ID"] for service in services]
             try:
                 converge(
-                    client, stack, ids, earlier_failures, waiting, output.show, output.poller()
+                    client,
+                    stack,
+                    ids,
+                    earlier_failures,
+                    waiting,
+                    output.show,
+                    output.poller(),
+                    needs_all_domains=True,
                 )
             except StackError as error:
                 add_way_back(error, client, stack, ())

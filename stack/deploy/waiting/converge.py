@@ -56,6 +56,8 @@ def converge(
     waiting: WaitOptions,
     notify: Notify,
     poller: Poller = Poller(),  # noqa: B008 (frozen)
+    *,
+    needs_all_domains: bool = False,
 ) -> None:
     """Poll until every service runs all its tasks of the present spec, and no update is under way.
 
@@ -65,7 +67,7 @@ def converge(
     All services must run for `stable_s` seconds, and for at least five seconds if a task has
     failed. If it failed before this call, the time for which they have run before the call counts
     too. At the end it warns of the services of a stack that may be jobs and still run, and of
-    domains that have never answered; see `new_domains`.
+    domains that have never answered. With `needs_all_domains` it waits for those too.
 
     Raises:
         NotConverged: a task was rejected, kept failing or stayed unhealthy, or an update paused.
@@ -73,7 +75,7 @@ def converge(
         Unschedulable: a task found no node for some seconds.
         TimedOut: `timeout_s` has passed.
     """
-    watch = _Watch(notify, waiting, poller.now())
+    watch = _Watch(notify, waiting, poller.now(), needs_all_domains=needs_all_domains)
     timeout_s = waiting.timeout_s
     services: list[Progress] = []
 
@@ -180,11 +182,14 @@ def _by_service(tasks: list[Task]) -> defaultdict[str, list[Task]]:
 class _Watch:
     """Applies the rules to each poll, and remembers since when their conditions hold."""
 
-    def __init__(self, notify: Notify, waiting: WaitOptions, now: float) -> None:
+    def __init__(
+        self, notify: Notify, waiting: WaitOptions, now: float, *, needs_all_domains: bool
+    ) -> None:
         self._notify = notify
         self._stable_s = waiting.stable_s
         self._timeout_s = waiting.timeout_s
         self._began = now
+        self._needs_all_domains = needs_all_domains
         self._new_domains = NewDomainWait()
         self._events: Notified = {}
         self._unplaced_since: dict[str, float] = {}
@@ -204,7 +209,7 @@ class _Watch:
         notify_changes(awaited, self._events, self._notify)
         is_done = all(service.facts.is_done for service in awaited)
         services = [service.without_new_domains() for service in services]
-        self._last = services
+        self._last = awaited if self._needs_all_domains else services
         if not all(service.facts.is_filled for service in services):
             self._steady_since = None
         elif self._is_steady(services, now, server_time_s) and is_done:
@@ -236,7 +241,7 @@ class _Watch:
         self, service: Progress, now: float, server_time_s: Callable[[], float]
     ) -> Progress:
         """Return a service's progress, without its new domains once their short wait is over."""
-        if not service.facts.silent:
+        if self._needs_all_domains or not service.facts.silent:
             return service
         has_time = now - self._began < self._timeout_s
         if has_time and self._new_domains.is_waiting(service, server_time_s()):

@@ -1,6 +1,8 @@
-"""Waits a short while for domains that have never answered, and then warns of them.
+"""Decides how long a command waits for domains that have never answered.
 
-Such a domain fails only an atomic deployment, as its program may first have to be set up by hand.
+A domain answers once its container accepts connections on the domain's port. DNS, certificates and
+the reverse proxy play no part. A deployment needs that answer, and fails at its timeout. Other
+commands, such as a rollback or a restore, are not to blame, so they wait a short while and warn.
 `converge` and `rollout` use this module.
 """
 

@@ -212,6 +212,7 @@ def progress_of(
     ids = ids or {task.id for task in facts.brief_runs}
     if not facts.stopped:
         ids |= {task.id for task in facts.without_new_domains().faulty}
+        ids = ids or {task.id for task in facts.silent}
     return Progress(
         facts=facts,
         waiting=tuple(dict.fromkeys(filter(None, map(_reason, pending)))) or waits_for,

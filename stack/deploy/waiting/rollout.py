@@ -38,11 +38,15 @@ def follow_rollout(
     notify: Callable[[AnyEvent], None],
     poller: Poller,
     timeout_s: float | None = None,
-) -> None:
+) -> bool:
     """Wait until a deployment has succeeded, and notify of its progress and of failed tasks.
 
     `seen` is what had ended before; see `list_ended`.  Without `timeout_s` only the managers'
     timeout counts.
+
+    Returns:
+        Whether all domains answer. The managers do not wait for a domain that has never answered
+        unless the deployment changes its service.
 
     Raises:
         RolledBack: it failed, and all services have returned to the previous revision.
@@ -57,6 +61,7 @@ def follow_rollout(
         if watch.was_reached and timeout_s is not None and poller.now() - began > timeout_s:
             raise TimedOut(f"revision {revision} is not decided after {timeout_s:g} s")
         poller.sleep(INTERVAL_S)
+    return not watch.has_silent_domain
 
 
 class RolloutWatch:
@@ -65,6 +70,7 @@ class RolloutWatch:
     Attributes:
         was_reached: whether the managers have answered the last look.
         is_up: whether all services ran then, although perhaps not yet for long enough.
+        has_silent_domain: whether a domain did not reach one of its tasks then.
     """
 
     def __init__(
@@ -78,6 +84,7 @@ class RolloutWatch:
     ) -> None:
         self.was_reached = False
         self.is_up = False
+        self.has_silent_domain = False
         self._client = client
         self._stack = stack
         self._revision = revision
@@ -107,6 +114,7 @@ class RolloutWatch:
         self.was_reached = True
         self._reached_at = self._poller.now()
         self.is_up = not self._has_failed and all(service.facts.is_up for service in services)
+        self.has_silent_domain = any(service.facts.silent for service in services)
         if rollout.get("Revision") != self._revision:
             raise NotConverged(f"another client deployed stack {self._stack} in the meantime")
         if rollout["State"] == "held":

@@ -18,8 +18,8 @@ def site(script: str, port: int = 8000) -> dict[str, Any]:
 def test_a_domain_that_has_answered_once_decides_each_later_release(cluster: Cluster) -> None:
     cluster.deploy("shop", site(LISTENS, 8001), "--detach")
     cluster.wait_running("shop_web", 1)
-    said = cluster.deploy("shop", site(LISTENS, 8001), "--timeout", "3")
-    assert f"warning: shop_web: {SILENT} 8001" in said.stderr
+    said = cluster.deploy("shop", site(LISTENS, 8001), "--timeout", "3", code=5)
+    assert f"{SILENT} 8001" in said.stderr
     assert "serving" in cluster.stack("logs", "shop_web").stdout
     cluster.deploy("shop", site(LISTENS))
     wait_for(

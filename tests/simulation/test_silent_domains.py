@@ -1,0 +1,45 @@
+"""A deployment fails if a domain has never reached its container, and leaves the stack there."""
+
+from typing import Any
+
+from msgspec.structs import replace
+
+from tests.simulation.shop_checkouts import Shop, shop
+
+__all__ = ["shop"]
+
+WEB = {"network_mode": None, "x-stack": {"http": "shop.test:80"}}
+
+
+def report_port(shop: Shop, *, is_open: bool) -> None:
+    ports: dict[str, Any] = {
+        "open_ports": (80,) if is_open else (),
+        "closed_ports": () if is_open else (80,),
+    }
+    for task in shop.tasks("web"):
+        shop.cluster.store.put(replace(task, status=replace(task.status, **ports)))
+
+
+def test_a_domain_that_never_answers_fails_each_deployment_until_it_does(shop: Shop) -> None:
+    shop.deploy("--detach", web=WEB)
+    report_port(shop, is_open=False)
+    running = shop.task_ids("web")
+    for options in ((), (), ("--atomic",)):
+        assert "shop.test does not answer" in shop.deploy(*options, code=5)
+    shop.stack("wait", "--timeout", "40s", "shop", code=5)
+    assert shop.task_ids("web") == running
+    report_port(shop, is_open=True)
+    shop.deploy()  # although the cluster has no reverse proxy
+
+
+def test_the_atomic_release_of_another_service_stays_and_ends_with_the_timeout(shop: Shop) -> None:
+    shop.deploy("--detach", web=WEB)
+    report_port(shop, is_open=False)
+    shop.deploy("--atomic", code=5, web=WEB, worker={})
+    assert shop.tasks("worker")
+
+
+def test_a_service_without_replicas_owes_no_answer(shop: Shop) -> None:
+    shop.deploy("--detach", web=WEB)
+    report_port(shop, is_open=False)
+    shop.deploy(web=WEB | {"scale": 0})
