@@ -91,7 +91,7 @@ class Unaccepted(StackError):
     """
 
     def __init__(self, losses: tuple[Loss, ...]) -> None:
-        super().__init__("\n".join(loss.text for loss in losses))
+        super().__init__("\n".join(dict.fromkeys(loss.text for loss in losses)))
         self.losses = losses
 
 

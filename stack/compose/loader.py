@@ -64,6 +64,7 @@ from stack.compose.types import (
 )
 from stack.compose.unsupported import check_keys, cluster_driver
 from stack.compose.volume_keys import device_path, volume_defaults, volume_keys, volume_notices
+from stack.engine_api.losses import Loss
 
 
 class Loaded(msgspec.Struct, frozen=True):
@@ -79,6 +80,7 @@ class Loaded(msgspec.Struct, frozen=True):
     no_deps: bool = False  # and not even their dependencies
     choices: PathChoices = PathChoices()
     named_files: tuple[NamedFile, ...] = ()
+    losses: tuple[Loss, ...] = ()  # that a deployment has to accept
 
 
 def load(

@@ -15,6 +15,7 @@ from stack.compose.normalise import with_image_names
 from stack.compose.resolve import Options, Resolved, project_name, resolve
 from stack.compose.source import Source
 from stack.compose.tree import Mapping
+from stack.console.preview_leaks import leaked_files
 from stack.console.preview_options import PreviewChoice
 from stack.console.preview_values import contradictions, value_files, value_origins
 from stack.console.terminal import one_line, say
@@ -48,7 +49,9 @@ def load_preview(
     if not choice.is_quiet:
         for line in changes.lines():
             say(f"note: the preview has {one_line(line)}", err=True)
-    if origins := value_origins(source, loaded, value_files(resolved, loaded)):
+    files = value_files(resolved, loaded)
+    loaded = replace(loaded, losses=leaked_files(source, resolved, loaded, files))
+    if origins := value_origins(source, loaded, files):
         # `stack run` says this too, as it may lack the options that the deployment had.
         listed = one_line(", ".join(origins))
         say(f"note: the preview has values that may be production's from {listed}", err=True)

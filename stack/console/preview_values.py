@@ -1,8 +1,8 @@
 """Finds the files from which a preview takes values, as these may hold production's credentials.
 
 ``--env-file`` only feeds interpolation. A service still gets its ``env_file``, its mounted files,
-and the files of its secrets and configs. `stack.console.preview` names them all, and refuses one
-that contradicts ``--env-file``. No message has a value.
+and the files of its secrets and configs. `stack.console.preview` refuses one that contradicts
+``--env-file``, and names those that `preview_leaks` lets pass. No message has a value.
 """
 
 import os
@@ -67,16 +67,17 @@ def value_files(resolved: Resolved, loaded: Loaded) -> list[ValueFile]:
 
 
 def value_origins(source: Source, loaded: Loaded, files: list[ValueFile]) -> list[str]:
-    """Return words for each origin of a preview's values, except the files of ``--env-file``."""
-    uses = [(_shown(file.path, source), file.kind) for file in files]
-    interpolated = [_shown(file.name, source) for file in source.env_files]
+    """Return words for the origins of a preview's values, except losses and ``--env-file``."""
+    uses = [(shown_path(file.path, source), file.kind) for file in files]
+    interpolated = [shown_path(file.name, source) for file in source.env_files]
     if source.has_chosen_env_files:
         uses = [(path, kind) for path, kind in uses if path not in interpolated]
     else:
         uses += [(path, "variables") for path in interpolated]
     kinds: dict[str, list[str]] = {}
     for path, kind in dict.fromkeys(uses):
-        kinds.setdefault(path, []).append(kind)
+        if all(loss.name != path for loss in loaded.losses):
+            kinds.setdefault(path, []).append(kind)
     origins = [f"{path} ({', '.join(used_as)})" for path, used_as in kinds.items()]
     secrets = loaded.root.below("secrets")
     printed = (name for name in loaded.compose.secrets if "x-command" in secrets.entries_at(name))
@@ -103,7 +104,7 @@ def contradictions(source: Source, files: list[ValueFile]) -> Iterator[Obstacle]
         problem += " sets another value"
         if others:
             problem += f" (also {', '.join(others)})"
-        way_out = file.way_out.replace("FILE", _shown(own.name, source), 1)
+        way_out = file.way_out.replace("FILE", shown_path(own.name, source), 1)
         if not has_name(own.name):
             way_out = "name a file with the previews' values"
         yield Obstacle(file.mark, file.key, problem, way_out)
@@ -160,10 +161,10 @@ def _place(file: EnvFile, name: str, source: Source) -> Mark:
     assignment = re.compile(rf"\s*(?:export\s+)?{re.escape(name)}\s*[=:]")
     lines = enumerate(file.text.split("\n"), start=1)
     last = max((number for number, line in lines if assignment.match(line)), default=0)
-    return Mark(_shown(file.name, source), last)
+    return Mark(shown_path(file.name, source), last)
 
 
-def _shown(path: str, source: Source) -> str:
+def shown_path(path: str, source: Source) -> str:
     """Return a path as a compose file of the project would have it."""
     relative = os.path.relpath(path, source.directory)
     return relative if relative.partition("/")[0] in {".", ".."} else f"./{relative}"

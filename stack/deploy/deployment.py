@@ -166,7 +166,8 @@ class Deployment:
         """
         found = self._compare_and_judge()
         self._store(found)
-        for message in found.observed.unchangeable:
+        accepted = dict.fromkeys(loss.text for loss in self._described.losses)
+        for message in (*accepted, *found.observed.unchangeable):
             self._notify(WarningEvent(message=message))
         has_other_work = self._logins() or self._options.renew or self._options.data_from
         if self._is_unchanged(found) and not has_other_work:

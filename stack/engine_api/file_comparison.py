@@ -23,6 +23,7 @@ class Comparison(msgspec.Struct, frozen=True, kw_only=True, rename="pascal", omi
         removed: the files that would be removed, because the project no longer has them.
         kept: the files that the project no longer has, but that would stay as the containers'.
         withheld: the project's changes that would not arrive, because containers have written.
+        never_sent: those of `withheld` that the volume has, but never got as tracked files.
         untracked: the new or changed files that would not arrive, as git does not track them.
         in_the_way: some of the files of containers that are the reason for `withheld`.
         overwritten: what containers have written, and the user's option would replace or remove.
@@ -35,6 +36,7 @@ class Comparison(msgspec.Struct, frozen=True, kw_only=True, rename="pascal", omi
     removed: tuple[str, ...] = ()
     kept: tuple[str, ...] = ()
     withheld: tuple[str, ...] = ()
+    never_sent: tuple[str, ...] = ()
     untracked: tuple[str, ...] = ()
     in_the_way: tuple[str, ...] = ()
     overwritten: tuple[str, ...] = ()

@@ -3,7 +3,8 @@
 A delivery is an archive of the project's files, which a service carries as a secret. The volume's
 node unpacks it by rules that protect what containers have written
 (`cluster.executor.fills.fill_rules`), so this module asks the node what it would do. A change that
-the node would not apply is withheld.
+the node would not apply is withheld. If it is an edit of the user's, it is a loss that the
+deployment has to accept.
 
 Each service gets an archive of the parts of the volume that it mounts. It keeps its running archive
 (a `Fill`) if the new one would make no difference, so only a visible change restarts it. "Source"
@@ -23,7 +24,8 @@ from msgspec.structs import replace
 
 from stack.engine_api.content_digest import content_digest
 from stack.engine_api.file_comparison import Comparison
-from stack.engine_api.host_paths import OUTDATED_FILES, overlap
+from stack.engine_api.host_paths import OUTDATED_FILES, is_within, overlap
+from stack.engine_api.losses import Loss
 from stack.engine_api.project_files import (
     FILES_LABEL,
     SOURCE_LABEL,
@@ -47,6 +49,7 @@ from stack.project_files.line_ends import say_broken_scripts
 from stack.project_files.names import archive_key
 from stack.project_files.own_node import has_others_data, holds_data
 from stack.project_files.two_places import FOR_EVER, passed_over_until
+from stack.project_files.use_index import upwards
 from stack.project_files.uses import Use
 from stack.translate.stack_spec import FirstFill
 
@@ -95,6 +98,7 @@ class _Plan:
         self._fills = [one for one in layout.facts.fills if one.volume == held.name and one.archive]
         self._overwrite = self._overwrite_order()
         self._comparisons: list[Comparison] = []
+        self._edits: list[str] = []  # the withheld paths that the user has changed
         self._is_node_away = False
         self._is_unused = False  # ``--use-volume`` has decided against the path on this machine
         self._is_beside_data = self._is_data_directory()
@@ -325,6 +329,9 @@ class _Plan:
             return running, None
         archive = _bound_to(archive, comparison)
         labels = self._digests(archive.entries)
+        sent = {self._labels_of(one).get(SOURCE_LABEL) for one in running}
+        if sent != {labels[SOURCE_LABEL]}:
+            self._edits += self._edits_in(comparison)
         if archive.overwrite is None:
             if running and all(self._is_as_good(one, labels, comparison) for one in running):
                 return running, None
@@ -333,6 +340,19 @@ class _Plan:
         if self._held.is_copy and running:
             self._check_copy(archive)
         return [], self._packed(key, archive, labels)
+
+    def _edits_in(self, comparison: Comparison) -> list[str]:
+        """Return the withheld paths, except those that differ only by what containers wrote.
+
+        A volume that began with a node's files has never seen the committed version of a file that
+        a container had changed there. That version is no edit.
+        """
+        unedited = set()
+        for path in comparison.never_sent if self._was_on_node() else ():
+            local = self._local if self._held.is_file else posixpath.join(self._local, path)
+            if not self._layout.disk.has_untracked(local, ()):
+                unedited.add(path)
+        return [path for path in comparison.withheld if path not in unedited]
 
     def _check_copy(self, archive: Archive) -> None:
         """Ask a node with a copy of a large read-only path which ignored files it would lose."""
@@ -452,11 +472,14 @@ class _Plan:
             in_the_way = self._shown(path for one in found for path in one.in_the_way)
             have = "may have" if self._was_on_node() else "have"
             why = f"containers {have} written {some(in_the_way) or 'there'}"
-            layout.withheld[self._held.name] = tuple(source)
-            self._say_withheld(source, why, harmless=False)
+            if edits := self._shown(self._edits):
+                text = ": ".join(self._about_withheld(source, why))
+                layout.withheld[self._held.name] = self._losses_of(edits, text)
+            else:
+                layout.say("warning", use, *self._about_withheld(source, why), harmless=False)
         if untracked := self._shown(path for one in found for path in one.untracked):
             why = "git does not track that, and containers have written to the volume"
-            self._say_withheld(untracked, why, harmless=True)
+            layout.say("warning", use, *self._about_withheld(untracked, why), harmless=True)
 
     def _was_on_node(self) -> bool:
         """Whether the volume began with a node's files, of which nobody knows who wrote them."""
@@ -499,11 +522,26 @@ class _Plan:
         instead = f"to delete a file there, run `stack deploy --overwrite {quote(paths[0])}`"
         self._layout.say("warning", self._use, text, instead, harmless=True)
 
-    def _say_withheld(self, paths: list[str], why: str, *, harmless: bool) -> None:
-        common = posixpath.commonpath([self._layout.local(one) for one in paths])
-        options = [f"--overwrite {quote(self._layout.shown(common))}"]
+    def _losses_of(self, edits: list[str], text: str) -> tuple[Loss, ...]:
+        """Return the losses of withheld edits; a directory of the volume accepts all below it."""
+        layout = self._layout
+        losses = []
+        for name in self._as_options(edits):
+            above = (one for one in upwards(layout.local(name)) if is_within(one, self._local))
+            names = (form(one) for one in above for form in (layout.shown, layout.relative))
+            losses.append(Loss("setting", name, text, tuple(names)))
+        return tuple(losses)
+
+    def _as_options(self, paths: list[str]) -> list[str]:
+        """Return the values by which options name some files."""
         if len(paths) <= _MOST_OPTIONS:
-            options = [f"--overwrite {quote(one)}" for one in paths]
+            return paths
+        common = posixpath.commonpath([self._layout.local(one) for one in paths])
+        return [self._layout.shown(common)]
+
+    def _about_withheld(self, paths: list[str], why: str) -> tuple[str, str]:
+        """Return the words for files that do not arrive, and for the way to send them."""
+        options = [f"--overwrite {quote(one)}" for one in self._as_options(paths)]
         text = f"{some(paths)} will not arrive in the volume {self._held.name}, as {why}"
         instead = (
             f"if the files here are to replace what it has, run `stack deploy {' '.join(options)}`;"
@@ -511,7 +549,7 @@ class _Plan:
         )
         if self._was_on_node():
             instead += "; if containers only read the path, add :ro to its mount"
-        self._layout.say("warning", self._use, text, instead, harmless=harmless)
+        return text, instead
 
     def _say_only_source(self, content: Content, *, has_data: bool) -> None:
         """Say why an existing volume gets no more of a path than what git tracks."""

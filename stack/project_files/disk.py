@@ -10,6 +10,7 @@ A `place` is an absolute path in which links are resolved. A `FileSystem` reads 
 import contextlib
 import functools
 import os
+import shutil
 import stat
 from collections.abc import Callable, Collection, Iterator
 from itertools import islice, takewhile
@@ -160,6 +161,13 @@ class ProjectDisk:
         if not self._tracked_at(self._real_path(path)).paths:
             return "unknown"
         return "other" if self.has_untracked(path, ()) else "same"
+
+    def may_be_tracked(self, path: str) -> bool:
+        """Whether git tracks a file, or cannot be asked about the checkout that has it."""
+        real = self._real_path(path)
+        if self._tracked_at(real).origin(real) == "tracked":
+            return True
+        return bool(self._repository_of(real)) and shutil.which("git") is None
 
     def ignore_rules(self, path: str, names: Collection[str]) -> dict[str, str]:
         """Return the rule by which git ignores each of some names in a directory, if it does."""

@@ -20,6 +20,7 @@ from stack.compose.path_choices import PathChoices
 from stack.compose.tree import Mark, Notice
 from stack.compose.types import Compose, Volume
 from stack.engine_api.host_paths import PATH_LABEL, is_within, normal_path, overlap
+from stack.engine_api.losses import Loss
 from stack.engine_api.path_records import PathRecord
 from stack.engine_api.project_files import MOST_BYTES, Entry, Stored, shown_path
 from stack.engine_api.well_known import SCRATCH
@@ -134,7 +135,7 @@ class Layout:
             now on. They are added to `PathRecord.passed_over`.
         undecided: the paths for which the user has to choose between two places.
         created: the directories of bind mounts that are to be created on this node.
-        withheld: by volume, the edited source files that do not arrive there.
+        withheld: by volume, the losses of the edited source files that do not arrive there.
         notes: what is to be said; with an error among them the rest must not be deployed.
     """
 
@@ -164,7 +165,7 @@ class Layout:
         self.passed_over: dict[str, dict[str, int]] = {}
         self.undecided: list[str] = []
         self.created: set[str] = set()
-        self.withheld: dict[str, tuple[str, ...]] = {}
+        self.withheld: dict[str, tuple[Loss, ...]] = {}
         self.notes: list[Note] = []
         self._contents: dict[tuple[str, tuple[str, ...], Limits], Content] = {}
         self._in_home = [one.local for one in self.uses if one.path.home]

@@ -69,12 +69,14 @@ from cluster.store.state import ClusterState
 from stack.cli.main import run
 from stack.cli.projects import project_paths
 from stack.console import command_context
+from stack.console.consent import consent_of
 from stack.console.output import deploy_output
 from stack.deploy.poller import Poller
 from stack.deploy.waiting.converge import converge
 from stack.engine import own_node
 from stack.engine.client import EngineClient
 from stack.engine.endpoint import Endpoint
+from stack.engine_api.losses import NO_CONSENT, Consent
 from stack.features.run import commands as run_command
 from tests.compat.memory_node import MemoryNode, counting_ids
 from tests.simulation.data_containers import Container, essence_of
@@ -181,7 +183,7 @@ class DataCluster:
         """Return what is replaced while the cluster runs: sockets, clocks, threads, and what is slow."""
         time = SimpleNamespace(sleep=self._poll, time_ns=self.clock.now)
         return (
-            (command_context, "new_client", lambda _: _Client(self)),
+            (command_context, "new_client", lambda ctx: _Client(self, consent_of(ctx))),
             (own_node, "socket", SimpleNamespace(gethostname=lambda: self.hostname)),
             (deploy_output, "time", time),
             (project_paths, "time", time),
@@ -498,13 +500,14 @@ class _Engine:
 
 
 class _Client(EngineClient):
-    def __init__(self, cluster: DataCluster) -> None:
+    def __init__(self, cluster: DataCluster, consent: Consent = NO_CONSENT) -> None:
         super().__init__(Endpoint("unix", "simulated"))
         self._cluster = cluster
         self._prefix = f"/v{NEWEST}"
+        self.consent = consent
 
     def another(self) -> _Client:
-        return _Client(self._cluster)
+        return _Client(self._cluster, self.consent)
 
     def now_s(self) -> float:
         return self._cluster.clock.now() / 1e9

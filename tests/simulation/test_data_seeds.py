@@ -249,7 +249,7 @@ def a_projects_file_keeps_its_service_on_a_lost_node(monkeypatch: pytest.MonkeyP
 
 
 def an_edit_is_withheld_in_silence(monkeypatch: pytest.MonkeyPatch) -> None:
-    monkeypatch.setattr(deliveries._Plan, "_say_withheld", lambda *_, **__: None)
+    monkeypatch.setattr(deliveries._Plan, "_about_withheld", lambda *_: ("", ""))
 
 
 class Bug(NamedTuple):

@@ -31,20 +31,75 @@ def test_a_file_that_is_deployed_first_and_committed_later_blocks_no_edit(
     assert shop.files(APP) == {"main.py": "2", "db.py": "2", "db.sqlite3": "rows"}
 
 
-def test_withheld_edits_end_the_deployment_show_in_the_diff_and_fail_with_strict(
-    shop: Shop,
-) -> None:
-    shop.write({"app/main.py": "1"})
+def patched_and_edited(shop: Shop) -> None:
+    shop.write({"app/main.py": "1", "app/lib/db.py": "1"})
     shop.commit("app")
-    shop.deploy(web=["./app:/app"])
+    shop.deploy(web=["./app:/app"], other={})
     shop.container_writes(APP, {"main.py": "patched"})
     shop.write({"app/main.py": "2"})
-    assert "your edits of ./app/main.py were not deployed" in shop.deploy().splitlines()[-1]
+
+
+def test_a_withheld_edit_is_refused_before_anything_changes(shop: Shop) -> None:
+    patched_and_edited(shop)
+    before = shop.task_ids("web", "other")
+    printed = shop.deploy(code=1, web=["./app:/app"], other={"command": "new"})
+    assert printed.endswith("--accept ./app/main.py\n")
+    assert "--accept ./app/main.py" in shop.deploy("--dry-run", code=1)
+    assert shop.task_ids("web", "other") == before
+    shop.follow(printed, "--overwrite")
+    assert shop.files(APP)["main.py"] == "2"
+    shop.deploy()
+
+
+def test_the_diff_shows_withheld_edits(shop: Shop) -> None:
+    patched_and_edited(shop)
     diff = ("diff", "--resolve-image", "never")
     assert in_project(shop, *diff).endswith("these edits are withheld\n    ./app/main.py\n")
     [change] = json.loads("[" + in_project(shop, *diff, "--format", "json").partition("[\n")[2])
     assert (change["name"], change["is_carried_out"]) == (APP, False)
-    assert "aborted because of --strict" in shop.deploy("--strict", code=2)
+
+
+@pytest.mark.parametrize("name", ["./app/main.py", "app/main.py", "./app"])
+def test_an_accepted_edit_is_left_out(shop: Shop, name: str) -> None:
+    patched_and_edited(shop)
+    assert "./app/main.py" in shop.deploy("--strict", "--accept", name)
+    assert shop.files(APP)["main.py"] == "patched"
+
+
+def test_accepting_one_edit_hides_no_later_one(shop: Shop) -> None:
+    patched_and_edited(shop)
+    shop.write({"app/lib/db.py": "2"})
+    assert "--accept ./app/lib/db.py" in shop.deploy("--accept", "./app/main.py", code=1)
+
+
+def test_a_withheld_edit_does_not_stop_the_deployment_of_another_service(shop: Shop) -> None:
+    patched_and_edited(shop)
+    in_project(shop, "up", "-d", "--resolve-image", "never", "other")
+
+
+def test_what_only_containers_have_changed_stops_neither_laptop_nor_pipeline(shop: Shop) -> None:
+    patched_and_edited(shop)
+    shop.write({"app/main.py": "1"})
+    shop.deploy()
+    shop.move("pipeline")
+    shop.deploy()
+    assert shop.files(APP)["main.py"] == "patched"
+
+
+def test_a_committed_file_that_was_changed_under_compose_is_no_edit(shop: Shop) -> None:
+    shop.write({"app/state": "seed", "app/main.py": "1"})
+    shop.commit("app")
+    laptop = shop.here
+    shop.move("server", machine="h1")
+    shop.write({"app/state": "live"})
+    shop.deploy(web=["./app:/app"])
+    shop.here = laptop
+    shop.work_on("laptop")
+    shop.deploy(web=["./app:/app"])
+    shop.deploy()
+    shop.write({"app/state": "edited"})
+    shop.deploy(code=1)
+    assert shop.files(APP)["state"] == "live"
 
 
 def test_a_deleted_file_that_stays_is_named_with_a_command_that_deletes_it(shop: Shop) -> None:
@@ -67,7 +122,7 @@ def test_a_static_site_on_a_node_without_git_is_told_to_mount_it_read_only(shop:
     shop.deploy(web=["./html:/html"])
     shop.move("laptop")
     shop.write({"html/index.html": "2"})
-    printed = shop.deploy()
+    printed = shop.deploy(code=1)
     assert "containers may have written ./html/index.html" in printed
     assert "add :ro" in printed
     shop.deploy(web=["./html:/html:ro"])

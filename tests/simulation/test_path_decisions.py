@@ -316,7 +316,7 @@ def test_the_printed_overwrite_lists_what_it_discards_and_happens_once(shop: Sho
     shop.deploy(db=["./data:/data"])
     shop.container_writes(DATA, {"app.db": "rows", "app.db-wal": "more"})
     shop.write({"data/app.db": "local"})
-    said = shop.deploy("--strict", code=2)
+    said = shop.deploy(code=1)
     listed = shop.deploy("--overwrite", "./data/app.db", "--dry-run", code=10)
     assert "./data/app.db-wal: --overwrite discards" in listed
     assert shop.files(DATA) == {"app.db": "rows", "app.db-wal": "more"}

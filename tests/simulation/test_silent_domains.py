@@ -2,13 +2,20 @@
 
 from typing import Any
 
+import pytest
 from msgspec.structs import replace
 
 from tests.simulation.shop_checkouts import Shop, shop
+from tools.support.builders import make_network
 
 __all__ = ["shop"]
 
-WEB = {"network_mode": None, "x-stack": {"http": "shop.test:80"}}
+WEB = {"network_mode": "", "x-stack": {"http": "shop.test:80"}}
+
+
+@pytest.fixture(autouse=True)
+def _ingress(shop: Shop) -> None:
+    shop.cluster.store.put(make_network("ingress", subnet="10.255.0.0/16", is_ingress=True))
 
 
 def report_port(shop: Shop, *, is_open: bool) -> None:
@@ -16,8 +23,8 @@ def report_port(shop: Shop, *, is_open: bool) -> None:
         "open_ports": (80,) if is_open else (),
         "closed_ports": () if is_open else (80,),
     }
-    for task in shop.tasks("web"):
-        shop.cluster.store.put(replace(task, status=replace(task.status, **ports)))
+    [task] = shop.tasks("web")
+    shop.cluster.store.put(replace(task, status=replace(task.status, **ports)))
 
 
 def test_a_domain_that_never_answers_fails_each_deployment_until_it_does(shop: Shop) -> None:

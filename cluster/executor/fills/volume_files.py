@@ -62,12 +62,14 @@ def compare(top: Path, archive: Archive, path: str) -> Comparison:
     with _locked(top, fcntl.LOCK_SH), _opened(top, Owner()) as files:
         plan = plan_of(files.record, files.tree, Delivery(archive, path, now=time.time_ns()))
         untracked = [path for path, one in plan.untracked.items() if not files.tree.has(path, one)]
+        never_sent = [path for path in plan.blocked if _was_never_sent(files, path)]
         return Comparison(
             content=files.content(),
             changed=_shown(plan.changed),
             removed=_shown(plan.removed),
             kept=_shown(plan.kept),
             withheld=_shown(plan.withheld),
+            never_sent=_shown(never_sent),
             untracked=_shown(untracked),
             in_the_way=_shown(plan.in_the_way),
             overwritten=_shown(plan.overwritten),
@@ -235,6 +237,13 @@ def _changes_content(begun: Delivered, record: Record, path: str) -> bool:
     A change of the mode or owner alone is simply made again.
     """
     return path not in record.files or record.files[path].digest != begun.digest
+
+
+def _was_never_sent(files: VolumeFiles, path: str) -> bool:
+    """Whether a volume has a file of which it knows no version that git has tracked."""
+    last = files.record.files.get(path)
+    is_unknown = last is None or last.origin == "untracked"
+    return is_unknown and files.tree.kind(path) == "file"
 
 
 def _shown(paths: list[str]) -> tuple[str, ...]:

@@ -39,7 +39,6 @@ from stack.deploy.trial import try_stack
 from stack.engine.client import EngineClient
 from stack.engine_api.extensions import routes_of
 from stack.engine_api.rollout_rules import LONGEST_ROLLOUT_S
-from stack.engine_api.wording import name_some
 from stack.errors import StackError, UsageError
 from stack.help_layout import SectionedCommand
 from stack.translate.stack_spec import StackSpec
@@ -75,8 +74,6 @@ DEPLOYMENT_SECTIONS = {
 }
 """The sections of the help that ``stack up`` has too."""
 
-
-_NAMED_FILES = 3
 
 _path_options = option_group(
     "path_choices",
@@ -297,7 +294,6 @@ def deploy(  # noqa: PLR0913, PLR0915 (one for each group of options)
         pinning.forget_deployed_pulls()
         _show_addresses(client, wanted, output)
         _show_expiry(kept, client, wanted, output)
-        _show_withheld(wanted, output)
     output.end(is_detached=waiting.is_detached)
     return wanted
 
@@ -335,16 +331,6 @@ def _show_expiry(
     """Let a preview's time count from the end of its deployment, and say when it is over."""
     if wanted.preview_lifetime_s:
         output.show(kept.keep(client, wanted.name, wanted.preview_lifetime_s))
-
-
-def _show_withheld(wanted: StackSpec, output: Output) -> None:
-    """End a deployment with the edits that it has left out; the reason has scrolled away."""
-    if paths := [path for of_volume in wanted.withheld.values() for path in of_volume]:
-        message = (
-            f"your edits of {name_some(paths, _NAMED_FILES)} were not deployed: `stack diff` shows"
-            " why, and --strict makes such a deployment fail"
-        )
-        output.show(WarningEvent(message=message))
 
 
 def _try_data_from(client: EngineClient, wanted: StackSpec, source: str) -> None:

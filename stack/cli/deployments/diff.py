@@ -158,10 +158,10 @@ def show_differences(
                 say(line)
         for one in wanted.take_overs:
             say(f"+ volume {one.volume}: takes over {one.directory}")
-        for volume, paths in wanted.withheld.items():
+        for volume, losses in wanted.withheld.items():
             say(f"! volume {volume}: these edits are withheld")
-            for path in paths:
-                say(f"    {one_line(path)}")
+            for loss in losses:
+                say(f"    {one_line(loss.name)}")
         if not (has_changes or unchangeable or wanted.withheld):
             say(f"stack {wanted.name}: no changes")
     if out:

@@ -18,7 +18,7 @@ from stack.deploy.planning.stack_reader import read_stack
 from stack.engine.client import EngineClient
 from stack.engine.payloads import Json
 from stack.engine_api.extensions import dependencies_of
-from stack.errors import StackError
+from stack.errors import StackError, Unaccepted
 from stack.features.run.request import ServiceOfFiles, invoke_command
 from stack.translate.declared_networks import with_policies
 from stack.translate.stack_spec import StackSpec
@@ -35,6 +35,8 @@ def request_from_files(client: EngineClient, service: ServiceOfFiles) -> Json:
         )
     else:
         wanted = deployable(loaded, lambda: client, strict=False)
+    if losses := client.consent.unaccepted(wanted.losses):
+        raise Unaccepted(losses)
     if service.deploys_dependencies:
         _deploy_dependencies(service, wanted)
     observed = read_stack(client, wanted)

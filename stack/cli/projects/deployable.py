@@ -84,7 +84,9 @@ def stack_of(loaded: Loaded, connect: Callable[[], EngineClient], *, strict: boo
         whole = stack_with_paths(loaded, connect(), strict=strict)
     if loaded.compose.is_preview:
         whole = with_memory_limits(connect(), whole, show_progress)
-    return _selected(whole, loaded)
+    wanted = _selected(whole, loaded)
+    withheld = (loss for of_volume in wanted.withheld.values() for loss in of_volume)
+    return replace(wanted, losses=(*wanted.losses, *loaded.losses, *withheld))
 
 
 def _selected(whole: StackSpec, loaded: Loaded) -> StackSpec:

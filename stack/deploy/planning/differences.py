@@ -14,6 +14,7 @@ from stack.deploy.events import Action, Kind
 from stack.deploy.planning.change_lines import change_lines, shown_value
 from stack.deploy.planning.plan import ObservedStack, Step, comparable
 from stack.engine.payloads import Json, Task
+from stack.engine_api.losses import Loss
 from stack.engine_api.project_files import TARGETS, path_versions, shown_path
 from stack.engine_api.redaction import HIDDEN, redacted, redacted_option
 from stack.engine_api.well_known import (
@@ -125,10 +126,10 @@ def changes_of(
         )
 
 
-def withheld_changes(withheld: Mapping[str, Iterable[str]]) -> Iterator[ObjectChange]:
+def withheld_changes(withheld: Mapping[str, Iterable[Loss]]) -> Iterator[ObjectChange]:
     """Yield a change that is not carried out for each volume with withheld edits."""
-    for volume, paths in withheld.items():
-        fields = tuple(FieldChange(path, None, "withheld") for path in paths)
+    for volume, losses in withheld.items():
+        fields = tuple(FieldChange(loss.name, None, "withheld") for loss in losses)
         yield ObjectChange(
             action="keep", kind="volume", name=volume, fields=fields, is_carried_out=False
         )

@@ -1,5 +1,6 @@
 """A preview names the files that it takes values from, and none may contradict ``--env-file``."""
 
+import subprocess
 from pathlib import Path
 
 import pytest
@@ -23,7 +24,9 @@ def load(keys: str, *env_files: str, rest: str = "") -> None:
     load_project(ProjectOptions(env_files=env_files, preview=PreviewChoice()), "pr")
 
 
-def test_each_file_with_values_is_named(capsys: pytest.CaptureFixture[str]) -> None:
+def test_each_tracked_file_with_values_is_named(capsys: pytest.CaptureFixture[str]) -> None:
+    for words in (("init", "-q"), ("add", ".")):
+        subprocess.run(["git", *words], check=True)
     keys = "env_file: .env, volumes: ['./.env:/app/.env:ro'], secrets: [key, made]"
     load(keys, rest="secrets: {key: {file: key}, made: {x-command: cat key}}")
     assert capsys.readouterr().err == (
