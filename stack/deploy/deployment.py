@@ -32,6 +32,7 @@ from typing import Protocol
 import msgspec
 
 from stack.deploy.apply import Applied, apply, apply_at_once, named_services
+from stack.deploy.data.incomplete_databases import settle_incomplete_databases
 from stack.deploy.data.path_table import (
     check_take_overs,
     record_former_paths,
@@ -151,10 +152,12 @@ class Deployment:
         self._notify = notify
         self._options = options
         self._poller = poller  # replaced by one that renews the lease, once that is held
+        self._own_poller = poller  # for waits without the lease
         self._wanted = described  # with pinned images, once it has been compared
         self._waiting = None if options.waiting.is_detached else options.waiting
         self._prunes = options.plan.prune if options.plan is not None else options.stack.prune
         self._managers_prune = options.stack.atomic and self._prunes  # once the rest has succeeded
+        self._service_ids: Collection[str] = ()  # of the described services, once they are applied
         self._has_backup = False  # of the volumes with `before_deploy`
 
     def run(self) -> None:
@@ -176,14 +179,27 @@ class Deployment:
             if found.removals or self._superseded(found.observed):
                 with self._lock() as lease:
                     self._remove_surplus(lease, found)
+            self._settle_first_starts()
             return
         if self._waiting is not None:
             pull_new_images(self._client, found.steps, self._logins(), self._waiting.timeout_s)
         with self._lock() as lease:
             self._run_under_lease(lease, found)
             self._wait_for_routes(found)
+        self._settle_first_starts()
         if self._logins():
             pull_job_images(self._client, self._wanted.name, self._options.waiting, self._notify)
+
+    def _settle_first_starts(self) -> None:
+        """Fail for data that may be incomplete, or keep it for good if the command accepts it."""
+        settle_incomplete_databases(
+            self._client,
+            self._described,
+            self._service_ids,
+            self._waiting,
+            self._notify,
+            self._own_poller,
+        )
 
     def _run_under_lease(self, lease: StackLease, found: Comparison) -> None:
         """Compare again, send what differs, wait for it, and prune."""
@@ -301,6 +317,7 @@ class Deployment:
         Notifies of each service, and sends logins, which may be newer than the ones in use.
         """
         applied = self._apply_each(found, exact=False)
+        self._service_ids = applied.service_ids
         record_paths(self._client, self._described)
         pruned = pruning_warnings(self._client, self._described, found.removals)
         for warning in (*found.observed.other_volumes, *pruned):
@@ -346,6 +363,7 @@ class Deployment:
         seen = self._list_ended() if self._waiting is not None else frozenset()
         try:
             applied, found = self._apply(lease, found)
+            self._service_ids = applied.service_ids
             record_paths(self._client, self._described)
             is_new = any(
                 step.action == "create" or (step.action == "update" and step.kind == "service")

@@ -5,6 +5,7 @@
 
 from collections.abc import Sequence
 
+from stack.deploy.data.incomplete_databases import incomplete_databases
 from stack.deploy.planning.plan import Step
 from stack.engine.client import EngineClient
 from stack.engine_api.losses import Loss
@@ -14,12 +15,15 @@ from stack.translate.stack_spec import StackSpec
 def project_losses(
     client: EngineClient,
     wanted: StackSpec,
-    steps: Sequence[Step],  # noqa: ARG001
+    steps: Sequence[Step],
 ) -> tuple[Loss, ...]:
     """Return those losses of a plan that the command has not accepted.
 
     Every deployment calls this, also one without changes, and some do so more than once.
     """
     losses = [*wanted.losses]
+    staying = (step for step in steps if step.kind == "service" and step.action != "remove")
+    service_ids = {step.object_id for step in staying if step.current}
+    losses += (loss for _, loss in incomplete_databases(client, wanted, service_ids))
 
     return client.consent.unaccepted(losses)

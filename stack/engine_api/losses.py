@@ -13,6 +13,7 @@ from urllib.parse import urlencode
 LossKind = Literal[
     "data",  # a service no longer gets what it has written
     "empty",  # a service starts on a new volume in place of one that should exist
+    "incomplete",  # a database goes on with the data of an interrupted first start
     "writer",  # data gets a second writer
     "backup",  # backups or a failover end
     "domain",
@@ -21,7 +22,7 @@ LossKind = Literal[
     "setting",  # a variable, or a file of the project, is not what the stack should get
 ]
 
-OF_DATA: Final[frozenset[LossKind]] = frozenset({"data", "empty", "writer", "backup"})
+OF_DATA: Final[frozenset[LossKind]] = frozenset({"data", "empty", "incomplete", "writer", "backup"})
 """The kinds that ``--no-protect-data`` accepts."""
 
 OPENING: Final[frozenset[LossKind]] = frozenset({"password", "port"})

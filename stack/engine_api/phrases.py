@@ -56,6 +56,9 @@ STEP_IS_RUNNING: Final = Phrase(" is running")
 EXITED_WITH: Final = Phrase("exited with")
 """Stands before the exit code of a hook or a health check that has failed."""
 
+KEEP_INCOMPLETE: Final = Phrase(". To keep the data as it is, deploy once with --accept ")
+"""Stands before the name that ends the warning about a database's interrupted first start."""
+
 DISK_NEARLY_FULL: Final = Phrase("disk nearly full")
 """One of the scheduler's reasons why no node suits a task."""
 

@@ -9,6 +9,7 @@ from collections.abc import Iterator
 from typing import Final
 
 from cluster.commands.guard.ended_backups import ended_backups
+from cluster.commands.guard.incomplete_databases import incomplete_databases
 from cluster.commands.guard.left_data import left_data
 from cluster.commands.guard.lost_domains import lost_domains, lost_passwords, removed_domains
 from cluster.commands.guard.opened_ports import opened_ports
@@ -41,6 +42,7 @@ def note_removal(tx: Transaction, before: ClusterState, stack: str) -> None:
 
 def _losses_of(change: ServiceChange) -> Iterator[Loss]:
     yield from left_data(change)
+    yield from incomplete_databases(change)
     yield from ended_backups(change)
     yield from lost_domains(change)
     yield from lost_passwords(change)

@@ -1,6 +1,7 @@
 """Finds the directories with a container's data, and words the warnings of `start_watch`."""
 
 import asyncio
+import contextlib
 from pathlib import Path
 from typing import NamedTuple
 
@@ -12,7 +13,9 @@ from cluster.model.stack import stack_of
 from cluster.model.tasks.host_names import short_service_name
 from cluster.model.tasks.task import Task
 from cluster.model.volumes.volume import is_own
+from stack.engine_api.databases import has_database_files, is_database
 from stack.engine_api.host_paths import may_hold_data
+from stack.engine_api.phrases import KEEP_INCOMPLETE
 
 
 class DataPlace(NamedTuple):
@@ -38,7 +41,11 @@ async def data_places(engine: Engine, inspected: Json) -> list[DataPlace]:
 
 
 def interruption_warning(task: Task, place: DataPlace, node_name: str, *, is_kept: bool) -> str:
-    """Say that a place may be half set up, and how to go on."""
+    """Say that a place may be half set up, and how to go on; this blocks.
+
+    Only the warning about a database stops deployments. Many other programs crash once at their
+    first start, as when their database is not ready, and then complete their files by themselves.
+    """
     if place.volume:
         subject = f"volume {place.volume}"
         # Other nodes may have good data under that name, as for a global service.
@@ -48,14 +55,25 @@ def interruption_warning(task: Task, place: DataPlace, node_name: str, *, is_kep
         removal = "empty that directory"
     stack = f"stack -p {stack_of(task.service_labels)}"
     service = short_service_name(task)
-    keeping = f"To keep the data and end this warning, run `{stack} restart {service}`"
     if is_kept:
-        keeping = "The service was restarted, so the data is kept and this warning ends"
+        keeping = ". The service was restarted, so the data is kept and this warning ends"
+    elif _is_of_database(task, place):
+        keeping = f"{KEEP_INCOMPLETE}{place.source}"
+    else:
+        keeping = f". To keep the data and end this warning, run `{stack} restart {service}`"
     return (
         f"{subject} may be incomplete, as the first start of {task.service_name} on it was"
         f" interrupted. To delete the data and start afresh, run `{stack} down {service}`,"
-        f" {removal}, and deploy again. {keeping}"
+        f" {removal}, and deploy again{keeping}"
     )
+
+
+def _is_of_database(task: Task, place: DataPlace) -> bool:
+    with contextlib.suppress(OSError):
+        if has_database_files(path.name for path in place.path.iterdir()):
+            return True
+    container = task.spec.container
+    return is_database(container.image, (*container.command, *container.args))
 
 
 def _place_of_volume(volume: Json) -> DataPlace | None:

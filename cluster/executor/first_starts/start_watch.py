@@ -5,7 +5,8 @@ init scripts of an official image have ended; a container that has neither has n
 Databases skip those scripts once they find files, so a later container is healthy on half the data.
 
 The directory has a mark meanwhile (`start_marks`). Each task that finds files and the mark of an
-earlier task warns, until a user accepts the data by restarting the service. The marks are all the
+earlier task warns, until a user accepts the data by restarting the service. For a database, the
+managers allow that only with ``--accept`` (`stack.engine_api.first_starts`). The marks are all the
 state, so a restarted agent continues from them. `cluster.executor.container` calls this module.
 """
 

@@ -1,4 +1,4 @@
-"""An interrupted first start is warned of, and slow starts cost no backup or restore."""
+"""An interrupted first start fails deployments, and slow starts cost no backup or restore."""
 
 import json
 import signal
@@ -48,7 +48,7 @@ def start_afresh(project: Checkout, said: str) -> None:
         project.type(f"cd /; {command}")
 
 
-def test_an_import_that_a_rollback_interrupts_is_warned_of_until_it_starts_afresh(
+def test_an_import_that_a_rollback_interrupts_fails_deployments_until_it_starts_afresh(
     machine: Machine,
 ) -> None:
     project = Checkout(machine, "halved")
@@ -65,9 +65,10 @@ def test_an_import_that_a_rollback_interrupts_is_warned_of_until_it_starts_afres
     wait_for("the rollback", lambda: not machine.cluster.containers("halved_db"))
 
     project.describe({"db": db}, volumes={"data": {}})
-    said = project.deploy("--atomic --strict")
+    said = project.deploy("--atomic", code=1)
     assert sql(project, TABLES) == "customers"
     assert f"volume halved_data {WARNING}" in said
+    said = project.deploy(code=1)
 
     start_afresh(project, said)
     project.write({"init.sql": IMPORT.format(0)})
@@ -78,7 +79,7 @@ def test_an_import_that_a_rollback_interrupts_is_warned_of_until_it_starts_afres
 
 
 @pytest.mark.variant(
-    of="test_an_import_that_a_rollback_interrupts_is_warned_of_until_it_starts_afresh"
+    of="test_an_import_that_a_rollback_interrupts_fails_deployments_until_it_starts_afresh"
 )
 def test_a_site_is_not_green_during_the_import_of_a_database_without_a_check(
     machine: Machine,
@@ -99,7 +100,7 @@ def test_a_site_is_not_green_during_the_import_of_a_database_without_a_check(
 
 
 @pytest.mark.variant(
-    of="test_an_import_that_a_rollback_interrupts_is_warned_of_until_it_starts_afresh"
+    of="test_an_import_that_a_rollback_interrupts_fails_deployments_until_it_starts_afresh"
 )
 def test_the_warning_outlasts_a_power_cut_and_a_restart_of_stackd_until_the_data_is_kept(
     cluster: Cluster, machine: Machine
@@ -118,8 +119,9 @@ def test_the_warning_outlasts_a_power_cut_and_a_restart_of_stackd_until_the_data
     cluster.lab.start_stackd(HOME)
     cluster.wait_for_node(HOME, "ready")
 
-    [keep] = printed_commands(project.deploy(), "restart")
-    assert "this warning ends" in project.type(f"cd /; {keep}")
+    volume = project.deploy(code=1).split()[-1]
+    project.type("stack restart db", code=1)
+    assert "this warning ends" in project.deploy(f"--accept {volume}")
     wait_for("the warning to end", lambda: WARNING not in project.deploy(), pause_s=3)
     assert WARNING not in project.type("stack stop db; stack start db")
     assert sql(project, TABLES) == "customers"
@@ -127,7 +129,7 @@ def test_the_warning_outlasts_a_power_cut_and_a_restart_of_stackd_until_the_data
 
 
 @pytest.mark.variant(
-    of="test_an_import_that_a_rollback_interrupts_is_warned_of_until_it_starts_afresh"
+    of="test_an_import_that_a_rollback_interrupts_fails_deployments_until_it_starts_afresh"
 )
 def test_each_kind_of_storage_is_warned_of_if_it_was_written(
     machine: Machine, tmp_path: Path
@@ -153,7 +155,7 @@ def test_each_kind_of_storage_is_warned_of_if_it_was_written(
 
 
 @pytest.mark.variant(
-    of="test_an_import_that_a_rollback_interrupts_is_warned_of_until_it_starts_afresh"
+    of="test_an_import_that_a_rollback_interrupts_fails_deployments_until_it_starts_afresh"
 )
 def test_the_warning_moves_with_the_data_and_ends_when_other_data_replaces_it(
     cluster: Cluster, machine: Machine
@@ -222,7 +224,7 @@ def test_a_restore_ends_when_the_domain_answers_and_a_closed_port_stops_no_backu
 
 
 @pytest.mark.variant(
-    of="test_an_import_that_a_rollback_interrupts_is_warned_of_until_it_starts_afresh"
+    of="test_an_import_that_a_rollback_interrupts_fails_deployments_until_it_starts_afresh"
 )
 def test_a_check_of_the_own_domain_passes_with_the_advised_address(
     machine: Machine,
