@@ -22,7 +22,6 @@ _OWN_FIELDS = "JSON and templates have the fields of `docker stack {}`."
 OWN_MEANING = {
     "--progress": "`json` prints the [events of a deployment](deployments.md) on standard output.",
     "build --push": "Pushes to the cluster, not to the registries in the names.",
-    "cp": "Writes to the first replica of a service, not to all.",
     "down --timeout": _WAITS,
     "ls --format": _OWN_FIELDS.format("ls"),
     "ps": "Lists tasks, including those that have ended.",

@@ -1,29 +1,32 @@
 """``stack cp``: copies files from and to the container of a task, on whatever node it is.
 
 What becomes of a path depends on what is there already, as with Docker's client. Files travel as a
-tar archive, which is neither kept in memory nor on disk.
+tar archive, which is not kept in memory. It is kept on disk only if it comes from standard input
+and goes to several replicas.
 """
 
 import os
 import posixpath
+import shutil
 import sys
 import tarfile
-from collections.abc import Iterable, Iterator
+import tempfile
+from collections.abc import Callable, Iterator
+from contextlib import contextmanager
 from pathlib import Path
 from queue import Queue
 from threading import Thread
 from types import SimpleNamespace
-from typing import Any, Final, NamedTuple
+from typing import IO, Any, Final, NamedTuple
 
 import click
 
-from stack.cli.containers.task_target import find_target, reaching
-from stack.console.command_context import pass_client, print_warnings
+from stack.cli.containers.task_target import Replicas, Target, find_replicas, reaching
+from stack.console.command_context import pass_client
 from stack.console.compose_options import index_option
 from stack.engine.client import EngineClient
 from stack.engine.containers import Containers, PathStat
 from stack.engine_api.docker_phrases import NO_SUCH_CONTAINER
-from stack.engine_api.wording import counted
 from stack.errors import NotFound, StackError, UsageError
 
 _QUEUED_CHUNKS: Final = 4
@@ -52,8 +55,11 @@ def cp(
 ) -> None:
     """Copy files between this host and the container of a task, on any node.
 
-    One of SOURCE and DESTINATION is TASK:PATH, where a service means its first running task, and
-    the other a local path, or '-' for a tar archive on standard input or output.
+    One of SOURCE and DESTINATION is TASK:PATH, and the other a local path, or '-' for a tar archive
+    on standard input or output.
+
+    Files are copied from the first running task of a service, and to all its tasks. If one of them
+    does not get the files, the others still do, and the exit code is 1.
     """
     remote_source = _place(source)
     remote_destination = _place(destination)
@@ -61,17 +67,20 @@ def cp(
     if place is None or (remote_source and remote_destination):
         raise UsageError("give one path as TASK:PATH and the other as a local path")
     task, path = place
-    found = find_target(client, task, index)
-    remote = _ContainerPath(client.containers, found.container, path, archive)
-    with reaching(client, found):
-        if remote_source:
+    replicas = find_replicas(client, task, index)
+    first = replicas.targets[0]
+    remote = _ContainerPath(client.containers, first.container, path, archive)
+    if remote_source:
+        with reaching(client, first):
             _copy_from(remote, destination, follow_link=follow_link)
+        return
+    is_repeated = len(replicas.targets) > 1
+    with _opened(source, follow_link=follow_link, is_repeated=is_repeated) as prepare:
+        if is_repeated or replicas.absent:
+            _copy_to_each(client, replicas, remote, prepare)
         else:
-            _copy_to(source, remote, follow_link=follow_link)
-    if remote_destination and found.other_tasks:
-        others = counted(found.other_tasks, "other task")
-        advice = "unless they share that path, copy to each by the name that 'stack ps' lists"
-        print_warnings([f"copied only to {found.name}, not to {others}: {advice}"])
+            with reaching(client, first):
+                prepare(remote).send()
 
 
 def _place(text: str) -> tuple[str, str] | None:
@@ -171,19 +180,93 @@ def _extract(files: tarfile.TarFile, into: Path, name: str | None, *, keep_owner
 # -- to a container --------------------------------------------------------------------------
 
 
-def _copy_to(source: str, remote: _ContainerPath, *, follow_link: bool) -> None:
-    if source == _STANDARD_STREAM:
-        chunks: Iterable[bytes] = iter(lambda: sys.stdin.buffer.read(_CHUNK_BYTES), b"")
-        remote.containers.extract(remote.id, remote.path, chunks, keep_owner=remote.keep_owner)
-        return
+class _Upload(NamedTuple):
+    """An archive that is still to be read, and the directory of a container that it goes into."""
+
+    remote: _ContainerPath
+    into: str
+    chunks: Iterator[bytes]
+
+    def send(self) -> None:
+        """Extract the archive in the container."""
+        remote = self.remote
+        remote.containers.extract(remote.id, self.into, self.chunks, keep_owner=remote.keep_owner)
+
+
+_Prepare = Callable[[_ContainerPath], _Upload]
+"""Decides where the source goes in a container, and writes nothing."""
+
+
+@contextmanager
+def _opened(source: str, *, follow_link: bool, is_repeated: bool) -> Iterator[_Prepare]:
+    """Make a source ready for one upload, or with `is_repeated` for several."""
+    if source != _STANDARD_STREAM:
+        yield _from_path(source, follow_link=follow_link)
+    elif is_repeated:
+        with tempfile.TemporaryFile() as kept:
+            shutil.copyfileobj(sys.stdin.buffer, kept)
+            yield lambda remote: _Upload(remote, remote.path, _chunks_from_start(kept))
+    else:
+        yield lambda remote: _Upload(remote, remote.path, _chunks(sys.stdin.buffer))
+
+
+def _from_path(source: str, *, follow_link: bool) -> _Prepare:
     path = Path(source)
     if follow_link or source.endswith(("/", "/.")):
         path = path.resolve()
     if not path.exists() and not path.is_symlink():
         raise StackError(f"{source}: no such file or directory")
     is_directory = path.is_dir() and not path.is_symlink()
-    into, name = _container_target(remote, source, is_directory=is_directory)
-    remote.containers.extract(remote.id, into, _archive(path, name), keep_owner=remote.keep_owner)
+
+    def prepare(remote: _ContainerPath) -> _Upload:
+        into, name = _container_target(remote, source, is_directory=is_directory)
+        return _Upload(remote, into, _archive(path, name))
+
+    return prepare
+
+
+def _chunks_from_start(file: IO[bytes]) -> Iterator[bytes]:
+    file.seek(0)
+    yield from _chunks(file)
+
+
+def _chunks(file: IO[bytes]) -> Iterator[bytes]:
+    return iter(lambda: file.read(_CHUNK_BYTES), b"")
+
+
+def _copy_to_each(
+    client: EngineClient, replicas: Replicas, remote: _ContainerPath, prepare: _Prepare
+) -> None:
+    """Copy to the path of `remote` in as many replicas as possible, and fail if some are left.
+
+    All uploads are prepared before the first is sent. Otherwise a replica that shares a volume with
+    an earlier one would find a new directory there, and get the source once more inside it.
+    """
+    problems = [f"{name}: it does not run" for name in replicas.absent]
+
+    @contextmanager
+    def noting_failure(target: Target) -> Iterator[None]:
+        try:
+            with reaching(client, target):
+                yield
+        except StackError as error:
+            reason = "; ".join((str(error), *getattr(error, "__notes__", ())))
+            problems.append(f"{target.name}: {reason}")
+
+    uploads = {}
+    for target in replicas.targets:
+        with noting_failure(target):
+            uploads[target] = prepare(remote._replace(id=target.container))
+    copied = []
+    for target, upload in uploads.items():
+        with noting_failure(target):
+            upload.send()
+            copied.append(target.name)
+    if problems:
+        error = StackError(f"copied only to {', '.join(copied)}" if copied else "copied to no task")
+        for problem in problems:
+            error.add_note(problem)
+        raise error
 
 
 def _container_target(

@@ -30,15 +30,27 @@ class Target(NamedTuple):
     hint: str = ""
     node_id: str = ""
     full_text: str = ""  # what was named, with its stack
-    other_tasks: int = 0  # how many more would have fitted what was named
+
+
+class Replicas(NamedTuple):
+    """The containers that a name stands for, and the names of its tasks that have none running."""
+
+    targets: list[Target]
+    absent: list[str]
 
 
 def find_target(client: EngineClient, text: str, index: int = 0) -> Target:
-    """Return the container that a user names.
+    """Return the first container that `find_replicas` finds."""
+    return find_replicas(client, text, index).targets[0]
 
-    That is a service (then its first running task is meant, or one that is not healthy yet), a task
-    such as ``shop_web.2``, for global services ``agent.NODE``, or a container. `service_called`
-    says when a name without its stack will do. An `index` above 0 chooses a replica of a service.
+
+def find_replicas(client: EngineClient, text: str, index: int = 0) -> Replicas:
+    """Return the containers that a user names; there is at least one.
+
+    That is a service (then its running tasks are meant, and last those that are not healthy yet), a
+    task such as ``shop_web.2``, for global services ``agent.NODE``, or a container.
+    `service_called` says when a name without its stack will do. An `index` above 0 chooses a
+    replica of a service.
 
     Raises:
         NotFound: there is no such task, it does not run, or its service is not deployed.
@@ -51,7 +63,7 @@ def find_target(client: EngineClient, text: str, index: int = 0) -> Target:
     if index and (service is None or place):
         raise UsageError(f"--index: {text} is no service: name a service, or leave out --index")
     if service is None:  # a container, or the ID of a task
-        return Target(text, text, _stack_hint(client, services, text))
+        return Replicas([Target(text, text, _stack_hint(client, services, text))], [])
     full_name = service["Spec"]["Name"]
     if index and "Global" in service["Spec"]["Mode"]:
         raise UsageError(f"--index: {full_name} is global: name a task by its node, as {text}.NODE")
@@ -59,19 +71,15 @@ def find_target(client: EngineClient, text: str, index: int = 0) -> Target:
     tasks = client.tasks({"service": service["ID"], "desired-state": "running"})
     running = [one for one in tasks if one["Status"]["State"] == "running"]
     starting = [one for one in tasks if _is_starting(one)]
-    for task in (*sorted(running, key=lambda one: one.get("Slot") or 0), *starting):
-        if not place or place in _places(client, task):
-            container = (task["Status"].get("ContainerStatus") or {}).get("ContainerID")
-            shown = f"{full_name}.{task.get('Slot') or task['NodeID']}"
-            full_text = shown if place else full_name
-            others = 0 if place else len(running) + len(starting) - 1
-            return Target(
-                str(container),
-                shown,
-                node_id=task["NodeID"],
-                full_text=full_text,
-                other_tasks=others,
-            )
+    reachable = [*sorted(running, key=lambda one: one.get("Slot") or 0), *starting]
+    for task in reachable:
+        if place and place in _places(client, task):
+            return Replicas([_target(full_name, task, _task_name(full_name, task))], [])
+    if reachable and not place:
+        targets = [_target(full_name, task, full_name) for task in reachable]
+        absent = {_task_name(full_name, task) for task in tasks}
+        absent -= {target.name for target in targets}
+        return Replicas(targets, sorted(absent, key=natural_order))
     wanted = f"task {full_name}.{place}" if place else f"task of service {full_name}"
     raise NotFound(HTTPStatus.NOT_FOUND, f"no {wanted} runs: see 'stack service ps {full_name}'")
 
@@ -90,6 +98,16 @@ def reaching(client: EngineClient, target: Target) -> Iterator[None]:
             with suppress(StackError):  # such as a node that has left: the first error counts
                 _note_unreachable_node(client, target, error)
         raise
+
+
+def _target(service_name: str, task: Task, full_text: str) -> Target:
+    container = (task["Status"].get("ContainerStatus") or {}).get("ContainerID")
+    name = _task_name(service_name, task)
+    return Target(str(container), name, node_id=task["NodeID"], full_text=full_text)
+
+
+def _task_name(service_name: str, task: Task) -> str:
+    return f"{service_name}.{task.get('Slot') or task['NodeID']}"
 
 
 def _service_and_place(services: list[Service], text: str) -> tuple[Service | None, str]:

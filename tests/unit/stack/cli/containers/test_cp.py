@@ -8,6 +8,7 @@ import tarfile
 from collections.abc import Iterable, Iterator
 from pathlib import Path
 from types import SimpleNamespace
+from typing import Any
 
 import pytest
 from click.testing import CliRunner
@@ -15,7 +16,7 @@ from click.testing import CliRunner
 from stack.cli.containers.cp import cp
 from stack.console import command_context
 from stack.engine.containers import PathStat
-from stack.errors import NotFound
+from stack.errors import NotFound, StackError
 from tests.unit.stack.cli.task_api import Api
 
 
@@ -146,20 +147,99 @@ def test_missing_paths_are_named() -> None:
     assert "Could not find the file" in copy("web:/nothing", "directory")
 
 
-@pytest.mark.parametrize(
-    ("source", "destination", "is_warned"),
-    [
-        ("directory", "shop_web:/etc", True),
-        ("directory", "shop_web.3:/etc", False),
-        ("shop_web:/etc/app", "new", False),
-    ],
-)
-def test_a_copy_to_a_service_says_that_its_other_replicas_got_nothing(
-    files: Files, monkeypatch: pytest.MonkeyPatch, source: str, destination: str, is_warned: bool
-) -> None:
-    api = Api()
-    client = SimpleNamespace(containers=files, services=api.services, tasks=api.tasks)
+class Replicas(Api):
+    """The replicas 2 and 3 of shop_web, on two nodes; `files` has those of each container."""
+
+    def __init__(self, root: Path) -> None:
+        self.files = {f"shop_web-{slot}": Files(root / str(slot)) for slot in (2, 3)}
+        self.listed = super().tasks({"service": "shop_web"})[:2]
+        self.containers = self
+        for files in self.files.values():
+            (files.root / "etc").mkdir(parents=True)
+
+    def services(self) -> list[dict[str, Any]]:
+        services = super().services()
+        for service in services:
+            service["Spec"]["Mode"] = {"Replicated": {}}
+        return services
+
+    def tasks(self, filters: dict[str, str]) -> list[dict[str, Any]]:
+        return self.listed
+
+    def stat(self, container: str, path: str) -> PathStat:
+        return self.files[container].stat(container, path)
+
+    def archive(self, container: str, path: str) -> Iterator[bytes]:
+        return self.files[container].archive(container, path)
+
+    def extract(self, container: str, path: str, archive: Iterable[bytes], **more: bool) -> None:
+        if not (self.files[container].root / path.lstrip("/")).is_dir():
+            raise NotFound(404, f"Could not find the file {path}")
+        self.files[container].extract(container, path, archive, **more)
+
+
+@pytest.fixture
+def replicas(far: Path, monkeypatch: pytest.MonkeyPatch) -> Replicas:
+    client = Replicas(far)
     monkeypatch.setattr(command_context, "api_client", lambda _ctx: client)
-    result = CliRunner().invoke(cp, (source, destination))
-    assert result.exit_code == 0
-    assert ("copied only to shop_web.2, not to 1 other task:" in result.output) == is_warned
+    return client
+
+
+def copies(far: Path) -> set[str]:
+    return {str(path.relative_to(far)) for path in far.rglob("two")}
+
+
+@pytest.mark.usefixtures("replicas")
+@pytest.mark.parametrize(
+    ("words", "slots"),
+    [("shop_web:/etc", "23"), ("shop_web:/etc --index 3", "3"), ("shop_web.2:/etc", "2")],
+)
+def test_all_replicas_get_a_file_unless_one_is_chosen(far: Path, words: str, slots: str) -> None:
+    assert not copy("directory/two", *words.split())
+    assert copies(far) == {f"{slot}/etc/two" for slot in slots}
+
+
+@pytest.mark.usefixtures("replicas")
+def test_all_replicas_get_standard_input(far: Path) -> None:
+    content = io.BytesIO()
+    with tarfile.open(fileobj=content, mode="w") as archive:
+        archive.add("directory/two", "two")
+    assert CliRunner().invoke(cp, ("-", "shop_web:/etc"), content.getvalue()).exit_code == 0
+    assert copies(far) == {"2/etc/two", "3/etc/two"}
+
+
+def test_replicas_that_share_a_volume_get_a_new_directory_once(
+    far: Path, replicas: Replicas
+) -> None:
+    replicas.files["shop_web-3"] = replicas.files["shop_web-2"]
+    assert not copy("directory", "shop_web:/etc/new")
+    assert copies(far) == {"2/etc/new/two"}
+
+
+@pytest.mark.usefixtures("replicas")
+@pytest.mark.parametrize("destination", ["shop_web:/etc/", "shop_web:/etc/two"])
+def test_a_replica_that_fails_is_named_and_the_others_get_the_file(
+    far: Path, destination: str
+) -> None:
+    (far / "2/etc").rmdir()
+    error = CliRunner().invoke(cp, ("directory/two", destination)).exception
+    assert isinstance(error, StackError)
+    assert str(error).endswith(" shop_web.3")
+    assert [note.partition(":")[0] for note in error.__notes__] == ["shop_web.2"]
+    assert copies(far) == {"3/etc/two"}
+
+
+def test_a_replica_that_does_not_run_fails_the_copy(far: Path, replicas: Replicas) -> None:
+    replicas.listed[0]["Status"] = {"State": "pending"}
+    assert copy("directory/two", "shop_web:/etc").endswith(" shop_web.2")
+    assert copies(far) == {"2/etc/two"}
+    assert not copy("directory/two", "shop_web.2:/etc")
+
+
+@pytest.mark.usefixtures("replicas")
+def test_a_file_comes_from_the_first_replica_or_the_chosen_one(far: Path) -> None:
+    for slot in "23":
+        (far / slot / "etc/slot").write_text(slot)
+    assert not copy("shop_web:/etc/slot", "first")
+    assert not copy("shop_web:/etc/slot", "chosen", "--index", "3")
+    assert (Path("first").read_text(), Path("chosen").read_text()) == ("2", "3")
