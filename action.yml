@@ -30,7 +30,7 @@ inputs:
     description: Deploy the stack as a preview, which shares nothing with production and expires. `stack` may then contain a branch's name.
     default: "false"
   expires:
-    description: Time after its last deployment at which the preview is removed. The default is 3d.
+    description: Time after its last deployment at which the preview is removed, with a unit. The default is 3d.
   preview-domain:
     description: The preview is served as STACK.DOMAIN. By default, STACK is put before each domain of the files.
   data-from:

@@ -1,7 +1,7 @@
 """Declares options that take a time, which `stack.engine_api.durations` reads.
 
 A *lifetime* says how long something is kept or valid. People count that in days, so a number
-without a unit gets a warning there.
+without a unit is refused there.
 """
 
 import math
@@ -9,9 +9,9 @@ from typing import Final
 
 import click
 
-from stack.console.command_context import print_warnings
 from stack.console.option_groups import Decorator
 from stack.engine_api.durations import is_bare_number, option_s
+from stack.errors import UsageError
 
 TASKS_TIMEOUT_S: Final = 300.0
 """How long commands wait for tasks by default; that leaves time to pull a large image."""
@@ -51,20 +51,22 @@ def read_lifetime(ctx: click.Context, option: click.Parameter, text: str | None)
     if text is None or ctx.resilient_parsing:  # the shell's completion must print nothing
         return None
     seconds = duration(text)
-    warn_of_bare_number(option.opts[0], text)
+    require_unit(option.opts[0], text)
     return seconds
 
 
-def warn_of_bare_number(option: str, text: str) -> None:
-    """Warn if a lifetime has no unit. Scripts rely on that form, so --strict does not count it."""
-    if not is_bare_number(text) or not 0 < float(text) < math.inf:
-        return
-    number = f"{float(text):.12g}"
-    warning = (
-        f"{option} {number} has no unit, so it counts seconds:"
-        f" write {number}s for that, or a time such as 12h or 7d"
-    )
-    print_warnings([warning])
+def require_unit(option: str, text: str) -> None:
+    """Refuse a lifetime without a unit: as seconds, it would end long before the user expects it.
+
+    Raises:
+        UsageError: the text is a number above 0.
+    """
+    if is_bare_number(text) and 0 < float(text) < math.inf:
+        number = f"{float(text):.12g}"
+        raise UsageError(
+            f"{option} {number} has no unit: write {number}d for days, {number}h for hours,"
+            f" or {number}s for seconds"
+        )
 
 
 def seconds_option(*names: str, default: float, text: str) -> Decorator:

@@ -8,7 +8,7 @@ import click
 
 from stack.compose.quantities import size_bytes
 from stack.console.command_context import pass_client, print_warnings
-from stack.console.duration_type import warn_of_bare_number
+from stack.console.duration_type import require_unit
 from stack.console.option_groups import repeated_option
 from stack.console.output.rows import table_columns
 from stack.console.output.tables import Listing, age, date_and_time, list_options
@@ -426,5 +426,5 @@ def _seconds(option: str, duration: str) -> int:
         raise invalid from None
     if seconds < 1:
         raise invalid
-    warn_of_bare_number(option, duration)
+    require_unit(option, duration)
     return seconds

@@ -6,7 +6,7 @@ import click
 
 from stack.console.command_context import pass_client
 from stack.console.confirmation import read_secret
-from stack.console.duration_type import warn_of_bare_number
+from stack.console.duration_type import require_unit
 from stack.console.files import read_text
 from stack.console.node_options import UNPRIVILEGED_PORT
 from stack.console.terminal import say
@@ -66,8 +66,8 @@ def ca(
         found = client.cluster()
         config = found["Spec"]["CAConfig"] = found["Spec"].get("CAConfig") or {}
         if cert_expiry:
+            require_unit("--cert-expiry", cert_expiry)
             config["NodeCertExpiry"] = read_option("cert-expiry", option_ns, cert_expiry)
-            warn_of_bare_number("--cert-expiry", cert_expiry)
         if ca_cert:
             config["SigningCACert"] = read_text(str(ca_cert))
             config["SigningCAKey"] = read_text(str(ca_key))

@@ -118,13 +118,12 @@ def test_the_time_to_keep_a_backup_is_checked_and_sent(cli: Cli, requests: list[
     assert requests == ["POST volumes/a/backup keep=172800", "POST volumes/a/backup keep=0"]
 
 
-@pytest.mark.parametrize(("keep", "seconds"), [("7", 7), ("7s", 7), ("0", 0), ("2 days", 172800)])
-def test_a_time_to_keep_without_a_unit_gets_a_warning(
+@pytest.mark.parametrize(("keep", "seconds"), [("7s", 7), ("0", 0), ("2 days", 172800)])
+def test_a_time_to_keep_has_a_unit_or_is_zero(
     cli: Cli, requests: list[str], keep: str, seconds: int
 ) -> None:
     assert cli("backup", "run", "a", "--keep", keep) == "a: done\n"
     assert requests == [f"POST volumes/a/backup keep={seconds}"]
-    assert (f"warning: --keep {keep} has no unit" in cli.err) == (keep == "7")
 
 
 @pytest.mark.parametrize(
