@@ -1,7 +1,7 @@
 """Removes unused networks and volumes.
 
 The leader removes the cluster's networks. The engine's networks and volumes are removed by the node
-that received the request.
+that received the request, which keeps the cluster's data.
 """
 
 import contextlib
@@ -27,11 +27,13 @@ from cluster.api.worker_networks import represents_cluster_network
 from cluster.engine.api_version import ApiVersion
 from cluster.engine.client import EngineClient
 from cluster.errors import InvalidArgument, Unavailable
+from cluster.locality.homes import homes_of
 from cluster.model.networks.network import Network
 from cluster.model.units import SECOND_NS, Timestamp
 from cluster.store.state import ClusterState
 from cluster.store.transaction import Transaction
 from stack.engine_api.durations import duration_s
+from stack.engine_api.well_known import NAMESPACE_LABEL, SCRATCH, VOLUME_LABEL
 
 ROUTES = Routes()
 _NETWORK_FILTERS: Final = ("until", "label", "label!")
@@ -41,8 +43,13 @@ _GATEWAY: Final = "docker_gwbridge"
 _VOLUME_FILTERS: Final = ("all", "label", "label!")
 _ANONYMOUS_ONLY_SINCE: Final = ApiVersion(1, 42)
 _ANONYMOUS_NAME: Final = re.compile("[0-9a-f]{64}")
+_ANONYMOUS_LABEL: Final = "com.docker.volume.anonymous"
+_OWN_LABELS: Final = "com.stackyard."
 _SIZES_TIMEOUT_S: Final = 300.0
 """Long: the engine adds up the sizes of all files in all volumes."""
+
+_Volume = Mapping[str, Any]
+"""A volume as the engine lists it."""
 
 
 @ROUTES.add("POST", "/networks/prune", owner="both", audit="network prune")
@@ -151,39 +158,63 @@ async def prune_volumes(api: RequestContext, request: ApiRequest) -> web.StreamR
     """Remove unused volumes, by the rules of the client's version of the API.
 
     Since 1.42 these are only anonymous ones, unless the client requests all. An older engine
-    removes all of them, whatever the client has warned its user of, so there the volumes are
-    removed one by one.
+    removes all of them, whatever the client has warned its user of. And any engine takes the data
+    of a stopped service for unused. In these two cases the volumes are removed one by one.
     """
     engine = await api.engine.newest_version()
-    spoken = request.named_version
-    has_same_rules = engine is None or spoken is None or spoken < _ANONYMOUS_ONLY_SINCE
-    if has_same_rules or (engine is not None and engine >= _ANONYMOUS_ONLY_SINCE):
+    spoken = request.named_version or engine
+    if engine is None or spoken is None:
+        return await pass_through(api.engine, request)
+    unused = await _unused_volumes(api.engine)
+    state = api.state_or_none()
+    free = [volume for volume in unused if not _is_data_of_cluster(state, volume)]
+    is_old_client = spoken < _ANONYMOUS_ONLY_SINCE
+    is_old_engine = engine < _ANONYMOUS_ONLY_SINCE
+    if len(free) == len(unused) and (is_old_client or not is_old_engine):
         return await pass_through(api.engine, request)
     filters = Filters.parse(request.query.get("filters"), _VOLUME_FILTERS)
-    if filters.flag("all"):  # this engine prunes all volumes anyway, but lacks the filter
-        kept = {key: filters.get(key) for key in _VOLUME_FILTERS if key != "all" and key in filters}
-        path = request.path_with({"filters": msgspec.json.encode(kept).decode()})
-        return await pass_through(api.engine, request, path)
-    sizes = await _unused_sizes(api.engine, filters)
+    chosen = [volume for volume in free if _labels_fit(filters, volume.get("Labels"))]
+    if not (is_old_client or filters.flag("all")):
+        chosen = [one for one in chosen if _is_anonymous(one, is_old_engine=is_old_engine)]
+    sizes = await _sizes(api.engine) if chosen else {}
     removed = []
-    for name in sizes:
+    for name in (volume["Name"] for volume in chosen):
         answer = await api.engine.request("DELETE", f"/volumes/{quote(name, safe='')}")
         if answer.status < HTTPStatus.MULTIPLE_CHOICES:  # otherwise it is in use by now
             removed.append(name)
-    freed = sum(sizes[name] for name in removed)
+    freed = sum(sizes.get(name, 0) for name in removed)
     return json_response({"VolumesDeleted": removed or None, "SpaceReclaimed": freed})
 
 
-async def _unused_sizes(engine: EngineClient, filters: Filters) -> dict[str, int]:
-    """Return the sizes of the unused anonymous volumes, by name."""
-    answer = await engine.request("GET", "/system/df", timeout_s=_SIZES_TIMEOUT_S)
+async def _unused_volumes(engine: EngineClient) -> list[_Volume]:
+    """Return the volumes that the engine's prune considers: local, plain and in no container."""
+    unused = quote(msgspec.json.encode({"dangling": ["true"], "driver": ["local"]}).decode())
+    answer = await engine.request("GET", f"/volumes?filters={unused}")
     if answer.status != HTTPStatus.OK:
         raise Unavailable("the local engine could not list its volumes")
-    volumes: list[dict[str, Any]] = answer.json().get("Volumes") or []
-    return {
-        volume["Name"]: max(0, volume["UsageData"]["Size"])
-        for volume in volumes
-        if _ANONYMOUS_NAME.fullmatch(volume["Name"])
-        and volume["UsageData"]["RefCount"] == 0
-        and _labels_fit(filters, volume.get("Labels"))
-    }
+    return [volume for volume in answer.json().get("Volumes") or () if not volume.get("Options")]
+
+
+def _is_data_of_cluster(state: ClusterState | None, volume: _Volume) -> bool:
+    """Whether a volume may have data that a service needs again; a worker has no `state`."""
+    if state is not None and volume["Name"] in homes_of(state):
+        return True
+    labels = volume.get("Labels") or {}
+    if labels.get(VOLUME_LABEL) == SCRATCH:
+        return False
+    return NAMESPACE_LABEL in labels or any(key.startswith(_OWN_LABELS) for key in labels)
+
+
+def _is_anonymous(volume: _Volume, *, is_old_engine: bool) -> bool:
+    if is_old_engine:  # it marks no volume as anonymous
+        return bool(_ANONYMOUS_NAME.fullmatch(volume["Name"]))
+    return _ANONYMOUS_LABEL in (volume.get("Labels") or {})
+
+
+async def _sizes(engine: EngineClient) -> dict[str, int]:
+    """Return the sizes of the volumes, by name."""
+    answer = await engine.request("GET", "/system/df", timeout_s=_SIZES_TIMEOUT_S)
+    if answer.status != HTTPStatus.OK:
+        raise Unavailable("the local engine could not measure its volumes")
+    volumes: list[_Volume] = answer.json().get("Volumes") or []
+    return {volume["Name"]: max(0, volume["UsageData"]["Size"]) for volume in volumes}
