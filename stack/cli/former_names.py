@@ -25,6 +25,8 @@ FORMER_NAMES: Final = {
     "backup offsite forget": "backup offsite delete",
     "volume rm --copies": "backup rm",
     "volume rm --old-copies": "backup rm --stale",
+    "volume prune --all": "volume rm",
+    "volume prune -a": "volume rm",
     "backup restore --snapshot": "backup restore --id",
     "backup restore --generation": "backup restore --id",
     "backup restore --from": "backup restore --from-node",

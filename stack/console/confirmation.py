@@ -2,11 +2,13 @@
 
 import os
 import sys
+from collections.abc import Sequence
+from shlex import join
 from typing import Final
 
 import click
 
-from stack.console.command_context import cluster_in_use, why_cluster_is_used
+from stack.console.command_context import ARGUMENTS, cluster_in_use, why_cluster_is_used
 from stack.console.files import read_input_line, read_text
 from stack.console.terminal import harmless, one_line, say
 from stack.errors import StackError, UsageError
@@ -33,20 +35,35 @@ def name_cluster() -> None:
         say(one_line(f"Cluster: {cluster}, {why_cluster_is_used()}"), err=True)
 
 
-def confirm(question: str, *, yes: bool) -> None:
-    """Ask for confirmation on a terminal; scripts are not asked.
+def confirm(question: str, *, yes: bool, unnamed: Sequence[str] = ()) -> None:
+    """Ask for confirmation on a terminal. Without one, the command line is the only consent.
+
+    `unnamed` is the data that would be destroyed although the command line does not name it. A
+    missing terminal is no consent to that: ``ssh HOST COMMAND`` and ``2>&1 | tee`` have none.
 
     The cluster is named first, even with `yes`, because a variable or a context may have chosen it.
     The question must name its objects in full, with their stacks.
 
     Raises:
+        UsageError: there is `unnamed` data, and neither a terminal nor --yes.
         StackError: the user declined.
     """
     name_cluster()
-    if yes or not can_ask():
+    if yes:
         return
-    if not click.confirm(harmless(question, err=True), err=True):
-        raise StackError("aborted, nothing was changed")
+    if can_ask():
+        if not click.confirm(harmless(question, err=True), err=True):
+            raise StackError("aborted, nothing was changed")
+    elif unnamed:
+        error = UsageError(f"without a terminal, it takes --yes to destroy {', '.join(unnamed)}")
+        error.add_note(f"nothing was changed; if this is intended, run:\n  {_command_with_yes()}")
+        raise error
+
+
+def _command_with_yes() -> str:
+    arguments: list[str] = click.get_current_context().meta[ARGUMENTS]
+    end = arguments.index("--") if "--" in arguments else len(arguments)
+    return join(["stack", *arguments[:end], "--yes", *arguments[end:]])
 
 
 def read_secret(

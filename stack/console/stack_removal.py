@@ -23,12 +23,13 @@ def remove_stacks(
     yes: bool,
     wait_s: float,
     keeps_data: bool = True,
+    is_named: bool = True,
 ) -> None:
     """Remove stacks one after another, each under its deployment lock.
 
     Without `keeps_data` the caller removes their volumes next. The lock is a `StackLease`, whose
     `is_kept` says whether the server records stacks and their revisions. A preview goes with all
-    its data.
+    its data, which needs consent unless the command line names it (`is_named`).
     """
     poller = Poller()
     looked_up = {stack: find_preview(client, stack) for stack in stacks}
@@ -38,7 +39,9 @@ def remove_stacks(
         f"{stack} ({counted(number, 'service')})" for stack, number in services.items()
     )
     data = f", and for good the data of {', '.join(previews)}" if previews else ""
-    confirm(f"Remove {listed} with all secrets, configs and networks{data}?", yes=yes)
+    question = f"Remove {listed} with all secrets, configs and networks{data}?"
+    unnamed = [] if is_named else [f"the data of the preview {stack}" for stack in previews]
+    confirm(question, yes=yes, unnamed=unnamed)
     for stack in stacks:
         if stack in previews:
             remove_preview(client, stack, previews[stack], timeout_s=timeout_s, wait_s=wait_s)

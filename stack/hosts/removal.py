@@ -14,7 +14,7 @@ from stack.deploy.poller import Poller
 from stack.engine.client import EngineClient
 from stack.engine.payloads import Json, Node, node_name
 from stack.engine_api.phrases import KEPT_BEFORE_SHRINKING
-from stack.engine_api.spare_volumes import unused_volumes
+from stack.engine_api.spare_volumes import spare_volumes
 from stack.errors import NotFound, StackError, Unavailable, UsageError
 from stack.hosts.destination import (
     SSH_LABEL,
@@ -344,6 +344,6 @@ def _old_copies_on(client: EngineClient, node: Node) -> list[str]:
     """Return the copies that moves have left on a node, unless there is a reason to keep them."""
     return [
         volume["Name"]
-        for volume, why_kept in unused_volumes(client.volumes()["Volumes"])
+        for volume, why_kept in spare_volumes(client.volumes()["Volumes"])
         if volume["NodeID"] == node["ID"] and volume["Use"] == "copy" and not why_kept
     ]

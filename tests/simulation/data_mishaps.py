@@ -157,7 +157,7 @@ class MishapSimulation(DataSimulation):
             [b for node in self.cluster.state.nodes for b in node.backups]
         ):
             subject = self.user.pick((backup.volume, f"--stack {STACK}"))
-            self._interrupt(f"backup restore {subject} --id {backup.id}")
+            self._interrupt(f"backup restore -y {subject} --id {backup.id}")
 
     def interrupt_move(self) -> None:
         self._calm_down()

@@ -337,11 +337,7 @@ class DataSimulation:
                         self._ledger.accept(other, host.name)
 
     def prune(self) -> None:
-        if self.user.happens(0.5):
-            self._stack("volume prune")
-            return
-        mounted = {name for _, _, name in self._mounted(slots=3)}
-        self._removing(set(self._volumes()) - mounted, "volume prune --all")
+        self._stack("volume prune -y")
 
     def remove_volume(self) -> None:
         for name in self.user.some(self._volumes()):
@@ -397,7 +393,7 @@ class DataSimulation:
 
     def _restore(self, arguments: str) -> None:
         self.cluster.is_user_restoring = True
-        self._stack(f"backup restore {arguments}")
+        self._stack(f"backup restore -y {arguments}")
         self.cluster.is_user_restoring = False
 
     def follow_advice(self) -> None:

@@ -121,7 +121,7 @@ class RecoverySoak:
         for volume, client in self._clients.items():
             if is_typed:
                 wait_for("the offer", partial(self._is_offered, client, volume))
-                self._cluster.stack("backup", "restore", volume)
+                self._cluster.stack("backup", "restore", "--yes", volume)
         for volume, client in self._clients.items():
             wait_for("writes", partial(client.has_written_since, off_at + 1), limit_s=LIMIT_S)
             back_s = next(at for _, at in client.acknowledged if at > off_at + 1) - lost_at

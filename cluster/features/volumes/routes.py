@@ -56,7 +56,7 @@ from cluster.store.audit_log import record_volume
 from cluster.store.state import ClusterState
 from cluster.store.transaction import Transaction
 from stack.engine_api.anonymous_volumes import is_anonymous
-from stack.engine_api.spare_volumes import unused_volumes
+from stack.engine_api.spare_volumes import spare_volumes
 
 ROUTES = Routes()
 
@@ -100,9 +100,12 @@ async def delete_volume(api: RequestContext, request: ApiRequest) -> web.StreamR
     is_spare = lenient_flag(request.query, "spare")
     if is_spare:
         listed = volumes_json(store.view(), api.clock.now(), {})
-        unused = unused_volumes([one for one in listed if one["Name"] == name])
-        if not any(one["NodeID"] == node_text and not reason for one, reason in unused):
-            raise FailedPrecondition(f"volume {name} has changed meanwhile, and was not removed")
+        spare = spare_volumes([one for one in listed if one["Name"] == name])
+        if not any(one["NodeID"] == node_text and not reason for one, reason in spare):
+            raise FailedPrecondition(
+                f"volume {name} was not removed, as no prune may take it now",
+                "`stack volume rm` removes a volume by its name",
+            )
     is_on_home_node = node is not None and node.has_volume(name)
     if home is not None and home.node_id == node_text and not is_on_home_node:
         # The node may have made the volume after its last report. Its labels are unknown then, so

@@ -16,12 +16,12 @@ from typing import Final
 from msgspec.structs import replace
 
 from stack.console.command_context import print_warnings
-from stack.console.confirmation import can_ask, confirm
+from stack.console.confirmation import confirm
 from stack.console.node_options import DEFAULT_LISTEN_ADDR
 from stack.console.terminal import one_line, say
 from stack.engine.client import EngineClient
 from stack.engine.payloads import Json, Node, node_name
-from stack.errors import StackError, UsageError
+from stack.errors import StackError
 from stack.features.backups.lost_node import LostVolumes, choose_sources, settled_volumes
 from stack.hosts import replacement
 from stack.hosts.adding import Request
@@ -155,12 +155,8 @@ class Replacement:
         say(one_line(about_inheritance(succession, str(self._destination))))
         lost = self._show_data(node, listed)
         print_warnings(about_constraints(succession, services))
-        if lost and not (yes or can_ask()):
-            raise UsageError(
-                f"nothing was changed, as no backup brings back {', '.join(lost)}: pass --yes to"
-                f" replace {succession.name} without that data"
-            )
-        confirm(f"Remove {succession.name} for good, and replace it?", yes=yes)
+        unnamed = [f"{name}, which no backup brings back" for name in lost]
+        confirm(f"Remove {succession.name} for good, and replace it?", yes=yes, unnamed=unnamed)
         return succession
 
     def _with_options(self, succession: Succession) -> Succession:

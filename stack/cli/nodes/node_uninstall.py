@@ -14,7 +14,7 @@ from stack.cli.nodes.node_hosts import (
 from stack.console.command_context import (
     pass_client,
 )
-from stack.console.confirmation import can_ask, confirm, yes_option
+from stack.console.confirmation import confirm, yes_option
 from stack.console.duration_type import seconds_option
 from stack.engine.client import EngineClient
 from stack.engine.own_cluster import own_cluster
@@ -52,13 +52,13 @@ def uninstall(
             raise StackError("nothing was changed: choose with --volumes move, keep or delete")
         if removal.ends_cluster and volumes == "move":
             raise UsageError("--volumes move: no node stays: see 'stack volume save'")
-        if removal.ends_cluster and not (yes or can_ask()):
-            raise UsageError("this ends the cluster, with its stacks and secrets: pass --yes")
         if hosts := fleet.working(removal.hosts):
             question = f"Uninstall {', '.join(host.name for host in hosts)}?"
+            unnamed = []
             if removal.ends_cluster:
                 question += " The cluster ends, with its stacks and secrets."
-            confirm(question, yes=yes)
+                unnamed.append("the cluster, with its stacks and secrets")
+            confirm(question, yes=yes, unnamed=unnamed)
         is_remembered = client is not None and client.endpoint.url == own_cluster(os.environ)
         removal.run(
             volumes or "keep",

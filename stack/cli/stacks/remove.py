@@ -20,7 +20,7 @@ from stack.console.confirmation import confirm, name_cluster, yes_option
 from stack.console.consent import accept_option
 from stack.console.duration_type import seconds_option
 from stack.console.option_groups import default_flag, option_group
-from stack.console.project_choice import command_here, declared_services, stack_here
+from stack.console.project_choice import command_here, declared_services, root_option, stack_here
 from stack.console.stack_or_services import named_services
 from stack.console.stack_removal import remove_only_previews, remove_stacks
 from stack.console.terminal import say, show_progress
@@ -166,11 +166,18 @@ def down(
     """Remove the stack of the project in this directory, dependents first, or some of its services.
 
     Backups, external volumes and the data in mounted paths are kept, even with -v. A preview is
-    removed with all its data, as by 'stack rm'.
+    removed with all its data, as by 'stack rm'; without a terminal, that needs -p, -v or --yes.
     """
     stack = stack_here(_NAME_THE_STACK)
     if not names and find_preview(client, stack):
-        remove_stacks(client, (stack,), yes=yes, timeout_s=times.timeout_s, wait_s=times.wait_s)
+        remove_stacks(
+            client,
+            (stack,),
+            yes=yes,
+            is_named=volumes or bool(root_option("project_name")),
+            timeout_s=times.timeout_s,
+            wait_s=times.wait_s,
+        )
         return
     chosen = _deployed(client, stack, names)
     full_names = sorted({*_names(chosen), *_declared_only(stack, names, chosen)}) if names else []

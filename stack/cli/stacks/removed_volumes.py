@@ -15,7 +15,7 @@ from stack.cli.stacks.anonymous_data import (
     remove_anonymous,
 )
 from stack.compose.loader import load
-from stack.console.confirmation import can_ask, confirm
+from stack.console.confirmation import confirm
 from stack.console.project_choice import chosen_source
 from stack.console.terminal import say
 from stack.deploy.previews import lifetime_of
@@ -23,7 +23,7 @@ from stack.engine.client import EngineClient
 from stack.engine.payloads import Json
 from stack.engine_api.anonymous_volumes import SERVICE_LABEL
 from stack.engine_api.well_known import NAMESPACE_LABEL
-from stack.errors import StackError, UsageError
+from stack.errors import StackError
 from stack.features.volumes.aside_notes import former_name, note_asides
 from stack.features.volumes.commands import remove_volumes
 from stack.translate.object_names import full_name, scoped, stack_label
@@ -47,10 +47,8 @@ class ChosenVolumes(NamedTuple):
         with_data = [*self.declared, *filter(has_data, self.anonymous)]
         if not with_data:
             return False
-        data = ", ".join(f"{one['Name']} on {one['Node']}" for one in with_data)
-        if not (yes or can_ask()):
-            raise UsageError(f"-v removes all data of {data}: without a terminal, add --yes")
-        confirm(f"Remove {removed}, and all data of {data}?", yes=yes)
+        data = [f"{one['Name']} on {one['Node']}" for one in with_data]
+        confirm(f"Remove {removed}, and all data of {', '.join(data)}?", yes=yes, unnamed=data)
         return True
 
     def remove(self, client: EngineClient) -> None:

@@ -130,9 +130,10 @@ def restore(
     and all volumes get their data, or none. The present data is set aside for three days, and the
     command prints how --undo brings it back. Until the data is replaced, Ctrl-C cancels.
 
-    A backup on a node takes the other volumes of the same services back to the same moment.
-    Off-site snapshots replace the data of the named volumes. With --stack, all volumes of a stack
-    go back to the same backup run: the last one, or that of --id.
+    A backup on a node takes the other volumes of the same services back to the same moment;
+    without a terminal, that needs --yes. Off-site snapshots replace the data of the named volumes.
+    With --stack, all volumes of a stack go back to the same backup run: the last one, or that of
+    --id.
 
     Without an option, the newest backup replaces volumes whose node is lost. Their services
     continue on the node with the backup. If the old node comes back, its containers are stopped and
@@ -153,7 +154,7 @@ def restore(
         say(sentence)
     if dry_run:
         return
-    query |= _confirmed(plan, choice, yes=yes)
+    query |= _confirmed(plan, names, choice, yes=yes)
 
     def begin() -> str:
         return str(slow_request(client, "POST", request.begin_path, query)["ID"])
@@ -254,7 +255,7 @@ def _request_for(names: Sequence[str], choice: _Choice) -> _Request:
     return _Request(f"{volume}/recovery", f"{volume}/recover", keeper)
 
 
-def _confirmed(plan: Json, choice: _Choice, *, yes: bool) -> Json:
+def _confirmed(plan: Json, names: Sequence[str], choice: _Choice, *, yes: bool) -> Json:
     """Ask a person at a terminal, and return the parameters that say what was agreed to.
 
     A script must pass `yes` to replace another volume that exists, because two swapped names would
@@ -265,6 +266,16 @@ def _confirmed(plan: Json, choice: _Choice, *, yes: bool) -> Json:
         if plan["ReplacesData"]:
             confirm(f"Replace all data in volume {volumes}?", yes=yes)
         return {"replace": 1} if yes or (plan["ReplacesData"] and can_ask()) else {}
-    confirm(f"Restore {volumes} on {plan['Target']}?", yes=yes)
+    unnamed = [f"the present data of {name}" for name in _further_volumes(plan, names, choice)]
+    confirm(f"Restore {volumes} on {plan['Target']}?", yes=yes, unnamed=unnamed)
     # While a person thinks, a newer backup may be made of data that is already damaged.
     return {"choice": plan["Choice"]} if can_ask() and not yes else {}
+
+
+def _further_volumes(plan: Json, names: Sequence[str], choice: _Choice) -> list[str]:
+    """Return the volumes whose data a restore replaces although the command does not name them."""
+    if choice.is_stack or len(plan["Volumes"]) == 1:  # --undo may name a volume by its aside
+        return []
+    if not plan["ReplacesData"]:
+        return []
+    return [name for name in plan["Volumes"] if name not in names]

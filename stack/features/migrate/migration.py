@@ -161,7 +161,8 @@ class Migration:
         names = ", ".join(projects)
         question = f"Remove the old containers of {names}, with their logs and --undo?"
         records = self._records(projects)
-        self._finish(projects, lambda: confirm(question, yes=self._request.yes))
+        unnamed = self._unnamed_containers(projects)
+        self._finish(projects, lambda: confirm(question, yes=self._request.yes, unnamed=unnamed))
         say(f"The migration of {names} is finished.")
         for line in how_to_remove(self._client(), records):
             say(line)
@@ -190,6 +191,7 @@ class Migration:
             " published ports close, so visitors must use the other nodes by now. There is no"
             " --undo after that.",
             yes=self._request.yes,
+            unnamed=self._unnamed_containers(projects),
         )
         records = self._records(projects)
         self._finish(projects, lambda: None)
@@ -252,6 +254,11 @@ class Migration:
         if added := sorted(chosen.difference(projects)):
             say(f"This also applies to {', '.join(added)}, as these projects switch together.")
         return sorted(chosen)
+
+    def _unnamed_containers(self, projects: Sequence[str]) -> list[str]:
+        """Describe the old containers of the projects that only `_with_partners` has added."""
+        named = self._request.projects or projects
+        return [f"the old containers of {name}" for name in projects if name not in named]
 
     def _records(self, projects: Sequence[str]) -> list[Record]:
         return read_records(self._host, projects)

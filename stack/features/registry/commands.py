@@ -83,13 +83,14 @@ def prune(client: EngineClient, *, automatic: str | None, yes: bool) -> None:
     Containers of finished tasks are removed with their images; their logs are kept.
 
     Nodes remove the unneeded images that the cluster has brought by themselves. This command also
-    removes unused images that were pulled by hand.
+    removes unused images that were pulled by hand. Without a terminal, it needs --yes.
     """
     if automatic is not None:
         _set_cleanup(client, automatic)
         say(f"The automatic cleanup of images and build cache is {automatic}.")
         return
-    confirm("Remove unused images from all nodes?", yes=yes)
+    unused = "the unused images of the built-in registry and of all nodes"
+    confirm(f"Remove {unused}?", yes=yes, unnamed=[unused])
     found = client.prune_images()
     for one in found["Removed"]:
         say(f"pushed image {one['Name']} ({short_digest(one['Digest'])})")

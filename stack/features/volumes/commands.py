@@ -22,7 +22,7 @@ from stack.engine.payloads import Json
 from stack.engine_api.anonymous_volumes import TARGET_LABEL, is_anonymous
 from stack.engine_api.host_paths import PATH_LABEL, normal_path
 from stack.engine_api.project_files import shown_path
-from stack.engine_api.spare_volumes import Listed, unused_volumes
+from stack.engine_api.spare_volumes import Listed, spare_volumes
 from stack.errors import NotFound, StackError, UsageError
 from stack.features.backups.output import add_backups, backup_warnings, size_text, verified_text
 from stack.features.volumes.aside_notes import note_asides
@@ -185,28 +185,26 @@ def rm(client: EngineClient, names: tuple[str, ...], *, node: str, yes: bool) ->
 
 
 @volume.command("prune")
-@click.option("-a", "--all", "everything", is_flag=True, help="Also remove unused volumes.")
 @yes_option
 @pass_client
-def prune(client: EngineClient, *, everything: bool, yes: bool) -> None:
-    """Remove the old copies of volumes that were moved.
+def prune(client: EngineClient, *, yes: bool) -> None:
+    """Remove the old copies of moved volumes, and unused scratch volumes.
 
     An old copy is kept while the current volume is missing, being moved, or on a node that is down.
-    Even --all keeps the data of removed services and volumes that 'stack rollback' may need. Remove
-    those with 'stack volume rm'.
+    All other volumes stay: remove them by name, with 'stack volume rm'. Without a terminal, the
+    command needs --yes.
     """
     by_reason: defaultdict[str, list[Listed]] = defaultdict(list)
     volumes = client.volumes()["Volumes"]
-    for one, reason in unused_volumes(volumes):
-        if everything or one["Use"] == "copy":
-            by_reason[reason].append(one)
+    for one, reason in spare_volumes(volumes):
+        by_reason[reason].append(one)
     found = by_reason.pop("", [])  # those for which there is no reason to keep them
     print_warnings(f"{_listed(kept)} not removed: {why}" for why, kept in by_reason.items())
     note_asides(volumes)
     if not found:
         say("nothing to remove")
         return
-    confirm(_question(found), yes=yes)
+    confirm(_question(found), yes=yes, unnamed=[_listed(found)])
     remove_volumes(client, found, is_spare=True)
 
 

@@ -212,7 +212,7 @@ def test_the_highest_slots_are_scaled_away_and_keep_their_volumes_and_backups(
     cluster.stack("volume", "rm", "--yes", "shard-2", "cache-2")
     left = {f"{name}-{slot}": ["kept_db"] for name in volumes for slot in (1, 3)}
     wait_for("the slot after the gap to keep its service", lambda: services_of() == left)
-    assert "nothing to remove" in cluster.stack("volume", "prune", "--all", "--yes").stdout
+    assert "nothing to remove" in cluster.stack("volume", "prune", "--yes").stdout
     assert "one-of-3" in backed_up(soak, 2, "shard-3")
     cluster.remove_services()
     cluster.stack("backup", "rm", "--yes", "shard-1", "shard-2", "shard-3")

@@ -120,7 +120,8 @@ def test_a_node_out_of_reach_stops_only_what_asks_for_it_and_its_volumes_are_set
     wait_for("the offer", lambda: "`stack backup restore far_left` restores it" in reason("pair"))
     assert f"old, on h{SPARE}" in cluster.stack("status", "far", code=None).stdout
 
-    said = cluster.stack("backup", "restore", "far_left").stdout
+    assert "far_eu_right" in cluster.stack("backup", "restore", "far_left", code=2).stderr
+    said = cluster.stack("backup", "restore", "far_left", "--yes").stdout
     assert f"If h{LOST} is only unreachable, the service may still run" in said
     failed = cluster.stack("backup", "restore", "far_rows", code=1)
     assert "the next task tries again" in failed.stderr
@@ -149,7 +150,7 @@ def test_a_node_out_of_reach_stops_only_what_asks_for_it_and_its_volumes_are_set
     assert [one["State"] for one in listed].count("set aside") == 4
     assert [one.host for one in cluster.containers("far_pair")] == [SPARE]
     [aside] = (name for name in states(cluster) if name.startswith("far_left-aside-"))
-    cluster.stack("volume", "prune", "--all")
+    cluster.stack("volume", "prune", "--yes")
     look = ("run", "--rm", "-v", f"{aside}:/old", "stackyard/test:1", "cat", "/old/log")
     assert cluster.docker(*look, host=LOST).stdout == "start\nlater\n"
     assert f"volume {aside} was set aside" in cluster.stack("cluster", "doctor", code=None).stdout

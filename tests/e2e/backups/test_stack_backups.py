@@ -85,7 +85,7 @@ def test_one_block_brings_back_all_storage_of_a_stack(cluster: Cluster) -> None:
         write(shop, "newest")
         [undo] = printed_commands(shop.type("stack backup restore --stack whole"), "--undo")
         assert texts(shop) == {"before"}
-        shop.type(undo)
+        shop.type(f"{undo} --yes")
         assert texts(shop) == {"newest"}
 
         shop.type(
@@ -102,6 +102,6 @@ def test_one_block_brings_back_all_storage_of_a_stack(cluster: Cluster) -> None:
         assert not [text for text in shop.findings() if "another moment" in text]
         cluster.lab.poweron(2)
         wait_for("the old data to be set aside", lambda: has_only_asides(cluster, "h2"), pause_s=1)
-        shop.type("stack backup restore --undo whole_rows")
+        shop.type("stack backup restore --undo whole_rows --yes")
         wait_for("the services to return", lambda: hosts() == [2, 2, 2], pause_s=1)
         assert texts(shop) == {"unsaved"}

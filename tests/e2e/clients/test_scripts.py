@@ -301,7 +301,7 @@ def test_down_and_prune_name_what_was_set_aside_and_their_advice_removes_it(stac
     asides = stack("volume ls -q").lines
     assert len(asides) == 2
     assert removal.split() == ["volume", "rm", *asides]
-    pruned = stack("volume prune --all --yes")
+    pruned = stack("volume prune")
     assert (pruned.lines, advised(pruned.errors)) == (["nothing to remove"], removal)
     [token] = stack("token create cleaner --stack shop").lines
     for_token = stack("down -v --yes", STACK_TOKEN=token).errors

@@ -139,7 +139,7 @@ def run_key(cluster: Cluster, title: str, key: str, given: bytes = b"") -> Any:
 
 def restore(cluster: Cluster, title: str) -> bool:
     done = cluster.stack(
-        "backup", "restore", volume_of(title), "--from-node", f"h{KEEPER}", code=None
+        "backup", "restore", "--yes", volume_of(title), "--from-node", f"h{KEEPER}", code=None
     )
     assert not done.returncode or "is not lost" in done.stderr, done.stderr
     return not done.returncode

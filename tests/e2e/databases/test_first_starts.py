@@ -197,7 +197,7 @@ def test_a_start_that_outlasts_its_check_passes_a_restore_test_and_gets_its_dump
     project.type("stack backup run slow_data")
     assert "healthy on a clone" in project.type("stack backup verify slow_data")
     newest = json.loads(project.type("stack backup ls --json slow_data"))[0]["ID"]
-    project.type(f"stack backup restore slow_data --id {newest} --no-backup")
+    project.type(f"stack backup restore slow_data --id {newest} --no-backup --yes")
     assert project.inside("db", "cat /data/rows") == "rows"
     project.type("stack down -v -y; stack backup rm slow_data")
 
@@ -218,7 +218,7 @@ def test_a_restore_ends_when_the_domain_answers_and_a_closed_port_stops_no_backu
     wait_for("the closed port", lambda: "no connections" in project.type("stack ps --no-trunc"))
     project.type("stack exec web touch /data/2; stack backup run site_data")
 
-    project.type(f"stack backup restore site_data --id {good} --no-backup")
+    project.type(f"stack backup restore site_data --id {good} --no-backup --yes")
     project.type("stack exec web wget -qO- 127.0.0.1/1")
     project.type("stack down -v -y; stack backup rm site_data")
 

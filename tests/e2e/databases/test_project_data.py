@@ -209,7 +209,7 @@ def test_what_postgres_writes_to_the_volume_of_its_image_stays_until_it_is_disca
             one["ID"] for one in cluster.rows("backup", "ls", "high_data") if "newest" in str(one)
         }
         sql(project, "drop table items")
-        project.type(f"stack backup restore high_data --id {backup} --no-backup")
+        project.type(f"stack backup restore high_data --id {backup} --no-backup --yes")
         check_and_write("a restore")
 
         before = cluster.container_ids("high_db") | cluster.container_ids("high_cache")

@@ -73,11 +73,11 @@ def restart_with_restic(cluster: Cluster, host: int) -> None:
     cluster.wait_for_node(host, "ready")
 
 
-def type_printed(project: Checkout, said: str, word: str) -> None:
+def type_printed(project: Checkout, said: str, word: str, *options: str) -> None:
     commands = printed_commands(said, word)
     assert commands, said
     for command in commands:
-        project.type(command)
+        project.type(" ".join((command, *options)))
 
 
 @pytest.mark.variant(of="test_the_site_returns_with_its_data_when_the_old_server_dies")
@@ -88,7 +88,7 @@ def test_a_rollback_after_down_names_the_restore_that_brings_the_rows_back(
     project.type("stack backup run emptied_data; stack down -v -y")
     said = project.type("stack rollback emptied")
     assert rows(project) == 0
-    type_printed(project, said, "backup restore")
+    type_printed(project, said, "backup restore", "--yes")
     assert rows(project) == 100
     project.type("stack down -v -y")
 
@@ -172,7 +172,7 @@ def test_files_and_dumps_are_verified_and_restored_also_after_the_loss_of_their_
         assert project.findings() == []
         add_rows(project, 50)
         newest = json.loads(project.type(f"stack backup ls --json {data}"))[0]["ID"]
-        project.type(f"stack backup restore {data} --id {newest} --no-backup")
+        project.type(f"stack backup restore {data} --id {newest} --no-backup --yes")
         assert rows(project) == 100
     assert not cluster.lab.engine(KEEPER, "GET", "/volumes")["Volumes"], "no test leaves one"
 
@@ -184,7 +184,7 @@ def test_files_and_dumps_are_verified_and_restored_also_after_the_loss_of_their_
             said = project.type("stack status", code=None)
             return said if printed_commands(said, "restore") else ""
 
-        type_printed(project, wait_for("the advice to restore", advice), "restore")
+        type_printed(project, wait_for("the advice to restore", advice), "restore", "--yes")
         assert rows(project) == 100
 
     cluster.lab.poweron(HOME)

@@ -476,7 +476,7 @@ def test_a_manager_goes_only_when_its_data_has_a_place(site: Site) -> None:
 
 def test_the_last_nodes_leave_nothing_but_an_engine_that_was_there(site: Site) -> None:
     command = ("node", "uninstall", "cloud@h2", "h3", "--volumes", "delete")
-    assert "pass --yes" in site.stack(*command, code=2)
+    assert "--yes" in site.stack(*command, code=2)
     backup = "/var/lib/docker/stackyard-copies/lost_data/run/files"
     for host in (2, 3):
         site.hosts.run(host, f"mkdir -p {backup}; echo row >{backup}/rows")

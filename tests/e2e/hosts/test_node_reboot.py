@@ -166,7 +166,7 @@ class TestThreeManagers:
         assert site.hosts.run(3, state) == of_h3
         assert site.node_specs()["h3"] == specs["h3"]
         assert "no automatic failover, as h2 is drained" in site.stack("ps", "--no-trunc", "shop")
-        site.stack("backup", "restore", "shop_data")
+        site.stack("backup", "restore", "--yes", "shop_data")
         assert row in site.sql("select id from items")
         site.hosts.boot(site.hosts.lab.host(2))
         assert "rebooting h2" not in site.stack(*REBOOT, "--update", "h2", "h3")

@@ -121,7 +121,7 @@ def test_a_new_cluster_restores_the_backups_that_a_worker_has_kept(shop: Shop) -
     shop.hosts.run("h2", f"stack cluster init --advertise-addr {address}")
     shop.stack("cluster", "use", "root@h2")
     assert "shop_data" in shop.stack("backup", "ls")
-    shop.stack("backup", "restore", "shop_data", "--from-node", "h2")
+    shop.stack("backup", "restore", "--yes", "shop_data", "--from-node", "h2")
     shop.deploy_from_project("h2", {"backups": 1})
     shop.wait_for_page("h2")
     assert shop.rows("h2") == backed_up

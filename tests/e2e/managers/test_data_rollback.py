@@ -113,7 +113,7 @@ def pipeline(group: ManagerGroup, tmp_path: Path) -> Iterator[Pipeline]:
     group.restore()
     group.stack("token", "rm", "undo")
     group.stack("backup", "rm", "--yes", *VOLUMES, code=None)
-    group.stack("volume", "prune", "--all", "--yes", code=None)
+    group.stack("volume", "prune", "--yes", code=None)
 
 
 def sql(group: ManagerGroup, statement: str) -> list[str]:

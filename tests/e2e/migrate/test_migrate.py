@@ -505,6 +505,8 @@ class TestMarket:
         print(market.migrate("--undo"))
         self.assert_served(market, customer, by_cluster=False)
         market.migrate()
+        for option in ("--finish", "--leave"):
+            assert "old containers of stall" in market.notes.migrate(option, code=2)
         print(market.migrate("--leave"))
         self.assert_served(market, customer, by_cluster=True)
         assert not market.run("docker network ls -q -f label=com.stackyard.former-network")

@@ -202,7 +202,7 @@ def follow_the_status(project: Checkout) -> None:
     commands = wait_for("the status to advise a restore", advice, pause_s=2)
     typed: set[str] = set()
     while untried := [one for one in commands if one not in typed]:
-        project.type(untried[0])
+        project.type(f"{untried[0]} --yes")
         typed.add(untried[0])
         commands = advice()
 

@@ -227,7 +227,8 @@ def test_no_prune_takes_the_volumes_of_a_project_without_containers(office: Offi
     file.write_text('{name: archive, services: {idle: {image: "office-app:1", scale: 0}}}')
     servers.stack("deploy", "--detach", "-c", str(file))
     wait_for("the node's report", lambda: "spare" in servers.stack("volume", "ls", "-q").split())
-    assert "spare on h1" in servers.type("stack volume prune --all --yes").splitlines()
+    servers.type("stack volume prune --yes")
+    assert "spare on h1" in servers.type("stack volume rm spare").splitlines()
     servers.stack("rm", "archive")
 
     for service in ("agent", "report"):

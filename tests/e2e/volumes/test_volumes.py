@@ -32,7 +32,7 @@ def test_a_database_keeps_its_rows_while_its_volume_moves(cluster: Cluster, tmp_
         return [one["State"] for one in cluster.rows("volume", "ls") if one["Name"] == VOLUME]
 
     assert states().count("data") == 1
-    cluster.stack("volume", "prune")
+    cluster.stack("volume", "prune", "--yes")
     # nodes report a removed volume a moment later
     wait_for("the old copies to be gone", lambda: states() == ["data"])
 

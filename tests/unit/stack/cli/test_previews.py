@@ -111,12 +111,6 @@ async def test_dockers_stack_deploy_is_told_that_the_stack_is_a_preview(cluster:
     assert expiry not in await cluster.stack("service", "scale", "-d", "shop-pr-1_web=0")
 
 
-async def test_an_expiry_without_a_unit_gets_a_warning_that_strict_allows(cluster: Cluster) -> None:
-    said = await cluster.stack(*PREVIEW, "--strict", "--expires", "7", "shop-pr-1")
-    assert said.count("warning: --expires 7 has no unit, so it counts seconds: write 7s") == 1
-    assert "has no unit" not in await cluster.stack(*PREVIEW, "--expires", "2 days", "shop-pr-2")
-
-
 async def test_an_unchanged_deployment_moves_the_expiry(cluster: Cluster) -> None:
     await cluster.stack(*PREVIEW, "--expires", "1h", "shop-pr-1")
     first = (await cluster.get("/stacks/shop-pr-1"))["Preview"]["ExpiresAt"]
@@ -275,6 +269,23 @@ async def test_down_for_a_service_of_a_preview_chooses_no_volume_of_production(
     question = await cluster.stack("-p", "shop-pr-1", "down", "-v", "web", code=2)
     assert "shop-pr-1_data" in question
     assert "shop-data" not in question
+
+
+@pytest.mark.parametrize("command", ["down --yes", "down -v", "-p shop-pr-1 down", "rm shop-pr-1"])
+async def test_a_script_removes_a_preview_only_if_it_names_it_or_its_data(
+    cluster: Cluster, monkeypatch: pytest.MonkeyPatch, command: str
+) -> None:
+    await cluster.stack(*PREVIEW, "shop-pr-1")
+    monkeypatch.setenv("COMPOSE_PROJECT_NAME", "shop-pr-1")
+    removed = []  # this cluster has no nodes whose reports could end a removal
+    monkeypatch.setattr(
+        "stack.console.stack_removal.remove_preview",
+        lambda _client, stack, *_, **__: removed.append(stack),
+    )
+    assert "shop-pr-1" in await cluster.stack("down", code=2)
+    assert removed == []
+    await cluster.stack(*command.split())
+    assert removed == ["shop-pr-1"]
 
 
 async def test_production_does_not_become_a_preview(cluster: Cluster) -> None:

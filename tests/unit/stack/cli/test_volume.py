@@ -70,14 +70,22 @@ def test_backups_are_listed_with_their_volume_or_alone(cli: Cli, volumes: Volume
     assert "volume data has no stale backups" in cli.err
 
 
-def test_only_old_copies_are_pruned_without_all(cli: Cli, volumes: Volumes) -> None:
-    assert cli("volume", "prune") == "data on h1\n"
-    assert cli("volume", "prune", "--all") == "data on h1\nold on h3\n"
-    assert volumes.requests == [*["DELETE s/data id-h1 1"] * 2, "DELETE s/old id-h3 1"]
+SCRATCH = {"com.docker.stack.namespace": "shop", "com.stackyard.volume": "scratch"}
+
+
+def test_a_prune_removes_only_old_copies_and_unused_scratch_volumes(
+    cli: Cli, volumes: Volumes
+) -> None:
+    volumes.listed += [
+        volume("blog_data", "h1", "own", Labels={"com.docker.compose.project": "blog"}),
+        volume("cache", "h1", "own", Labels=SCRATCH),
+        volume("used-cache", "h1", "own", "web", Labels=SCRATCH),
+    ]
+    assert cli("volume", "prune", "--yes") == "data on h1\ncache on h1\n"
+    assert volumes.requests == ["DELETE s/data id-h1 1", "DELETE s/cache id-h1 1"]
 
 
 def test_no_prune_takes_what_may_be_the_only_data(cli: Cli, volumes: Volumes) -> None:
-    of_stack = {"com.docker.stack.namespace": "shop"}
     volumes.listed = [
         volume("removed", "h1", "data"),
         volume("removed", "h2", "own"),
@@ -85,11 +93,11 @@ def test_no_prune_takes_what_may_be_the_only_data(cli: Cli, volumes: Volumes) ->
         volume("away", "h2", "copy"),
         volume("restored", "h1", "data", "db", IsInDoubt=True),
         volume("restored", "h2", "copy", "db", IsInDoubt=True),
-        volume("unknown", "h1", "own", Labels=of_stack),
-        volume("cache", "h1", "own", Labels={**of_stack, "com.stackyard.volume": "scratch"}),
+        volume("unknown", "h1", "own", Labels={"com.docker.stack.namespace": "shop"}),
+        volume("once-scratch", "h1", "data", Labels=SCRATCH),
     ]
-    assert cli("volume", "prune", "--all") == "cache on h1\n"
-    assert "unknown on h1 not removed: it may be the only data of a removed service" in cli.err
+    assert cli("volume", "prune") == "nothing to remove\n"
+    assert "once-scratch on h1 not removed" in cli.err
     assert cli("volume", "rm", "removed") == "removed on h1\nremoved on h2\n"
 
 
@@ -116,8 +124,8 @@ def test_paths_are_in_the_table_only_and_hold_services_on_a_drained_node(cli, vo
 
 
 def test_data_that_a_rollback_needs_is_not_pruned(cli: Cli, volumes: Volumes) -> None:
-    volumes.listed = [volume("shop_data", "h1", "own", RestorableBy=["shop"])]
-    assert cli("volume", "prune", "--all") == "nothing to remove\n"
+    volumes.listed = [volume("shop_data", "h1", "own", RestorableBy=["shop"], Labels=SCRATCH)]
+    assert cli("volume", "prune") == "nothing to remove\n"
     assert "'stack rollback' of shop would use it again" in cli.err
 
 

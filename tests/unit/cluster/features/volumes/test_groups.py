@@ -30,7 +30,7 @@ from cluster.model.tasks.task_state import TaskState
 from cluster.model.tasks.volume_mounts import volumes_of
 from cluster.model.volumes.volume import HomeDoubt, NodeVolume, VolumeHome
 from cluster.store.transaction import Transaction
-from stack.engine_api.spare_volumes import unused_volumes
+from stack.engine_api.spare_volumes import spare_volumes
 from stack.engine_api.well_known import NAMESPACE_LABEL, SCRATCH, SHARED, VOLUME_LABEL
 from tests.support.cluster_model import START, ClusterModel
 from tools.support.builders import make_cluster, make_node, make_service, make_state, make_task
@@ -262,9 +262,7 @@ def test_the_home_of_a_service_that_was_scaled_or_removed_is_shown_and_not_prune
     assert [cluster.listed(f"shard-{n}", "a").get("IsIdle") for n in (1, 2)] == [None, True]
     cluster.remove_service("web")
     cluster.remove_service("db")
-    unused = list(unused_volumes(volumes_json(cluster.state, cluster.now, {})))
-    assert len(unused) == 5
-    assert all(why_kept for _, why_kept in unused)
+    assert not list(spare_volumes(volumes_json(cluster.state, cluster.now, {})))
 
 
 @pytest.mark.parametrize("source", ["s1{{.Task.Slot}}", f"s1{{{{.Task.Slot}}}}:{SCRATCH}"])
@@ -280,5 +278,5 @@ def test_data_in_doubt_after_a_restore_is_neither_moved_nor_pruned() -> None:
     state = make_state(restored, *(node(one, "data") for one in "abc"), service("db", "data"))
     with pytest.raises(FailedPrecondition, match="choose the newest data"):
         source_of(state, "data", START)
-    [(copy, why_kept)] = unused_volumes(volumes_json(state, START, {}))
+    [(copy, why_kept)] = spare_volumes(volumes_json(state, START, {}))
     assert (copy["Node"], bool(why_kept)) == ("c", True)

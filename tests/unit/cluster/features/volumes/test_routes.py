@@ -129,8 +129,9 @@ async def test_a_volume_that_binds_no_task_has_its_services_too(
     assert (listed["Use"], listed["Services"]) == ("own", ["web"]), "or a prune would take it"
 
 
-async def test_the_leader_refuses_a_prune_of_what_has_become_the_data(
-    manager: Client, local_node: MemoryNode
+@pytest.mark.parametrize("is_used", [True, False])
+async def test_the_leader_refuses_a_prune_of_data_and_of_volumes_that_it_does_not_know(
+    manager: Client, local_node: MemoryNode, is_used: bool
 ) -> None:
     assert local_node.memory is not None
 
@@ -138,12 +139,11 @@ async def test_the_leader_refuses_a_prune_of_what_has_become_the_data(
         tx.update(replace(tx.state.node(MANAGER_ID), volumes=(NodeVolume(name="data"),)))
 
     await local_node.memory.update(work)
-    await manager("POST", "/stackyard/volumes/data/use?node=one")
+    if is_used:
+        await manager("POST", "/stackyard/volumes/data/use?node=one")
     status, content = await manager("DELETE", f"/stackyard/volumes/data?node={MANAGER_ID}&spare=1")
-    assert (status, content["message"]) == (
-        400,
-        "volume data has changed meanwhile, and was not removed",
-    )
+    assert status == 400
+    assert "stack volume rm" in content["message"]
 
 
 async def test_the_node_of_a_path_is_named_listed_for_its_stack_and_forgotten(
