@@ -1,10 +1,13 @@
-"""Tells the leader whether certain paths exist on this node, without opening or reading them.
+"""Tells the leader whether certain paths exist on this node, and have files; it opens no file.
 
 `cluster.dispatcher.node_paths` is the leader's side.
 """
 
 import asyncio
+import os
 import threading
+from collections import deque
+from itertools import islice
 from contextlib import suppress
 from pathlib import Path
 from typing import Final
@@ -15,6 +18,10 @@ from stack.engine_api.path_identity import path_identity
 
 LOOKUP_TIMEOUT_S: Final = 2.0
 MOST_THREADS: Final = 32
+MAX_ENTRIES: Final = 200
+"""A path with more directories than this counts as one with files."""
+
+_BOOT_ID: Final = Path("/proc/sys/kernel/random/boot_id")
 
 
 class PathLookup:
@@ -31,6 +38,7 @@ class PathLookup:
         paths = [path for path in order.paths if path not in blocking]
         states: dict[str, PathState] = {}
         same: list[str] = []  # the paths that are the very files which the order identifies
+        filled: dict[str, str] = {}
         loop = asyncio.get_running_loop()
         ended = asyncio.Event()
 
@@ -38,6 +46,8 @@ class PathLookup:
             for path in paths:
                 self._threads[thread] = path
                 state, identity = _look_at(path)
+                if path in order.maybe_filled and _has_files(Path(path)):
+                    filled[path] = _identity_in_kernel(Path(path))
                 states[path] = state
                 if identity and identity == order.identities.get(path):
                     same.append(path)
@@ -52,7 +62,7 @@ class PathLookup:
             await wait_at_most(LOOKUP_TIMEOUT_S, ended.wait())
             self._late.add(thread)
         known = tuple(states.get(path, "unknown") for path in order.paths)
-        return PathsReport(states=known, same=tuple(same))
+        return PathsReport(states=known, same=tuple(same), filled=dict(filled))
 
 
 def _look_at(path: str) -> tuple[PathState, str]:
@@ -64,7 +74,37 @@ def _look_at(path: str) -> tuple[PathState, str]:
     except (OSError, ValueError):
         return "unknown", ""
     with suppress(OSError):
-        boot_id = Path("/proc/sys/kernel/random/boot_id").read_text(encoding="ascii")
+        boot_id = _BOOT_ID.read_text(encoding="ascii")
         namespace = Path("/proc/self/ns/net").stat().st_ino
         return "present", path_identity(boot_id, namespace, found.st_dev, found.st_ino)
     return "present", ""
+
+
+def _has_files(path: Path) -> bool:
+    """Whether a path is a file with content, or has anything but directories below it."""
+    try:
+        if not path.is_dir():
+            return path.is_file() and path.stat().st_size > 0
+        waiting = deque([str(path)])
+        seen = 0
+        while waiting:
+            with os.scandir(waiting.popleft()) as listing:
+                entries = list(islice(listing, MAX_ENTRIES + 1))
+            seen += len(entries)
+            if seen > MAX_ENTRIES or not all(one.is_dir(follow_symlinks=False) for one in entries):
+                return True
+            waiting += (one.path for one in entries)
+    except ValueError:  # no path has such a name
+        return False
+    except OSError:  # what cannot be read may be data
+        return True
+    return False
+
+
+def _identity_in_kernel(path: Path) -> str:
+    """Return the identity of a path that all network namespaces agree on; "" if it is unknown."""
+    try:
+        found = path.stat()
+        return path_identity(_BOOT_ID.read_text(encoding="ascii"), 0, found.st_dev, found.st_ino)
+    except OSError:
+        return ""

@@ -85,7 +85,7 @@ class NodeNeeds:
         services = filter(None, map(state.service_by_name, names))
         self._needs = [self._need(before, one) for one in services if _has_tasks(one.spec)]
         self.nodes = {node.id: node for one in self._needs if one.paths for node in one.nodes}
-        self.paths = _limited_to_one_query(path for one in self._needs for path in one.paths)
+        self.paths = limited_to_one_query(path for one in self._needs for path in one.paths)
 
     def lacks(self, reports: Mapping[NodeId, PathsReport]) -> Iterator[Lack]:
         """Yield what is lacking; a node without a report may have any path."""
@@ -205,7 +205,7 @@ def paths_to_find(state: ClusterState, specs: Iterable[ServiceSpec]) -> tuple[st
     """Return the absolute paths that decide where the tasks of some services can start."""
     volumes = VolumePlaces(state, Timestamp(0))
     placed = (spec for spec in specs if not spec.is_global)
-    return _limited_to_one_query(path for spec in placed for path, _ in _paths_of(spec, volumes))
+    return limited_to_one_query(path for spec in placed for path, _ in _paths_of(spec, volumes))
 
 
 def record_paths(
@@ -252,7 +252,7 @@ def _answers_about(
     )
 
 
-def _limited_to_one_query(paths: Iterable[str]) -> tuple[str, ...]:
+def limited_to_one_query(paths: Iterable[str]) -> tuple[str, ...]:
     """Return the first distinct paths, as many as a node accepts in one query."""
     asked = [*dict.fromkeys(paths)][:MOST_PATHS]
     while sum(map(len, asked)) > MOST_CHARACTERS:

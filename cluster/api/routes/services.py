@@ -22,10 +22,12 @@ from cluster.commands import services
 from cluster.commands.deployments.previews import check_not_from_stack_file, expiry_warnings
 from cluster.commands.images.image_scope import pinned
 from cluster.commands.lookup import find_service
+from cluster.commands.path_choice import Reports, choose_nodes, with_new_paths
 from cluster.commands.service_validation import validate_service_spec
 from cluster.engine.api_version import ApiVersion
 from cluster.errors import InvalidArgument
 from cluster.model.messages.logs import LogSelection
+from cluster.model.messages.node_paths import PathsOrder
 from cluster.model.services.service import Service, ServiceSpec
 from cluster.model.spec_struct import kept
 from cluster.store.service_domains import domains_of
@@ -80,11 +82,14 @@ async def make_service(api: RequestContext, request: ApiRequest) -> web.StreamRe
     api.check_own("service", spec.name, spec.labels)
     auth = _credentials(request).given
     named = api.node.manager().pushed_images
+    reports = await _reports_of_new_paths(api, spec)
 
     def create(tx: Transaction) -> services.Accepted:
         check_not_from_stack_file(tx.state, spec)
         wanted = pinned(tx.state, named, spec, api.caller.token)
-        return services.create_service(tx, wanted, api.new_id, auth)
+        accepted = services.create_service(tx, wanted, api.new_id, auth)
+        choose_nodes(tx, [find_service(tx.state, accepted.service_id).spec.name], reports)
+        return accepted
 
     accepted = await store.update(create)
     return json_response(
@@ -167,6 +172,7 @@ async def _requested_change(
     spec = await _requested_spec(request)
     credentials = _credentials(request, from_previous_spec=auth_from == "previous-spec")
     named = api.node.manager().pushed_images
+    reports = await _reports_of_new_paths(api, spec)
 
     def change(tx: Transaction) -> services.Accepted:
         former = find_service(tx.state, service_text).spec
@@ -175,10 +181,18 @@ async def _requested_change(
         token = api.caller.token
         wanted = pinned(tx.state, named, spec, token, None if is_same else former)
         accepted = services.update_service(tx, service_text, version, wanted, credentials)
+        choose_nodes(tx, [former.name], reports)
         warnings = expiry_warnings(tx.state, former, find_service(tx.state, service_text).spec)
         return replace(accepted, warnings=(*accepted.warnings, *warnings))
 
     return change
+
+
+async def _reports_of_new_paths(api: RequestContext, spec: ServiceSpec) -> Reports:
+    """Ask the nodes whether they have files at the paths that a spec begins to write to."""
+    state = api.node.store().view()
+    order = with_new_paths(PathsOrder(), state, [spec])
+    return await api.node.manager().find_paths(state.nodes, order, api.caller.token)
 
 
 async def _requested_spec(request: ApiRequest) -> ServiceSpec:

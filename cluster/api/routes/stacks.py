@@ -35,14 +35,16 @@ from cluster.commands.deployments.stacks import Deployed, Deployment, Watch, dep
 from cluster.commands.images.image_scope import pinned
 from cluster.commands.lookup import find_each, find_network, find_service
 from cluster.commands.node_needs import Lack, NodeNeeds, paths_to_find, record_paths
+from cluster.commands.path_choice import choose_nodes, with_new_paths
 from cluster.commands.stack_revisions import has_services, services_of_stack
-from cluster.errors import AlreadyExists, NotFound, PermissionDenied, Unaccepted
+from cluster.errors import AlreadyExists, FailedPrecondition, NotFound, PermissionDenied, Unaccepted
 from cluster.model.ids import ServiceId
 from cluster.model.messages.logs import LogSelection
 from cluster.model.messages.node_paths import PathsOrder
 from cluster.model.networks.network import NetworkSpec
-from cluster.model.services.service import TaskSpec
+from cluster.model.services.service import ServiceSpec, TaskSpec
 from cluster.model.stack import StackRevision, stack_of
+from cluster.runtime.computation import compute
 from cluster.store.previews import previews_in
 from cluster.store.state import ClusterState
 from cluster.store.transaction import Transaction
@@ -157,12 +159,13 @@ async def make_revision(api: RequestContext, request: ApiRequest) -> web.StreamR
     _check_named(api, wanted)
     specs = [one.spec for one in wanted.services]
     state = api.node.store().view()
-    order = PathsOrder(paths=paths_to_find(state, specs))
+    order = with_new_paths(PathsOrder(paths=paths_to_find(state, specs)), state, specs)
     reports = await api.node.manager().find_paths(state.nodes, order, api.caller.token)
 
     def deploy(tx: Transaction) -> Deployed:
         deployed = deploy_stack(tx, name, _with_pushed_images(api, tx.state, wanted), api.new_id)
         record_paths(tx, (spec.name for spec in specs), order.paths, reports)
+        choose_nodes(tx, (spec.name for spec in specs), reports)
         return deployed
 
     return _deployed(await store.update(deploy))
@@ -219,7 +222,24 @@ async def try_revision(api: RequestContext, request: ApiRequest) -> web.StreamRe
         reports = await api.node.manager().find_paths(needs.nodes.values(), order, token)
         lacks = await asyncio.to_thread(list, needs.lacks(reports))  # long with many nodes
         answer["Lacks"] = [_lack_json(lack) for lack in lacks]
+        specs = [one.spec for one in wanted.services]
+        shown += await _refusals_for_paths(api, state, outcome.tx.state, specs)
     return json_response(answer)
+
+
+async def _refusals_for_paths(
+    api: RequestContext, before: ClusterState, state: ClusterState, specs: list[ServiceSpec]
+) -> list[dict[str, object]]:
+    """Return the refusal of a service whose new paths have files on several nodes, if any."""
+    order = with_new_paths(PathsOrder(), before, specs)
+    reports = await api.node.manager().find_paths(state.nodes, order, api.caller.token)
+    tx = Transaction(state, api.clock.now())
+    try:
+        await compute(lambda: choose_nodes(tx, (spec.name for spec in specs), reports))
+    except FailedPrecondition as error:
+        kind, name = error.subject or ("service", "")
+        return [{"Kind": kind, "Name": name, "Member": "", "Message": str(error)}]
+    return []
 
 
 def _loss_json(stack: str, loss: Loss) -> dict[str, object]:

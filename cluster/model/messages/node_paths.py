@@ -19,16 +19,23 @@ class PathsOrder(ObjectStruct, frozen=True, kw_only=True, gc=False):
     """Absolute paths for a node to look up.
 
     `identities` says what some of these paths are on a client (`stack.engine_api.path_identity`),
-    so that the node can tell whether it has the same files.
+    so that the node can tell whether it has the same files. `maybe_filled` are those of the paths
+    for which the node also says whether they have files.
     """
 
     id: str = ""
     paths: tuple[str, ...] = ()
     identities: Mapping[str, str] = {}
+    maybe_filled: tuple[str, ...] = ()
 
 
 class PathsReport(ObjectStruct, frozen=True, kw_only=True, gc=False):
-    """A state for each path of the order, and the paths that are the same as the client's."""
+    """A state for each path of the order, and the paths that are the same as the client's.
+
+    `filled` has those of `maybe_filled` that have files, each with a value that is equal for nodes
+    that share a kernel and see the very same directory.
+    """
 
     states: tuple[PathState, ...] = ()
     same: tuple[str, ...] = ()
+    filled: Mapping[str, str] = {}
