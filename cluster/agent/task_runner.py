@@ -41,7 +41,7 @@ from cluster.model.units import SECOND_NS, Timestamp
 from cluster.runtime.clock import Clock
 from cluster.runtime.log import log
 from cluster.runtime.task_group import TaskGroup, run_beside, wait_at_most
-from stack.engine_api.anonymous_volumes import keeps_anonymous
+from stack.engine_api.anonymous_volumes import is_deployed
 from stack.engine_api.phrases import NOT_HEALTHY_YET
 from stack.engine_api.rollout_rules import LOST_WITH_ENGINE
 
@@ -442,7 +442,7 @@ class TaskRunner:
     def _report_reachable(self) -> None:
         """Report that a starting container runs with all its data, so others may connect to it."""
         is_new = self.status.state is TaskState.STARTING and not self.status.awaits_health
-        if is_new and keeps_anonymous(self.task.service_labels):
+        if is_new and is_deployed(self.task.service_labels):
             self._amend(awaits_health=True, container=self._container_status())
 
     def _report_first_start(self) -> None:

@@ -232,9 +232,8 @@ def _for_node(state: ClusterState, task: Task) -> Task:
     """Return a task as its node gets it.
 
     A one-off task loses its login. A service that ``stack`` has deployed gets `KEEPS_LABEL`, with
-    which the node keeps the data of its anonymous volumes and the host names of its replicas. A
-    stop timeout is sent only together with the order to stop. `PREVIEW_LABEL` makes the node limit
-    the containers of a preview.
+    which the node keeps the host names of its replicas. A stop timeout is sent only together with
+    the order to stop. `PREVIEW_LABEL` makes the node limit the containers of a preview.
     """
     if task.one_off:  # nodes store tasks, which must not hold a login
         one_off = OneOff(is_sole_writer=task.one_off.is_sole_writer, name=task.one_off.name)

@@ -85,7 +85,7 @@ from cluster.model.units import SECOND_NS
 from cluster.runtime.log import log
 from cluster.runtime.task_group import unavailable_after, wait_at_most
 from cluster.system.engine_files import read_engine_resolver
-from stack.engine_api.anonymous_volumes import keeps_anonymous
+from stack.engine_api.anonymous_volumes import is_deployed
 from stack.engine_api.extensions import Hook
 from stack.engine_api.rollout_rules import LOST_WITH_ENGINE
 from stack.engine_api.well_known import EARLY_CHECKS_LABEL
@@ -161,7 +161,7 @@ class ContainerController:
         return self._first_start.runs_init_scripts
 
     def update(self, task: Task) -> None:
-        if keeps_anonymous(task.service_labels) and not keeps_anonymous(self.task.service_labels):
+        if is_deployed(task.service_labels) and not is_deployed(self.task.service_labels):
             self.task = msgspec.structs.replace(self.task, service_labels=task.service_labels)
             self._request_adoption()
         if task.anonymous_targets != self.task.anonymous_targets:

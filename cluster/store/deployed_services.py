@@ -1,7 +1,7 @@
 """Tells the services that ``stack`` has deployed from those of Docker's own clients.
 
-Both send the same specs, but only ``stack`` leaves a revision. Its services keep their anonymous
-volumes and host names, and can be reached while they start. The others behave as in Docker Swarm.
+Both send the same specs, but only ``stack`` leaves a revision. Its services keep their host names
+and addresses, and can be reached while they start. In this, the others behave as in Docker Swarm.
 """
 
 import functools

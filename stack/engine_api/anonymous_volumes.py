@@ -23,11 +23,14 @@ files when the container stops, so until then it cannot be saved, backed up or m
 """
 
 KEEPS_LABEL: Final = "com.stackyard.anonymous.kept"
-"""Marks a task of a service that ``stack`` has deployed, which so keeps its anonymous volumes.
+"""Marks a task of a service that ``stack`` has deployed, whose replicas keep their host names.
 
 The leader adds it to the service's labels when it sends the task to a node, so no spec and no
 stored task has it.
 """
+
+THROWAWAY_LABEL: Final = "com.stackyard.anonymous.throwaway"
+"""Among the service's labels, marks a restore test's task, which must not get a slot's data."""
 
 _READABLE_LETTERS: Final = 40
 _DIGITS: Final = 6
@@ -35,6 +38,11 @@ _DIGITS: Final = 6
 
 def keeps_anonymous(service_labels: Mapping[str, str] | None) -> bool:
     """Whether a task that a node was sent gets the volumes of its slot."""
+    return is_deployed(service_labels) or THROWAWAY_LABEL not in (service_labels or ())
+
+
+def is_deployed(service_labels: Mapping[str, str] | None) -> bool:
+    """Whether a task that a node was sent is of a service that ``stack`` has deployed."""
     return KEEPS_LABEL in (service_labels or ())
 
 

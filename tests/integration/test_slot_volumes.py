@@ -12,6 +12,7 @@ import pytest
 from msgspec.structs import replace
 
 from cluster.engine.engine import Engine
+from cluster.executor.slots import slot_volumes
 from cluster.executor.volumes.node_volumes import NodeVolumes
 from cluster.model.ids import TaskId
 from cluster.model.services.container import Mount
@@ -168,15 +169,14 @@ async def test_an_update_does_the_same_with_user_namespaces(
             await check_update(slot)
 
 
-async def test_a_service_of_dockers_clients_begins_empty_as_in_swarm(
+async def test_a_service_of_dockers_clients_keeps_its_data(
     engine: RealEngine, tmp_path: Path
 ) -> None:
     async with a_slot(engine, tmp_path) as slot:
         old = await slot.run(slot.task(1, OF_DOCKER))
         await slot.inside(old, "echo rows >/data/db")
         new = await slot.update(old, slot.task(1, OF_DOCKER))
-        assert await slot.inside(new, "ls /data") == ""
-        assert volume_names(engine) == []
+        assert await slot.inside(new, "cat /data/db") == "rows"
 
 
 async def test_a_first_write_while_the_task_stops_is_kept(
@@ -258,17 +258,20 @@ async def test_a_run_gets_the_data_only_while_its_service_is_stopped(
 
 @pytest.mark.parametrize("end", ["update", "crash", "removal"])
 async def test_the_data_of_an_earlier_release_reaches_the_next_task(
-    engine: RealEngine, tmp_path: Path, end: str
+    engine: RealEngine, tmp_path: Path, end: str, monkeypatch: pytest.MonkeyPatch
 ) -> None:
+    with monkeypatch.context() as earlier_release:
+        earlier_release.setattr(slot_volumes, "keeps_anonymous", lambda _: False)
+        async with a_slot(engine, tmp_path) as slot:
+            old = await slot.run(slot.task(1, OF_DOCKER))
+            await slot.inside(old, "echo rows >/data/db")
     async with a_slot(engine, tmp_path) as slot:
-        old = await slot.run(slot.task(1, OF_DOCKER))
-        await slot.inside(old, "echo rows >/data/db")
-        slot.assign(replace(old, service_labels=OF_STACK))
+        slot.assign(old)
         assert UNADOPTED_LABEL in (await slot.reported(DATA, "written")).labels
         await slot.reported(MODULES, "given")
         assert await slot.inside(old, "cat /data/db") == "rows"
 
-        new = slot.task(2)
+        new = replace(slot.task(2, OF_DOCKER), id=TaskId("next".ljust(25, "x")))
         if end == "update":
             await slot.update(old, new)
         elif end == "crash":

@@ -27,7 +27,7 @@ from cluster.model.tasks.hooks import is_step
 from cluster.model.tasks.observed_container import ObservedContainer
 from cluster.model.tasks.task import Task
 from cluster.runtime.task_group import wait_at_most
-from stack.engine_api.anonymous_volumes import keeps_anonymous
+from stack.engine_api.anonymous_volumes import is_deployed
 from stack.engine_api.well_known import SERVICE_ID_LABEL
 
 LAST_WARNING_S: Final = 10.0
@@ -115,7 +115,7 @@ class FirstStartWatch:
         """Whether the task is a replica of a service that ``stack`` has deployed."""
         task = self._task
         runs_once = task.one_off or task.is_of_job or is_step(task.id)
-        return keeps_anonymous(task.service_labels) and not runs_once
+        return is_deployed(task.service_labels) and not runs_once
 
     def _unmark_empty(self, places: list[DataPlace]) -> list[DataPlace]:
         """Return the empty places, and remove the marks that their former data has left."""

@@ -26,7 +26,7 @@ from cluster.model.spec_struct import Json
 from cluster.model.tasks.host_names import data_mounts, may_keep_host_name
 from cluster.model.tasks.task import Task
 from cluster.model.volumes.volume import is_own
-from stack.engine_api.anonymous_volumes import anonymous_name, keeps_anonymous
+from stack.engine_api.anonymous_volumes import anonymous_name, is_deployed
 from stack.engine_api.host_names import is_generated
 
 
@@ -54,7 +54,7 @@ async def keep_host_name(
 
 
 def _may_keep_name(task: Task) -> bool:
-    return keeps_anonymous(task.service_labels) and may_keep_host_name(task)
+    return is_deployed(task.service_labels) and may_keep_host_name(task)
 
 
 def _mounts(task: Task, node: NodeDescription, host: Json) -> list[Mount]:

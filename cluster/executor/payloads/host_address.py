@@ -14,7 +14,7 @@ from cluster.model.networks.network_view import (
 from cluster.model.spec_struct import Json
 from cluster.model.tasks.hooks import extensions_of
 from cluster.model.tasks.task import Task
-from stack.engine_api.anonymous_volumes import keeps_anonymous
+from stack.engine_api.anonymous_volumes import is_deployed
 from stack.engine_api.front_proxies import is_engine_socket
 from stack.engine_api.previews import PREVIEW_LABEL
 
@@ -51,4 +51,4 @@ def _name_in_place_of_id(task: Task) -> str:
     """
     if any(is_engine_socket(mount.source) for mount in task.spec.container.mounts):
         return ""
-    return task.id[:SHORT_ID] if keeps_anonymous(task.service_labels) else ""
+    return task.id[:SHORT_ID] if is_deployed(task.service_labels) else ""

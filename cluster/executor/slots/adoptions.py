@@ -1,9 +1,8 @@
 """Moves the data in the engine's own anonymous volumes to the named volumes of their slots.
 
-This move is called adoption. A container has such volumes if an earlier release created it, or if
-it is older than the first deployment of its service by ``stack``. The container keeps running, and
-its data moves when it has stopped. Until then `node_volumes` reports each volume under its future
-name. `slot_volumes` calls this module while it holds the slot's lock.
+This move is called adoption. A container has such volumes if an earlier release created it. The
+container keeps running, and its data moves when it has stopped. Until then `node_volumes` reports
+each volume under its future name. `slot_volumes` calls this module while it holds the slot's lock.
 """
 
 import contextlib

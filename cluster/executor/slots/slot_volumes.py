@@ -1,6 +1,6 @@
 """Keeps what the tasks of a slot write to anonymous volumes and to the VOLUMEs of their images.
 
-`container` calls it. A task of a service that ``stack`` has deployed gets named volumes there
+`container` calls it. Whichever client has made its service, a task gets named volumes there
 (`slot_mounts`). A volume is written if it differs from the files that the image gave it. What
 happens to a volume is decided when the container starts, as the former task may write for the first
 time while it stops:

@@ -160,7 +160,7 @@ def check_recreated(
 def check_kept(client: EngineClient, services: Iterable[Service]) -> None:
     """Refuse to stop a service whose nodes would not keep its anonymous volumes.
 
-    That applies to a service that Docker's own client has created.
+    That applies to Docker Swarm, and on nodes of 0.7.0 to a service of Docker's own client.
 
     Raises:
         StackError: a container of such a service has an anonymous volume.
@@ -173,7 +173,7 @@ def check_kept(client: EngineClient, services: Iterable[Service]) -> None:
         if paths := _unkept_paths(client, service["ID"]):
             raise StackError(
                 f"{name} would lose its anonymous volume at {', '.join(paths)}, so nothing was"
-                " stopped: nodes keep these only for services that 'stack' has deployed;"
+                " stopped: its node does not keep these;"
                 " save the data with 'stack cp', or add -V to discard it"
             )
 

@@ -14,7 +14,7 @@ from typing import Any
 
 import pytest
 
-from stack.engine_api.anonymous_volumes import anonymous_name
+from stack.engine_api.anonymous_volumes import THROWAWAY_LABEL, anonymous_name
 from stack.engine_api.backup_policy import BackupPolicy
 from stack.engine_api.well_known import NAMESPACE_LABEL
 from tools.lab.cluster import MANAGER, WORKERS, Cluster, lean, wait_for
@@ -109,11 +109,11 @@ def test_a_mount_that_hides_the_rows_names_the_commands_that_bring_them_over(
     project.type("stack down -v -y")
 
 
-@pytest.mark.variant(of="test_a_stack_of_dockers_client_is_as_in_swarm_until_stack_deploys_it")
+@pytest.mark.variant(of="test_a_stack_of_dockers_client_keeps_its_data_also_when_stack_deploys_it")
 def test_a_container_that_has_the_engines_own_volume_is_not_green_until_it_is_replaced(
     cluster: Cluster, machine: Machine
 ) -> None:
-    """Like one of an earlier release, it was started before its stack had a revision."""
+    """Like one of an earlier release, it was started without the volumes of its slot."""
     project = Checkout(machine, "earlier")
     of_stack = {NAMESPACE_LABEL: "earlier"}
     options = {"Labels": of_stack | BackupPolicy(backups=1).labels()}
@@ -124,7 +124,8 @@ def test_a_container_that_has_the_engines_own_volume_is_not_green_until_it_is_re
         "Mounts": [{**mount, "VolumeOptions": options}],
     }
     task = {"ContainerSpec": container, "Placement": {"Constraints": ["node.role==worker"]}}
-    spec = {"Name": "earlier_db", "Labels": of_stack, "TaskTemplate": task}
+    labels = {**of_stack, THROWAWAY_LABEL: "true"}
+    spec = {"Name": "earlier_db", "Labels": labels, "TaskTemplate": task}
     cluster.api("POST", "/services/create", spec)
     add_rows(project, 100)
     project.describe({"other": {**lean(), "network_mode": "none"}})

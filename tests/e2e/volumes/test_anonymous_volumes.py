@@ -123,21 +123,20 @@ def test_a_global_service_keeps_its_data_through_a_power_cut_and_an_update(
         project.type("stack down -v --yes")
 
 
-def test_a_stack_of_dockers_client_is_as_in_swarm_until_stack_deploys_it(cluster: Cluster) -> None:
+def test_a_stack_of_dockers_client_keeps_its_data_also_when_stack_deploys_it(
+    cluster: Cluster,
+) -> None:
     with laptop(cluster) as machine:
         project = Checkout(machine, "shop")
         service = {key: value for key, value in db()["db"].items() if key != "network_mode"}
         file = cluster.compose_file({"version": "3.8", "services": {"db": service}})
         cluster.docker("stack", "deploy", "--resolve-image", "never", "-c", file, "shop")
         before = project.container("db")
-        project.inside("db", "touch /data/lost")
-        assert "would lose its anonymous volume" in project.type("stack -p shop stop", code=1)
+        project.inside("db", "touch /data/rows")
         cluster.docker("service", "update", "-d", "--force", "shop_db")
         cluster.wait_running("shop_db", 1, without={before.id})
-        assert files(project) == ""
-        assert not volumes(cluster)
+        assert files(project) == "rows"
 
-        project.inside("db", "touch /data/rows")
         project.describe(db("2", placement=on(project.container("db").host)))
         project.deploy()
         assert files(project) == "rows"

@@ -53,7 +53,7 @@ from cluster.model.units import Timestamp
 from cluster.model.volumes.offsite import OffsiteSnapshot
 from cluster.model.volumes.volume import DUMP_FILE, PENDING_DUMP, VolumeBackup
 from cluster.runtime.task_group import run_beside
-from stack.engine_api.anonymous_volumes import KEEPS_LABEL
+from stack.engine_api.anonymous_volumes import KEEPS_LABEL, THROWAWAY_LABEL
 from stack.engine_api.extensions import ContainerExtensions
 
 STEADY_S: Final = 10.0
@@ -297,6 +297,7 @@ def _isolated(task: Task, hostname: str) -> Task:
         ),
     )
     labels = {key: value for key, value in task.service_labels.items() if key != KEEPS_LABEL}
+    labels[THROWAWAY_LABEL] = "true"
     return replace(
         task, spec=spec, service_labels=labels, endpoint_spec=None, networks=(), steps=()
     )

@@ -20,7 +20,7 @@ from cluster.model.stack import StackRevision
 from cluster.model.tasks.task import Task, TaskStatus
 from cluster.model.tasks.task_state import TaskState
 from cluster.model.units import Timestamp
-from stack.engine_api.anonymous_volumes import keeps_anonymous
+from stack.engine_api.anonymous_volumes import is_deployed
 from stack.engine_api.project_files import ARCHIVE_LABEL, MOST_BYTES
 from stack.engine_api.well_known import NAMESPACE_LABEL
 from tests.support.memory_store import MemoryStore
@@ -82,7 +82,7 @@ def test_a_node_learns_which_services_stack_has_deployed() -> None:
         of("deployed by docker", "blog", "blog_web"),
     )
     sent = Stream(store).next().tasks
-    assert [one.id for one in sent if keeps_anonymous(one.service_labels)] == ["deployed"]
+    assert [one.id for one in sent if is_deployed(one.service_labels)] == ["deployed"]
 
 
 def test_a_node_gets_its_tasks_from_state_assigned_on() -> None:

@@ -60,6 +60,13 @@ class NamedEngine:
     async def origin_source(self) -> str:
         return "nothing"
 
+    async def image_volumes(self, image: str) -> list[str]:
+        del image
+        return []
+
+    async def inspect(self, container_id: str) -> dict[str, Any]:
+        return {"Id": container_id, "Mounts": []}
+
     async def create(self, name: str, payload: dict[str, Any], version: ApiVersion) -> str:
         del name, version
         self.made.append(payload)
@@ -81,7 +88,7 @@ class SlowEngine(NamedEngine):
         await asyncio.Event().wait()
 
     async def inspect(self, container_id: str) -> dict[str, Any]:
-        return {"Id": container_id, "State": {"Status": self.state}}
+        return {"Id": container_id, "State": {"Status": self.state}, "Mounts": []}
 
     async def kill(self, container_id: str, signal: str) -> None:
         del signal
