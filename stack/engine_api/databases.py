@@ -30,7 +30,7 @@ _IMAGES: Final = frozenset((
 ))  # fmt: skip
 """The last parts of the names of images, whoever publishes them."""
 
-_VERSION_ENDING: Final = re.compile(r"-?[0-9]+(-c[0-9]+s)?$")  # as in postgresql-16-c9s
+_VERSION_ENDING: Final = re.compile(r"-?[0-9]{1,4}(-c[0-9]{1,2}s)?$")  # as in postgresql-16-c9s
 
 _SERVERS: Final = frozenset((
     "postgres", "postmaster", "pg_ctl", "pg_ctlcluster", "pg_autoctl", "patroni", "mysqld",

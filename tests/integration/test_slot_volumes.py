@@ -174,7 +174,9 @@ async def test_a_service_of_dockers_clients_keeps_its_data(
 ) -> None:
     async with a_slot(engine, tmp_path) as slot:
         old = await slot.run(slot.task(1, OF_DOCKER))
-        await slot.inside(old, "echo rows >/data/db")
+        assert (await slot.reported(DATA, "empty")).is_empty
+        await slot.inside(old, "touch /data/PG_VERSION; echo rows >/data/db")
+        assert (await slot.reported(DATA, "written")).databases == (".",)
         new = await slot.update(old, slot.task(1, OF_DOCKER))
         assert await slot.inside(new, "cat /data/db") == "rows"
 
