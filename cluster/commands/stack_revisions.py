@@ -32,6 +32,7 @@ from cluster.model.stack import (
 from cluster.store.backup_pins import pins_in
 from cluster.store.state import ClusterState
 from cluster.store.transaction import Transaction
+from stack.engine_api.deployment_inputs import DeploymentInputs
 from stack.engine_api.project_files import ARCHIVE_LABEL, MOST_BYTES
 from stack.engine_api.well_known import CONTENT_LABEL
 
@@ -43,13 +44,24 @@ _LONGEST_NAME: Final = 63  # the limit for services, whose names begin with it
 _NAME: Final = re.compile(rf"[a-zA-Z0-9][a-zA-Z0-9_.-]{{0,{_LONGEST_NAME - 1}}}")
 
 
-def record_revision(tx: Transaction, name: str, new_id: NewId, *, message: str, author: str) -> int:
+def record_revision(
+    tx: Transaction,
+    name: str,
+    new_id: NewId,
+    *,
+    message: str,
+    author: str,
+    inputs: DeploymentInputs | None = None,
+) -> int:
     """Record the stack's present state as a new revision, unless it equals the newest one.
 
-    In that case only the registry logins of the newest revision are updated. Revisions beyond
-    `KEPT_REVISIONS` or `KEPT_FILE_BYTES` are deleted, together with the old versions of secrets and
-    configs that only they needed. A revision with backups stays beyond `KEPT_REVISIONS`, so that
-    retries of a deployment cannot push out the revision from before the first attempt.
+    In that case only the registry logins and the `inputs` of the newest revision are updated.
+    Without `inputs`, those of the newest revision go on, whoever has changed the stack.
+
+    Revisions beyond `KEPT_REVISIONS` or `KEPT_FILE_BYTES` are deleted, together with the old
+    versions of secrets and configs that only they needed. A revision with backups stays beyond
+    `KEPT_REVISIONS`, so that retries of a deployment cannot push out the revision from before the
+    first attempt.
 
     Returns:
         The number of the newest revision.
@@ -60,10 +72,12 @@ def record_revision(tx: Transaction, name: str, new_id: NewId, *, message: str, 
     stack = stack_object(tx, name, new_id)
     revision = _revision_of_present_state(tx.state, name, stack.revision + 1, RevisionId(new_id()))
     revisions = tx.state.revisions_of(name)
+    if inputs is None:
+        inputs = inputs_of(tx.state, name)
     if revisions and revisions[-1].is_same_as(revision):
-        tx.update(replace(revisions[-1], logins=revision.logins))
+        tx.update(replace(revisions[-1], logins=revision.logins, inputs=inputs))
         return stack.revision
-    tx.create(replace(revision, message=message, author=author))
+    tx.create(replace(revision, message=message, author=author, inputs=inputs))
     tx.update(replace(stack, revision=revision.number))
     first_kept = max(0, len(revisions) + 1 - KEPT_REVISIONS)
     first_that_fits = 0
@@ -77,6 +91,12 @@ def record_revision(tx: Transaction, name: str, new_id: NewId, *, message: str, 
     for item in _unused_versions(tx.state, name):
         tx.delete(item)
     return revision.number
+
+
+def inputs_of(state: ClusterState, name: str) -> DeploymentInputs | None:
+    """Return the inputs of a stack's newest revision, None if it has none."""
+    revisions = state.revisions_of(name)
+    return revisions[-1].inputs if revisions else None
 
 
 def _first_that_fits(state: ClusterState, stack: Stack, revisions: Sequence[StackRevision]) -> int:

@@ -27,6 +27,7 @@ from cluster.model.services.service import ServiceSpec
 from cluster.model.spec_struct import ObjectStruct
 from cluster.model.units import SECOND_NS, DurationNs, Timestamp
 from cluster.model.volumes.backup_pin import DataRollback
+from stack.engine_api.deployment_inputs import DeploymentInputs
 from stack.engine_api.rollout_rules import UNDECIDED, RolloutFailure, RolloutState
 from stack.engine_api.well_known import NAMESPACE_LABEL
 
@@ -155,7 +156,7 @@ class ServiceLogin(ObjectStruct, frozen=True, kw_only=True, gc=False):
 class StackRevision(
     ObjectStruct, frozen=True, kw_only=True, gc=False, tag="stack revision", tag_field="kind"
 ):
-    """A stack after one deployment; only the registry logins can change later.
+    """A stack after one deployment; only its registry logins and inputs can change later.
 
     Specs are as stored, with IDs of networks, secrets and configs and with pinned images, so that a
     rollback makes the same tasks. The revision contains whole networks, as a rollback recreates
@@ -175,13 +176,14 @@ class StackRevision(
     secrets: tuple[SecretId, ...] = ()
     configs: tuple[ConfigId, ...] = ()
     logins: tuple[ServiceLogin, ...] = ()  # of services that have one, by name
+    inputs: DeploymentInputs | None = None  # None until a client has sent them
 
     def login_of(self, service: str) -> RegistryAuth | None:
         """Return the registry credentials of a service, None if it has none."""
         return next((one.auth for one in self.logins if one.service == service), None)
 
     def is_same_as(self, other: StackRevision) -> bool:
-        """Whether both describe the same objects, regardless of logins."""
+        """Whether both describe the same objects, regardless of logins and inputs."""
         return (self.services, self.secrets, self.configs) == (
             other.services,
             other.secrets,

@@ -41,6 +41,7 @@ PASSED_OVER: Final = frozenset(
         "NodeVolume.databases",  # the node's next report has these three again
         "NodeVolume.is_empty",
         "VolumeHome.databases",
+        "StackRevision.inputs",  # the stack's next deployment sends them again
     }
 )
 """Members that need no format, as nothing is lost if a manager of the last release drops them."""

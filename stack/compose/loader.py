@@ -67,6 +67,13 @@ from stack.compose.volume_keys import device_path, volume_defaults, volume_keys,
 from stack.engine_api.losses import Loss
 
 
+class Reading(msgspec.Struct, frozen=True, eq=False):
+    """What a project was loaded from, so that it can be loaded again with other variables."""
+
+    source: Source
+    resolved: Resolved
+
+
 class Loaded(msgspec.Struct, frozen=True):
     """A project, the warnings about its files, and, if requested, the images to build."""
 
@@ -81,6 +88,7 @@ class Loaded(msgspec.Struct, frozen=True):
     choices: PathChoices = PathChoices()
     named_files: tuple[NamedFile, ...] = ()
     losses: tuple[Loss, ...] = ()  # that a deployment has to accept
+    reading: Reading | None = None
 
 
 def load(
@@ -139,7 +147,14 @@ def load(
     in_order = sorted(dict.fromkeys(notices), key=position)
     named = tuple(named_files(resolved))
     return Loaded(
-        compose, tuple(in_order), root, found, source.directory, environment, named_files=named
+        compose,
+        tuple(in_order),
+        root,
+        found,
+        source.directory,
+        environment,
+        named_files=named,
+        reading=Reading(source, resolved),
     )
 
 

@@ -6,7 +6,7 @@ The docstring of `stack.compose.loader` describes the steps.  ``stack config`` p
 
 import posixpath
 import re
-from collections.abc import Callable, Iterable
+from collections.abc import Iterable
 from collections.abc import Mapping as AbstractMapping
 from functools import partial
 from typing import NamedTuple
@@ -19,7 +19,7 @@ from stack.compose.casts import cast
 from stack.compose.consistency import check_objects, check_services
 from stack.compose.env_file import read_env_text
 from stack.compose.extends import EXTENDING, Extender, extended_part, with_advice, without_nulls
-from stack.compose.interpolation import interpolate_tree, with_unfilled
+from stack.compose.interpolation import Lookup, interpolate_tree, with_unfilled
 from stack.compose.jobs import jobs_among_services, jobs_apart, with_triggers_read
 from stack.compose.keys import ROOT
 from stack.compose.lost_values import lost_values
@@ -67,6 +67,9 @@ class Resolved(msgspec.Struct, frozen=True):
     all_profiles: tuple[str, ...]  # of all services, sorted
     disabled: tuple[str, ...]  # the services whose profiles are not enabled
     whole: Mapping  # the project including the disabled services, which are not checked
+    used_variables: AbstractMapping[str, bool] = {}  # whether each has a value
+    is_named_after_directory: bool = False
+    profiles: tuple[str, ...] = ()  # that are enabled
 
 
 class Options(msgspec.Struct, frozen=True):
@@ -88,7 +91,8 @@ def resolve(source: Source, options: Options = Options()) -> Resolved:  # noqa: 
     """
     loader = _ProjectLoader(source, options.interpolates)
     documents = loader.given_documents()
-    name = _project_name(source, [tree for _, tree in documents], options)
+    chosen_name = _chosen_name(source, [tree for _, tree in documents], options)
+    name = chosen_name or _name_of_directory(source)
     environment = {**source.environment, "COMPOSE_PROJECT_NAME": name}
     try:
         whole = normalise(loader.load(documents, _Scope(source.directory, environment)), name)
@@ -111,7 +115,7 @@ def resolve(source: Source, options: Options = Options()) -> Resolved:  # noqa: 
     if options.interpolates:
         check_services(active, whole.entries_at("services"))
         if options.reads_env_files:
-            active = _with_env_and_label_files(active, environment, source, loader.warn)
+            active = _with_env_and_label_files(active, environment, source, loader)
     if not all(variables.is_utf8(value) for value in (source.directory, *environment.values())):
         variables.check_encoding(active, "")
     return Resolved(
@@ -122,13 +126,17 @@ def resolve(source: Source, options: Options = Options()) -> Resolved:  # noqa: 
         all_profiles=_all_profiles(whole),
         disabled=tuple(sorted(disabled)),
         whole=whole,
+        used_variables=loader.used_variables,
+        is_named_after_directory=not chosen_name,
+        profiles=tuple(profiles),
     )
 
 
 def project_name(source: Source) -> str:
     """The name that `resolve` gives a project if the user gives none, with the same errors."""
     documents = _ProjectLoader(source, interpolates=True).given_documents()
-    return _project_name(source, [tree for _, tree in documents], Options())
+    trees = [tree for _, tree in documents]
+    return _chosen_name(source, trees, Options()) or _name_of_directory(source)
 
 
 def _only_enabled(root: Mapping, profiles: Iterable[str]) -> Mapping:
@@ -148,8 +156,9 @@ def _all_profiles(root: Mapping) -> tuple[str, ...]:
 
 
 def _with_env_and_label_files(
-    root: Mapping, environment: dict[str, str], source: Source, warn: Callable[[Notice], None]
+    root: Mapping, environment: dict[str, str], source: Source, loader: "_ProjectLoader"
 ) -> Mapping:
+    warn = loader.warn
     read_bytes = 0
     budget = Budget()
     budget.spend(size_of(root), root.mark)
@@ -163,6 +172,12 @@ def _with_env_and_label_files(
             raise ComposeError(f"{file}: {problem}, counted for each service")
         return content
 
+    def lookup(name: str) -> str | None:
+        value = environment.get(name)
+        if value:  # a name without one may be the part of a password after a dollar sign
+            loader.used_variables[name] = True
+        return value
+
     def service(path: str, node: Node) -> Node:
         if not isinstance(node, Mapping):
             return node
@@ -171,8 +186,8 @@ def _with_env_and_label_files(
             filled = steps.map_list(lambda index, one: service(f"{path}.pre_start[{index}]", one))
             node = node.with_values({"pre_start": filled})
         if "env_file" in node.entries:
-            node = variables.read_env_files(node, path, environment.get, read, warn, budget=budget)
-        return variables.read_label_files(node, path, environment.get, read, warn, budget=budget)
+            node = variables.read_env_files(node, path, lookup, read, warn, budget=budget)
+        return variables.read_label_files(node, path, lookup, read, warn, budget=budget)
 
     return root.change_services(lambda name, one: service(f"services.{name}", one))
 
@@ -221,6 +236,7 @@ class _ProjectLoader:
         self._parsed = Budget()  # each file counts once
         self._used = Budget()  # a part of a file counts each time it is included or extended
         self.contents: dict[str, str] = {}  # variables of includes that secrets and configs name
+        self.used_variables: dict[str, bool] = {}  # whether each has a value that is not empty
         self.notices: dict[Notice, None] = dict.fromkeys(source.notices)  # an ordered set
 
     def given_documents(self) -> list[tuple[str, Mapping]]:
@@ -254,7 +270,10 @@ class _ProjectLoader:
             check_objects(root)
         root = resolve_paths(root, BaseDirectory(directory, self._source.home))
         if self._interpolates:
-            root = variables.fill_from_environment(root, environment.get)
+            lookup = self._noting(environment)
+            root = variables.fill_from_environment(root, lookup)
+            for name in variables.of_contents(root):
+                lookup(name)
             self._used.spend_on_merged(root, root.mark)
         return root
 
@@ -268,7 +287,7 @@ class _ProjectLoader:
         for base in bases:
             tree = without_ineffective_nulls(tree, base, ROOT)
         if self._interpolates:
-            tree = interpolate_tree(tree, environment.get, self._warn_unset)
+            tree = interpolate_tree(tree, self._noting(environment), self._warn_unset)
         else:
             tree = with_unfilled(tree)
             for path in _SHAPING:
@@ -280,6 +299,16 @@ class _ProjectLoader:
         assert isinstance(tree, Mapping)
         check_structure(tree)
         return with_current_directory(expand(without_anchor_holders(tree, self.warn)), document)
+
+    def _noting(self, environment: dict[str, str]) -> Lookup:
+        """Return a lookup that adds each name to `used_variables`."""
+
+        def lookup(name: str) -> str | None:
+            value = environment.get(name)
+            self.used_variables[name] = bool(value) or self.used_variables.get(name, False)
+            return value
+
+        return lookup
 
     def _parse(self, name: str, content: bytes) -> list[Node]:
         if len(content) > MAX_FILE_BYTES:
@@ -427,7 +456,8 @@ def _merged(included: Mapping, over: Mapping) -> Mapping:
 _STACK_NAME = re.compile(r"[a-zA-Z0-9][a-zA-Z0-9_-]*")
 
 
-def _project_name(source: Source, documents: list[Mapping], options: Options) -> str:
+def _chosen_name(source: Source, documents: list[Mapping], options: Options) -> str:
+    """Return the name that the command, a variable or the files give; "" if none does."""
     given = options.stack or source.environment.get("COMPOSE_PROJECT_NAME", "")
     if given:
         if not _STACK_NAME.fullmatch(given):
@@ -442,8 +472,11 @@ def _project_name(source: Source, documents: list[Mapping], options: Options) ->
         name = _normalised_name(value.text)
         if value.text and not name:
             raise fail(value.mark, "name", f"invalid name {value.text!r}: use letters and digits")
-        if name:
-            return name
+        return name
+    return ""
+
+
+def _name_of_directory(source: Source) -> str:
     name = _normalised_name(posixpath.basename(source.directory.replace("\\", "/").rstrip("/")))
     if not name:
         problem = f"cannot derive a stack name from directory {source.directory!r}"

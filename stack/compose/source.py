@@ -18,8 +18,9 @@ from stack.errors import ComposeError, NoComposeFile, reason_of
 from stack.user_files import MAX_FILE_BYTES, is_present, read_if_present
 
 STDIN = "-"
+STDIN_NAME = "<stdin>"
 DEFAULT_NAMES = ("compose.yaml", "compose.yml", "docker-compose.yml", "docker-compose.yaml")
-_OVERRIDES = (
+DEVELOPMENT_OVERRIDES = (
     "compose.override.yml", "compose.override.yaml",
     "docker-compose.override.yml", "docker-compose.override.yaml",
 )  # fmt: skip
@@ -113,6 +114,7 @@ class Source(msgspec.Struct, frozen=True):
     notices: tuple[Notice, ...] = ()  # about the choice of files, and those with variables
     env_files: tuple[EnvFile, ...] = ()
     has_chosen_env_files: bool = False  # the user has named them, in place of .env
+    has_chosen_files: bool = True  # the user has named them, so none was found by its default name
 
 
 def read_source(
@@ -147,7 +149,8 @@ def read_source(
     first_files = env_files or (() if names else _default_env_file(start, shell))
     first, read = _environment(first_files, shell, notices.append)
     environment = first
-    names = names or _named_files(first) or _default_names(start, notices.append)
+    chosen = names or _named_files(first)
+    names = chosen or _default_names(start, notices.append)
     files = tuple(_read(name) for name in names)
     directories = (os.path.dirname(os.path.abspath(name)) for name in names if name != STDIN)
     project = start if directory else next(directories, start)
@@ -165,6 +168,7 @@ def read_source(
         notices=tuple(notices),
         env_files=tuple(read),
         has_chosen_env_files=bool(env_files),
+        has_chosen_files=bool(chosen),
     )
 
 
@@ -196,7 +200,7 @@ def _default_names(start: str, warn: Callable[[Notice], None]) -> tuple[str, ...
         _check_searchable(directory)
         inside = "" if directory == os.getcwd() else directory  # for short names in messages
         if main := _first_file(inside, DEFAULT_NAMES, warn):
-            override = _first_file(inside, _OVERRIDES, warn)
+            override = _first_file(inside, DEVELOPMENT_OVERRIDES, warn)
             own = _first_file(inside, OWN_OVERRIDES, warn)
             return tuple(filter(None, (main, override, own)))
         above = os.path.dirname(directory)
@@ -254,7 +258,7 @@ def _resembles_default_name(name: str) -> bool:
 
 def _read(name: str) -> SourceFile:
     if name == STDIN:
-        return SourceFile("<stdin>", read_standard_input())
+        return SourceFile(STDIN_NAME, read_standard_input())
     content = read_from_disk(name)
     if content is None:
         raise ComposeError(f"{name}: cannot read the compose file: No such file or directory")

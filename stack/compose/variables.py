@@ -39,6 +39,14 @@ def fill_from_environment(root: Mapping, lookup: Lookup) -> Mapping:
     return root
 
 
+def of_contents(root: Mapping) -> Iterator[str]:
+    """Yield the variables that are the contents of secrets and configs."""
+    for kind in ("secrets", "configs"):
+        for entry in root.entries_at(kind).values():
+            if name := entry.value.text_at("environment"):
+                yield name
+
+
 def check_encoding(node: Node, path: str) -> None:
     """Check for values that came from the environment, or a directory name, and are not UTF-8.
 

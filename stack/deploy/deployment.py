@@ -42,6 +42,7 @@ from stack.deploy.data.path_table import (
 from stack.deploy.data.volume_backups import back_up, noting_way_back_with_data, volumes_at_risk
 from stack.deploy.events import AnyEvent, WarningEvent
 from stack.deploy.images.image_pulls import pull_job_images, pull_new_images
+from stack.deploy.inputs.record import inputs_after, remembered, remembered_in
 from stack.deploy.lease import StackLease, author
 from stack.deploy.options import StackOptions, WaitOptions
 from stack.deploy.planning.plan import (
@@ -323,13 +324,32 @@ class Deployment:
         for warning in (*found.observed.other_volumes, *pruned):
             self._notify(WarningEvent(message=warning))
         was_undone = "rollback_completed" in map(update_state, found.observed.services.values())
-        self._accept_rollback(lease_token, may_save=was_undone)  # the files ask for this state
+        shown = self._shown_stack()
+        self._accept_rollback(shown, lease_token, may_save=was_undone)  # the files ask for this
+        self._renew_inputs(shown, found, lease_token)
         self._name_profile_images(lease_token)
         if self._waiting is None:
             return
         revision = pending_rollout(self._client, self._wanted.name)
         with noting_way_back_with_data(self._client, self._wanted.name):
             self._wait(applied, self._list_ended(), revision=revision, is_new=False)
+
+    def _shown_stack(self) -> Json:
+        """Return the stack as the managers show it; {} if the server keeps no revisions."""
+        with contextlib.suppress(StackError):
+            return self._client.stack(self._wanted.name)
+        return {}
+
+    def _renew_inputs(self, shown: Json, found: Comparison, lease_token: str) -> None:
+        """Store the inputs of a deployment that changes nothing, if the stack has other ones."""
+        known = remembered_in(shown)
+        steps = [*found.steps, *found.removals]
+        inputs = inputs_after(self._described, found.observed, steps, known.inputs)
+        if known.is_kept and inputs not in (None, known.inputs):
+            request: Json = {"Lease": lease_token, "Author": author()}
+            request["Inputs"] = msgspec.to_builtins(inputs)
+            with contextlib.suppress(StackError):  # another deployment, which stores its own
+                self._client.deploy_stack(self._wanted.name, request)
 
     def _name_profile_images(self, lease_token: str) -> None:
         """Tell the managers of a new service with a profile, so that no cleanup takes its image."""
@@ -340,17 +360,16 @@ class Deployment:
                 request = {"Lease": lease_token, "Author": author(), "ProfileImages": images}
                 self._client.deploy_stack(name, request)
 
-    def _accept_rollback(self, lease_token: str, *, may_save: bool) -> None:
+    def _accept_rollback(self, shown: Json, lease_token: str, *, may_save: bool) -> None:
         """Tell the managers that the user knows of a rollback, so that the doctor does not warn.
 
         With `may_save`, a state that differs from the newest revision becomes a revision in any
         case, so that `stack wait` stops reporting the rollback of a service.
         """
         name = self._wanted.name
-        with contextlib.suppress(StackError):  # no revisions, or another deployment
-            state = self._client.stack(name)
-            is_unreported = state.get("HasUnreportedRollback") and state["Services"]
-            if is_unreported or (may_save and state.get("HasDrifted")):
+        with contextlib.suppress(StackError):  # another deployment
+            is_unreported = shown.get("HasUnreportedRollback") and shown["Services"]
+            if is_unreported or (may_save and shown.get("HasDrifted")):
                 about = {"Author": author(), "Message": AS_ROLLED_BACK}
                 self._client.deploy_stack(name, {"Lease": lease_token, **about})
 
@@ -377,7 +396,7 @@ class Deployment:
             self._add_removal_advice(found.observed, error)
             if isinstance(error, NotConverged):
                 was_undone = isinstance(error, RolledBack) and not self._options.stack.atomic
-                self._accept_rollback(lease.token, may_save=was_undone)
+                self._accept_rollback(self._shown_stack(), lease.token, may_save=was_undone)
             raise
         return found
 
@@ -454,6 +473,11 @@ class Deployment:
         if outgoing:
             about["Outgoing"] = sorted(outgoing)
         name = self._wanted.name
+        if self._described.loaded is not None:
+            former = remembered(self._client, name).inputs if found.observed.services else None
+            steps = [*found.steps, *found.removals]
+            inputs = inputs_after(self._described, found.observed, steps, former)
+            about["Inputs"] = msgspec.to_builtins(inputs)
         logins = self._logins()
         applied = apply_at_once(self._client, name, found.steps, self._notify, logins, about)
         if ends_lease:

@@ -3,12 +3,14 @@
 `stack.deploy.trial` joins them with the managers' own, so that one refusal lists all.
 """
 
-from collections.abc import Sequence
+from collections.abc import Iterator, Sequence
 
 from stack.deploy.data.incomplete_databases import incomplete_databases
 from stack.deploy.planning.plan import Step
 from stack.engine.client import EngineClient
 from stack.engine_api.losses import Loss
+from stack.engine_api.well_known import IMAGE_LABEL
+from stack.translate.object_names import full_image
 from stack.translate.stack_spec import StackSpec
 
 
@@ -20,10 +22,41 @@ def project_losses(
     """Return those losses of a plan that the command has not accepted.
 
     Every deployment calls this, also one without changes, and some do so more than once.
+
+    Raises:
+        UsageError: the stack is new, and should not be created.
     """
     losses = [*wanted.losses]
     staying = (step for step in steps if step.kind == "service" and step.action != "remove")
     service_ids = {step.object_id for step in staying if step.current}
     losses += (loss for _, loss in incomplete_databases(client, wanted, service_ids))
+    losses += _lost_values(client, wanted, steps)
+    if wanted.check_new is not None and not service_ids:
+        wanted.check_new()
 
     return client.consent.unaccepted(losses)
+
+
+def _lost_values(client: EngineClient, wanted: StackSpec, steps: Sequence[Step]) -> Iterator[Loss]:
+    """Yield the losses of variables; a preview is meant to have other values than its project."""
+    loaded = wanted.loaded
+    if loaded is None or loaded.reading is None or wanted.preview_lifetime_s:
+        return
+    services = [step for step in steps if step.kind == "service" and step.action != "remove"]
+    built = {full_image(build.image) for build in loaded.builds}
+    running = [step for step in services if step.current]
+    rebuilt = {step.name for step in running if built and _image_of(step) in built}
+    if rebuilt or any(step.action == "update" for step in services):
+        from stack.deploy.inputs.lost_variables import lost_variables  # not for unchanged stacks
+
+        yield from lost_variables(client, loaded.reading, services, rebuilt)
+    if loaded.reading.source.has_chosen_env_files:
+        from stack.deploy.inputs.replaced_env_file import replaced_env_file  # few commands need it
+
+        yield from replaced_env_file(loaded.reading, services)
+
+
+def _image_of(step: Step) -> str:
+    """Return the full name that the files give the image of a service."""
+    spec = step.request or step.current["Spec"]
+    return full_image((spec.get("Labels") or {}).get(IMAGE_LABEL, ""))

@@ -37,6 +37,11 @@ def volume_key(path: str, *, is_file: bool) -> str:
     return f"{'file' if is_file else 'dir'}-{name}"
 
 
+def is_volume_key(key: str) -> bool:
+    """Whether a volume's key has the form of those that stand for paths."""
+    return key.startswith(("file-", "dir-", COPY))
+
+
 def archive_key(kind: str, paths: tuple[str, ...]) -> str:
     """Return the key of the archive of some paths; `kind` is its prefix, such as ``files-``."""
     return f"{kind}{_readable(paths[0])[:_READABLE_IN_ARCHIVE_KEY]}-{_digest(repr(paths))}"

@@ -3,13 +3,15 @@
 from collections.abc import Iterable, Iterator, Sequence
 from typing import Any
 
+import msgspec
+
 from cluster.api.convert.objects import rfc3339
 from cluster.api.convert.services import service_spec_json
 from cluster.commands.deployments.leases import held_lease
 from cluster.commands.deployments.previews import nodes_to_clean
 from cluster.commands.deployments.unreported_rollbacks import has_unreported_rollback
 from cluster.commands.images.data_images import data_images
-from cluster.commands.stack_revisions import has_drifted, services_of_stack
+from cluster.commands.stack_revisions import has_drifted, inputs_of, services_of_stack
 from cluster.model.services.service import ServiceSpec
 from cluster.model.stack import Rollout, StackRevision
 from cluster.model.units import Timestamp, after
@@ -49,6 +51,11 @@ def stack_json(
             "Until": rfc3339(lease.until),
         }
     return shown
+
+
+def inputs_json(state: ClusterState, name: str) -> dict[str, Any]:
+    """Return the names of the files and variables with which a stack was deployed, or null."""
+    return {"Inputs": msgspec.to_builtins(inputs_of(state, name))}
 
 
 def images_json(state: ClusterState, name: str) -> dict[str, Any]:

@@ -17,6 +17,7 @@ from cluster.model.services.secrets_configs import ConfigSpec, SecretSpec
 from cluster.model.spec_struct import SpecStruct
 from cluster.model.units import SECOND_NS
 from stack.engine_api.built_images import MAX_IMAGE_LENGTH, MAX_PROFILE_IMAGES
+from stack.engine_api.deployment_inputs import MAX_INPUTS_LENGTH, DeploymentInputs
 from stack.engine_api.rollout_rules import LONGEST_ROLLOUT_S
 
 
@@ -41,6 +42,7 @@ class _Deployment(SpecStruct, frozen=True, kw_only=True, gc=False):
     no_backups: frozenset[str] | None = None
     no_failover: frozenset[str] | None = None
     profile_images: tuple[str, ...] | None = None
+    inputs: DeploymentInputs | None = None
     message: str = ""
     author: str = ""
     lease: str = ""
@@ -94,6 +96,8 @@ def decode_deployment(body: bytes, version: ApiVersion) -> Deployment:
             )
     if wanted.atomic is not None:
         _check_watch(wanted.atomic)
+    if wanted.inputs is not None and wanted.inputs != wanted.inputs.within_limit():
+        raise InvalidArgument(f"Inputs: all names may have {MAX_INPUTS_LENGTH} characters at most")
     return Deployment(
         networks=tuple(decode_network_spec(tree) for tree in wanted.networks),
         secrets=tuple(file_spec_of(tree, SecretSpec) for tree in wanted.secrets),
@@ -105,6 +109,7 @@ def decode_deployment(body: bytes, version: ApiVersion) -> Deployment:
         prunes=wanted.prune,
         declined=_declined(wanted),
         profile_images=_checked_images(wanted.profile_images),
+        inputs=wanted.inputs,
         message=wanted.message,
         author=wanted.author,
         lease=wanted.lease,

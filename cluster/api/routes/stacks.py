@@ -91,7 +91,8 @@ async def inspect_stack(api: RequestContext, request: ApiRequest) -> web.StreamR
     services = [service.spec.name for service in services_of_stack(state, name)]
     if not services and state.stack_by_name(name) is None:
         raise NotFound(f"stack {name} not found")
-    return json_response(stacks.stack_json(state, name, services, api.clock.now()))
+    shown = stacks.stack_json(state, name, services, api.clock.now())
+    return json_response(shown | stacks.inputs_json(state, name))
 
 
 @ROUTES.add("GET", "/stacks/{name}/logs", tokens="stack", dashboard="look", is_plain=True)

@@ -137,7 +137,9 @@ def restore_revision(
     change = ServiceChange(found, tx.state, name, tuple(wanted), unnamed, is_rollback=True)
     warnings += note_losses(tx, change)
     archive_if_empty(tx, name)
-    reached = record_revision(tx, name, new_id, message=message, author=author)
+    reached = record_revision(
+        tx, name, new_id, message=message, author=author, inputs=revision.inputs
+    )
     return Deployed(
         service_ids=tuple(ids),
         revision=reached,

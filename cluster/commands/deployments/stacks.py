@@ -61,6 +61,7 @@ from cluster.store.encryption import encryption_warnings
 from cluster.store.state import ClusterState
 from cluster.store.transaction import Transaction
 from stack.engine_api.backup_policy import data_rollback_command
+from stack.engine_api.deployment_inputs import DeploymentInputs
 from stack.engine_api.rollout_rules import AFTER_FAILURE, PRUNED
 
 
@@ -111,6 +112,7 @@ class Deployment(ObjectStruct, frozen=True, kw_only=True, gc=False):
     prunes: bool = False
     declined: Declined = Declined()
     profile_images: tuple[str, ...] | None = None
+    inputs: DeploymentInputs | None = None
     message: str = ""
     author: str = ""
     lease: str = ""
@@ -234,7 +236,9 @@ def deploy_stack(
     warnings += change_warnings(before, tx.state, change.names, change.unnamed)
 
     warnings += encryption_warnings(filter(None, map(tx.state.network, made.networks)), tx.state)
-    number = record_revision(tx, name, new_id, message=message, author=wanted.author)
+    number = record_revision(
+        tx, name, new_id, message=message, author=wanted.author, inputs=wanted.inputs
+    )
     watched = _rollout(tx, name, wanted, former, made, surplus) if is_change else None
     if is_change:
         tx.update(replace(stack_object(tx, name, new_id), rollout=watched))

@@ -16,6 +16,7 @@ from stack.cli.builds.build_options import BuildOptions, build_options, ignored_
 from stack.cli.builds.built_images import Pushable, push_for_run, pushable_images, renamed_for_run
 from stack.cli.projects.deployable import deployable
 from stack.cli.projects.existing_preview import as_deployed
+from stack.cli.projects.recorded_files import check_override
 from stack.compose.builds import Build, dependency_images, read_builds
 from stack.compose.loader import Loaded
 from stack.console.build_node import build_on_option, building_engine
@@ -41,7 +42,7 @@ from stack.deploy.previews import KeptPreview, check_kind
 from stack.deploy.trial import try_stack
 from stack.engine.client import EngineClient
 from stack.engine.local_engine import LocalEngine
-from stack.errors import ComposeError, EngineError, StackError, UsageError
+from stack.errors import ComposeError, EngineError, EngineUnreachable, StackError, UsageError
 from stack.features.registry.node_builds import reporting_builds
 from stack.features.registry.push import as_if_pushed, check_server, push_images
 from stack.features.registry.rebuilds import Rebuilds
@@ -100,6 +101,9 @@ def build(
         for one in builds:
             say(f"would build {one.image}")
         return
+    if push is not False and loaded.reading is not None:  # the next deployment takes what is pushed
+        with suppress(EngineError, EngineUnreachable):  # a build needs no cluster
+            check_override(loaded.reading.source, loaded.compose.name, connect)
     if preview is None or push is False:
         _build_and_push(connect, loaded, builds, push=push)
         return

@@ -12,6 +12,7 @@ from typing import Final
 from msgspec.structs import replace
 
 from stack.check.refusals import Refusal, refusals, translated
+from stack.cli.projects.recorded_files import check_override
 from stack.compose.loader import Loaded
 from stack.compose.path_choices import PathChoices
 from stack.console.project import report
@@ -53,8 +54,24 @@ def deployable(loaded: Loaded, connect: Callable[[], EngineClient], *, strict: b
 def stack_with_secrets(
     loaded: Loaded, connect: Callable[[], EngineClient], *, strict: bool
 ) -> StackSpec:
-    """Translate a project, and run the commands that print the values of its secrets."""
-    return with_secret_values(stack_of(loaded, connect, strict=strict), loaded, show_progress)
+    """Translate a project, and run the commands that print the values of its secrets.
+
+    Raises:
+        UsageError: the project has a development override that the running stack lacks.
+    """
+    reading = loaded.reading
+    if reading is not None:
+        check_override(reading.source, loaded.compose.name, connect)
+    wanted = replace(stack_of(loaded, connect, strict=strict), loaded=loaded)
+    if reading is not None and reading.resolved.is_named_after_directory:
+
+        def check_new() -> None:
+            from stack.cli.projects.twins import check_no_twin  # only new stacks need it
+
+            check_no_twin(connect(), reading.resolved)
+
+        wanted = replace(wanted, check_new=check_new)
+    return with_secret_values(wanted, loaded, show_progress)
 
 
 def stack_of(loaded: Loaded, connect: Callable[[], EngineClient], *, strict: bool) -> StackSpec:

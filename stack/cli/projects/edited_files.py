@@ -11,8 +11,10 @@ from msgspec.structs import replace
 
 from stack.check.refusals import translated
 from stack.cli.projects.project_paths import laid_out
+from stack.cli.projects.recorded_files import file_options, paths_here
 from stack.compose.loader import Loaded, load
 from stack.compose.resolve import Options, resolve
+from stack.compose.source import Source
 from stack.compose.tree import Mapping as Tree
 from stack.console.command_context import print_warnings
 from stack.console.project_choice import (
@@ -21,10 +23,12 @@ from stack.console.project_choice import (
     declared_services,
     project_here,
 )
+from stack.deploy.inputs.record import own_names, remembered
 from stack.deploy.planning.file_versions import base_of, with_versions
 from stack.deploy.planning.stack_reader import read_stack
 from stack.engine.client import EngineClient
 from stack.engine.payloads import Json, Named
+from stack.engine_api.deployment_inputs import STANDARD_INPUT
 from stack.engine_api.project_files import path_versions, shown_path
 from stack.engine_api.well_known import NAMESPACE_LABEL
 from stack.engine_api.wording import name_some
@@ -40,19 +44,42 @@ def warn_of_edits(client: EngineClient, specs: Sequence[Json]) -> None:
     with suppress(StackError):  # the command needs no compose file, and no valid one
         stack = project_here()
         own = [spec for spec in specs if (spec.get("Labels") or {}).get(NAMESPACE_LABEL) == stack]
-        edited = _edited_files(client, stack, own) if own else {}
-        if edited:
+        if not own:
+            return
+        source, options = _deployed_source(client, stack)
+        if edited := _edited_files(client, source, stack, own):
             files = sorted({file for of_service in edited.values() for file in of_service})
-            command = command_here("up", "-d", *edited)
+            command = command_here(*options, "up", "-d", *edited)
             text = f"the containers do not have your edits of {name_some(files, _NAMED_FILES)}"
             print_warnings([f"{text}: `{command}` sends them"])
 
 
-def _edited_files(client: EngineClient, stack: str, running: Sequence[Json]) -> dict[str, set[str]]:
-    """Return the files that differ from those in the cluster, by the short names of services."""
+def _deployed_source(client: EngineClient, stack: str) -> tuple[Source, list[str]]:
+    """Return the files of the running revision unless the user names some, and options for them.
+
+    Raises:
+        StackError: those files are not here.
+    """
     source = chosen_source()
+    inputs = None if source.has_chosen_files else remembered(client, stack).inputs
+    if inputs is None or not inputs.files:
+        return source, []
+    if inputs.files == own_names(source) and not inputs.env_files:
+        return source, []
+    if STANDARD_INPUT in (*inputs.files, *inputs.env_files):
+        raise StackError(f"{stack} was deployed from standard input")
+    env_files = () if source.has_chosen_env_files else paths_here(inputs.env_files, source)
+    deployed = chosen_source(paths_here(inputs.files, source), env_files)
+    return deployed, file_options(inputs, source, "-f")
+
+
+def _edited_files(
+    client: EngineClient, source: Source, stack: str, running: Sequence[Json]
+) -> dict[str, set[str]]:
+    """Return the files that differ from those in the cluster, by the short names of services."""
     names = {spec["Name"].removeprefix(f"{stack}_") for spec in running}
-    options = Options(stack, services=tuple(sorted(names.intersection(declared_services()))))
+    declared = declared_services(lambda: source)
+    options = Options(stack, services=tuple(sorted(names.intersection(declared))))
     loaded = load(source, stack, resolved=resolve(source, options))  # with their profiles
     from_files = dict(_objects_from_files(loaded))
     if loaded.compose.mounts_own_paths:

@@ -1,0 +1,74 @@
+"""Keeps a checkout in a directory of another name from starting an empty twin of a running stack.
+
+A *twin* has the same services and volume keys as the project. A deploy token is shown only the
+services of its own stacks, so it learns nothing of others here.
+"""
+
+from collections.abc import Iterable
+from shlex import join
+
+import click
+
+from stack.compose.resolve import Resolved
+from stack.console.command_context import ARGUMENTS
+from stack.engine.client import EngineClient
+from stack.engine.payloads import Json
+from stack.engine_api.well_known import NAMESPACE_LABEL
+from stack.errors import UsageError
+from stack.project_files.names import is_volume_key
+
+
+def check_no_twin(client: EngineClient, resolved: Resolved) -> None:
+    """Raise `UsageError` if a stack is new, and another stack looks like the same project."""
+    stacks: dict[str, list[Json]] = {}
+    for service in client.services():
+        if stack := (service["Spec"].get("Labels") or {}).get(NAMESPACE_LABEL):
+            stacks.setdefault(stack, []).append(service["Spec"])
+    name = resolved.name
+    if name in stacks:
+        return
+    twins = {stack for stack, specs in stacks.items() if _is_twin(stack, specs, resolved)}
+    if twins:
+        twins -= client.previews().keys()  # they are copies themselves
+    if not twins:
+        return
+    arguments: list[str] = click.get_current_context().meta[ARGUMENTS]
+    error = UsageError(
+        f"{name} would be a new, empty stack, named after its directory, but the same services and"
+        f" volumes already run as {', '.join(sorted(twins))}"
+    )
+    error.add_note("nothing was changed; for the stack that runs:")
+    for twin in sorted(twins):
+        error.add_note(f"  {join(['stack', '-p', twin, *arguments])}")
+    error.add_note(f"for a second stack:\n  {join(['stack', '-p', name, *arguments])}")
+    raise error
+
+
+def _is_twin(stack: str, specs: list[Json], resolved: Resolved) -> bool:
+    """Whether a stack has the project's services and volumes, with whichever profiles."""
+    services = {spec["Name"].removeprefix(f"{stack}_") for spec in specs}
+    declared = resolved.whole.entries_at("services")
+    usual = {name for name, entry in declared.items() if not entry.value.texts_at("profiles")}
+    if not usual <= services <= declared.keys():
+        return False
+    volumes = {name.removeprefix(f"{stack}_") for name in _volumes(specs)}
+    if not volumes:  # unrelated projects often have just a service "web", and nothing starts empty
+        return False
+    named = {key for key in volumes if not is_volume_key(key)}
+    mounts = (mount for name in services for mount in declared[name].value.items_at("volumes"))
+    own = set()
+    has_paths = False
+    for mount in mounts:
+        key = mount.text_at("source")
+        if mount.text_at("type") == "volume" and key:
+            volume = resolved.whole.below("volumes").below(key).text_at("name")
+            own.add(volume.removeprefix(f"{resolved.name}_").removeprefix(f"{stack}_"))
+        has_paths = has_paths or mount.text_at("type") == "bind"
+    own = {key for key in own if not is_volume_key(key)}
+    return named == own and (has_paths or named == volumes)
+
+
+def _volumes(specs: Iterable[Json]) -> set[str]:
+    containers = (spec["TaskTemplate"].get("ContainerSpec", {}) for spec in specs)
+    mounts = (mount for container in containers for mount in container.get("Mounts") or ())
+    return {one["Source"] for one in mounts if one.get("Type") == "volume" and one.get("Source")}
