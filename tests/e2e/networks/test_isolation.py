@@ -183,7 +183,8 @@ def deploy(matrix: Matrix, kind: str) -> None:
     cluster, (settings, network) = matrix.cluster, STACKS[kind]
     service = idle(mode="global", placement={"constraints": ["node.hostname != h3"]}) | settings
     file = cluster.compose_file({"services": {"app": service}, "networks": {"default": network}})
-    cluster.stack("deploy", "-c", file, "--stable", "0", "--resolve-image", "never", kind)
+    cluster.stack("deploy", "-c", file, "--detach", "--resolve-image", "never", kind)
+    cluster.wait_running(f"{kind}_app", len(HOSTS))  # nothing answers for its domain yet
     ips = cluster.service(f"{kind}_app")["Endpoint"]["VirtualIPs"]
     virtual = [ip[key].partition("/")[0] for ip in ips for key in ip.keys() - {"NetworkID"}]
     for container in cluster.containers(f"{kind}_app"):

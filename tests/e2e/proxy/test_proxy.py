@@ -88,7 +88,9 @@ def test_domains_are_served_and_keep_their_certificates_when_the_proxys_node_is_
             placement=on_h1,
         ),
     }
-    assert "proxy is not running" in cluster.deploy("shop", services).stderr
+    assert "proxy is not running" in cluster.deploy("shop", services, "--detach").stderr
+    for name in services:  # a deployment that waits would fail for deaf.test
+        cluster.wait_running(f"shop_{name}", 1)
     Path(cluster.compose_file({"services": services})).rename(tmp_path / "docker-compose.yml")
 
     def make_own(name: str) -> None:
@@ -103,7 +105,7 @@ def test_domains_are_served_and_keep_their_certificates_when_the_proxys_node_is_
     options = (*authority.options, *ON_WORKERS, "--behind", cluster.address(3))
     code, said = typed(cluster, tmp_path, "stack proxy up --certificate site.pem", *options)
     assert code == 0, said
-    deploy = "stack deploy -c docker-compose.yml shop"
+    deploy = "stack deploy --detach -c docker-compose.yml shop"
     assert (
         "shop_web: https://app.test (port 8080)\n"
         in typed(cluster, tmp_path, deploy, "--resolve-image", "never")[1]
