@@ -25,6 +25,7 @@ from stack.cli.projects.deployable import deployable
 from stack.compose.loader import Loaded
 from stack.console.command_context import api_client, print_warnings
 from stack.console.confirmation import confirm, yes_option
+from stack.console.consent import accept_option, consent_of
 from stack.console.duration_type import seconds_option
 from stack.console.terminal import say
 from stack.engine.client import EngineClient
@@ -32,7 +33,8 @@ from stack.engine.endpoint import DOCKER_SOCKET, Endpoint
 from stack.engine.local_engine import LocalEngine
 from stack.engine.own_cluster import own_cluster
 from stack.engine_api.host_paths import normal_path
-from stack.errors import StackError, UsageError
+from stack.engine_api.losses import accept_options
+from stack.errors import StackError, Unaccepted, UsageError
 from stack.features.migrate import switch
 from stack.features.migrate.departure.switch import return_stacks
 from stack.features.migrate.migration import Migration, Request
@@ -79,7 +81,7 @@ Exit codes:
 @click.command(
     cls=SectionedCommand,
     sections={
-        "Options": "--dry-run --all --yes",
+        "Options": "--dry-run --all --accept --yes",
         "After the migration": "--undo --finish --write-overrides --leave",
         "Leaving the cluster": "--to-compose --directory",
     },
@@ -123,6 +125,7 @@ Exit codes:
     is_flag=True,
     help="Go ahead without the files that containers have written outside of their volumes.",
 )
+@accept_option
 @package_option
 @seconds_option(
     "--timeout", "timeout_s", default=_TIMEOUT_S, text="How long to wait for tasks, apt or a node."
@@ -186,7 +189,7 @@ def migrate(  # noqa: PLR0913
             raise StackError(f"{server.name}: {fleet.failures[server]}")
         cluster = _Cluster(ctx, fleet, packages, {destination: address}, timeout_s, yes)
         cluster.connect(server)
-        request = Request(host, projects, timeout_s, discards_files, yes)
+        request = Request(host, projects, timeout_s, discards_files, yes, consent_of(ctx))
         migration = Migration(server, cluster, request)
         if to_compose:
             migration.to_compose(normal_path(parent or _PROJECTS), dry_run=dry_run)
@@ -304,7 +307,7 @@ def migrate_here(
         engine = ctx.with_resource(LocalEngine(Endpoint("unix", DOCKER_SOCKET)))
         server = Server(host, engine, client, translate, projects, timeout_s)
         if action == "migrate":
-            switch.migrate(server, discards_files=discards_files)
+            _switch(server, discards_files=discards_files)
         elif action == "settle":
             switch.settle(server)
         elif action == TO_COMPOSE:
@@ -313,3 +316,15 @@ def migrate_here(
             switch.undo(server)
         else:
             switch.finish(server)
+
+
+def _switch(server: Server, *, discards_files: bool) -> None:
+    """Migrate a group; a refusal names the options to add, as this is not the user's command."""
+    try:
+        switch.migrate(server, discards_files=discards_files)
+    except Unaccepted as error:
+        lines = [loss.text for loss in error.losses]
+        lines.append(
+            f"Compose still serves; if this is intended, add {accept_options(error.losses)}"
+        )
+        raise StackError("\n".join(lines)) from None

@@ -9,6 +9,7 @@ import click
 from click.shell_completion import BashComplete, FishComplete, ZshComplete
 
 from stack.console.command_context import api_client, given_context, given_host, print_warnings
+from stack.console.consent import accept_option
 from stack.console.duration_type import duration
 from stack.console.output.rows import Row
 from stack.console.output.tables import Listing, format_options, list_form
@@ -55,6 +56,7 @@ def dial_stdio(ctx: click.Context) -> None:
 @click.argument("action", type=click.Choice(["migrate", "settle", "undo", "finish", "to-compose"]))
 @click.argument("projects", metavar="PROJECT...", nargs=-1, required=True)
 @click.option("--discard-files", "discards_files", is_flag=True, help="As for 'stack migrate'.")
+@accept_option
 @click.option("--directory", "parent", metavar="PATH", default="", help="As for 'stack migrate'.")
 @click.option(
     "--timeout",

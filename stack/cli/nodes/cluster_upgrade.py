@@ -34,6 +34,7 @@ from stack.features.backups.cluster import write_backup
 from stack.features.backups.offsite import passphrase_option
 from stack.features.proxy.commands import warn_if_outdated
 from stack.help_layout import SectionedCommand
+from stack.hosts.open_databases import open_database_ports
 from stack.hosts.package import Packages
 from stack.hosts.upgrade import Upgrade
 from stack.hosts.upgrade_order import Member, member_of
@@ -117,6 +118,8 @@ def upgrade(  # noqa: PLR0913
             shown = (f"{one.name} ({one.role}, {one.version or 'unknown'})" for one in group)
             say(one_line(f"Step {number}: {', '.join(shown)}"))
         has_rules = _show_rules(steps, run.new_rules)
+        if steps:
+            _show_open_databases(client)
         if dry_run and steps:
             say(f"These nodes would get {brought.version}. Nothing was changed.")
             return
@@ -197,6 +200,15 @@ def _show_rules(steps: Sequence[Sequence[Member]], rules: Mapping[str, Sequence[
     if members:
         say(HOW_RULES_COUNT)
     return bool(members)
+
+
+def _show_open_databases(client: EngineClient) -> None:
+    """Print the ports of databases for which a deployment will ask who may reach them."""
+    if ports := sorted(open_database_ports(client.cluster(), client.services())):
+        say("These ports of databases are open to everybody, and stay open:")
+        for port in ports:
+            say(f"  {one_line(port)}")
+        say("Their stack's next deployment asks for x-allow, or the address 0.0.0.0, at each.")
 
 
 def _warn_of_ended_tasks(client: EngineClient, before: set[str]) -> None:

@@ -9,6 +9,7 @@ from stack.check.refusals import refusals, translated
 from stack.console.command_context import print_warnings
 from stack.console.terminal import one_line, say
 from stack.engine.client import EngineClient
+from stack.engine_api.losses import Consent
 from stack.errors import StackError
 from stack.features.migrate import front_proxy, report
 from stack.features.migrate.containers import Container, container_of
@@ -28,10 +29,13 @@ from stack.translate.object_names import scoped, stack_label
 class Announcement:
     """What the user reads before a migration; `client` is None while there is no cluster."""
 
-    def __init__(self, host: Host, client: EngineClient | None, *, discards_files: bool) -> None:
+    def __init__(
+        self, host: Host, client: EngineClient | None, consent: Consent, *, discards_files: bool
+    ) -> None:
         self.shown: set[str] = set()  # the warnings, which the server would repeat
         self._host = host
         self._client = client
+        self._consent = consent
         self._discards_files = discards_files
 
     def announce(self, projects: Sequence[str], login: str) -> list[tuple[str, ...]]:
@@ -75,7 +79,9 @@ class Announcement:
             *front_proxy.announcement(facts, group),
         ):
             say(line)
-        refused = obstacles(facts, group, discards_files=self._discards_files)
+        refused = obstacles(
+            facts, group, discards_files=self._discards_files, consent=self._consent
+        )
         refused += self._check_files(found)
         print_warnings([*cautions(facts, group), *front_proxy.proxy_cautions(facts, group)])
         print_warnings(files_of_the_start(facts))

@@ -18,6 +18,7 @@ from stack.deploy.waiting.converge import converge, list_ended
 from stack.engine.client import EngineClient
 from stack.engine.payloads import Node
 from stack.engine_api import proxy
+from stack.engine_api.losses import Consent
 from stack.errors import StackError
 from stack.features.migrate import leaving, phases, report, roles
 from stack.features.migrate.announcement import Announcement
@@ -69,6 +70,7 @@ class Request:
     timeout_s: float
     discards_files: bool
     yes: bool
+    consent: Consent
 
 
 class Migration:
@@ -81,7 +83,7 @@ class Migration:
         names = request.projects or ("--all",)
         self._command = shlex.join(["stack", "migrate", host.name, *names])
         self._announcement = Announcement(
-            host, cluster.client(), discards_files=request.discards_files
+            host, cluster.client(), request.consent, discards_files=request.discards_files
         )
 
     def rehearse(self) -> None:
@@ -414,6 +416,7 @@ class Migration:
         arguments = [action, f"--timeout={self._request.timeout_s:f}"]
         if self._request.discards_files:
             arguments.append("--discard-files")
+        arguments += (f"--accept={name}" for name in sorted(self._request.consent.names))
         try:
             run_on_server(self._host, arguments, group, self._announcement.shown)
         except ConnectionLost:

@@ -11,6 +11,7 @@ from msgspec.structs import replace
 
 from stack.compose.types import Service
 from stack.engine_api.host_paths import is_within, may_hold_data, overlap
+from stack.engine_api.losses import NO_CONSENT, Consent, accept_options
 from stack.engine_api.well_known import MANUAL_JOB_LABEL
 from stack.engine_api.wording import counted, name_some
 from stack.features.migrate.containers import Container, Mounted
@@ -20,17 +21,24 @@ from stack.features.migrate.front_proxy import proxy_obstacles
 from stack.features.migrate.groups import running_projects, words_in_settings
 from stack.features.migrate.network_names import container_names, networks_of
 from stack.features.migrate.plan import host_directory, is_local
-from stack.features.migrate.port_protection import port_cautions, port_obstacles
+from stack.features.migrate.port_protection import closing_ports, port_cautions, port_obstacles
 from stack.features.migrate.written_files import files_outside_volumes
 from stack.project_files.uses import has_replicas, uses_in
 
 _MOST_NAMED: Final = 5
 
 
-def obstacles(facts: Facts, group: Sequence[Facts] = (), *, discards_files: bool) -> list[str]:
+def obstacles(
+    facts: Facts,
+    group: Sequence[Facts] = (),
+    *,
+    discards_files: bool,
+    consent: Consent = NO_CONSENT,
+) -> list[str]:
     """Return a line for each obstacle of a project; `group` has all that switch with it.
 
-    With `discards_files`, files outside volumes are no obstacle.
+    With `discards_files`, files outside volumes are no obstacle. Nor is a database's port that
+    closes with the user's `consent`.
     """
     group = group or [facts]
     found = [*facts.refusals, *_of_unknown_containers(facts), *_of_stopped_services(facts)]
@@ -44,6 +52,10 @@ def obstacles(facts: Facts, group: Sequence[Facts] = (), *, discards_files: bool
     found += _of_partners_paths(facts, group)
     found += proxy_obstacles(facts, group)
     found += port_obstacles(facts)
+    found += (
+        f"{loss.text}, or add {accept_options([loss])} to let it close"
+        for loss in consent.unaccepted(closing_ports(facts))
+    )
     for service in facts.services:
         found += _of_containers(facts, service)
         found += _of_volumes(facts, service)

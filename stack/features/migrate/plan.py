@@ -15,6 +15,7 @@ from stack.engine_api.port_limits import Membership, port_limit, port_policy
 from stack.engine_api.well_known import MANUAL_JOB_LABEL, SCRATCH
 from stack.features.migrate.containers import Container
 from stack.features.migrate.facts import DecidedMount, Facts, PathKind
+from stack.features.migrate.open_databases import closes_in_cluster
 from stack.project_files.uses import Use, uses_in
 from stack.translate.object_names import full_name, scoped
 
@@ -110,7 +111,12 @@ def make_plan(facts: Facts) -> MigrationPlan:
     services = facts.services
     names = [one.name for one in services]
     storage = _merged([*_of_mounts(facts), *_of_anonymous(facts)])
-    ports = {port.published for one in services for port in _public_ports(facts, one)}
+    ports = {
+        port.published
+        for one in services
+        for port in _public_ports(facts, one)
+        if not closes_in_cluster(one, port)
+    }
     jobs = (one for one in facts.compose.services if MANUAL_JOB_LABEL in one.deploy.labels)
     return MigrationPlan(
         storage=storage,

@@ -28,11 +28,13 @@ from cluster.network.firewall.firewall_rules import (
     verdicts,
 )
 from stack.compose.types import Port, Service
+from stack.engine_api.losses import Loss
 from stack.engine_api.port_limits import ADDRESS_OPTION
 from stack.engine_api.proxy import HTTP_PORT, HTTPS_PORT
 from stack.engine_api.user_chain import USER_CHAIN
 from stack.engine_api.wording import name_some
 from stack.features.migrate.facts import Binding, Facts, PortProtection
+from stack.features.migrate.open_databases import cut_off_clients
 
 _OF_THE_CLIENT: Final = frozenset({"saddr", "conduct"})
 """The fields of a packet by which bans and limits tell one client from another."""
@@ -66,6 +68,19 @@ def port_obstacles(facts: Facts) -> Iterator[str]:
                 found.setdefault(problem, {})[f"{binding.published}/{binding.protocol}"] = None
         for problem, ports in found.items():
             yield f"port {name_some(list(ports), _MAX_NAMED_PORTS)} of {service.name} {problem}"
+
+
+def closing_ports(facts: Facts) -> Iterator[Loss]:
+    """Yield the ports of databases that are open on the server, and that a cluster closes."""
+    chains = _user_chains(facts.protection)
+    for service in facts.services:
+        open_ports = []
+        for port, binding in _published(facts, service):
+            ways = list(_ways(facts.protection, chains, binding))
+            # A port with a problem is an obstacle anyway, which a choice removes too.
+            if _is_on_all_addresses(binding.address) and not _problem(port, binding, ways):
+                open_ports.append(port)
+        yield from cut_off_clients(service, open_ports)
 
 
 def port_cautions(facts: Facts) -> Iterator[str]:

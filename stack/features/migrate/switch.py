@@ -55,7 +55,9 @@ def migrate(server: Server, *, discards_files: bool) -> None:
     shared = shared_networks.read_shared_networks(server.host, group)
     refused = list(shared_networks.network_obstacles(server.client, shared))
     for facts in group:
-        refused += obstacles(facts, group, discards_files=discards_files)
+        refused += obstacles(
+            facts, group, discards_files=discards_files, consent=server.client.consent
+        )
     if refused:
         raise StackError("\n".join(refused))
     switches = [ProjectSwitch(server, found, group, shared) for found in surveys]

@@ -142,6 +142,8 @@ def test_a_port_that_only_the_server_keeps_closed_stops_it_until_the_file_does(
     start("'15432:5432'")
     try:
         wait_for("the port to answer", is_open)
+        assert "--accept 15432" in project.migrate("--dry-run", code=1)
+        project.migrate("--dry-run", "--accept", "15432")
         servers.run(f"iptables -I {rule}")
         assert not is_open()
         said = project.migrate(code=1)

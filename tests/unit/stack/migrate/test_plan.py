@@ -149,13 +149,13 @@ def test_the_steps_say_what_keeps_the_web_services_on_one_node() -> None:
 @pytest.mark.parametrize(
     ("network", "ports"),
     [
-        ("{}", (5432, 8080)),
+        ("{}", (5000, 8080)),
         ("{internal: true}", ()),
         ("{driver_opts: {com.docker.network.bridge.host_binding_ipv4: 127.0.0.1}}", (8080,)),
     ],
 )
 def test_a_port_that_its_network_closes_is_not_announced_as_open(network, ports) -> None:
-    service = "{image: i, ports: ['5432:5432', '0.0.0.0:8080:80']}"
+    service = "{image: i, ports: ['5000:5000', '0.0.0.0:8080:80']}"
     facts = running(f"{{services: {{db: {service}}}, networks: {{default: {network}}}}}")
     assert make_plan(facts).ports == ports
 

@@ -3,8 +3,10 @@
 import pytest
 from msgspec.structs import replace
 
+from stack.engine_api.losses import Consent
 from stack.features.migrate.facts import Binding, Facts, PortProtection
 from stack.features.migrate.obstacles import cautions, obstacles
+from stack.features.migrate.plan import make_plan
 from tests.unit.stack.migrate.projects import running
 
 ADDRESSES = {
@@ -44,7 +46,36 @@ def server(port: str, *rules: str, bound: str = "", version: int = 4, more: str 
 
 
 def refused(facts: Facts) -> list[str]:
-    return obstacles(facts, discards_files=False)
+    """The obstacles for a user who lets the database's port close."""
+    return obstacles(facts, discards_files=False, consent=Consent(frozenset({"15432"})))
+
+
+def test_an_open_port_of_a_database_needs_a_choice() -> None:
+    facts = server(DATABASE)
+    [obstacle] = obstacles(facts, discards_files=False)
+    assert "0.0.0.0:15432:5432" in obstacle
+    assert "--accept 15432" in obstacle
+    assert obstacles(facts, discards_files=False, consent=Consent(frozenset({"5432"})))
+    assert refused(facts) == []
+    assert make_plan(facts).ports == ()
+
+
+@pytest.mark.parametrize(
+    "port",
+    [
+        f"0.0.0.0:{DATABASE}",
+        f"127.0.0.1:{DATABASE}",
+        "{published: 15432, target: 5432, x-allow: cluster}",
+        "8080:8000",
+    ],
+)
+def test_other_ports_need_no_choice(port: str) -> None:
+    assert obstacles(server(port), discards_files=False) == []
+
+
+def test_a_port_that_a_rule_closes_is_not_called_open() -> None:
+    [obstacle] = obstacles(server(DATABASE, CLOSED), discards_files=False)
+    assert "--accept" not in obstacle
 
 
 @pytest.mark.parametrize(
