@@ -9,6 +9,7 @@ from typing import Any, Final, TypeVar
 
 from cluster.agent.session import Session
 from cluster.errors import ClusterError
+from cluster.model.messages.closed_ports import PortsOrder
 from cluster.model.messages.diagnosis import DiagnosisOrder
 from cluster.model.messages.network_counters import CountersOrder
 from cluster.model.messages.node_images import ImagesOrder
@@ -23,7 +24,7 @@ REPORT_TIMEOUT_S: Final = 8.0
 REPORT_TRIES: Final = 10
 REPORT_PAUSE_S: Final = 0.5
 
-Order = DiagnosisOrder | CountersOrder | ImagesOrder | PathsOrder | UsageOrder
+Order = DiagnosisOrder | CountersOrder | ImagesOrder | PathsOrder | PortsOrder | UsageOrder
 T = TypeVar("T", bound=Order)
 _Report = Method[Any, Empty]
 
@@ -46,7 +47,14 @@ class QueryResponder:
     def receive(self, message: SessionMessage) -> None:
         """Queue the new orders in a session's message."""
         diagnoses = () if message.diagnosis is None else (message.diagnosis,)
-        orders = (*diagnoses, *message.counters, *message.images, *message.usage, *message.paths)
+        orders = (
+            *diagnoses,
+            *message.counters,
+            *message.images,
+            *message.usage,
+            *message.paths,
+            *message.ports,
+        )
         for order in orders:
             if order.id not in self._received and type(order) in self._handlers:
                 self._orders.put_nowait(order)

@@ -169,7 +169,13 @@ class RequestContext(msgspec.Struct, frozen=True, kw_only=True):
         images = TokenImages(self.engine, lambda: self.node.manager().image_records())
         limits = TokenLimits(token, self.write_rates, self.sizes, images) if token else None
         return GuardedStore(
-            self.node.store(), self.author, self.action, lease, limits, self.consent
+            self.node.store(),
+            self.author,
+            self.action,
+            lease,
+            limits,
+            self.consent,
+            lambda nodes, order: self.node.manager().find_closed_ports(nodes, order),
         )
 
     # -- the audit log -----------------------------------------------------------------------

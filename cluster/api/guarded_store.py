@@ -14,7 +14,8 @@ operation of `commands`:
 4. With `leased_store`, a change of a stack that another client is deploying is refused: that client
    holds the stack's lease, a lock that expires.
 5. A change that takes something from a stack, or opens it, is refused unless the request accepts
-   that (`cluster.commands.guard`).
+   that (`cluster.commands.guard`). If it publishes a new port, all steps are repeated after the
+   nodes have said whether their firewalls close that port.
 6. Features add their own changes, such as the timetable of a new cron job.
 7. The audit entry is added to the same transaction.
 
@@ -25,7 +26,7 @@ An exception at any step undoes everything. The token is checked before the leas
 about a lease names who deploys, which not every token may know.
 """
 
-from collections.abc import Awaitable, Callable
+from collections.abc import Awaitable, Callable, Mapping, Sequence
 from contextlib import suppress
 from dataclasses import dataclass
 from typing import NamedTuple, TypeVar
@@ -42,9 +43,19 @@ from cluster.commands.access.token_scope import (
 )
 from cluster.commands.deployments.leases import check_leased_changes
 from cluster.commands.deployments.stack_trial import Outcome
+from cluster.commands.guard.firewalled_ports import (
+    NewPort,
+    answering_nodes,
+    firewalled_ports,
+    new_ports,
+    order_for,
+)
 from cluster.commands.images.private_images import UnconfirmedImages
 from cluster.errors import ClusterError, Unaccepted, Unauthenticated, Unavailable
 from cluster.model.audit import Author
+from cluster.model.ids import NodeId
+from cluster.model.messages.closed_ports import PortsOrder, PortsReport
+from cluster.model.nodes.node import Node
 from cluster.model.token import DeployToken
 from cluster.model.units import SECOND_NS, Timestamp
 from cluster.rpc.write_limit import WriteLimit
@@ -56,6 +67,8 @@ from cluster.store.transaction import ClusterStore, Transaction
 from stack.engine_api.losses import NO_CONSENT, Consent
 
 T = TypeVar("T")
+
+AskFirewalls = Callable[[Sequence[Node], PortsOrder], Awaitable[Mapping[NodeId, PortsReport]]]
 
 
 class TokenLimits(NamedTuple):
@@ -86,6 +99,14 @@ class _Rehearsed(ClusterError):
     """Ends a transaction that has passed all guards and must not be stored."""
 
 
+class _UnaskedPorts(ClusterError):
+    """Ends a transaction whose new ports the nodes have to compare with their firewalls first."""
+
+    def __init__(self, ports: Sequence[NewPort]) -> None:
+        super().__init__("the nodes have not been asked about new ports")
+        self.ports = ports
+
+
 @dataclass(frozen=True)
 class GuardedStore:
     """A store for one request, which cannot follow the changes of others."""
@@ -96,6 +117,7 @@ class GuardedStore:
     _lease: str | None  # the client's lease token, "" for none; None skips the check of leases
     _limits: TokenLimits | None
     _consent: Consent = NO_CONSENT
+    _ask_firewalls: AskFirewalls | None = None
 
     def view(self) -> ClusterState:
         """Return the last committed state; a deploy token sees only its part of it."""
@@ -136,6 +158,7 @@ class GuardedStore:
 
     async def _update(self, work: Callable[[Transaction], T], *, is_rehearsal: bool) -> T:
         limits = self._limits
+        reports: Mapping[NodeId, PortsReport] | None = None
 
         def guarded(tx: Transaction) -> T:
             before = tx.state
@@ -149,6 +172,10 @@ class GuardedStore:
                 limits.images.check(tx, before, token)
             if self._lease is not None:
                 check_leased_changes(tx, before, self._lease)
+            ports = new_ports(before, tx.changes)
+            if ports and reports is None and answering_nodes(before):
+                raise _UnaskedPorts(ports)
+            tx.losses += firewalled_ports(before, ports, reports or {})
             if losses := self._consent.unaccepted(tx.losses):
                 raise Unaccepted(losses)
             if limits is not None:
@@ -160,7 +187,14 @@ class GuardedStore:
             record(tx, before, self._author, self._action)
             return result
 
-        return await self._with_confirmed_images(lambda: self._store.compute_update(guarded))
+        def attempt() -> Awaitable[T]:
+            return self._with_confirmed_images(lambda: self._store.compute_update(guarded))
+
+        try:
+            return await attempt()
+        except _UnaskedPorts as error:
+            reports = await self._reports_on(error.ports)
+        return await attempt()
 
     async def trial(
         self, work: Callable[[ClusterState], Outcome], *, checks_images: bool = False
@@ -174,17 +208,31 @@ class GuardedStore:
             PermissionDenied: the deploy token may not run one of the images.
         """
         limits = self._limits
+        ports: list[NewPort] = []
 
         def charged() -> Outcome:
             state = self._store.view()
             outcome = work(state)
+            if outcome.tx is not None:
+                ports[:] = new_ports(state, outcome.tx.changes)
             if limits is not None and outcome.tx is not None:
                 if checks_images:
                     limits.images.check(outcome.tx, state, limits.token)
                 limits.charge(outcome.tx, state)
             return outcome
 
-        return await self._with_confirmed_images(lambda: compute(charged))
+        outcome = await self._with_confirmed_images(lambda: compute(charged))
+        reports = await self._reports_on(ports)
+        firewalled = firewalled_ports(self._store.view(), ports, reports)
+        return outcome._replace(losses=(*outcome.losses, *firewalled))
+
+    async def _reports_on(self, ports: Sequence[NewPort]) -> Mapping[NodeId, PortsReport]:
+        """Ask the nodes whether their firewalls close some ports."""
+        state = self._store.view()
+        nodes = answering_nodes(state) if ports else []
+        if not nodes or self._ask_firewalls is None:
+            return {}
+        return await self._ask_firewalls(nodes, order_for(state, ports))
 
     async def _with_confirmed_images(self, attempt: Callable[[], Awaitable[T]]) -> T:
         """Make an attempt, and repeat it once if registries have to confirm images first."""

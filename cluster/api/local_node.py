@@ -27,6 +27,7 @@ from cluster.model.audit import CLUSTER_ITSELF, AuditedChange, Author
 from cluster.model.cluster import ClusterSpec
 from cluster.model.ids import NodeId, TaskId
 from cluster.model.images.pushed_image import PushedImage
+from cluster.model.messages.closed_ports import PortsOrder, PortsReport
 from cluster.model.messages.container_request import ContainerRequest
 from cluster.model.messages.diagnosis import Finding
 from cluster.model.messages.logs import LogLine, LogOptions, LogSelection
@@ -357,6 +358,11 @@ class LocalManager(Protocol):
         self, nodes: Iterable[Node], order: PathsOrder, token: DeployToken | None
     ) -> Mapping[NodeId, PathsReport]:
         """Return what nodes say of some paths, as far as a token may know; only on the leader."""
+
+    async def find_closed_ports(
+        self, nodes: Sequence[Node], order: PortsOrder
+    ) -> Mapping[NodeId, PortsReport]:
+        """Return what nodes say of their firewalls; only on the leader."""
 
     def leave_warning(self) -> str:
         """Return what a user must know before this manager leaves."""

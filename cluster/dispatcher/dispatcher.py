@@ -146,6 +146,7 @@ class Dispatcher:
         server.handle(methods.REPORT_COUNTERS, self.report_answer)
         server.handle(methods.REPORT_IMAGES, self.report_answer)
         server.handle(methods.REPORT_PATHS, self.report_answer)
+        server.handle(methods.REPORT_PORTS, self.report_answer)
         server.handle(methods.REPORT_USAGE, self.report_answer)
         server.handle(methods.ORDER_LINE, self.order_line)
 

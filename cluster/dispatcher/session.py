@@ -14,6 +14,7 @@ from cluster.dispatcher.assignments import Assignments
 from cluster.dispatcher.heartbeats import beat_period_s
 from cluster.errors import ClusterError, NotFound
 from cluster.model.ids import NetworkId, NodeId, TaskId
+from cluster.model.messages.closed_ports import PortsOrder
 from cluster.model.messages.diagnosis import DiagnosisOrder
 from cluster.model.messages.network_counters import CountersOrder
 from cluster.model.messages.node_images import ImagesOrder
@@ -31,7 +32,9 @@ RETURNS_A_SECOND: Final = 12
 """The rate at which the nodes of such a cluster return to a new leader; it takes half of a core."""
 
 
-Order = DiagnosisOrder | CountersOrder | ImagesOrder | PathsOrder | UsageOrder | LineOrder
+Order = (
+    DiagnosisOrder | CountersOrder | ImagesOrder | PathsOrder | PortsOrder | UsageOrder | LineOrder
+)
 """What a node is told in its session's messages, until it has responded."""
 
 
@@ -137,6 +140,7 @@ def session_message(
         lines=tuple(one for one in orders if isinstance(one, LineOrder)),
         heartbeat_key=session.heartbeat_key,
         paths=tuple(one for one in orders if isinstance(one, PathsOrder)),
+        ports=tuple(one for one in orders if isinstance(one, PortsOrder)),
         is_crowded=len(state.nodes) > CROWDED_NODES,
         spread_s=spread_s(state, node),
         log_retention=cluster.log_retention,

@@ -18,6 +18,7 @@ import msgspec
 from cluster.engine.errors import response_message
 from cluster.engine.single_request import single_request
 from cluster.errors import ClusterError, Unavailable
+from cluster.model.messages.closed_ports import PortsOrder, PortsReport
 from cluster.model.messages.diagnosis import DiagnosisOrder, NetworkDiagnosis
 from cluster.model.messages.network_counters import NodeCounters
 from cluster.model.networks.encryption import KeyStatus, NodeKey
@@ -150,6 +151,11 @@ class NetworkProcessClient:
         """
         body = await self._request("POST", "/diagnosis", order)
         return _decoded(body, NetworkDiagnosis, "diagnosis")
+
+    async def closed_ports(self, order: PortsOrder) -> Mapping[str, str]:
+        """Return the ports that the firewall closes, with its name; errors as of `diagnose`."""
+        body = await self._request("POST", "/closed-ports", order)
+        return _decoded(body, PortsReport, "report on ports").closed
 
     async def counters(self) -> NodeCounters:
         """Return the traffic counters of the node's networks; errors as of `diagnose`."""

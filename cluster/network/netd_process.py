@@ -27,6 +27,7 @@ from msgspec.structs import replace
 
 from cluster.engine.errors import EngineUnreachable
 from cluster.errors import ClusterError, FatalStorageError, InvalidArgument, Unavailable
+from cluster.model.messages.closed_ports import PortsOrder, PortsReport
 from cluster.model.messages.diagnosis import (
     PROBE_S,
     BypassedFirewall,
@@ -50,7 +51,7 @@ from cluster.network.engine_listing import (
     read_engine_state,
 )
 from cluster.network.firewall.fallback_rules import FallbackRules
-from cluster.network.firewall.firewall_bypass import bypassed_firewalls
+from cluster.network.firewall.firewall_bypass import bypassed_firewalls, closed_ports
 from cluster.network.http_socket import Request, Response, serving
 from cluster.network.kernel.nftables import CHANGES_GROUP, RulesError
 from cluster.network.names.dns_server import DnsServer
@@ -200,6 +201,10 @@ class NetworkProcess:
             case "POST", "/diagnosis":
                 order = _decoded(request, DiagnosisOrder, "order")
                 return _json(await self._diagnose(order, network))
+            case "POST", "/closed-ports":
+                asked = _decoded(request, PortsOrder, "order")
+                closed = await asyncio.to_thread(closed_ports, asked.ports, asked.own_address)
+                return _json(PortsReport(closed=closed))
             case "GET", "/status":
                 status = await self._call(network.plane.status)
                 status["names"] = {"queries": dns.queries, "problems": self._name_problems}

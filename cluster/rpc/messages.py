@@ -23,6 +23,7 @@ from cluster.model.ids import ConfigId, NetworkId, NodeId, SecretId, ServiceId, 
 from cluster.model.images.pushed_image import PushedImage
 from cluster.model.images.registry_login import RegistryLogin
 from cluster.model.log_retention import LogRetention
+from cluster.model.messages.closed_ports import PortsOrder
 from cluster.model.messages.container_request import ContainerRequest
 from cluster.model.messages.diagnosis import DiagnosisOrder, NodeDiagnosis
 from cluster.model.messages.logs import LogLine, LogOptions
@@ -106,6 +107,7 @@ class SessionMessage(ObjectStruct, frozen=True, kw_only=True, gc=False):
     lines: tuple[LineOrder, ...] = ()
     heartbeat_key: str = ""
     paths: tuple[PathsOrder, ...] = ()
+    ports: tuple[PortsOrder, ...] = ()
     is_crowded: bool = False
     spread_s: float = 0.0
     log_retention: LogRetention = LogRetention()

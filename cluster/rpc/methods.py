@@ -7,6 +7,7 @@ from dataclasses import KW_ONLY, dataclass
 from typing import Final, Generic, TypeVar
 
 from cluster.ca.credentials import Issued
+from cluster.model.messages.closed_ports import PortsReport
 from cluster.model.messages.network_counters import CountersReport
 from cluster.model.messages.node_images import CleanupAnswer, CleanupQuestion, ImagesReport
 from cluster.model.messages.node_paths import PathsReport
@@ -122,6 +123,9 @@ REPORT_IMAGES = NodeMethod(
 )
 REPORT_PATHS = NodeMethod(
     "Dispatcher/ReportPaths", messages.ReportRequest[PathsReport], messages.Empty
+)
+REPORT_PORTS = NodeMethod(
+    "Dispatcher/ReportPorts", messages.ReportRequest[PortsReport], messages.Empty
 )
 REPORT_USAGE = NodeMethod(
     "Dispatcher/ReportUsage", messages.ReportRequest[UsageReport], messages.Empty

@@ -42,6 +42,7 @@ from cluster.commands.networks import create_network
 from cluster.daemon.feature_list import FEATURES
 from cluster.daemon.process import extensions_of, feature_routes_of
 from cluster.dispatcher.attachments import attach
+from cluster.dispatcher.node_firewalls import NodeFirewalls
 from cluster.dispatcher.node_paths import NodePaths
 from cluster.dispatcher.node_requests import NodeRequests
 from cluster.errors import (
@@ -64,6 +65,7 @@ from cluster.metrics import of_nodes
 from cluster.metrics.page import MetricsPage
 from cluster.model.ids import NetworkId, NewId, NodeId, TaskId, id_from_int
 from cluster.model.images.pushed_image import PushedImage
+from cluster.model.messages.closed_ports import PortsOrder, PortsReport
 from cluster.model.messages.diagnosis import Finding
 from cluster.model.messages.logs import LogLine, LogOptions, LogSelection
 from cluster.model.messages.network_counters import (
@@ -187,6 +189,7 @@ class MemoryNode:
         self.images_clock: Clock = SystemClock()
         self._images: ImageReplication | None = None
         self.path_lookups: dict[NodeId, Callable[[PathsOrder], Awaitable[PathsReport]]] = {}
+        self.port_lookups: dict[NodeId, Callable[[PortsOrder], Awaitable[PortsReport]]] = {}
         self.view: NodeView | None = None  # what a worker knows of the cluster's networks
 
     def info(self) -> LocalNodeInfo:
@@ -238,15 +241,11 @@ class MemoryNode:
     leading_part = part
 
     async def find_paths(self, *query: Any) -> Mapping[NodeId, PathsReport]:
-        async def run(orders: Mapping[NodeId, PathsOrder], *_: Any, **__: Any) -> Any:
-            return {
-                key: SimpleNamespace(content=await self.path_lookups[key](order))
-                for key, order in orders.items()
-                if key in self.path_lookups
-            }
+        return await NodePaths(_dispatcher(self.path_lookups), counting_ids()).find_paths(*query)
 
-        dispatcher: Any = SimpleNamespace(queries=SimpleNamespace(run=run))
-        return await NodePaths(dispatcher, counting_ids()).find_paths(*query)
+    async def find_closed_ports(self, *query: Any) -> Mapping[NodeId, PortsReport]:
+        firewalls = NodeFirewalls(_dispatcher(self.port_lookups), counting_ids())
+        return await firewalls.find_closed_ports(*query)
 
     def pushed_images(self, name: str) -> tuple[PushedImage, ...]:
         return self.images().named(name)
@@ -413,3 +412,16 @@ def named_node(node_id: NodeId, hostname: str, state: str) -> Node:
         description=description,
         status=status,
     )
+
+
+def _dispatcher(lookups: Mapping[NodeId, Callable[[Any], Awaitable[Any]]]) -> Any:
+    """Return a dispatcher whose queries only the nodes with a lookup answer."""
+
+    async def run(orders: Mapping[NodeId, Any], *_: Any, **__: Any) -> Any:
+        return {
+            key: SimpleNamespace(content=await lookups[key](order))
+            for key, order in orders.items()
+            if key in lookups
+        }
+
+    return SimpleNamespace(queries=SimpleNamespace(run=run))

@@ -49,9 +49,9 @@ def boot_bare(site: Site) -> None:
 
 
 def boot_with_docker(site: Site) -> None:
-    """Boot a server whose owner has installed Docker, and has closed all ports but SSH with ufw."""
+    """Boot a server that has Docker, and whose ufw admits only SSH and the shop."""
     _boot(site, _DOCKER_AND_UFW)
-    site.server.run("ufw allow 22/tcp; ufw --force enable")
+    site.server.run("ufw allow 22/tcp; ufw allow 8081:8082/tcp; ufw --force enable")
 
 
 def stock_settings(site: Site) -> None:

@@ -47,6 +47,7 @@ from cluster.dispatcher.attachments import Attachments
 from cluster.dispatcher.dispatcher import Dispatcher
 from cluster.dispatcher.host_check import host_responds
 from cluster.dispatcher.log_broker import LogBroker
+from cluster.dispatcher.node_firewalls import NodeFirewalls
 from cluster.dispatcher.node_paths import NodePaths
 from cluster.dispatcher.volume_reports import ReportedVolumes
 from cluster.errors import FailedPrecondition, NotLeader, PermissionDenied, Unavailable
@@ -55,6 +56,7 @@ from cluster.locality.takeover import takeover_steps
 from cluster.model.cluster import Cluster
 from cluster.model.ids import NodeId
 from cluster.model.images.pushed_image import PushedImage
+from cluster.model.messages.closed_ports import PortsOrder, PortsReport
 from cluster.model.messages.diagnosis import Finding
 from cluster.model.nodes.certificate_expiry import RENEW, expiry_error, own_expiry, recorded_expiry
 from cluster.model.nodes.generation import FIRST_RAFT_ID
@@ -112,7 +114,7 @@ class ManagerRole:
         Raises:
             FatalStorageError: the state is damaged, or another process has locked it.
         """
-        new_id = context.new_id
+        self._new_id = new_id = context.new_id
         state_dir = context.state_dir
         self._credentials = credentials
         self._host_clock = context.clock
@@ -446,6 +448,11 @@ class ManagerRole:
     def is_alone(self) -> bool:
         """Whether this manager has the only vote."""
         return self.raft.conf.voters == (self.raft.raft_id,)
+
+    async def find_closed_ports(
+        self, nodes: Sequence[Node], order: PortsOrder
+    ) -> dict[NodeId, PortsReport]:
+        return await NodeFirewalls(self.dispatcher, self._new_id).find_closed_ports(nodes, order)
 
     def leave_warning(self) -> str:
         managers = self.store.view().nodes.find("manager", "")

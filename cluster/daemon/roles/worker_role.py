@@ -18,6 +18,7 @@ from cluster.agent.node_lines import NodeLines
 from cluster.agent.node_networks import NodeNetworks
 from cluster.agent.path_lookup import PathLookup
 from cluster.agent.plain_containers import PlainContainerMonitor, PlainContainers
+from cluster.agent.port_lookup import PortLookup
 from cluster.agent.query_responder import QueryResponder
 from cluster.agent.reach_reports import ReachReports
 from cluster.agent.session import Session
@@ -46,13 +47,13 @@ from cluster.executor.log_files import remove_kept_logs
 from cluster.executor.volumes.node_volumes import NodeVolumes
 from cluster.features.interface import LoadFeatures, NodeContext, NodeSetup
 from cluster.model.ids import NewId
-from cluster.model.messages import node_paths
+from cluster.model.messages import closed_ports, node_paths
 from cluster.model.nodes.node import NETWORK_PLUGIN, Node, NodeDescription
 from cluster.network.host_routes import read_host_routes
 from cluster.network.kernel.namespaces import inside
 from cluster.rpc.channel import NodeChannel
 from cluster.rpc.messages import SessionMessage
-from cluster.rpc.methods import REPORT_PATHS
+from cluster.rpc.methods import REPORT_PATHS, REPORT_PORTS
 from cluster.rpc.settings import CHANNEL_OPTIONS, SESSION_OPTIONS, Options
 from cluster.runtime.clock import Clock
 from cluster.runtime.log import log
@@ -187,6 +188,9 @@ class WorkerRole:
         if "host-binds" not in config.forbidden:
             self._queries.handle(node_paths.PathsOrder, PathLookup().respond, REPORT_PATHS)
             self.features.capabilities.append(node_paths.FEATURE)
+        ports = PortLookup(self._engine, self._network_process)
+        self._queries.handle(closed_ports.PortsOrder, ports.respond, REPORT_PORTS)
+        self.features.capabilities.append(closed_ports.FEATURE)
         for set_up in context.node_setups:
             set_up(self.features)
         self._engine_client = EngineClient(config.engine_socket)

@@ -2,7 +2,8 @@
 
 Firewalls such as ufw and firewalld guard what is delivered to the host. A connection to a published
 port is translated and forwarded, and never meets those rules. `cluster.network.netd_process` runs
-this check for `stack cluster doctor`; it only reads, and sends no packet.
+this check for `stack cluster doctor`, and before a new port is published. It only reads, and sends
+no packet.
 """
 
 import ipaddress
@@ -71,6 +72,39 @@ def bypassed_firewalls(
                     )
                 )
     return tuple(found)
+
+
+def closed_ports(ports: Sequence[str], own_address: str) -> dict[str, str]:
+    """Return the firewall that closes each of some ports, such as "8080/tcp", to outside clients.
+
+    The ports need not be published yet. Over IPv6 the firewall guards them, so only IPv4 counts.
+    """
+    with closing(Netlink()) as host, closing(Nftables()) as rules:
+        devices = host.devices_by_address()
+        ruleset = rules.ruleset()
+        source = host.source_address_to(FAR_AWAY["IPv4"])
+    chains = [*iptables_chains(saved_rules("IPv4")), *nftables_chains(ruleset, "ipv4")]
+    # Without a default route, take the device at which other nodes arrive.
+    address = source if source in devices else own_address
+    if address not in devices or family_of(address) != "IPv4":
+        return {}
+    return closed_at(chains, ports, devices[address], address)
+
+
+def closed_at(
+    chains: Sequence[BaseChain], ports: Sequence[str], device: str, address: str
+) -> dict[str, str]:
+    """Return the firewall that certainly closes each of some ports at a device's address."""
+    closed = {}
+    guarding = [chain for chain in chains if chain.hook == "input"]
+    for port in ports:
+        number, _, protocol = port.partition("/")
+        arriving = first_packet(protocol, int(number), device, address)
+        for chain in guarding:
+            if verdicts(chain, arriving) == {DROP}:
+                closed[port] = chain.firewall
+                break
+    return closed
 
 
 def bypassed(

@@ -84,7 +84,9 @@ class Site:
             tool(name)  # hosts see what is there when they start
         hosts.up(len(HOSTS))
         hosts.install(1, "ufw")
-        hosts.run(1, "ufw logging off; ufw allow 22/tcp; ufw --force enable")
+        hosts.run(
+            1, "ufw logging off; ufw allow 22/tcp; ufw allow 8080:8082/tcp; ufw --force enable"
+        )
         hosts.run(3, "dpkg --purge --force-depends rsync restic wireguard-go")
         hosts.run(2, f"cp {tool('zsh').resolve()}/bin/zsh /bin/zsh")
         hosts.run(2, "usermod -s /bin/zsh cloud; usermod -s /bin/zsh root")
@@ -397,8 +399,8 @@ def test_without_the_first_host_the_laptop_deploys_and_one_alert_is_sent_and_res
     hosts, log = site.hosts, site.hosts.home / "alerts"
 
     def is_standing(line: str) -> bool:
-        """The hosts see the disk of this machine, and the shop's published port passes ufw."""
-        return "is filling up" in line or "although ufw closes it" in line
+        """The hosts see the disk of this machine."""
+        return "is filling up" in line
 
     def alerts() -> list[dict[str, list[str]]]:
         received = [json.loads(line) for line in log.read_text().split("\n")[:-1]]

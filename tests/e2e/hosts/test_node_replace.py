@@ -89,7 +89,7 @@ def site() -> Iterator[Site]:
         made = Site(lab)
         made.hosts.up(3)
         made.hosts.install(2, "ufw")
-        made.hosts.run(2, "ufw logging off; ufw allow 22/tcp; ufw --force enable")
+        made.hosts.run(2, "ufw logging off; ufw allow 22,8080/tcp; ufw --force enable")
         made.boot_with_image(1)
         made.found_beside_saved_cluster("root@h1", "root@h2", "root@h3")
         made.stack("node", "update", "--label-add", "disk=ssd", "h1")

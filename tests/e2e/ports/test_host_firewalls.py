@@ -1,4 +1,4 @@
-"""The doctor compares published ports with the real ufw and firewalld, and an outside client checks it."""
+"""The guard and the doctor compare ports with the real ufw and firewalld, as an outsider does."""
 
 from __future__ import annotations
 
@@ -42,14 +42,15 @@ def test_the_doctor_names_exactly_the_ports_that_an_outsider_reaches_past_a_fire
     web = unchecked_server(
         port(BYPASSING),
         port(OPENED),
-        port(GUARDED, **only_ours),
         port(LOOPBACK, host_ip="127.0.0.1"),
         port(BESIDE_INGRESS, mode="host"),
     )
-    direct = unchecked_server(
-        port(OF_ENGINE, mode="host"), port(GUARDED_OF_ENGINE, mode="host", **only_ours)
-    )
-    services = {"web": web, "direct": direct}
+    services = {
+        "web": web,
+        "guarded": unchecked_server(port(GUARDED, **only_ours)),
+        "direct": unchecked_server(port(OF_ENGINE, mode="host")),
+        "guarded-direct": unchecked_server(port(GUARDED_OF_ENGINE, mode="host", **only_ours)),
+    }
     for service in services.values():
         service["deploy"] = {"mode": "global"}
     allowed = (*CLUSTER_PORTS, f"{OPENED}/tcp")
@@ -60,7 +61,12 @@ def test_the_doctor_names_exactly_the_ports_that_an_outsider_reaches_past_a_fire
             [flushed] = cluster.problems()
             assert (flushed["Node"], flushed["Remedy"]) == ("h3", "restart the Docker Engine there")
             restart_engine(cluster.lab, 3)
-            cluster.deploy("shop", services)
+            refusal = cluster.deploy("shop", services, code=1).stderr
+            assert set(re.findall(r"--accept (\d+)", refusal)) == set(map(str, bypassing))
+            assert f"on h2: ufw allow {BYPASSING}/tcp" in refusal
+            assert f"on h3: firewall-cmd --permanent --add-port {BYPASSING}/tcp" in refusal
+            assert not cluster.service_names()
+            cluster.deploy("shop", services, *(f"--accept={number}" for number in bypassing))
             for host in cluster.hosts:
                 wait_for(
                     f"ports of h{host}",

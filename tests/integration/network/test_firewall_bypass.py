@@ -81,6 +81,20 @@ def test_a_port_is_named_if_it_is_forwarded_and_certainly_closed_on_the_host(cas
     assert set(said.split()) == wanted
 
 
+@pytest.mark.parametrize(
+    ("case", "wanted"),
+    [("no firewall", []), ("opened", ["80/udp"]), ("nftables", ["80/tcp", "80/udp"])],
+)
+def test_a_closed_port_is_found_before_it_is_published(case: str, wanted: list[str]) -> None:
+    ask = (
+        "from cluster.network.firewall.firewall_bypass import closed_ports;"
+        " print(*closed_ports(['80/tcp', '80/udp'], '10.0.0.1'))"
+    )
+    script = f'{HOST}\n{CASES[case][0]}\nexec "$0" -c "$1"'
+    said = run("unshare", "--net", "sh", "-ec", script, sys.executable, ask).stdout
+    assert said.split() == wanted
+
+
 def test_a_port_is_not_named_if_a_rule_closes_it_by_the_containers_address_and_port() -> None:
     rule = "iptables -A FORWARD -d 172.16.0.0/12 -p tcp --dport 8000 -j DROP"
     script = f'{HOST}\n{CLOSED}{rule}\nexec "$0" -c "$1"'

@@ -8,6 +8,7 @@ from collections.abc import Iterator, Mapping
 from ipaddress import ip_address
 from typing import Final, NamedTuple
 
+from cluster.commands.guard.firewalled_ports import opening_rule
 from cluster.dispatcher.published_ports import published_ports
 from cluster.model.ids import NodeId, ServiceId
 from cluster.model.messages.diagnosis import BypassedFirewall, Finding, OpenPort, Severity, finding
@@ -17,10 +18,6 @@ from cluster.store.state import ClusterState
 from stack.engine_api.extensions import port_settings_of
 from stack.engine_api.wording import name_some
 
-_OPENING: Final = {
-    "ufw": "ufw allow {}",
-    "firewalld": "firewall-cmd --permanent --add-port {}; firewall-cmd --reload",
-}
 _NAMED_NODES: Final = 3
 _NAMED_NETWORKS: Final = 5
 _ENCRYPT = "create them again with the option 'encrypted': see docs/reference/networking.md"
@@ -69,7 +66,7 @@ def firewall_findings(
         first, *others = sorted(nodes, key=lambda node: (node.shown_name, node.id))
         also = name_some((other.shown_name for other in others), _NAMED_NODES)
         over = " and ".join(sorted(set().union(*families.values())))
-        opening = _OPENING.get(firewall, "open {} in the firewall").format(port)
+        opening = opening_rule(firewall, port)
         text = f"port {port} of {name} is open to everybody over {over}, although {firewall}"
         text += " closes it"
         if also:

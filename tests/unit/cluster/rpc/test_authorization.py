@@ -202,6 +202,7 @@ def test_workers_may_call_only_what_a_node_needs() -> None:
         "Dispatcher/ReportCounters",
         "Dispatcher/ReportImages",
         "Dispatcher/ReportPaths",
+        "Dispatcher/ReportPorts",
         "Dispatcher/ReportUsage",
         "Networks/Attach",
         "Networks/PlainContainers",
