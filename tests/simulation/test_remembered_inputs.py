@@ -3,6 +3,7 @@
 import json
 import shlex
 import shutil
+from http import HTTPStatus
 from pathlib import Path
 from typing import Any
 
@@ -10,7 +11,7 @@ import pytest
 from msgspec.structs import replace
 
 from cluster.store.transaction import Transaction
-from stack.engine_api.deployment_inputs import DeploymentInputs
+from stack.engine_api.deployment_inputs import MAX_INPUTS_LENGTH, DeploymentInputs
 from tests.simulation.shop_checkouts import Shop, shop
 
 __all__ = ["shop"]
@@ -180,6 +181,33 @@ def test_an_unchanged_deployment_stores_only_another_record(shop: Shop) -> None:
     assert list(shop.cluster.state.revisions_of("shop")) == [revision]
 
 
+def test_a_variable_of_an_image_is_missed_before_the_next_build(shop: Shop) -> None:
+    describe(shop, web={"build": {"context": ".", "args": ["KEY"]}})
+    shop.write({".env": "KEY=s3cret", "Dockerfile": "FROM scratch"})
+    shop.stack(*DEPLOY, "--no-build")
+    shop.write({".env": ""})
+    shop.stack(*DEPLOY, "--no-build")
+    assert refused(shop, *DEPLOY, "--build")[-2:] == ["--accept", "KEY"]
+
+
+def test_a_build_without_files_pushes_no_image_of_the_override(shop: Shop) -> None:
+    describe(shop, web={"build": "."})
+    shop.write({"compose.override.yml": OVERRIDE, "Dockerfile": "FROM scratch"})
+    shop.stack(*DEPLOY, "--no-build", "-c", "compose.yml")
+    assert refused(shop, "build", code=2) == ["-f", "compose.yml", "build"]
+
+
+def test_the_record_is_limited_and_a_larger_project_is_deployed(shop: Shop) -> None:
+    names = [f"{'V' * 100}{number}" for number in range(MAX_INPUTS_LENGTH // 100)]
+    describe(shop, web={"environment": names})
+    shop.write({".env": "\n".join(f"{name}=1" for name in names)})
+    shop.stack(*DEPLOY)
+    assert 0 < len(inputs(shop).variables) < len(names)
+    body = json.dumps({"Inputs": {"Variables": names}}).encode()
+    answer = shop.cluster.answer("POST", "/stacks/shop/deploy", body, {})
+    assert answer.status == HTTPStatus.BAD_REQUEST
+
+
 def test_a_preview_may_lose_a_variable(shop: Shop) -> None:
     describe(shop, web={"environment": ["KEY"]})
     for text in ("KEY=1", ""):
@@ -259,7 +287,7 @@ def test_a_checkout_of_another_name_starts_no_twin(
     describe(shop, {"name": "", "volumes": {"data": None}}, web={"volumes": [mount]})
     shop.stack(*DEPLOY, "shop")
     monkeypatch.chdir(shutil.copytree(shop.here, shop.root / "shop-main"))
-    for command in (UP, (*DEPLOY, "--dry-run"), DIFF):
+    for command in (UP, (*DEPLOY, "--dry-run"), DIFF, ("-f", "compose.yml", "run", "web")):
         assert refused(shop, *command, code=2) == ["-p", "shop", *command]
     shop.stack("-p", "shop-main", *DEPLOY)
     shop.stack(*DEPLOY)

@@ -38,6 +38,8 @@ class Project:
         shutil.copytree(PROJECTS / source, self._directory)
         described = yaml.safe_load((self._directory / "compose.yaml").read_text())
         self._services = sorted(described["services"])
+        # `change_variable` writes to it, and a running stack gets no override that it has lacked.
+        (self._directory / "compose.override.yaml").write_text("services: {}")
 
     def command(self, *arguments: str) -> None:
         """Run `stack` or Compose in the project's directory."""

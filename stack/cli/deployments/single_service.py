@@ -40,6 +40,8 @@ def request_from_files(client: EngineClient, service: ServiceOfFiles) -> Json:
     if service.deploys_dependencies:
         _deploy_dependencies(service, wanted)
     observed = read_stack(client, wanted)
+    if wanted.check_new is not None and not observed.services:
+        wanted.check_new()
     if observed.unfilled:
         raise StackError(f"{service.name} mounts a large directory: run 'stack up -d' first")
     create_paths(wanted)
