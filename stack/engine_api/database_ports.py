@@ -85,15 +85,20 @@ def undecided_ports(
     settings = port_settings_of(labels)
     chosen = {(one.target, one.published, one.protocol) for one in settings if one.host_ips}
     unchosen = (PortNumbers(*port) for port in ports if port not in chosen)
-    own = (port for port in unchosen if is_database_port(port.target, port.protocol, program))
+    served = served_ports(program)
+    own = (port for port in unchosen if (port.target, port.protocol) in served)
     return [port for port in own if not is_labelled_public(port, labels)]
 
 
 def is_database_port(target: int, protocol: str, program: Program) -> bool:
     """Whether a database serves its data on this port of a container."""
-    if protocol != "tcp":
-        return protocol == "udp" and target == _MEMCACHED_PORT
-    return target in _WELL_KNOWN or target in _served_ports(program)
+    return (target, protocol) in served_ports(program)
+
+
+def served_ports(program: Program) -> set[tuple[int, str]]:
+    """Return the numbers and protocols of a container's ports that count as a database's own."""
+    of_tcp = {(number, "tcp") for number in _WELL_KNOWN | _special_ports(program)}
+    return of_tcp | {(_MEMCACHED_PORT, "udp")}
 
 
 def is_labelled_public(port: PortNumbers, labels: Mapping[str, str]) -> bool:
@@ -102,7 +107,7 @@ def is_labelled_public(port: PortNumbers, labels: Mapping[str, str]) -> bool:
     return port.name in listed or f"{port.name}/{port.protocol}" in listed
 
 
-def _served_ports(program: Program) -> set[int]:
+def _special_ports(program: Program) -> set[int]:
     """Return the ports besides the well-known ones on which a program serves a database."""
     ports: set[int] = set()
     # In an image that has a database among other programs, these may be the ports of a site.

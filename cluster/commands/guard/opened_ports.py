@@ -7,18 +7,19 @@ A port's *predecessors* are the ports whose limits it must keep: those with its 
 and those that led to the same port of the same program.
 """
 
-from collections.abc import Iterator, Sequence
+from collections.abc import Collection, Iterator, Sequence
 
 from cluster.commands.guard.port_reach import PortReach, reaches_of
 from cluster.commands.guard.service_change import ServiceChange
 from cluster.commands.limited_ports import (
+    as_written,
     closed_database_ports,
     how_to_open,
     open_database_ports,
     program_of,
 )
-from cluster.model.services.service import Service, ServiceSpec
-from stack.engine_api.database_ports import PortNumbers, is_database_port
+from cluster.model.services.service import Service, ServiceSpec, numbers_of
+from stack.engine_api.database_ports import PortNumbers, served_ports
 from stack.engine_api.losses import Loss
 
 
@@ -32,8 +33,10 @@ def opened_ports(change: ServiceChange) -> Iterator[Loss]:
     were_open = {
         (spec.name, port) for spec in former for port in open_database_ports(change.before, spec)
     }
+    may_bring_back = change.is_rollback and bool(former)  # a removed stack returns as it was
     for spec in changed:
         closed = closed_database_ports(change.state, spec)
+        served = served_ports(program_of(change.state, spec))
         for reach in reaches_of(spec):
             groups = earlier.predecessors(reach)
             predecessors = [one for group in groups for one in group]
@@ -42,7 +45,7 @@ def opened_ports(change: ServiceChange) -> Iterator[Loss]:
             elif reach.port in closed:
                 if any((one.service, one.port) in were_open for one in predecessors):
                     yield _loss(reach.port, _closing_text(reach))
-            elif not groups and _brings_database_back(change, spec, reach):
+            elif may_bring_back and not groups and _is_public_database(reach, served):
                 text = f"service {spec.name}: database port {reach.port.name} would be published"
                 yield _loss(reach.port, f"{text} again, and be open to everybody")
 
@@ -54,13 +57,22 @@ class _EarlierPorts:
         self._change = change
         self._by_number: dict[tuple[int, str], list[PortReach]] = {}
         self._by_target: dict[tuple[int, str], list[PortReach]] = {}
+        distinct: set[PortReach] = set()  # a long range may lead to one port of the container
         for spec in former:
             for reach in reaches_of(spec):
                 target, published, protocol = reach.port
-                self._by_target.setdefault((target, protocol), []).append(reach)
+                unnumbered = reach._replace(port=reach.port._replace(published=0))
+                if unnumbered not in distinct:
+                    distinct.add(unnumbered)
+                    self._by_target.setdefault((target, protocol), []).append(reach)
                 if published:
                     self._by_number.setdefault((published, protocol), []).append(reach)
         self._recorded = _recorded_ports(change)
+        self._unnamed = {service.spec.name for service in change.unnamed or ()}
+        self._wanted = {
+            service.spec.name: set(map(numbers_of, as_written(service.spec).ports))
+            for service in change.services
+        }
 
     def predecessors(self, reach: PortReach) -> list[list[PortReach]]:
         """Return those with the port's number and those of its program; no group is empty."""
@@ -85,17 +97,16 @@ class _EarlierPorts:
 
     def _gives_up(self, reach: PortReach) -> bool:
         """Whether a service passes a number on; in mode host, two services may both keep one."""
-        service = self._change.state.service_by_name(reach.service)
-        if service is None or self._is_replaced(reach.service):
+        if self._is_replaced(reach.service):
             return True
         if self._change.unnamed is None and reach.is_published:  # it may be about to be removed
             return True
-        return all(one.port != reach.port for one in reaches_of(service.spec))
+        return reach.service in self._wanted and reach.port not in self._wanted[reach.service]
 
     def _is_replaced(self, name: str) -> bool:
         change = self._change
-        is_unnamed = any(one.spec.name == name for one in change.unnamed or ())
-        return is_unnamed or name in change.leaving or change.state.service_by_name(name) is None
+        is_leaving = name in self._unnamed or name in change.leaving
+        return is_leaving or change.state.service_by_name(name) is None
 
 
 def _former_specs(change: ServiceChange) -> list[ServiceSpec]:
@@ -131,11 +142,8 @@ def _opens(change: ServiceChange, reach: PortReach, group: Sequence[PortReach]) 
     return change.is_rollback or all(reach.words <= one.words for one in group)
 
 
-def _brings_database_back(change: ServiceChange, spec: ServiceSpec, reach: PortReach) -> bool:
-    """Whether a rollback publishes a database for everybody; that of a removed stack may."""
-    if not change.is_rollback or not reach.is_public or not _former_specs(change):
-        return False
-    return is_database_port(reach.port.target, reach.port.protocol, program_of(change.state, spec))
+def _is_public_database(reach: PortReach, served: Collection[tuple[int, str]]) -> bool:
+    return reach.is_public and (reach.port.target, reach.port.protocol) in served
 
 
 def _opening_text(change: ServiceChange, reach: PortReach, former: PortReach) -> str:

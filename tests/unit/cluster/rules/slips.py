@@ -129,6 +129,7 @@ REFUSED = [
     web("ports[0].x-allow[0]", "write 10.0.0.0/8 or 10.0.0.1", f"ports:\n- {HOST_PORT}, x-allow: [10.0.0.1/8]}} #!"),
     web("ports[0].x-allow", "at most 100", f"ports:\n- {HOST_PORT}, x-allow: [{', '.join(f'10.0.0.{n}' for n in range(101))}]}} #!"),
     web("ports[0].host_ip", "17 addresses, at most 16", f"ports: [{', '.join(f'10.0.0.{n}:80:80' for n in range(17))}] #!"),
+    web("ports[1]", "without the x-allow of its other entry", "ports:\n- {target: 81, published: 81, x-allow: cluster}\n- 82:81 #!"),
     web("ports[0].x-allow", "needs a published port", "ports:\n- {target: 81, mode: host, x-allow: cluster} #!"),
     web("ports[0].x-allow", "is for TCP and UDP", f"ports:\n- {HOST_PORT}, protocol: sctp, x-allow: cluster}} #!"),
     Slip("services.api.ports[0]", "in use by service 'shop_web'", "ports: [80:80]\n--\n  api:\n    image: i\n    ports:\n    - 80:81 #!"),

@@ -9,6 +9,7 @@ from msgspec.structs import replace
 from cluster.commands.deployments.rollbacks import find_revision, restore_revision
 from cluster.commands.limited_ports import as_written
 from cluster.model.services.service import numbers_of
+from cluster.model.tasks.hooks import extensions_of
 from cluster.store.transaction import Transaction
 from stack.engine_api.extensions import port_settings_of
 from stack.engine_api.well_known import EXTENSION_LABEL, PUBLIC_PORTS_LABEL
@@ -158,12 +159,23 @@ async def test_printed_files_mean_the_same(shop: Shop, keys: Any, expected: Any)
     assert limits(shop) == [expected]
 
 
+@pytest.mark.with_features
+async def test_a_run_does_not_open_a_database_either(shop: Shop) -> None:
+    await shop(*DEPLOY, file=project())
+    [spec] = wanted_by(project("5440:5432")).services
+    status, made = await shop.api("POST", "/stackyard/runs?ports=1", {"Services": [{"Spec": spec}]})
+    assert status < 300, made
+    assert [one.allow for one in extensions_of(shop.state.task(made["ID"]).spec).ports] == [CLUSTER]
+
+
 # A database's port that is open already
 
 
 async def test_an_open_database_stays_open_while_its_service_is_only_edited(shop: Shop) -> None:
     await left_open(shop, project("5432:5432"))
     await shop("service", "scale", "--detach", "shop_db=0")
+    await shop("stop")
+    await shop("start", "--stable", "0")
     await shop("service", "update", "--detach", "--force", "shop_db")
     assert (await shop.api("POST", "/stackyard/services/shop_db/restart"))[0] == 200
     await shop(*SERVICE_ROLLBACK)

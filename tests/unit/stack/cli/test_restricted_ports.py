@@ -88,4 +88,4 @@ async def test_a_port_of_an_encrypted_network_warns_of_a_plain_ingress_network(s
     named = "services: {web: {image: i, x-stack: {http: a.test}}}\n" + encrypted
     assert "reverse proxy cross nodes unencrypted" in await shop(*DEPLOY, file=named)
     on_host = project("{target: 80, published: 80, mode: host}") + encrypted
-    assert "unencrypted" not in await shop(*DEPLOY, file=on_host)
+    assert "unencrypted" not in await shop(*DEPLOY, "--accept", "a.test", file=on_host)
