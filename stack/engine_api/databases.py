@@ -113,13 +113,14 @@ def role_of(image: str, command: Sequence[str] = ()) -> Role:
 
 
 def has_database_files(names: Iterable[str]) -> bool:
-    """Whether the names in one directory are those of a server's data.
-
-    Redis leaves a dump wherever a developer has started it, so its files count only by themselves.
-    """
+    """Whether the names in one directory are those of a server's data."""
     present = set(names)
-    if any(marker <= present for marker in _MARKERS):
-        return True
+    return any(marker <= present for marker in _MARKERS) or has_only_redis_files(present)
+
+
+def has_only_redis_files(names: Iterable[str]) -> bool:
+    """Whether a directory is that of Redis, which also leaves a dump wherever it was started."""
+    present = set(names)
     others = present - _OF_REDIS
     return others != present and all(map(_BESIDE_REDIS.fullmatch, others))
 

@@ -20,7 +20,7 @@ import msgspec
 from msgspec.structs import replace
 
 from stack.compose.variables import is_utf8
-from stack.engine_api.databases import has_database_files
+from stack.engine_api.databases import has_database_files, has_only_redis_files
 from stack.engine_api.host_paths import OUTDATED_FILES, OUTDATED_NOTE, PLACEHOLDERS, is_within
 from stack.engine_api.project_files import Entry
 from stack.project_files.access import Checkout
@@ -350,7 +350,8 @@ class _Walk(msgspec.Struct):
         own = (name for name in sent if os.path.join(path, name) not in self.without)
         names = (name for name in own if not self._is_others_data(os.path.join(place, name)))
         first = sorted(islice(names, self.limits.entries + 1))
-        self._is_database |= has_database_files(first)
+        # Redis has few files, which travel as others do; a dump may be a project's first data.
+        self._is_database |= has_database_files(first) and not has_only_redis_files(first)
         return first
 
     def _add_file(self, path: str, place: str, found: os.stat_result) -> None:
