@@ -293,7 +293,10 @@ def test_a_checkout_of_another_name_starts_no_twin(
     shop.stack(*DEPLOY)
 
 
-@pytest.mark.parametrize(("first", "second"), [([], []), (["one:/data"], ["two:/data"])])
+@pytest.mark.parametrize(
+    ("first", "second"),
+    [([], []), (["one:/data"], ["two:/data"]), (["./one:/data"], ["./two:/data"])],
+)
 def test_another_project_with_the_same_services_is_no_twin(
     shop: Shop, first: list[str], second: list[str]
 ) -> None:

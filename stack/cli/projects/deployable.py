@@ -68,7 +68,7 @@ def stack_with_secrets(
         def check_new() -> None:
             from stack.cli.projects.twins import check_no_twin  # only new stacks need it
 
-            check_no_twin(connect(), reading.resolved)
+            check_no_twin(connect(), reading)
 
         wanted = replace(wanted, check_new=check_new)
     return with_secret_values(wanted, loaded, show_progress)

@@ -9,25 +9,25 @@ from shlex import join
 
 import click
 
-from stack.compose.resolve import Resolved
+from stack.compose.loader import Reading
 from stack.console.command_context import ARGUMENTS
 from stack.engine.client import EngineClient
 from stack.engine.payloads import Json
 from stack.engine_api.well_known import NAMESPACE_LABEL
 from stack.errors import UsageError
-from stack.project_files.names import is_volume_key
+from stack.project_files.names import is_volume_key, relative_path, volume_key
 
 
-def check_no_twin(client: EngineClient, resolved: Resolved) -> None:
+def check_no_twin(client: EngineClient, reading: Reading) -> None:
     """Raise `UsageError` if a stack is new, and another stack looks like the same project."""
     stacks: dict[str, list[Json]] = {}
     for service in client.services():
         if stack := (service["Spec"].get("Labels") or {}).get(NAMESPACE_LABEL):
             stacks.setdefault(stack, []).append(service["Spec"])
-    name = resolved.name
+    name = reading.resolved.name
     if name in stacks:
         return
-    twins = {stack for stack, specs in stacks.items() if _is_twin(stack, specs, resolved)}
+    twins = {stack for stack, specs in stacks.items() if _is_twin(stack, specs, reading)}
     if twins:
         twins -= client.previews().keys()  # they are copies themselves
     if not twins:
@@ -44,28 +44,30 @@ def check_no_twin(client: EngineClient, resolved: Resolved) -> None:
     raise error
 
 
-def _is_twin(stack: str, specs: list[Json], resolved: Resolved) -> bool:
+def _is_twin(stack: str, specs: list[Json], reading: Reading) -> bool:
     """Whether a stack has the project's services and volumes, with whichever profiles."""
+    resolved = reading.resolved
     services = {spec["Name"].removeprefix(f"{stack}_") for spec in specs}
     declared = resolved.whole.entries_at("services")
     usual = {name for name, entry in declared.items() if not entry.value.texts_at("profiles")}
     if not usual <= services <= declared.keys():
         return False
-    volumes = {name.removeprefix(f"{stack}_") for name in _volumes(specs)}
-    if not volumes:  # unrelated projects often have just a service "web", and nothing starts empty
-        return False
-    named = {key for key in volumes if not is_volume_key(key)}
     mounts = (mount for name in services for mount in declared[name].value.items_at("volumes"))
-    own = set()
-    has_paths = False
+    named = set()
+    of_paths: set[str] = set()  # the keys that its paths get if they become volumes
     for mount in mounts:
-        key = mount.text_at("source")
-        if mount.text_at("type") == "volume" and key:
-            volume = resolved.whole.below("volumes").below(key).text_at("name")
-            own.add(volume.removeprefix(f"{resolved.name}_").removeprefix(f"{stack}_"))
-        has_paths = has_paths or mount.text_at("type") == "bind"
-    own = {key for key in own if not is_volume_key(key)}
-    return named == own and (has_paths or named == volumes)
+        source = mount.text_at("source")
+        if mount.text_at("type") == "volume" and source:
+            volume = resolved.whole.below("volumes").below(source).text_at("name")
+            named.add(volume.removeprefix(f"{resolved.name}_").removeprefix(f"{stack}_"))
+        elif mount.text_at("type") == "bind":
+            path = relative_path(source, reading.source.directory)
+            of_paths.update(volume_key(path, is_file=is_file) for is_file in (False, True))
+    volumes = {name.removeprefix(f"{stack}_") for name in _volumes(specs)}
+    if not all(map(is_volume_key, volumes ^ named)):
+        return False
+    # Unrelated projects often have just a service "web", and without data nothing starts empty.
+    return not volumes.isdisjoint(named | of_paths)
 
 
 def _volumes(specs: Iterable[Json]) -> set[str]:

@@ -36,7 +36,7 @@ def test_a_host_name_outlives_a_rename_and_comes_with_copies_of_the_data(cluster
 
         staging = Checkout(machine, "staging")
         staging.describe({"broker": NAMED}, volumes={"data": {}})
-        staging.deploy()
+        staging.deploy("staging")
         own_name = staging.inside("broker", "hostname")
         assert own_name != name
         staging.type("stack volume save staging_data -o own.tar")
