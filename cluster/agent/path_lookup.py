@@ -7,8 +7,8 @@ import asyncio
 import os
 import threading
 from collections import deque
-from itertools import islice
 from contextlib import suppress
+from itertools import islice
 from pathlib import Path
 from typing import Final
 

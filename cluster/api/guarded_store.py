@@ -26,10 +26,11 @@ An exception at any step undoes everything. The token is checked before the leas
 about a lease names who deploys, which not every token may know.
 """
 
-from collections.abc import Awaitable, Callable, Mapping, Sequence
+import asyncio
+from collections.abc import Awaitable, Callable, Iterable, Mapping, Sequence
 from contextlib import suppress
 from dataclasses import dataclass
-from typing import NamedTuple, TypeVar
+from typing import Final, NamedTuple, TypeVar
 
 from cluster.api.tokens.token_images import TokenImages
 from cluster.commands.access.preview_tokens import narrowed
@@ -64,11 +65,14 @@ from cluster.store.audit_log import record
 from cluster.store.change import Deleted
 from cluster.store.state import ClusterState
 from cluster.store.transaction import ClusterStore, Transaction
-from stack.engine_api.losses import NO_CONSENT, Consent
+from stack.engine_api.losses import NO_CONSENT, Consent, Loss
 
 T = TypeVar("T")
 
 AskFirewalls = Callable[[Sequence[Node], PortsOrder], Awaitable[Mapping[NodeId, PortsReport]]]
+
+_NEW_VOLUME_S: Final = 1.0
+"""A node reports a volume within this time after a script has created it for a deployment."""
 
 
 class TokenLimits(NamedTuple):
@@ -134,6 +138,12 @@ class GuardedStore:
             AlreadyExists: a changed object belongs to a stack that another client is deploying.
             Unaccepted: the changes take something away, and the request does not accept that.
         """
+        try:
+            return await self._update(work, is_rehearsal=False)
+        except Unaccepted as error:
+            if not _lacks_volume(error.losses):
+                raise
+        await asyncio.sleep(_NEW_VOLUME_S)
         return await self._update(work, is_rehearsal=False)
 
     async def rehearse(self, work: Callable[[Transaction], object]) -> None:
@@ -222,6 +232,9 @@ class GuardedStore:
             return outcome
 
         outcome = await self._with_confirmed_images(lambda: compute(charged))
+        if _lacks_volume(self._consent.unaccepted(outcome.losses)):
+            await asyncio.sleep(_NEW_VOLUME_S)
+            outcome = await self._with_confirmed_images(lambda: compute(charged))
         reports = await self._reports_on(ports)
         firewalled = firewalled_ports(self._store.view(), ports, reports)
         return outcome._replace(losses=(*outcome.losses, *firewalled))
@@ -242,6 +255,10 @@ class GuardedStore:
             assert self._limits is not None
             await self._limits.images.confirm(error.doubts)
         return await attempt()
+
+
+def _lacks_volume(losses: Iterable[Loss]) -> bool:
+    return any(loss.kind == "empty" for loss in losses)
 
 
 def _as_token(

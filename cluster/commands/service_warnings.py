@@ -4,7 +4,7 @@ Clients print the warnings after they have created or updated a service (`servic
 `service_validation` rejects what is invalid.
 """
 
-from collections.abc import Iterable, Iterator
+from collections.abc import Iterator
 from typing import Final
 
 from msgspec.structs import replace
@@ -16,9 +16,7 @@ from cluster.locality.mount_conflicts import other_writers
 from cluster.model.ids import NetworkId
 from cluster.model.nodes.constraint import node_fits
 from cluster.model.nodes.engine_version import HAS_START_INTERVAL, release
-from cluster.model.services.container import Mount
 from cluster.model.services.service import ServiceSpec
-from cluster.model.stack import stack_of
 from cluster.rules.extensions import decode_extensions
 from cluster.rules.services import fixed_address_problem, service_problems
 from cluster.store.state import ClusterState
@@ -26,7 +24,7 @@ from stack.engine_api.extensions import (
     NetworkExtensions,
     routes_of,
 )
-from stack.engine_api.well_known import EXTENSION_LABEL, NAMESPACE_LABEL
+from stack.engine_api.well_known import EXTENSION_LABEL
 from stack.engine_api.wording import name_some
 
 _MAX_NAMED: Final = 3
@@ -42,29 +40,6 @@ def service_warnings(state: ClusterState, spec: ServiceSpec) -> tuple[str, ...]:
         *(text for one in state.admission for text in one.warnings(state, spec)),
         *(f"{text}: {remedy}" for _, text, remedy in other_writers(state, spec)),
     )
-
-
-def missing_volume_warnings(state: ClusterState, specs: Iterable[ServiceSpec]) -> tuple[str, ...]:
-    """Return one sentence about all external volumes with which services would start empty."""
-    missing = {spec.name: list(_missing_volumes(state, spec)) for spec in specs}
-    services = [name for name, of_service in missing.items() if of_service]
-    volumes = sorted({volume for of_service in missing.values() for volume in of_service})
-    if not volumes:
-        return ()
-    users = f"service {services[0]}"
-    if len(services) > 1:
-        users = f"services {name_some(services, _MAX_NAMED)}"
-    if len(volumes) > 1:
-        text = (
-            f"external volumes {', '.join(volumes)} do not exist on any node for their tasks: the"
-            " engine creates empty ones, which 'stack rm' keeps. To create one yourself:"
-        )
-    else:
-        text = (
-            f"external volume {volumes[0]} does not exist on any node for its tasks: the engine"
-            " creates an empty one, which 'stack rm' keeps. To create it yourself:"
-        )
-    return (f"{users}: {text} 'docker volume create {volumes[0]}' on the node",)
 
 
 def unapplied_warnings(state: ClusterState, spec: ServiceSpec) -> tuple[str, ...]:
@@ -109,37 +84,6 @@ def _unencrypted_ingress(state: ClusterState, spec: ServiceSpec) -> Iterator[str
             f"service {spec.name}: requests {' and '.join(ways)} cross nodes unencrypted, as the "
             "ingress network is not encrypted: see docs/reference/networking.md#encrypted-networks"
         )
-
-
-def _missing_volumes(state: ClusterState, spec: ServiceSpec) -> Iterator[str]:
-    """Name the external volumes of a stack's service that no node for its tasks has.
-
-    Docker Compose refuses them. Docker Swarm lets the engine create an empty one, and so do we, as
-    stacks may rely on it.
-    """
-    template = spec.task_template
-    container = template.container_spec
-    stack = stack_of(spec.labels)
-    constraints = template.placement.constraints if template.placement is not None else ()
-    if not stack or container is None:
-        return
-    external = sorted(
-        {mount.source for mount in container.mounts if _is_external(mount) and mount.source}
-    )
-    nodes = [node for node in state.nodes if node_fits(constraints, node)] if external else []
-    if any(node.volumes is None for node in nodes if node.status.state == "ready"):
-        return  # a node has not reported its volumes
-    known = {volume.name for node in nodes for volume in node.volumes or ()}
-    yield from (name for name in external if name not in known)
-
-
-def _is_external(mount: Mount) -> bool:
-    """Whether a mount is of an external volume, which lacks a stack's label and a driver."""
-    if mount.type != "volume" or "{{" in mount.source:
-        return False
-    options = mount.volume_options
-    labels = (options.labels if options is not None else None) or {}
-    return NAMESPACE_LABEL not in labels and (options is None or options.driver_config is None)
 
 
 def _unsupported_by_engines(state: ClusterState, spec: ServiceSpec) -> Iterator[str]:

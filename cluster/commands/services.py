@@ -22,12 +22,10 @@ from cluster.commands.service_names import name_from_id
 from cluster.commands.service_validation import check_references, validate_service_spec
 from cluster.commands.service_warnings import (
     failure_warnings,
-    missing_volume_warnings,
     service_warnings,
     unapplied_warnings,
 )
 from cluster.commands.stack_revisions import archive_if_empty
-from cluster.commands.storage.storage_warnings import change_warnings
 from cluster.errors import ClusterError, FailedPrecondition, Unimplemented
 from cluster.locality.anonymous import forget_lost_replicas
 from cluster.locality.claims import remember_paths
@@ -316,10 +314,8 @@ def _accepted(
     of_ports = limit_warnings(state, spec, former.spec if former else None)
     warnings = (*of_ports, *service_warnings(state, spec))
     if not is_deployed:
-        changed = change_warnings(before, state, [spec.name])
         unapplied = unapplied_warnings(state, spec)
-        warnings = (*failure_warnings(spec), *unapplied, *warnings, *changed)
-        warnings = (*warnings, *missing_volume_warnings(state, [spec]))
+        warnings = (*failure_warnings(spec), *unapplied, *warnings)
         warnings = (*warnings, *_skipped_backups(before, spec))
         stack = stack_of((former.spec if former else spec).labels)
         change = ServiceChange(before, state, stack, (spec.name,), is_rollback=is_rollback)

@@ -63,6 +63,9 @@ RULES = (
     *FILE_RULES,
 )
 
+_RETIRED = frozenset({"volume-external"})
+"""The IDs of rules that the managers' guard has replaced, which pipelines may still ignore."""
+
 _MARK = re.compile(r":(\d+)(?::(\d+))?: ")
 _STEP = re.compile(r"\[(\d+)\]|([^.\[\]]+)")
 _PATH = re.compile(r"(?:([\w.\[\]-]+): )?(.*)", re.DOTALL)
@@ -72,7 +75,7 @@ def check_ignored(ignored: Iterable[str], command: str) -> None:
     """Raise a `UsageError` if a value of a command's --ignore is not the ID of a rule."""
     known = {rule.id for rule in RULES}
     for rule_id in ignored:
-        if rule_id not in known:
+        if rule_id not in known and rule_id not in _RETIRED:
             raise UsageError(
                 f"Invalid value for --ignore: unknown rule {rule_id!r}: expected one of"
                 f" {', '.join(sorted(known))} (see 'stack {command} --help')"

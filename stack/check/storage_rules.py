@@ -182,21 +182,6 @@ RULES += (VOLUME_REPLICAS, VOLUME_MOVES, STORAGE_GROUP, STORAGE_APART, STORAGE_S
 
 
 @RULES.add(
-    "volume-external",
-    Severity.NOTE,
-    "External volume",
-    "A single replica runs on the node that has the volume. Several replicas need it on each node. "
-    "Where it is missing, an empty volume is created.",
-    "create it on one node for a single replica, or on every node for several; or define its "
-    "driver in the compose file",
-)
-def _volume_external(project: Project) -> Found:
-    for key, volume in project.volumes.items():
-        if volume.has("external") and volume.text("external") != "false":
-            yield volume.place, f"volume {key} is not created: it must exist where tasks need it"
-
-
-@RULES.add(
     "volume-device",
     Severity.ERROR,
     "Volume from the project's directory",

@@ -109,10 +109,9 @@ class Deployments:
         file.write_text(json.dumps(self.file.content()))
         machine = f"; from {checkout.name}" if self.repository.paths else ""
         self._cluster.hostname = checkout.hostname
-        edits = " ".join(f"--accept ./{path}" for path in self.repository.paths)  # if withheld
         result = self._user.stack(
             f"deploy {options} {STACK}",
-            hidden=f"-c {file} --resolve-image never --timeout 6 {edits}",
+            hidden=f"-c {file} --resolve-image never --timeout 6",
             remark=f"{self.file}{machine}",
             may_be_invalid=bool(self.repository.paths),
         )

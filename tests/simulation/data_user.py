@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import re
 from collections.abc import Sequence
 from random import Random
 from typing import NamedTuple, TypeVar
@@ -52,7 +53,12 @@ class User:
         self.note(f"stack {' '.join(words)}{remark and f'  # {remark}'}")
         line = len(self.story) - 1
         patience_s = _RUN_PATIENCE_S if words[0] == "run" else PATIENCE_S
-        result = Result(*self._cluster.type([words[0], *hidden.split(), *words[1:]], patience_s))
+        typed = [words[0], *hidden.split(), *words[1:]]
+        result = Result(*self._cluster.type(typed, patience_s))
+        if accepted := _accepted_after(result):
+            self._cluster.seen["losses accepted"] += 1
+            self.story[line] += f"  # refused, and accepted: {' '.join(accepted[1::2])}"
+            result = Result(*self._cluster.type([*typed, *accepted], patience_s))
         self.warnings += result.warnings
         if not result.is_done:
             reason = result.printed.strip().rpartition("\n")[2].replace(str(self._cluster.root), "")
@@ -72,3 +78,12 @@ class User:
 
     def happens(self, probability: float) -> bool:
         return self.rng.random() < probability
+
+
+def _accepted_after(result: Result) -> list[str]:
+    """Return the options with which a user repeats a refused command; none for a second writer."""
+    way_past = result.printed.partition("if this is intended, run:")[2]
+    if result.is_done or "two writers" in result.printed:
+        return []
+    names = re.findall(r"--accept (\S+)", way_past)
+    return [word for name in names for word in ("--accept", name)]

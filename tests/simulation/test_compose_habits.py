@@ -19,10 +19,8 @@ def test_warnings_of_one_kind_take_one_line(shop: Shop) -> None:
         name: {"restart": "on-failure", "volumes": [f"{name}:/own", "db:/all", f"./{name}:/path"]}
         for name in names
     }
-    shop.describe({name: {"external": True} for name in names}, **services)
+    shop.describe({name: {} for name in names}, **services)
     printed = shop.deploy()
-    [volumes] = lines_with(printed, "external volume")
-    assert "external volumes api, db, web do not exist" in volumes
     [jobs] = lines_with(printed, "still running")
     assert "shop_api, shop_db, shop_web are" in jobs
     [paths] = lines_with(printed, "kept in")
@@ -59,12 +57,6 @@ def test_a_preview_with_a_long_name_gets_files_and_their_edits(shop: Shop, lengt
         shop.deploy("--preview", "p" * length, web=["./site.conf:/site.conf:ro"])
     names = [secret.spec.name for secret in shop.cluster.state.secrets]
     assert [name.partition("_")[0] for name in names] == ["p" * length] * 2
-
-
-def test_another_hostname_on_the_same_data_is_a_warning(shop: Shop) -> None:
-    shop.deploy(mq={"hostname": "mq", "volumes": ["./data:/data"]})
-    assert "hostname" not in shop.stack("check", "-c", str(shop.here / "compose.yml"), code=None)
-    assert "gets another host name" in shop.deploy("--protect-data", code=1, mq=["./data:/data"])
 
 
 def test_the_leader_knows_a_migrated_name_after_a_stop_for_data_without_a_record(

@@ -11,6 +11,7 @@ import pytest
 from msgspec.structs import replace
 
 from cluster.commands.deployments import stacks
+from cluster.commands.guard import added_writers
 from cluster.dispatcher import assignments
 from cluster.executor.fills.container_writes import ContainerWrites
 from cluster.features.backups.rules import failover, held_moments, lost_volumes
@@ -179,7 +180,8 @@ def test_a_seed_always_plays_the_same() -> None:
 
 
 def a_renamed_service_runs_beside_the_old_one(monkeypatch: pytest.MonkeyPatch) -> None:
-    monkeypatch.setattr(stacks, "second_writers", lambda *_, **__: iter(()))
+    for module in (stacks, added_writers):
+        monkeypatch.setattr(module, "second_writers", lambda *_, **__: iter(()))
 
 
 def a_bind_mount_keeps_no_task(monkeypatch: pytest.MonkeyPatch) -> None:

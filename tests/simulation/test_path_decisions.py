@@ -144,7 +144,7 @@ def test_other_mounts_of_the_same_data_show_it(
     shop.container_writes(shop.mounts("db")[before[0].partition(":")[2]], {"rows": "1"})
     if is_removed:
         shop.stack("rm", "shop")
-    shop.deploy(db=after)
+    shop.deploy("--no-protect-data", db=after)
     assert shop.mounts("db") == expected
 
 
@@ -195,13 +195,17 @@ def test_a_file_that_a_checkout_lacks_is_named_and_a_rollback_brings_it_back(sho
 
 
 @pytest.mark.parametrize("is_written", [False, True])
-def test_adding_ro_warns_only_if_containers_have_written(shop: Shop, *, is_written: bool) -> None:
+def test_adding_ro_is_refused_only_if_containers_have_written(
+    shop: Shop, *, is_written: bool
+) -> None:
     shop.write({"conf/a": "a"})
     shop.deploy(web=with_replicas("./conf:/conf"))
     assert len(shop.nodes("web")) == 1
     if is_written:
         shop.container_writes("shop_dir-conf", {"state": "s"})
-    said = shop.deploy(web=with_replicas("./conf:/conf:ro"))
+        shop.deploy(web=with_replicas("./conf:/conf:ro"), code=1)
+    accepted = ("--accept", "./conf") if is_written else ()
+    said = shop.deploy(*accepted, web=with_replicas("./conf:/conf:ro"))
     assert ("no longer shows what containers have written" in said) == is_written
     assert len(shop.nodes("web")) == 3
     assert is_quiet(shop.deploy())
@@ -335,23 +339,23 @@ def test_an_option_for_a_path_that_is_not_mounted_is_refused(shop: Shop, option:
 
 
 @pytest.mark.parametrize("is_removed", [False, True])
-def test_another_path_at_the_same_target_is_said(shop: Shop, *, is_removed: bool) -> None:
+def test_another_path_at_the_same_target_is_refused(shop: Shop, *, is_removed: bool) -> None:
     shop.deploy(web=["./uploads:/files"])
     shop.container_writes("shop_dir-uploads", {"a.jpg": "a"})
     if is_removed:
         shop.stack("rm", "shop")
-    assert "the data stays in volume shop_dir-uploads" in shop.deploy(web=["./media:/files"])
+    assert "--accept ./uploads" in shop.deploy(web=["./media:/files"], code=1)
+    shop.deploy("--accept", "./uploads")
     assert is_quiet(shop.deploy())
     assert "./uploads belongs to the cluster" in shop.stack("status", "shop")
 
 
-def test_a_renamed_path_is_said_after_its_service_was_removed(shop: Shop) -> None:
+def test_a_renamed_path_is_refused_after_its_service_was_removed(shop: Shop) -> None:
     shop.deploy(web=["./uploads:/files"], other=[])
     shop.container_writes("shop_dir-uploads", {"a.jpg": "a"})
     shop.stack("service", "rm", "shop_web")
-    said = shop.deploy("--strict", web=["./media:/files"], other=[], code=2)
-    assert "/files was ./uploads, and the data stays in the volume shop_dir-uploads" in said
-    shop.deploy()
+    assert "--accept ./uploads" in shop.deploy(web=["./media:/files"], other=[], code=1)
+    shop.deploy("--accept", "./uploads")
     assert is_quiet(shop.deploy())
 
 
@@ -530,9 +534,11 @@ def test_the_output_of_config_in_another_directory_does_not_hide_the_volume(shop
     shop.container_writes(DATA, {"rows": "1"})
     project, shop.here = shop.here, shop.root / "other"
     (project / "data").mkdir()
-    shop.deploy(db=[f"{project}/data:/data"])
+    shop.deploy(db=[f"{project}/data:/data"], code=1)
+    shop.deploy("--accept", "./data")
     shop.here = project
-    shop.follow(shop.deploy(code=2), "--use-volume")
+    assert "--use-volume ./data" in shop.deploy(code=2)
+    shop.deploy("--use-volume", "./data", "--accept", f"{project}/data")
     assert shop.mounts("db") == {"/data": DATA}
 
 
@@ -557,7 +563,9 @@ def test_a_laptop_goes_on_with_the_bind_mounts(
     if is_removed:
         shop.stack("rm", "shop")
     shop.move("laptop")
-    said = shop.deploy(**{service: [mount, "./logs:/logs"]})
+    is_moved = service == "db" and ":/db" not in mount
+    accepted = ("--no-protect-data",) if is_moved else ()
+    said = shop.deploy(*accepted, **{service: [mount, "./logs:/logs"]})
     assert "./d/db stays " in said
     assert "the files here are not used" in said
     assert shop.mounts(service) == expected | {"/logs": "/first/logs"}
@@ -634,5 +642,5 @@ def test_data_that_may_belong_to_a_path_is_asked_about(shop: Shop, *, is_forgott
     if is_forgotten:
         shop.stack("volume", "rm", str(shop.root / "first/data/db"))
     else:
-        shop.deploy(db=[keyed("./data:/d", host_path=False)])
+        shop.deploy("--no-protect-data", db=[keyed("./data:/d", host_path=False)])
     shop.deploy(db=["./data:/d"])

@@ -215,6 +215,7 @@ class Cluster:
 
         The cluster comes first. It would go on listing a volume that only an engine has removed.
         """
+        self._forget_removed_stacks()
         listed = self.api("GET", "/stackyard/volumes")
         removals = [f"{one['Name']}/copies" for one in listed.get("Copies") or ()]
         removals += [f"{one['Name']}?node={one['NodeID']}" for one in listed["Volumes"]]
@@ -225,6 +226,23 @@ class Cluster:
         for host in self.hosts:
             self.lab.engine(host, "POST", f"/networks/prune?filters={of_compose}")
             wait_for(f"the volumes of h{host} to go", partial(self._without_volumes, host))
+
+    def _forget_removed_stacks(self) -> None:
+        """Keep the guard from comparing a test's stack with an earlier test's of the same name.
+
+        A stack without revisions that is removed takes the place of the archived one.
+        """
+        names = {entry["Stack"] for entry in self.api("GET", "/stackyard/audit?limit=300")}
+        for name in sorted(filter(None, names)):
+            with contextlib.suppress(LabError):  # it has no revisions
+                if self.api("GET", f"/stacks/{name}/revisions"):
+                    spec = {
+                        "Labels": {"com.docker.stack.namespace": name},
+                        "TaskTemplate": {"ContainerSpec": {"Image": "none"}},
+                        "Mode": {"Replicated": {"Replicas": 0}},
+                    }
+                    created = self.api("POST", "/services/create", spec)
+                    self.api("DELETE", f"/services/{created['ID']}")
 
     def _without_volumes(self, host: int) -> bool:
         for volume in self.lab.engine(host, "GET", "/volumes")["Volumes"] or ():

@@ -12,14 +12,14 @@ from msgspec.structs import replace
 from cluster.allocator.ports import Released, with_ports
 from cluster.allocator.subnets import restored
 from cluster.commands.deployments.leases import check_lease
-from cluster.commands.deployments.stacks import Deployed, specs_of
+from cluster.commands.deployments.stacks import Deployed
 from cluster.commands.deployments.unreported_rollbacks import acknowledge_rollbacks
 from cluster.commands.guard.guard import note_losses
 from cluster.commands.guard.service_change import ServiceChange
 from cluster.commands.limited_ports import limit_warnings, limited_again
 from cluster.commands.removed_stacks import restore_archive
 from cluster.commands.service_validation import check_fixed_addresses, check_references
-from cluster.commands.service_warnings import missing_volume_warnings, service_warnings
+from cluster.commands.service_warnings import service_warnings
 from cluster.commands.services import drop_services, with_spec
 from cluster.commands.stack_revisions import (
     archive_if_empty,
@@ -29,7 +29,6 @@ from cluster.commands.stack_revisions import (
     stack_object,
 )
 from cluster.commands.storage.second_writers import half_renamed, unnamed_services
-from cluster.commands.storage.storage_warnings import change_warnings
 from cluster.errors import FailedPrecondition, NotFound
 from cluster.model.ids import NetworkId, NewId, ServiceId
 from cluster.model.images.registry_login import RegistryAuth
@@ -131,8 +130,6 @@ def restore_revision(
         ids.append(_restore_service(tx, before, spec, login, new_id, released, wanted))
         warnings += limit_warnings(tx.state, spec, before.spec if before else None)
         warnings += service_warnings(tx.state, spec)
-    warnings += missing_volume_warnings(tx.state, specs_of(tx.state, ids))
-    warnings += change_warnings(found, tx.state, wanted, unnamed_services(found, name, wanted))
     unnamed = unnamed_services(found, name, wanted)
     change = ServiceChange(found, tx.state, name, tuple(wanted), unnamed, is_rollback=True)
     warnings += note_losses(tx, change)

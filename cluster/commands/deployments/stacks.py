@@ -25,7 +25,6 @@ from cluster.commands.lookup import find_each, find_network, find_service
 from cluster.commands.networks import create_network
 from cluster.commands.secrets_configs import create_file
 from cluster.commands.service_validation import with_expected_ports
-from cluster.commands.service_warnings import missing_volume_warnings
 from cluster.commands.services import (
     Accepted,
     Credentials,
@@ -39,13 +38,7 @@ from cluster.commands.stack_revisions import (
     services_of_stack,
     stack_object,
 )
-from cluster.commands.storage.second_writers import (
-    SecondWriter,
-    check_second_writer,
-    second_writers,
-    unnamed_services,
-)
-from cluster.commands.storage.storage_warnings import change_warnings
+from cluster.commands.storage.second_writers import second_writers, unnamed_services
 from cluster.errors import ClusterError, FailedPrecondition, InvalidArgument, NotFound
 from cluster.model.ids import ConfigId, NetworkId, NewId, SecretId, ServiceId
 from cluster.model.images.registry_login import RegistryAuth
@@ -174,7 +167,7 @@ def deploy_stack(
 
     Raises:
         AlreadyExists: another client holds the lease, or a name is taken.
-        FailedPrecondition: a service would write beside one that the files do not name.
+        FailedPrecondition: an unfinished rollback has begun to replace the stack's data.
         InvalidArgument: an invalid member, or an object of another stack.
         NotFound: a service, network, secret or config that does not exist.
         OutOfSequence: a service has changed since.
@@ -188,14 +181,12 @@ def deploy_stack(
     unnamed = _services_not_in_files(tx.state, name, wanted, surplus, (*giving_way, *later))
     gone = {one.id for one in giving_way}
     staying = [one for one in unnamed if one.id not in gone]
-    writers = list(second_writers(tx.state, staying, (one.spec for one in wanted.services)))
     warnings: list[str] = []
     if wanted.prunes or wanted.named is None:  # without `named`, only pruned ones are known
-        first = {one.old.id: one for one in writers if one.is_new}
-        warnings += (f"{one}, so {one.old.spec.name} is removed first" for one in first.values())
-        giving_way += tuple(one.old for one in first.values())
-        writers = []
-        gone.update(first)
+        first = list(second_writers(tx.state, staying, (one.spec for one in wanted.services)))
+        warnings += (f"{one}, so {one.old.spec.name} is removed first" for one in first)
+        giving_way += tuple(one.old for one in first)
+        gone.update(one.old.id for one in first)
     outgoing = {one.spec.name for one in later if one.id not in gone}
     adds = wanted.services or wanted.networks or wanted.secrets or wanted.configs
     is_change = bool(adds or surplus != _Surplus() or giving_way)
@@ -207,11 +198,9 @@ def deploy_stack(
     made = create_objects(tx, name, wanted, new_id, attempt)
     ids: list[ServiceId] = []
     released = _released_ports(tx.state, wanted)
-    refused = {one.new: one for one in reversed(writers) if one.is_new and one.is_refused}
     for one in wanted.services:
         with attempt("service", one.spec.name):
             _check_stack_label(name, "service", one.spec)
-            check_second_writer(refused.get(one.spec.name))
             accepted = _deploy_service(tx, one, new_id, released, outgoing)
             ids.append(accepted.service_id)
             warnings += accepted.warnings
@@ -230,11 +219,6 @@ def deploy_stack(
         declined=wanted.declined,
     )
     warnings += note_losses(tx, change)
-
-    warnings += missing_volume_warnings(tx.state, specs_of(tx.state, ids))
-    warnings += map(_second_writer_warning, writers)
-    warnings += change_warnings(before, tx.state, change.names, change.unnamed)
-
     warnings += encryption_warnings(filter(None, map(tx.state.network, made.networks)), tx.state)
     number = record_revision(
         tx, name, new_id, message=message, author=wanted.author, inputs=wanted.inputs
@@ -338,10 +322,6 @@ def _services_not_in_files(
         return [*removed, *filter(None, map(state.service, surplus.services))]
     named = {*wanted.named, *(one.spec.name for one in wanted.services)}
     return unnamed_services(state, name, named)
-
-
-def _second_writer_warning(one: SecondWriter) -> str:
-    return f"{one}, but the compose files lack {one.old.spec.name}: --prune removes it"
 
 
 def _surplus(state: ClusterState, name: str, wanted: Deployment) -> _Surplus:
@@ -466,8 +446,3 @@ def with_file_ids(state: ClusterState, spec: ServiceSpec) -> ServiceSpec:
         raise NotFound(f"{kind} {name} not found").about(kind, name)
 
     return with_references(spec, change)
-
-
-def specs_of(state: ClusterState, ids: Iterable[ServiceId]) -> list[ServiceSpec]:
-    """Return the specs of those services that exist."""
-    return [service.spec for service in map(state.service, ids) if service is not None]

@@ -8,7 +8,10 @@ has sent it. What the leader does by itself, such as an automatic rollback, does
 from collections.abc import Iterator
 from typing import Final
 
+from cluster.commands.guard.added_writers import added_writers
+from cluster.commands.guard.empty_volumes import empty_volumes
 from cluster.commands.guard.ended_backups import ended_backups
+from cluster.commands.guard.hidden_data import hidden_data
 from cluster.commands.guard.incomplete_databases import incomplete_databases
 from cluster.commands.guard.left_data import left_data
 from cluster.commands.guard.lost_domains import lost_domains, lost_passwords, removed_domains
@@ -43,6 +46,9 @@ def note_removal(tx: Transaction, before: ClusterState, stack: str) -> None:
 def _losses_of(change: ServiceChange) -> Iterator[Loss]:
     yield from left_data(change)
     yield from incomplete_databases(change)
+    yield from hidden_data(change)
+    yield from empty_volumes(change)
+    yield from added_writers(change)
     yield from ended_backups(change)
     yield from lost_domains(change)
     yield from lost_passwords(change)

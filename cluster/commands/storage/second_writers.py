@@ -2,17 +2,15 @@
 
 The managers cannot see a rename. They see a service that begins to write to the storage of an old
 one, which the compose files no longer name (an "unnamed" service). `stacks` removes the old one in
-the same transaction, or refuses the deployment. The scheduler then lets the new task wait until the
-old one has stopped.
+the same transaction if it is to be pruned, and else the guard refuses (`guard.added_writers`). The
+scheduler lets the new task wait until the old one has stopped.
 """
 
-from collections.abc import Collection, Iterable, Iterator, Sequence
-from itertools import islice
+from collections.abc import Callable, Collection, Iterable, Iterator, Sequence
 from typing import Final, NamedTuple
 
 from msgspec.structs import replace
 
-from cluster.errors import FailedPrecondition
 from cluster.locality.storage import PathIndex, Storage, uses_of
 from cluster.model.ids import ServiceId
 from cluster.model.meta import Meta
@@ -28,80 +26,37 @@ _COMPARED_SLOTS: Final = 32  # a spec that is not checked yet may ask for any nu
 
 
 class SecondWriter(NamedTuple):
-    """Storage that both an `old` and a `new` service write to.
-
-    `is_new` says that the `new` service has not written there before. `is_refused` says that at
-    least one of the two is not global, or that both have the same image. Other global services
-    are allowed, as agents on all nodes often write side by side, for example to /var/log.
-    """
+    """Storage of an `old` service to which a `new` one begins to write."""
 
     old: Service
     new: str
     storage: Storage
-    is_new: bool
-    is_refused: bool
 
     def __str__(self) -> str:
         """Describe the two writers for users."""
         return f"services {self.old.spec.name} and {self.new} both write to {self.storage}"
 
 
-class _Mention(NamedTuple):
-    """Says that a service was part of a `SecondWriter` with these properties."""
-
-    service: str
-    is_new: bool
-    is_refused: bool
-
-
 def second_writers(
-    state: ClusterState, unnamed: Iterable[Service], specs: Iterable[ServiceSpec]
+    state: ClusterState,
+    unnamed: Collection[Service],
+    specs: Iterable[ServiceSpec],
+    counts: Callable[[ServiceSpec, ServiceSpec], bool] = lambda _old, _new: True,
 ) -> Iterator[SecondWriter]:
-    """Yield where services with these specs would write beside one that the files do not name.
+    """Yield each unnamed service beside which one with these specs would begin to write.
 
-    Many services may have the same storage. So a pair is left out if both of its services were
-    already in pairs with the same `is_new` and `is_refused`.
+    `counts` says whether a pair of an old and a new spec is of interest.
     """
-    writing = [(one, _written_now(state, one)) for one in unnamed if not _has_ended(state, one)]
-    writers = PathIndex((storage, old) for old, written in writing for storage in written)
-    if not writing:
+    if not unnamed:
         return
-    namesakes = _global_writers_by_image(writing)
-    mentioned: set[_Mention] = set()
-    # The first service with a given `case` is paired with all old writers. Later services with
-    # that case are paired only with one global and one replicated example of them.
-    examples: dict[object, Collection[Service]] = {}
-    for spec in specs:
-        present = state.service_by_name(spec.name)
-        known = PathIndex((one, one) for one in (written_by(present) if present else ()))
-        for storage in sorted(written_by(_stand_in(spec, present))):
-            is_new = not known.find(storage)
-            is_global = spec.is_global
-            case = storage, is_new, is_global
-            olds = examples.get(case) or writers.find(storage)
-            examples[case] = {old.spec.is_global: old for old in olds}.values()
-            image = _image_name(spec)
-            renamed = namesakes[image].find(storage) if is_global and image in namesakes else ()
-            for old in (*islice(renamed, 1), *olds):
-                are_global = is_global and old.spec.is_global
-                is_refused = not are_global or _image_name(old.spec) == image
-                mentions = {
-                    _Mention(name, is_new, is_refused) for name in (old.spec.name, spec.name)
-                }
-                if not mentions <= mentioned:
-                    mentioned |= mentions
-                    yield SecondWriter(old, spec.name, storage, is_new, is_refused)
-
-
-def check_second_writer(found: SecondWriter | None) -> None:
-    """Raise `FailedPrecondition` for a service that would begin to write beside an unnamed one."""
-    if found is not None:
-        old = found.old.spec.name
-        raise FailedPrecondition(
-            f"service {old}, which is not in the compose files, still writes to {found.storage},"
-            f" and two writers can destroy a database: add --prune to remove {old} first, or"
-            " define both services"
-        ).at("TaskTemplate.ContainerSpec.Mounts")
+    gained = PathIndex((storage, spec) for spec in specs for storage in _gained(state, spec))
+    for old in (one for one in unnamed if not _has_ended(state, one)):
+        written = sorted(_written_now(state, old))
+        pairs = ((storage, spec) for storage in written for spec in gained.find(storage))
+        for storage, spec in pairs:
+            if counts(old.spec, spec):
+                yield SecondWriter(old, spec.name, storage)
+                break
 
 
 def half_renamed(revisions: Sequence[StackRevision], number: int) -> str:
@@ -156,22 +111,11 @@ def unnamed_services(state: ClusterState, stack: str, named: Collection[str]) ->
     return [one for one in state.services.find("stack", stack) if one.spec.name not in named]
 
 
-def _global_writers_by_image(
-    writing: Iterable[tuple[Service, set[Storage]]],
-) -> dict[str, PathIndex[Service]]:
-    """Index global services by their image and storage, with one service for each such pair."""
-    found: dict[str, dict[Storage, Service]] = {}
-    for service, written in writing:
-        if service.spec.is_global:
-            by_storage = found.setdefault(_image_name(service.spec), {})
-            by_storage.update(dict.fromkeys(sorted(written), service))
-    return {image: PathIndex(by_storage.items()) for image, by_storage in found.items()}
-
-
-def _image_name(spec: ServiceSpec) -> str:
-    """Return the image without its tag and digest, which may change together with the name."""
-    directory, slash, name = spec.image.partition("@")[0].rpartition("/")
-    return directory + slash + name.partition(":")[0]
+def _gained(state: ClusterState, spec: ServiceSpec) -> list[Storage]:
+    """Return the storage that a service would write to with a spec, and does not yet."""
+    present = state.service_by_name(spec.name)
+    known = PathIndex((one, one) for one in (written_by(present) if present else ()))
+    return [one for one in sorted(written_by(_stand_in(spec, present))) if not known.find(one)]
 
 
 def _written_now(state: ClusterState, service: Service) -> set[Storage]:

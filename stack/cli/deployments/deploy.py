@@ -249,7 +249,7 @@ def deploy(  # noqa: PLR0913, PLR0915 (one for each group of options)
                 judge()
         wanted = adapt(wanted)
         client = connect()
-        renewal = Renewal(client, wanted, names, output.show, waiting.timeout_s) if renew else None
+        renewal = _renewal(client, wanted, names, output, waiting.timeout_s) if renew else None
         if dry_run:
             preflight.before_build(client, wanted)
             _try_data_from(client, wanted, data_from)
@@ -383,6 +383,14 @@ def _show_addresses(client: EngineClient, wanted: StackSpec, output: Output) -> 
             )
         target = f"redirect to {route.redirect}" if route.redirect else f"port {route.port}"
         output.show(AddressEvent(service=service, url=f"https://{route.address}", target=target))
+
+
+def _renewal(
+    client: EngineClient, wanted: StackSpec, names: Sequence[str], output: Output, timeout_s: float
+) -> Renewal:
+    renewal = Renewal(client, wanted, names, output.show, timeout_s)
+    renewal.accept_losses()
+    return renewal
 
 
 def _check_exclusions(*, builds: bool, no_build: bool, renew: bool, has_plan: bool) -> None:

@@ -94,6 +94,12 @@ class Renewal(msgspec.Struct, frozen=True):
     notify: Callable[[AnyEvent], None]
     timeout_s: float
 
+    def accept_losses(self) -> None:
+        """Let the client accept what the deployment would hide of the data that is discarded."""
+        names = {one["Name"] for one in _of_services(self.client, self._services())}
+        consent = self.client.consent
+        self.client.consent = consent._replace(names=consent.names | names)
+
     def announce(self) -> None:
         """Say what `discard` would discard."""
         for one in filter(has_data, _of_services(self.client, self._services())):

@@ -48,10 +48,9 @@ def test_a_renamed_database_starts_after_the_old_one_has_stopped(cluster: Cluste
     assert starts(cluster, "db") == ["db"]
     for options in ((), ("--dry-run",)):
         said = deploy(cluster, database("pg"), *options, code=1)
-        assert ".yml:" in said
         assert "add --prune to remove shop_db first" in said
     said = cluster.stack("diff", "-c", cluster.compose_file(database("pg")), "shop", code=10).stderr
-    assert "(stack deploy fails)" in said
+    assert "--accept shop_rows" in said
     assert cluster.service_names() == {"shop_db"}
 
     assert "so shop_db is removed first" in deploy(cluster, database("pg"), "--prune")
@@ -60,11 +59,30 @@ def test_a_renamed_database_starts_after_the_old_one_has_stopped(cluster: Cluste
     assert starts(cluster, "db") == ["db", "pg", "db"]
     assert cluster.service_names() == {"shop_db"}
 
-    said = deploy(cluster, database("db", "data"), "--dry-run", code=10)
-    assert "starts with an empty volume shop_data at /data" in said
+    said = deploy(cluster, database("db", "data"), code=1)
+    assert "--accept shop_rows" in said
     assert "set `name: shop_rows` at the volume" in said
     as_advised = {**database("db", "data"), "volumes": {"data": {"name": "shop_rows"}}}
     deploy(cluster, as_advised, "--dry-run")  # nothing changes
+
+
+def test_dockers_client_starts_no_second_server_on_the_same_files(cluster: Cluster) -> None:
+    def docker_deploy(name: str, *options: str, code: int = 0) -> str:
+        service = {
+            "image": lean()["image"],
+            "command": ["sh", "-c", f"postgres() {{ {WRITER}}}; postgres", name],
+            "volumes": ["rows:/data"],
+        }
+        project = {"version": "3.8", "services": {name: service}, "volumes": {"rows": {}}}
+        here = ("-c", cluster.compose_file(project), "--resolve-image", "never")
+        return cluster.docker("stack", "deploy", *here, *options, "shop", code=code).stderr
+
+    docker_deploy("db")
+    assert starts(cluster, "db") == ["db"]
+    assert "--accept shop_rows" in docker_deploy("pg", code=1)
+    assert cluster.service_names() == {"shop_db"}
+    docker_deploy("pg", "--prune")
+    assert starts(cluster, "pg") == ["db", "pg"]
 
 
 def test_a_database_on_a_bind_mount_is_renamed_and_comes_back_if_that_fails(

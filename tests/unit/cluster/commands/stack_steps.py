@@ -15,6 +15,7 @@ from cluster.model.services.secrets_configs import SecretSpec
 from cluster.model.services.service import Service, ServiceSpec
 from cluster.store.state import ClusterState
 from cluster.store.transaction import Transaction
+from stack.engine_api.losses import Loss
 from stack.engine_api.well_known import CONTENT_LABEL, NAMESPACE_LABEL
 from tests.unit.cluster.commands.transactions import spec
 from tools.support.builders import counting_ids, seconds
@@ -28,12 +29,14 @@ class Cluster:
     def __init__(self) -> None:
         self.state = ClusterState()
         self.now = 1000.0
+        self.losses: list[Loss] = []  # that the last step would have had to accept
         self._new_id = counting_ids("x")
 
     def __call__(self, command: Any, *arguments: Any, **more: Any) -> Any:
         tx = Transaction(self.state, seconds(self.now))
         result = command(tx, *arguments, **more)
         self.state = self.state.apply(tx.changes)
+        self.losses = tx.losses
         return result
 
     def deploy(self, *services: WantedService, **more: Any) -> Any:

@@ -6,7 +6,6 @@ from typing import Any
 import pytest
 from msgspec.structs import replace
 
-from cluster.commands.service_warnings import missing_volume_warnings
 from cluster.commands.services import create_service, update_service
 from cluster.model.nodes.node import EngineDescription, Node
 from cluster.model.placement import Placement
@@ -19,7 +18,6 @@ from cluster.model.services.service import (
     TaskSpec,
     UpdateConfig,
 )
-from cluster.model.volumes.volume import NodeVolume
 from cluster.store.transaction import Transaction
 from stack.engine_api.backup_policy import BackupPolicy
 from stack.engine_api.well_known import EXTENSION_LABEL
@@ -50,34 +48,6 @@ def test_engines_without_start_interval_are_named() -> None:
     for harmless in (checked(0), checked(10**9, "node.hostname==new")):
         version = next(iter(tx.state.services)).meta.version
         assert not update_service(tx, "web", version, harmless).warnings
-
-
-def test_external_volumes_that_no_node_has_are_named() -> None:
-    labels = {"com.docker.stack.namespace": "shop"}
-    own = VolumeOptions(labels=labels)
-    mounts = (
-        Mount(type="volume", source="data", target="/data"),
-        Mount(type="volume", source="shop_own", target="/own", volume_options=own),
-        Mount(type="bind", source="/srv", target="/srv"),
-    )
-    template = TaskSpec(
-        container_spec=ContainerSpec(image="a:1", mounts=mounts),
-        placement=Placement(constraints=("node.hostname==a",)),
-    )
-    service = ServiceSpec(name="shop_web", labels=labels, task_template=template)
-
-    def found(*volumes: str, labels: Any = labels) -> tuple[str, ...]:
-        has = tuple(NodeVolume(name=name) for name in volumes)
-        elsewhere = replace(make_node("b"), volumes=(NodeVolume(name="data"),))
-        state = make_state(replace(make_node("a"), volumes=has), elsewhere)
-        return missing_volume_warnings(state, [replace(service, labels=labels)])
-
-    [warning] = found("other")
-    assert "service shop_web: external volume data does not exist" in warning
-    assert found("data") == ()
-    assert found("other", labels={}) == (), "only a compose file says that it must exist"
-    unreported = replace(make_node("a"), volumes=None)
-    assert missing_volume_warnings(make_state(unreported), [service]) == (), "nobody knows"
 
 
 def warnings(document: Any, **members: Any) -> tuple[str, ...]:

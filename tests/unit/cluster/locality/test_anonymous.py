@@ -9,7 +9,6 @@ from msgspec.structs import replace
 
 from cluster.commands.services import with_spec
 from cluster.commands.storage.storage_warnings import spec_warnings
-from cluster.commands.storage.unused_data import hidden_volumes
 from cluster.errors import FailedPrecondition
 from cluster.features.backups.rules.groups import desired_backups
 from cluster.locality.homes import homes_of, use_volume
@@ -301,10 +300,3 @@ def test_warnings_name_the_anonymous_volume_as_what_replicas_do_not_share() -> N
     assert "start without what it has written to /var/lib" in empty
     assert f"its data (volume {DATA.name}) at once" in order
     assert order.endswith("mount a named volume with `x-stack: {shared: true}` at /var/lib")
-
-
-def test_a_mount_within_it_hides_nothing_of_a_service_that_arrives_with_both() -> None:
-    model = with_database()
-    inner = mounting("db", replace(volume("uploads"), target="/var/lib/uploads"))
-    assert list(hidden_volumes(model.state, inner, former=model.service("db")))
-    assert not list(hidden_volumes(model.state, inner, former=None))

@@ -7,8 +7,9 @@ from typing import Any
 import pytest
 from msgspec.structs import replace
 
+from cluster.commands.guard.hidden_data import hidden_data
+from cluster.commands.guard.service_change import ServiceChange
 from cluster.commands.node_needs import paths_to_find, record_paths
-from cluster.commands.storage.hidden_copies import hidden_copies
 from cluster.locality.homes import set_home
 from cluster.model.ids import NodeId
 from cluster.model.messages.node_paths import PathsReport
@@ -59,14 +60,13 @@ def test_replicas_that_ran_spread_stay_so_and_gathering_them_warns() -> None:
     model.do(lambda tx: set_home(tx, "uploads", VolumeHome(node_id=NodeId("a"), node_name="a")))
     model.deploy(mounting("web", UPLOADS, replicas=0, labels={STOPPED_LABEL: "3"}))
     model.deploy(mounting("web", UPLOADS, replicas=3, image="web:2"))
-    former = model.service("web")
+    before = model.state
     assert model.where("web") == "abc"
-    assert not list(hidden_copies(model.state, former, former))
     options = VolumeOptions(labels={PATH_LABEL: "uploads", VOLUME_LABEL: SHARED})
     model.deploy(mounting("web", replace(UPLOADS, volume_options=options), replicas=3))
-    (warning,) = hidden_copies(model.state, model.service("web"), former)
-    assert "now use volume uploads on a" in warning
-    assert "the volumes of that name on b. " in warning
+    (loss,) = hidden_data(ServiceChange(before, model.state, "", ("web",)))
+    assert (loss.kind, loss.name) == ("data", "uploads")
+    assert "the volumes of that name on b. " in loss.text
 
 
 def test_a_group_starts_on_the_node_that_holds_its_path() -> None:

@@ -318,7 +318,7 @@ async def test_a_renamed_writer_needs_prune_also_in_a_plan(
         monkeypatch.setenv("STACK_TOKEN", await shop.token())
     old = "services:\n  db:\n    image: i\n    volumes: [data:/data]\nvolumes: {data: }\n"
     await shop(*DEPLOY, file=old)
-    refusal = ":4: services.pg.volumes: service shop_db, which is not in the compose files"
+    refusal = "service shop_db, which is not in the compose files"
     for command in (DEPLOY, DRY_RUN):
         assert refusal in await shop(*command, code=1, file=old.replace("db", "pg"))
     diff = ("diff", "--resolve-image", "never")

@@ -88,7 +88,6 @@ FOUND = [  # rule, file, line
     ("volume-replicas", web("volumes: [data:/data]", MANY, top="volumes: {data: }"), 4),
     ("volume-replicas", web("volumes: [data:/d]", "deploy: {mode: global}", top="volumes: {data: }"), 4),
     ("volume-moves", web("volumes: [data:/data]", top="volumes: {data: }"), 4),
-    ("volume-external", web("volumes: [data:/data]", top="volumes: {data: {external: true}}"), 5),
     (
         "volume-device",
         web("volumes: [data:/data]", top="volumes: {data: {driver_opts: {type: ext4, device: ./disk}}}"),

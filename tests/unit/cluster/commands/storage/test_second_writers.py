@@ -2,19 +2,21 @@
 
 from __future__ import annotations
 
+from copy import copy
 from typing import Any
 
 import pytest
 
 from cluster.commands.deployments.stacks import Watch
-from cluster.commands.services import remove_service, roll_back_service
+from cluster.commands.services import remove_service
 from cluster.errors import ClusterError, FailedPrecondition
 from cluster.model.services.container import Driver, Mount
 from cluster.model.services.service import GlobalMode, ServiceMode
 from cluster.model.tasks.task_state import TaskState
-from tests.unit.cluster.commands.storage_steps import Shop, bind, mounting, volume
+from tests.unit.cluster.commands.storage_steps import Shop, bind, mounting, running, volume
 
 NFS = volume("nfs", driver=Driver(name="local", options={"type": "nfs", "device": ":/x"}))
+WRITER = {("writer", "data")}
 ONE_WRITER = pytest.mark.parametrize(
     ("old", "new", "replicas"),
     [
@@ -34,9 +36,21 @@ ONE_WRITER = pytest.mark.parametrize(
 def test_a_rename_without_prune_is_refused(old: Mount, new: Mount, replicas: int) -> None:
     shop = Shop()
     shop.files(mounting("db", old, replicas=replicas))
-    with pytest.raises(FailedPrecondition, match="add --prune to remove db first"):
-        shop.files(mounting("pg", new, replicas=replicas))
-    assert shop.names() == {"db"}
+    shop.files(mounting("pg", new, replicas=replicas))
+    assert shop.losses[-1].kind == "writer"
+    assert "add --prune to remove db first" in shop.losses[-1].text
+
+
+def test_a_renamed_service_may_have_an_image_of_its_new_name() -> None:
+    shop = Shop()
+    shop.files(mounting("web", volume(), image="shop-web"))
+    assert shop.lost(mounting("app", volume(), image="shop-app")) == WRITER
+
+
+def test_another_program_may_join_a_service_that_the_files_lack() -> None:
+    shop = Shop()
+    shop.files(mounting("web", volume()))
+    assert shop.lost(running(mounting("worker", volume()), command=("celery",))) == set()
 
 
 @ONE_WRITER
@@ -81,8 +95,7 @@ def test_an_update_cannot_bring_the_second_writer() -> None:
     shop = Shop()
     shop.files(mounting("db", volume()))
     shop.files(mounting("pg"))
-    with pytest.raises(FailedPrecondition):
-        shop.files(mounting("pg", volume()))
+    assert shop.lost(mounting("pg", volume())) == WRITER
 
 
 def test_a_task_that_an_update_has_not_replaced_yet_is_a_writer() -> None:
@@ -90,30 +103,20 @@ def test_a_task_that_an_update_has_not_replaced_yet_is_a_writer() -> None:
     shop.files(mounting("db", volume()))
     shop.run("db")
     shop.files(mounting("db", volume("other")))
-    with pytest.raises(FailedPrecondition):
-        shop.files(mounting("pg", volume()))
-
-
-def test_the_rollback_of_one_service_names_the_writer_that_it_joins() -> None:
-    shop = Shop()
-    shop.files(mounting("db", volume()))
-    shop.files(mounting("db"), mounting("pg", volume(), image="other"))
-    [said] = shop(roll_back_service, "db", shop.service("db").meta.version).warnings
-    assert "service db writes to volume data, and so does service pg" in said
+    assert shop.lost(mounting("pg", volume())) == WRITER
 
 
 def test_two_writers_that_run_already_can_be_updated() -> None:
     shop = Shop()
     shop.files(mounting("db", volume()), mounting("pg", volume()))
-    said = shop.files(mounting("pg", volume(), image="i:2"))
-    assert "db and pg both write to volume data, but the compose files lack db" in said
+    assert shop.lost(mounting("pg", volume(), image="i:2")) == set()
 
 
-def test_global_services_with_different_images_get_a_warning() -> None:
+def test_global_services_with_different_images_run_side_by_side() -> None:
     shop, mode = Shop(), ServiceMode(global_=GlobalMode())
     shop.files(mounting("db", volume(), mode=mode, image="host:5000/one"))
     other = mounting("pg", volume(), mode=mode, image="host:5000/two")
-    assert "--prune removes it" in shop.files(other)
+    assert shop.lost(other) == set()
 
 
 def test_the_rename_of_a_global_service_needs_prune_even_with_another_tag() -> None:
@@ -121,8 +124,7 @@ def test_the_rename_of_a_global_service_needs_prune_even_with_another_tag() -> N
     shop.files(*(mounting(name, volume(), mode=mode, image=f"{name}:1") for name in ("db", "log")))
     agent = mounting("agent", volume(), mode=mode, image="agent")
     renamed = mounting("pg", volume(), mode=mode, image="db:2")
-    with pytest.raises(FailedPrecondition, match="add --prune to remove db first"):
-        shop.files(agent, renamed)
+    assert copy(shop).lost(agent, renamed) == WRITER
     assert "so db is removed first" in shop.files(renamed, kept=("log",), prunes=True)
     assert shop.names() == {"pg", "log"}
 
@@ -145,7 +147,7 @@ def test_what_a_client_without_named_prunes_later_is_removed_first(how: dict[str
 def test_a_rollback_never_stops_in_the_middle_of_a_rename_by_an_earlier_client() -> None:
     shop = Shop()
     shop.files(mounting("db", volume()))
-    assert "and so does service db" in shop.files(mounting("pg", volume()), named=None)
+    shop.files(mounting("pg", volume()), named=None)
     shop(remove_service, "db")
     shop.deploy(message="pruned")
     with pytest.raises(FailedPrecondition, match="roll back to revision 1 before it"):

@@ -127,7 +127,7 @@ async def test_a_deployment_records_which_nodes_have_the_paths_of_a_service(shop
         ("volumes: ['/all:/a', '/two:/b']", ("h1", "h2")),
         ("volumes: ['/all:/a']", ()),
     ):
-        await shop.deploy(web, "-d", code=0)
+        await shop.deploy(web, "-d", "--accept", "/two", code=0)
         (service,) = shop.node.memory.view().services
         assert service.nodes_with_paths == nodes
 
@@ -323,34 +323,16 @@ async def test_warnings_about_data_come_once_and_before_the_change(shop: Shop) -
     assert '"warning"' not in "".join(rest)
 
 
-async def test_protect_data_stops_a_deployment_that_leaves_data_behind(shop: Shop) -> None:
-    await shop.deploy("volumes: ['/all:/data']", "-d", "--protect-data", code=0)
+async def test_a_deployment_that_leaves_data_behind_is_refused(shop: Shop) -> None:
+    await shop.deploy("volumes: ['/all:/data']", "-d", code=0)
     assert shop.node.memory is not None
     before = list(shop.node.memory.view().services)
     moved = "volumes: ['/two:/data']"
     for option in ("-d", "--dry-run"):
-        said = await shop.deploy(moved, option, "--protect-data", code=1)
-        assert "the data stays in" in said
-        assert "leave out --protect-data" in said
+        assert "--accept /all" in await shop.deploy(moved, option, code=1)
     assert list(shop.node.memory.view().services) == before
-    assert "the data stays in" in await shop.deploy(moved, "-d", code=0)
-    await shop.deploy(f"{moved}\nuser: a", "-d", "--protect-data", code=0)
-
-
-@pytest.mark.parametrize(
-    ("replicas", "volume", "said"),
-    [(2, "{}", "each node has its own"), (1, "{external: true}", "external volume data does not")],
-)
-async def test_protect_data_stops_a_service_that_would_get_an_empty_volume(
-    shop: Shop, replicas: int, volume: str, said: str
-) -> None:
-    assert shop.node.memory is not None
-    reported = [replace(node, volumes=()) for node in shop.node.memory.view().nodes]
-    await shop.node.memory.update(lambda tx: [tx.update(node) for node in reported])
-    web = f"volumes: ['data:/data']\nscale: {replicas}"
-    more = f"volumes: {{data: {volume}}}"
-    assert said in await shop.deploy(web, "-d", "--protect-data", code=1, more=more)
-    assert shop.is_empty
+    await shop.deploy(moved, "-d", "--accept", "/all", code=0)
+    await shop.deploy(f"{moved}\nuser: a", "-d", code=0)
 
 
 async def test_protect_data_lets_other_warnings_pass(shop: Shop) -> None:
