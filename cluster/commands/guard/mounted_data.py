@@ -7,7 +7,8 @@ import posixpath
 from collections.abc import Iterator, Sequence
 from typing import Final, NamedTuple
 
-from cluster.locality.homes import homes_of
+from cluster.locality.databases import is_database_service
+from cluster.locality.homes import homes_of, is_known_empty
 from cluster.locality.left_volumes import is_left_on
 from cluster.locality.paths import has_run, has_used, homes_of_path
 from cluster.locality.storage import Storage
@@ -117,6 +118,9 @@ def has_written_data(state: ClusterState, service: Service, mounted: Mounted) ->
     if mounted.storage.kind == "path":
         return _has_run_with(state, service, mounted.storage)
     name = mounted.storage.name
+    # A database such as Redis may have its data in memory, and write it only when it stops.
+    if is_known_empty(state, name) and not is_database_service(state, service.spec):
+        return False
     home = homes_of(state).get(name)
     if home is not None:
         node = state.node(home.node_id)

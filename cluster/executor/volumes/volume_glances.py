@@ -1,7 +1,7 @@
 """Watches which volumes are empty, and which hold the files of a database's server.
 
 `node_volumes` reports what it finds. A glance reads a bounded number of names near the top of a
-volume, and opens no file. An empty volume gets one every few seconds, and before each report.
+volume, and opens no file. An empty volume gets one about every second, and before each report.
 Others get one when they are mounted or unmounted, and then ever more rarely.
 """
 
@@ -31,7 +31,10 @@ MAX_DATABASES: Final = 4
 MAX_PATH_CHARACTERS: Final = 100
 """The last two keep the files of one stack from filling the report of a node."""
 
-SHORTEST_PAUSE_S: Final = 2.0
+SHORTEST_PAUSE_S: Final = 0.1
+"""A container mostly writes for the first time just after its start."""
+
+MAX_EMPTY_PAUSE_S: Final = 1.0
 MAX_PAUSE_S: Final = 3600.0
 GATHER_S: Final = 0.2
 """Glances that are due within this time are taken together."""
@@ -143,9 +146,10 @@ class VolumeGlances:
         for one, glance in zip(due, glances, strict=True):
             if began_s < one.began_s:  # a later glance has ended first
                 continue
-            if glance.is_empty or glance != one.glance:
+            if glance != one.glance:
                 one.pause_s = 0.0
-            one.pause_s = min(max(2 * one.pause_s, SHORTEST_PAUSE_S), MAX_PAUSE_S)
+            longest_s = MAX_EMPTY_PAUSE_S if glance.is_empty else MAX_PAUSE_S
+            one.pause_s = min(max(2 * one.pause_s, SHORTEST_PAUSE_S), longest_s)
             one.due_s = time.monotonic() + one.pause_s
             has_changed |= glance != one.glance
             one.glance = glance

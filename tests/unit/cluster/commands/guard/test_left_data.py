@@ -101,6 +101,14 @@ def test_a_share_may_be_renamed(device: str, expected: set[tuple[str, str]]) -> 
     assert site.lost(mounting("db", share("renamed", device))) == expected
 
 
+@pytest.mark.parametrize(("image", "expected"), [("web:1", set()), ("redis:7", DATA)])
+def test_an_empty_named_volume_may_be_left_but_not_by_a_database(image: str, expected: Any) -> None:
+    site = Site()
+    site.files(mounting("db", volume(), image=image))
+    site.change("n1", volumes=(NodeVolume(name="data", is_empty=True),))
+    assert site.lost(mounting("db", volume("rows"), image=image)) == expected
+
+
 @pytest.mark.parametrize("is_node_gone", [False, True])
 @pytest.mark.parametrize("content", ["given", "empty", "written", ""])
 def test_only_written_or_unknown_content_is_data(content: Any, is_node_gone: bool) -> None:
