@@ -190,6 +190,16 @@ def test_our_client_finds_tasks_by_their_short_names(
     entries = cluster.rows("audit", "--limit", "3")
     assert json.dumps(entries[0]).count("web")
     assert {entry["Action"] for entry in entries} >= {"container exec", "container cp"}
+
+
+def test_a_copy_to_a_service_reaches_its_tasks_on_all_nodes(
+    cluster: Cluster, tasks: dict[int, str], tmp_path: Path
+) -> None:
+    (tmp_path / "for-all").write_text("hello")
+    cluster.stack("cp", str(tmp_path / "for-all"), "web:/tmp/")
+    assert len(tasks) > 1
+    for host in tasks:
+        assert cluster.stack("exec", f"web.h{host}", "cat", "/tmp/for-all").stdout == "hello"
     refused = cluster.stack("exec", "web.h9", "true", code=1)
     assert "no task web.h9 runs" in refused.stderr
 

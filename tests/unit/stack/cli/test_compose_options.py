@@ -206,7 +206,7 @@ volumes: {own: , both: , unused: }
         for name, services in users.items()
     ]
     cli("down", "-v", "web", code=2)
-    assert "-v removes all data of shop_own on alpha: without a terminal" in cli.err
+    assert "--yes to destroy shop_own on alpha\n" in cli.err
     assert len(specs(cli)) == 2
 
 
