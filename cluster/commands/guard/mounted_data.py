@@ -62,10 +62,14 @@ class Mounted(NamedTuple):
         options = self.mount.volume_options
         subpath = options.subpath if options is not None else ""
         driver = options.driver_config if options is not None else None
-        device = (driver.options or {}).get("device", "") if driver is not None else ""
-        if device.startswith("/"):
+        settings = (driver.options if driver is not None else None) or {}
+        device = settings.get("device", "")
+        if not device:
+            return Location(self.storage.name, normal_path(subpath))
+        server = "".join(one for one in settings.get("o", "").split(",") if one.startswith("addr="))
+        if device.startswith("/") and not server:
             return Location("", normal_path(f"{device}/{subpath}"))
-        return Location(device or self.storage.name, normal_path(subpath))
+        return Location(server + device, normal_path(subpath))
 
 
 def compared_slots(service: Service) -> Sequence[int]:

@@ -520,7 +520,7 @@ def _(stage: Stage, trial: Trial) -> None:
         token_file = stage.directory / "try.token"
         token_file.write_text(token)
         command = ("--token-file", str(token_file), "deploy", "-c", file, *QUICK, "try")
-        done = cluster.stack(*command, code=None)
+        done = cluster.stack(*command, "--no-protect-data", code=None)  # the mounts come and go
         return not done.returncode, done.stderr
 
     assert {*REACHING, "exec"} == set(GRANTABLE)

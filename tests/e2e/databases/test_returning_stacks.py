@@ -101,8 +101,9 @@ def test_a_mount_that_hides_the_rows_names_the_commands_that_bring_them_over(
 ) -> None:
     project = started(machine, "hidden")
     project.describe({"db": postgres(f"rows:{PGDATA}")}, volumes={"rows": {}})
-    said = project.deploy()
-    assert said.count("warning:") == 1
+    project.deploy(code=1)
+    assert rows(project) == 100
+    said = project.deploy("--no-protect-data")
     assert rows(project) == 0
     type_printed(project, said, "stack volume")
     assert rows(project) == 100

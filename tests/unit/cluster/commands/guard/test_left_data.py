@@ -35,8 +35,8 @@ def with_path(name: str, path: str) -> ServiceSpec:
     )
 
 
-def share(name: str, device: str) -> Mount:
-    return volume(name, driver=Driver(name="local", options={"type": "nfs", "device": device}))
+def nfs(device: str, server: str) -> dict[str, str]:
+    return {"type": "nfs", "device": device, "o": f"addr={server}"}
 
 
 @pytest.mark.parametrize("how", ["files", "one by one", "after down", "after its removal"])
@@ -93,12 +93,16 @@ def test_ordinary_changes_of_mounts(old: tuple[Mount, ...], new: tuple[Mount, ..
     assert site.lost(mounting("db", *new)) == set()
 
 
-@pytest.mark.parametrize(("device", "expected"), [(":/x", set()), (":/y", DATA)])
-def test_a_share_may_be_renamed(device: str, expected: set[tuple[str, str]]) -> None:
+@pytest.mark.parametrize(
+    ("options", "expected"),
+    [(nfs(":/x", "a,rw"), set()), (nfs(":/y", "a"), DATA), (nfs(":/x", "b"), DATA)],
+)
+def test_a_share_may_be_renamed(options: dict[str, str], expected: set[tuple[str, str]]) -> None:
     site = Site()
-    site.change("n1", volumes=(NodeVolume(name="data", options={"type": "nfs", "device": ":/x"}),))
-    site.files(mounting("db", share("data", ":/x")))
-    assert site.lost(mounting("db", share("renamed", device))) == expected
+    site.change("n1", volumes=(NodeVolume(name="data", options=nfs(":/x", "a")),))
+    site.files(mounting("db", volume(driver=Driver(name="local", options=nfs(":/x", "a")))))
+    renamed = volume("renamed", driver=Driver(name="local", options=options))
+    assert site.lost(mounting("db", renamed)) == expected
 
 
 @pytest.mark.parametrize(("image", "expected"), [("web:1", set()), ("redis:7", DATA)])
