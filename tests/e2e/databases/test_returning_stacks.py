@@ -59,7 +59,7 @@ def started(machine: Machine, name: str, **policy: Any) -> Checkout:
     project.describe({"db": db}, volumes={"data": {"x-stack": policy}})
     project.commit()
     cluster.stack("node", "update", "--availability", "pause", f"h{KEEPER}")
-    project.deploy()
+    project.deploy(name)  # a test has two such stacks
     cluster.stack("node", "update", "--availability", "active", f"h{KEEPER}")
     add_rows(project, 100)
     project.wait_for_content(anonymous_name(f"{name}_db", 1, PGDATA), "written")
