@@ -23,9 +23,9 @@ from stack.cli.nodes.node_hosts import (
 from stack.cli.nodes.saved_cluster import confirm_other_cluster, other_saved_cluster
 from stack.cli.projects.deployable import deployable
 from stack.compose.loader import Loaded
-from stack.console.command_context import api_client, print_warnings
+from stack.console.command_context import api_client, consent_of, print_warnings
 from stack.console.confirmation import confirm, yes_option
-from stack.console.consent import accept_option, consent_of
+from stack.console.consent import accept_option
 from stack.console.duration_type import seconds_option
 from stack.console.terminal import say
 from stack.engine.client import EngineClient

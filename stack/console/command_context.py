@@ -13,6 +13,7 @@ import os
 import time
 from collections.abc import Callable, Iterable, Iterator, Sequence
 from contextlib import contextmanager, suppress
+from shlex import join
 from typing import TYPE_CHECKING, Any
 
 import click
@@ -24,9 +25,14 @@ from stack.errors import EngineUnreachable, NotFound, StackError, Unavailable, U
 if TYPE_CHECKING:
     from stack.engine.client import EngineClient
     from stack.engine.endpoint import FollowedContext
+    from stack.engine_api.losses import Consent
 
 ARGUMENTS = "stack.arguments"
 """The key in click's `meta` for the command line after the program's name."""
+
+ACCEPTED_NAMES = "stack.accepted_names"
+PROTECTS_DATA = "stack.protects_data"
+"""The keys for the values of the options in `stack.console.consent`."""
 
 _IS_REMOTE = "stack.has_remote_token"
 """The key in click's `meta` that says whether the command connects with a remote token."""
@@ -50,6 +56,22 @@ def api_client(ctx: click.Context) -> EngineClient:
     ctx.call_on_close(client.close)
     ctx.meta[_CLIENT] = client
     return client
+
+
+def consent_of(ctx: click.Context) -> Consent:
+    """Return the losses that the running command accepts."""
+    from stack.engine_api.losses import Consent  # as in `new_client`
+
+    names = frozenset(ctx.meta.get(ACCEPTED_NAMES, ()))
+    return Consent(names, accepts_data=ctx.meta.get(PROTECTS_DATA) is False)
+
+
+def command_with(options: str) -> str:
+    """Return the running command with more options, which are quoted for a shell already."""
+    arguments: list[str] = click.get_current_context().meta[ARGUMENTS]
+    end = arguments.index("--") if "--" in arguments else len(arguments)
+    parts = ("stack", join(arguments[:end]), options, join(arguments[end:]))
+    return " ".join(filter(None, parts))
 
 
 def cluster_in_use() -> str:
@@ -97,7 +119,6 @@ def pass_client(command: Callable[..., Any]) -> Callable[..., Any]:
 
 def new_client(ctx: click.Context) -> EngineClient:
     """Like `api_client`, but the caller closes the client."""
-    from stack.console.consent import consent_of
     from stack.console.files import read_text  # `stack --help` needs none of these
     from stack.engine.client import EngineClient
     from stack.engine.endpoint import remembered_host

@@ -3,12 +3,11 @@
 import os
 import sys
 from collections.abc import Sequence
-from shlex import join
 from typing import Final
 
 import click
 
-from stack.console.command_context import ARGUMENTS, cluster_in_use, why_cluster_is_used
+from stack.console.command_context import cluster_in_use, command_with, why_cluster_is_used
 from stack.console.files import read_input_line, read_text
 from stack.console.terminal import harmless, one_line, say
 from stack.errors import StackError, UsageError
@@ -56,14 +55,8 @@ def confirm(question: str, *, yes: bool, unnamed: Sequence[str] = ()) -> None:
             raise StackError("aborted, nothing was changed")
     elif unnamed:
         error = UsageError(f"without a terminal, it takes --yes to destroy {', '.join(unnamed)}")
-        error.add_note(f"nothing was changed; if this is intended, run:\n  {_command_with_yes()}")
+        error.add_note(f"nothing was changed; if this is intended, run:\n  {command_with('--yes')}")
         raise error
-
-
-def _command_with_yes() -> str:
-    arguments: list[str] = click.get_current_context().meta[ARGUMENTS]
-    end = arguments.index("--") if "--" in arguments else len(arguments)
-    return join(["stack", *arguments[:end], "--yes", *arguments[end:]])
 
 
 def read_secret(

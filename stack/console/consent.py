@@ -5,31 +5,28 @@ change (`command_context.new_client`), so no function passes these options on.
 """
 
 from collections.abc import Sequence
-from shlex import join
 from typing import Final
 
 import click
 
-from stack.console.command_context import ARGUMENTS
-from stack.engine_api.losses import Consent, Loss, accept_options
+from stack.console.command_context import ACCEPTED_NAMES, ARGUMENTS, PROTECTS_DATA, command_with
+from stack.engine_api.losses import Loss, accept_options
 
-_NAMES: Final = "stack.accepted_names"
-_PROTECTS_DATA: Final = "stack.protects_data"
 _TAKES_LAST: Final = "stack.takes_accept_last"
-"""The keys in click's `meta`: the options' values, and whether they may follow the arguments."""
+"""The key in click's `meta` for whether the options may follow the command's arguments."""
 
 _WITH_VALUES: Final = ("--args", "--build-arg", "--env-add", "--health-cmd", "--label-add")
 """These options may carry a secret, so no error repeats a command that has one of them."""
 
 
 def _keep_names(ctx: click.Context, _option: object, names: tuple[str, ...]) -> None:
-    ctx.meta[_NAMES] = (*ctx.meta.get(_NAMES, ()), *names)
+    ctx.meta[ACCEPTED_NAMES] = (*ctx.meta.get(ACCEPTED_NAMES, ()), *names)
     ctx.meta.setdefault(_TAKES_LAST, ctx.allow_interspersed_args)
 
 
 def _keep_protection(ctx: click.Context, _option: object, protects: bool | None) -> None:  # noqa: FBT001
     if protects is not None:
-        ctx.meta[_PROTECTS_DATA] = protects
+        ctx.meta[PROTECTS_DATA] = protects
 
 
 accept_option = click.option(
@@ -52,25 +49,17 @@ protect_data_option = click.option(
 )
 
 
-def consent_of(ctx: click.Context) -> Consent:
-    """Return what the running command accepts."""
-    names = frozenset(ctx.meta.get(_NAMES, ()))
-    return Consent(names, accepts_data=ctx.meta.get(_PROTECTS_DATA) is False)
-
-
 def insists_on_protection(ctx: click.Context) -> bool:
     """Whether the command line says ``--protect-data``, although that is the default."""
-    return ctx.meta.get(_PROTECTS_DATA) is True
+    return ctx.meta.get(PROTECTS_DATA) is True
 
 
 def way_past(ctx: click.Context, losses: Sequence[Loss]) -> str:
     """Return the sentence with the whole command that accepts some losses."""
     options = accept_options(losses)
-    if _NAMES not in ctx.meta:  # the command lacks the option
+    if ACCEPTED_NAMES not in ctx.meta:  # the command lacks the option
         return f"nothing was changed; if this is intended, first run `stack deploy {options}`"
     arguments: list[str] = ctx.meta[ARGUMENTS]
     if not ctx.meta[_TAKES_LAST] or any(word.startswith(_WITH_VALUES) for word in arguments):
         return f"nothing was changed; if this is intended, run the command again with {options}"
-    end = arguments.index("--") if "--" in arguments else len(arguments)
-    parts = ("stack", join(arguments[:end]), options, join(arguments[end:]))
-    return f"nothing was changed; if this is intended, run:\n  {' '.join(filter(None, parts))}"
+    return f"nothing was changed; if this is intended, run:\n  {command_with(options)}"

@@ -69,6 +69,7 @@ from stack.deploy.waiting.rollout import follow_rollout
 from stack.deploy.waiting.way_back import add_way_back
 from stack.engine.client import EngineClient
 from stack.engine.payloads import Json
+from stack.engine_api.losses import NO_CONSENT
 from stack.engine_api.rollout_rules import AS_ROLLED_BACK, PRUNED
 from stack.errors import (
     EngineError,
@@ -180,7 +181,8 @@ class Deployment:
             if found.removals or self._superseded(found.observed):
                 with self._lock() as lease:
                     self._remove_surplus(lease, found)
-            self._settle_first_starts()
+            if self._client.consent != NO_CONSENT:  # without it, the comparison has refused them
+                self._settle_first_starts()
             return
         if self._waiting is not None:
             pull_new_images(self._client, found.steps, self._logins(), self._waiting.timeout_s)

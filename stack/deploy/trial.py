@@ -161,8 +161,8 @@ def try_steps(
     names_in_files = {(step.kind, step.name): base_of(step.request) for step in changes}
     refusals = []
     for refusal in answer["Refusals"]:
-        if "Loss" in refusal:
-            losses.append(loss_from(refusal["Loss"]))
+        if loss := refusal.get("Loss"):
+            losses.append(loss_from(loss))
             continue
         kind = refusal["Kind"]
         name = names_in_files.get((kind, refusal["Name"]), refusal["Name"])

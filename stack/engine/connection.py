@@ -164,7 +164,7 @@ class Connection:
         """
         path = _target(path, query)
         if method != "GET" and self.consent != NO_CONSENT:
-            path += ("&" if "?" in path else "?") + self.consent.as_query()
+            path += ("&" if "?" in path else "?") + urlencode(self.consent.as_query())
         version = "" if newest else self._version()
         try:
             return self._exchange(method, version + path, body, headers)

@@ -8,7 +8,6 @@ its request has the user's *consent*, which names the thing that is lost.
 from collections.abc import Iterable, Mapping
 from shlex import join
 from typing import Any, Final, Literal, NamedTuple
-from urllib.parse import urlencode
 
 LossKind = Literal[
     "data",  # a service no longer gets what it has written
@@ -60,14 +59,14 @@ class Consent(NamedTuple):
         """Return the losses that it does not cover, each once."""
         return tuple(loss for loss in dict.fromkeys(losses) if not self._covers(loss))
 
-    def as_query(self) -> str:
-        """Return it as parameters of a request, "" if it accepts nothing."""
+    def as_query(self) -> dict[str, str]:
+        """Return it as parameters of a request."""
         query = {}
         if self.names:
             query[ACCEPT_PARAMETER] = "\n".join(sorted(self.names))
         if self.accepts_data:
             query[ACCEPT_DATA_PARAMETER] = "true"
-        return urlencode(query)
+        return query
 
     def _covers(self, loss: Loss) -> bool:
         if self.accepts_data and loss.kind in OF_DATA:

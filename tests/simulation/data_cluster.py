@@ -69,7 +69,7 @@ from cluster.store.state import ClusterState
 from stack.cli.main import run
 from stack.cli.projects import project_paths
 from stack.console import command_context
-from stack.console.consent import consent_of
+from stack.console.command_context import consent_of
 from stack.console.output import deploy_output
 from stack.deploy.poller import Poller
 from stack.deploy.waiting.converge import converge

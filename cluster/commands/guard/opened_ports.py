@@ -18,7 +18,7 @@ from cluster.commands.limited_ports import (
     open_database_ports,
     program_of,
 )
-from cluster.model.services.service import Service, ServiceSpec, numbers_of
+from cluster.model.services.service import ServiceSpec, numbers_of
 from stack.engine_api.database_ports import PortNumbers, served_ports
 from stack.engine_api.losses import Loss
 
@@ -28,7 +28,7 @@ def opened_ports(change: ServiceChange) -> Iterator[Loss]:
     changed = [service.spec for service in change.services if service.spec.ports]
     if not changed:
         return
-    former = _former_specs(change)
+    former = sorted((one.spec for one in change.former_services), key=lambda spec: spec.name)
     earlier = _EarlierPorts(change, former)
     were_open = {
         (spec.name, port) for spec in former for port in open_database_ports(change.before, spec)
@@ -107,14 +107,6 @@ class _EarlierPorts:
         change = self._change
         is_leaving = name in self._unnamed or name in change.leaving
         return is_leaving or change.state.service_by_name(name) is None
-
-
-def _former_specs(change: ServiceChange) -> list[ServiceSpec]:
-    """Return the specs of the stack before the change, or that of a service without a stack."""
-    services: list[Service] = list(filter(None, map(change.before.service_by_name, change.names)))
-    if change.stack:
-        services = list(change.before.services.find("stack", change.stack))
-    return sorted((service.spec for service in services), key=lambda spec: spec.name)
 
 
 def _recorded_ports(change: ServiceChange) -> dict[tuple[int, str], list[PortReach]]:
