@@ -125,7 +125,7 @@ def test_a_static_site_on_a_node_without_git_is_told_to_mount_it_read_only(shop:
     printed = shop.deploy(code=1)
     assert "containers may have written ./html/index.html" in printed
     assert "add :ro" in printed
-    shop.deploy(web=["./html:/html:ro"])
+    shop.deploy("--accept", "./html", web=["./html:/html:ro"])  # its files may be data
     assert shop.archived("web") == {"html/index.html": "2"}
 
 

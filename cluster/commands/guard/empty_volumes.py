@@ -90,10 +90,11 @@ def _starts_empty(state: ClusterState, name: str) -> bool:
 
 
 def _backups_text(state: ClusterState, name: str) -> str:
-    """Return how a volume that is gone gets the data of its backups; "" if they have none."""
+    """Return how a volume that is gone gets the data of its backups; "" if it has none."""
     text = f"volume {name} starts empty, although it has"
     kept = (one for node in state.nodes.find("copy", name) for one in node.backups)
-    usable = [one for one in kept if one.volume == name and not (one.is_damaged or one.is_empty)]
+    # An empty backup counts too: its restore brings back the anonymous volumes within the volume.
+    usable = [one for one in kept if one.volume == name and not one.is_damaged]
     if usable:
         newest = max(usable, key=lambda one: one.taken_at)
         return (

@@ -58,7 +58,7 @@ def test_a_mount_that_is_added_by_hand_creates_its_volume() -> None:
     [
         (BACKUP, ROWS),
         (replace(BACKUP, is_damaged=True), set()),
-        (replace(BACKUP, is_empty=True), set()),
+        (replace(BACKUP, is_empty=True), ROWS),
     ],
 )
 def test_a_volume_that_is_gone_but_has_backups(
