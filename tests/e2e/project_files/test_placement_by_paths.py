@@ -20,7 +20,8 @@ def test_replicas_that_are_added_later_see_the_files_of_the_first(cluster: Clust
 
 def test_a_rollback_does_not_start_on_a_directory_that_the_data_has_left(cluster: Cluster) -> None:
     def roll_back() -> None:
-        project.type("stack rollback --detach behind 1")
+        project.type("stack rollback --detach behind 1", code=1)
+        project.type("stack rollback --detach behind 1 --accept ./data")
         wait_for("the reason", lambda: "has old data" in str(cluster.api("GET", "/tasks")))
 
     as_volume = {"db": {**lean(), "volumes": ["./data:/data"]}}
@@ -40,7 +41,7 @@ def test_a_rollback_does_not_start_on_a_directory_that_the_data_has_left(cluster
         assert project.inside("db", "cat /data/rows") == "new"
 
         project.describe(as_directory)
-        project.deploy()
+        project.deploy("--accept ./data")
         assert (project.container("db").host, project.inside("db", "cat /data/rows")) == (
             MANAGER,
             "old",
