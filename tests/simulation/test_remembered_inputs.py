@@ -266,6 +266,7 @@ def test_the_replaced_env_file_does_not_reach_a_service_unasked(
     shop.write({".env": "KEY=s3cret", "prod.env": production})
     command = (*DEPLOY, "--env-file", "prod.env")
     assert refused(shop, *command) == [*command, "--accept", ".env"]
+    assert "--accept .env" in shop.stack("run", "--env-file", "prod.env", "web", code=1)
     describe(shop, web={"env_file": "${ENV_FILE:-.env}"})
     shop.write({"prod.env": f"{production}\nENV_FILE=prod.env"})
     shop.stack(*command)

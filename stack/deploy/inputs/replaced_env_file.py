@@ -24,7 +24,8 @@ _NAMED: Final = 3
 def replaced_env_file(reading: Reading, steps: Sequence[Step]) -> Iterator[Loss]:
     """Yield a loss if a service would get a new value from ``.env`` that --env-file lacks."""
     source = reading.source
-    if any(os.path.abspath(file.name) == _path(reading) for file in source.env_files[-1:]):
+    own_path = os.path.join(source.directory, _DOT_ENV)
+    if not source.has_chosen_env_files or os.path.abspath(source.env_files[-1].name) == own_path:
         return  # it has the last word, so nothing replaces it
     chosen = {name: value for file in source.env_files for name, value in file.values.items()}
     changes = {step.name: step for step in steps if step.kind == "service" and step.request}
@@ -51,10 +52,6 @@ def replaced_env_file(reading: Reading, steps: Sequence[Step]) -> Iterator[Loss]
             f" `env_file: ${{ENV_FILE:-.env}}`, and put ENV_FILE={other} into {other}"
         )
         yield Loss("setting", _DOT_ENV, text, (f"./{_DOT_ENV}",))
-
-
-def _path(reading: Reading) -> str:
-    return os.path.join(reading.source.directory, _DOT_ENV)
 
 
 def _environment(spec: Json) -> set[str]:
