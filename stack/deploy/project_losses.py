@@ -6,6 +6,7 @@
 from collections.abc import Iterator, Sequence
 
 from stack.deploy.data.incomplete_databases import incomplete_databases
+from stack.deploy.inputs.project_stack import ProjectStack
 from stack.deploy.planning.plan import Step
 from stack.engine.client import EngineClient
 from stack.engine_api.losses import Loss
@@ -30,17 +31,19 @@ def project_losses(
     staying = (step for step in steps if step.kind == "service" and step.action != "remove")
     service_ids = {step.object_id for step in staying if step.current}
     losses += (loss for _, loss in incomplete_databases(client, wanted, service_ids))
-    losses += _lost_values(client, wanted, steps)
-    if wanted.check_new is not None and not service_ids:
-        wanted.check_new()
-
+    if isinstance(wanted, ProjectStack):
+        losses += _lost_values(client, wanted, steps)
+        if not service_ids:
+            wanted.check_new()
     return client.consent.unaccepted(losses)
 
 
-def _lost_values(client: EngineClient, wanted: StackSpec, steps: Sequence[Step]) -> Iterator[Loss]:
+def _lost_values(
+    client: EngineClient, wanted: ProjectStack, steps: Sequence[Step]
+) -> Iterator[Loss]:
     """Yield the losses of variables; a preview is meant to have other values than its project."""
     loaded = wanted.loaded
-    if loaded is None or loaded.reading is None or wanted.preview_lifetime_s:
+    if loaded.reading is None or wanted.preview_lifetime_s:
         return
     services = [step for step in steps if step.kind == "service" and step.action != "remove"]
     built = {full_image(build.image) for build in loaded.builds}

@@ -5,7 +5,6 @@ from typing import TypeVar
 
 import msgspec
 
-from stack.compose.loader import Loaded
 from stack.compose.tree import Mapping as Tree
 from stack.compose.tree import Notice
 from stack.compose.types import Compose, DeclaredObject
@@ -94,9 +93,6 @@ class StackSpec(msgspec.Struct, frozen=True):
     preview_lifetime_s: float = 0  # as in `Compose`
     has_preview_begun: bool = False  # so a deployment must not begin another
     losses: tuple[Loss, ...] = ()  # that are known before the cluster is compared
-    loaded: Loaded | None = None  # the user's project, whose inputs the stack remembers
-    check_new: Callable[[], None] | None = None  # refuses a stack that should not be created
-    tree: Tree | None = None  # the merged files, where errors are to name lines
 
 
 def stack_spec(compose: Compose, tree: Tree | None = None) -> StackSpec:

@@ -13,6 +13,7 @@ from stack.compose.resolve import Options, resolve
 from stack.console.image_options import ImageOptions, StackPinning
 from stack.console.project import ProjectOptions, load_project
 from stack.deploy.apply import deployment_request
+from stack.deploy.inputs.project_stack import ProjectStack
 from stack.deploy.inputs.replaced_env_file import replaced_env_file
 from stack.deploy.planning.plan import make_plan
 from stack.deploy.planning.stack_reader import read_stack
@@ -41,7 +42,7 @@ def request_from_files(client: EngineClient, service: ServiceOfFiles) -> Json:
     if service.deploys_dependencies:
         _deploy_dependencies(service, wanted)
     observed = read_stack(client, wanted)
-    if wanted.check_new is not None and not observed.services:
+    if isinstance(wanted, ProjectStack) and not observed.services:
         wanted.check_new()
     if loaded.reading is not None and not wanted.preview_lifetime_s:
         of_env_file = replaced_env_file(loaded.reading, make_plan(wanted, observed, prune=False))

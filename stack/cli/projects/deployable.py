@@ -9,7 +9,7 @@ import re
 from collections.abc import Callable
 from typing import Final
 
-from msgspec.structs import replace
+from msgspec.structs import asdict, replace
 
 from stack.check.refusals import Refusal, refusals, translated
 from stack.cli.projects.recorded_files import check_override
@@ -17,6 +17,7 @@ from stack.compose.loader import Loaded
 from stack.compose.path_choices import PathChoices
 from stack.console.project import report
 from stack.console.terminal import show_progress
+from stack.deploy.inputs.project_stack import ProjectStack
 from stack.deploy.planning.plan import in_order
 from stack.deploy.preview_memory import with_memory_limits
 from stack.deploy.previews import check_kind
@@ -62,15 +63,15 @@ def stack_with_secrets(
     reading = loaded.reading
     if reading is not None:
         check_override(reading.source, loaded.compose.name, connect)
-    wanted = replace(stack_of(loaded, connect, strict=strict), loaded=loaded)
-    if reading is not None and reading.resolved.is_named_after_directory:
 
-        def check_new() -> None:
+    def check_new() -> None:
+        if reading is not None and reading.resolved.is_named_after_directory:
             from stack.cli.projects.twins import check_no_twin  # only new stacks need it
 
             check_no_twin(connect(), reading)
 
-        wanted = replace(wanted, check_new=check_new)
+    members = asdict(stack_of(loaded, connect, strict=strict))
+    wanted = ProjectStack(**members, loaded=loaded, check_new=check_new)
     return with_secret_values(wanted, loaded, show_progress)
 
 

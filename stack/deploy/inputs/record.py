@@ -13,6 +13,7 @@ import msgspec
 
 from stack.compose.loader import Reading
 from stack.compose.source import STDIN_NAME, Source
+from stack.deploy.inputs.project_stack import ProjectStack
 from stack.deploy.planning.plan import ObservedStack, Step
 from stack.engine.client import EngineClient
 from stack.engine.payloads import Json
@@ -68,10 +69,10 @@ def inputs_after(
 
     Services and images that stay as they are still have the `former` inputs, so those stay too.
     """
-    loaded = wanted.loaded
-    if loaded is None or loaded.reading is None:
+    if not isinstance(wanted, ProjectStack) or wanted.loaded.reading is None:
         return None
-    reading = loaded.reading
+    loaded = wanted.loaded
+    reading = wanted.loaded.reading
     inputs = own_inputs(reading)
     covered = {step.name for step in steps if step.kind == "service"}
     is_partial = not covered.issuperset(observed.services)
