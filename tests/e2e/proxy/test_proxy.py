@@ -105,10 +105,10 @@ def test_domains_are_served_and_keep_their_certificates_when_the_proxys_node_is_
     options = (*authority.options, *ON_WORKERS, "--behind", cluster.address(3))
     code, said = typed(cluster, tmp_path, "stack proxy up --certificate site.pem", *options)
     assert code == 0, said
-    deploy = "stack deploy --detach -c docker-compose.yml shop"
+    deploy = "stack deploy -c docker-compose.yml shop"
     assert (
         "shop_web: https://app.test (port 8080)\n"
-        in typed(cluster, tmp_path, deploy, "--resolve-image", "never")[1]
+        in typed(cluster, tmp_path, deploy, "--detach", "--resolve-image", "never")[1]
     )
 
     def certified() -> set[str]:
