@@ -93,6 +93,7 @@ class StackSpec(msgspec.Struct, frozen=True):
     preview_lifetime_s: float = 0  # as in `Compose`
     has_preview_begun: bool = False  # so a deployment must not begin another
     losses: tuple[Loss, ...] = ()  # that are known before the cluster is compared
+    tree: Tree | None = None  # the merged files, where errors are to name lines
 
 
 def stack_spec(compose: Compose, tree: Tree | None = None) -> StackSpec:
