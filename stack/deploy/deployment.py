@@ -42,6 +42,7 @@ from stack.deploy.data.path_table import (
 from stack.deploy.data.volume_backups import back_up, noting_way_back_with_data, volumes_at_risk
 from stack.deploy.events import AnyEvent, WarningEvent
 from stack.deploy.images.image_pulls import pull_job_images, pull_new_images
+from stack.deploy.inputs.project_stack import ProjectStack
 from stack.deploy.inputs.record import inputs_after, remembered, remembered_in
 from stack.deploy.lease import StackLease, author
 from stack.deploy.options import StackOptions, WaitOptions
@@ -475,7 +476,7 @@ class Deployment:
         if outgoing:
             about["Outgoing"] = sorted(outgoing)
         name = self._wanted.name
-        if self._described.loaded is not None:
+        if isinstance(self._described, ProjectStack):
             former = remembered(self._client, name).inputs if found.observed.services else None
             steps = [*found.steps, *found.removals]
             inputs = inputs_after(self._described, found.observed, steps, former)
