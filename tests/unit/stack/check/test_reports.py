@@ -177,3 +177,9 @@ def test_wrong_usage_has_exit_code_2(tmp_path: Path, capsys: pytest.CaptureFixtu
     assert run(["check", str(tmp_path / "none.yml")]) == 2
     assert run(["check", "--ignore", "nonsense"]) == 2
     assert "unknown rule 'nonsense'" in capsys.readouterr().err
+
+
+def test_a_rule_that_the_guard_has_replaced_may_still_be_ignored(tmp_path: Path) -> None:
+    file = tmp_path / "compose.yml"
+    file.write_text("services: {web: {image: 'nginx:1'}}")
+    assert run(["check", "--ignore", "volume-external", str(file)]) == 0
