@@ -21,7 +21,11 @@ def test_the_last_releases_client_keeps_backups_and_domains_unless_told(cluster:
 
     with laptop(cluster) as machine:
         project = Checkout(machine, "pinned")
-        web = {"image": lean()["image"], "command": "httpd -f -p 80", "stop_signal": "SIGKILL"}
+        web = {
+            "image": lean()["image"],
+            "command": "busybox httpd -f -p 80",
+            "stop_signal": "SIGKILL",
+        }
         services = {"web": web, "db": {**lean(), "volumes": ["data:/data"]}}
         project.describe(services, volumes={"data": {}})
         project.write({"compose.stackyard.yaml": OVERRIDE})
