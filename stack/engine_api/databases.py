@@ -84,7 +84,8 @@ _MARKERS: Final = (
 """A directory with all names of one of these sets belongs to a server."""
 
 _OF_REDIS: Final = frozenset({"dump.rdb", "appendonly.aof", "appendonlydir"})
-_BESIDE_REDIS: Final = re.compile(r"temp-.*|.*\.(conf|acl|log|pid)|lost\+found|\..*")
+_STARTS_BESIDE_REDIS: Final = ("temp-", "lost+found", ".")
+_ENDINGS_BESIDE_REDIS: Final = (".conf", ".acl", ".log", ".pid")
 
 
 def is_database(image: str, command: Sequence[str] = ()) -> bool:
@@ -122,7 +123,8 @@ def has_only_redis_files(names: Iterable[str]) -> bool:
     """Whether a directory is that of Redis, which also leaves a dump wherever it was started."""
     present = set(names)
     others = present - _OF_REDIS
-    return others != present and all(map(_BESIDE_REDIS.fullmatch, others))
+    unknown = (one for one in others if not one.startswith(_STARTS_BESIDE_REDIS))
+    return others != present and all(one.endswith(_ENDINGS_BESIDE_REDIS) for one in unknown)
 
 
 def _name_parts(image: str) -> list[str]:

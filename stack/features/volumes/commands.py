@@ -188,7 +188,7 @@ def rm(client: EngineClient, names: tuple[str, ...], *, node: str, yes: bool) ->
 @yes_option
 @pass_client
 def prune(client: EngineClient, *, yes: bool) -> None:
-    """Remove the old copies of moved volumes, and unused scratch volumes.
+    """Remove old copies of moved volumes, and scratch volumes.
 
     An old copy is kept while the current volume is missing, being moved, or on a node that is down.
     All other volumes stay: remove them by name, with 'stack volume rm'. Without a terminal, the

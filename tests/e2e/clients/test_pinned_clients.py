@@ -11,8 +11,8 @@ services:
   web: {x-stack: {http: "pinned.example.com:80"}}
 """
 CAREFUL = "--atomic --strict --protect-data"
-NO_BACKUPS = "volume pinned_data gets no more backups"
-NO_DOMAIN = "domain pinned.example.com is removed"
+NO_BACKUPS = "--accept pinned_data"
+NO_DOMAIN = "--accept pinned.example.com"
 
 
 def test_the_last_releases_client_keeps_backups_and_domains_unless_told(cluster: Cluster) -> None:
@@ -32,15 +32,13 @@ def test_the_last_releases_client_keeps_backups_and_domains_unless_told(cluster:
         project.deploy()
 
         with cluster.unchanged("pinned_web", "pinned_db"):
-            said = deploy(CAREFUL)
-            assert NO_BACKUPS not in said
-            assert NO_DOMAIN not in said
-            assert NO_BACKUPS in deploy("--protect-data -c compose.yaml", code=1)
+            deploy(CAREFUL)
+            said = deploy("-c compose.yaml", code=1)
+            assert NO_BACKUPS in said
+            assert NO_DOMAIN in said
 
-        project.describe(services, volumes={"data": {"x-stack": {"backups": 0}}})
-        said = deploy("--protect-data -c compose.yaml")
-        assert NO_BACKUPS in said
-        assert NO_DOMAIN in said
+        project.write({"compose.stackyard.yaml": OVERRIDE.replace("backups: 1", "backups: 0")})
+        deploy(CAREFUL)
 
 
 def test_the_mount_of_a_path_can_end_its_backups(cluster: Cluster) -> None:

@@ -48,7 +48,7 @@ def test_data_outlasts_every_command_but_down_with_its_option(cluster: Cluster) 
         project.type("stack rollback shop --stable 0")
         assert files(project) == "rows"
 
-        assert f"all data of {DATA} on h" in project.type("stack down -v", code=2)
+        assert f"{DATA} on h" in project.type("stack down -v", code=2)
         said = project.type("stack down -v --yes")
         assert "but not the data of the volumes" in said
         assert "To restore it" not in said

@@ -273,10 +273,10 @@ async def test_the_rollback_of_a_silent_service_needs_no_consent(private: Shop) 
 
 
 async def test_a_preview_needs_consent_only_to_open_something(shop: Shop) -> None:
-    preview = (*DEPLOY, "--preview", "pr")
+    preview = (*DEPLOY, "--preview", "pr", "--accept", "users.txt")
     Path("users.txt").write_text("ann:a long password\n")
     await shop(*preview, file=PRIVATE)
-    assert await shop.refused(*preview, file=PUBLIC) == ["pr.shop.example.com"]
+    assert await shop.refused(*preview, file=PUBLIC) == ["users.txt", "pr.shop.example.com"]
     await shop(*preview, file="services: {web: {image: web}, api: {image: api}}")
 
 

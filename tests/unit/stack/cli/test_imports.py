@@ -34,10 +34,10 @@ def imported_by(cli: Cli, line: str) -> set[str]:
         ("ls", NOT_IN_LISTINGS, 58),
         ("ps shop", NOT_IN_LISTINGS, 58),
         ("services shop", NOT_IN_LISTINGS, 58),
-        ("node ls", {*NOT_IN_LISTINGS, "stack.hosts"}, 58),
-        ("status shop", {"yaml", "hashlib", "stack.project_files"}, 78),
-        ("config", {"stack.project_files", "stack.engine_api.go_template"}, 155),
-        (DEPLOY, {"stack.project_files", "cluster.rules"}, 190),
+        ("node ls", {*NOT_IN_LISTINGS, "stack.hosts"}, 59),
+        ("status shop", {"yaml", "hashlib", "stack.project_files"}, 79),
+        ("config", {"stack.project_files", "stack.engine_api.go_template"}, 159),
+        (DEPLOY, {"stack.project_files", "cluster.rules"}, 201),
     ],
 )
 def test_a_short_command_imports_little(

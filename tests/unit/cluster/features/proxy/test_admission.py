@@ -110,7 +110,7 @@ async def test_another_stack_gets_neither_a_domain_nor_a_path_of_it(shop: Shop) 
 
 async def test_the_routes_of_the_engine_api_refuse_a_taken_domain(shop: Shop) -> None:
     assert (await shop.api("POST", "/services/create", with_domain("x", "a.test")))[0] == 201
-    assert (await update(shop, spec("x")))[0] == 200
+    assert (await update(shop, spec("x"), "&accept=a.test"))[0] == 200
     await shop(*DEPLOY, file=project(web="a.test"))
     for status, answer in (
         await update(shop, spec("x"), "&rollback=previous"),

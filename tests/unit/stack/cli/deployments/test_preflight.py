@@ -341,6 +341,7 @@ async def test_protect_data_lets_other_warnings_pass(shop: Shop) -> None:
 
 
 def test_protect_data_fails_on_a_server_that_cannot_check(cli: Cli) -> None:
+    Path("docker-compose.yml").write_text("services: {web: {image: web, volumes: [/data]}}")
     cli(*DEPLOY, "--protect-data", code=1)
     assert "the managers cannot check" in cli.err
     assert not cli.engine.services
