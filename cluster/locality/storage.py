@@ -193,9 +193,14 @@ class PathIndex(Generic[T]):
 
     def find(self, path: Storage) -> list[T]:
         """Return the values of a path, and of the directories above and below it."""
+        return list(self.each(path))
+
+    def each(self, path: Storage) -> Iterator[T]:
+        """Yield what `find` returns, for a caller that may need only the first."""
         key = path.stack, path.name
-        above = (value for one in (key, *_parents(path)) for value in self._at.get(one, ()))
-        return [*above, *self._below.get(key, ())]
+        for one in (key, *_parents(path)):
+            yield from self._at.get(one, ())
+        yield from self._below.get(key, ())
 
 
 class Elsewhere(NamedTuple):

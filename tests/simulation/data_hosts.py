@@ -28,7 +28,7 @@ from cluster.model.units import Timestamp
 from cluster.model.volumes.volume_recovery import Lease
 from cluster.rpc.messages import TaskStatusUpdate
 from cluster.store.change import Change, Deleted
-from stack.engine_api.anonymous_volumes import anonymous_name, is_anonymous
+from stack.engine_api.anonymous_volumes import anonymous_name, is_anonymous, keeps_anonymous
 from stack.engine_api.backup_policy import without_policy
 from stack.engine_api.host_paths import PATH_LABEL, is_within
 from stack.engine_api.well_known import SHARED, VOLUME_LABEL
@@ -279,7 +279,8 @@ class Host:
 
     def _create_volumes(self, one: Container) -> None:
         for mounted in one.mounts:
-            if mounted.mount.type == "volume":
+            is_named = not mounted.is_anonymous or keeps_anonymous(one.task.service_labels)
+            if mounted.mount.type == "volume" and is_named:
                 self.storage.create(mounted.use.name, without_policy(labels_of(mounted.mount)))
 
     def _anonymous_mounts(self, task: Task) -> list[Mount]:

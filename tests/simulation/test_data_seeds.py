@@ -12,7 +12,6 @@ from msgspec.structs import replace
 
 from cluster.commands.deployments import stacks
 from cluster.commands.guard import added_writers
-from cluster.dispatcher import assignments
 from cluster.executor.fills.container_writes import ContainerWrites
 from cluster.features.backups.rules import failover, held_moments, lost_volumes
 from cluster.locality import anonymous, renewal, runs, storage
@@ -25,6 +24,7 @@ from cluster.store.change import Updated
 from cluster.store.state import ClusterState
 from stack.engine_api.project_files import Origin
 from stack.project_files import deliveries, two_places
+from tests.simulation import data_hosts
 from tests.simulation.data_ledger import (
     FOREIGN_FILE,
     LAST_COPY,
@@ -226,7 +226,7 @@ def each_file_is_delivered_alone(monkeypatch: pytest.MonkeyPatch) -> None:
 
 
 def an_images_volume_ends_with_its_container(monkeypatch: pytest.MonkeyPatch) -> None:
-    monkeypatch.setattr(assignments, "is_deployed_by_stack", lambda *_: False)
+    monkeypatch.setattr(data_hosts, "keeps_anonymous", lambda _: False)
 
 
 def an_images_volume_keeps_no_task(monkeypatch: pytest.MonkeyPatch) -> None:

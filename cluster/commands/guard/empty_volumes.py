@@ -4,6 +4,7 @@ Those are external volumes that no node has, and volumes that are gone but have 
 mount counts, so that a service can still be changed while its volume is out of reach.
 """
 
+import functools
 from collections.abc import Iterator
 
 from cluster.commands.guard.mounted_data import loss_of
@@ -25,10 +26,11 @@ def empty_volumes(change: ServiceChange) -> Iterator[Loss]:
     """Yield a loss for each volume on which a service would start empty by mistake."""
     state = change.state
     anonymous = state.cluster.anonymous_volumes if state.cluster is not None else {}
+    declared = functools.cache(lambda: _declared_volumes(state))
     for service in change.services:
         live = change.before.service_by_name(service.spec.name)
         for name in _new_external(change, service, live):
-            if _is_missing(state, service, name):
+            if _is_missing(state, service, name) and name not in declared():
                 yield loss_of("empty", service, Storage("volume", name), _missing_text(name))
         had = volumes_of_service(live) if live is not None else frozenset()
         for name in sorted(volumes_of_service(service).difference(had, anonymous)):
@@ -61,16 +63,19 @@ def _new_external(change: ServiceChange, service: Service, live: Service | None)
 
 
 def _is_missing(state: ClusterState, service: Service, name: str) -> bool:
-    """Whether no node for the tasks of a service has a volume, and no service is to create it."""
+    """Whether no node for the tasks of a service has a volume."""
     placement = service.spec.task_template.placement
     constraints = placement.constraints if placement is not None else ()
     nodes = [node for node in state.nodes if node_fits(constraints, node)] or list(state.nodes)
     if any(node.volumes is None for node in nodes if node.status.state == "ready"):
         return False  # a node has not reported its volumes
-    if name in homes_of(state) or any(node.has_volume(name) for node in nodes):
-        return False
+    return name not in homes_of(state) and not any(node.has_volume(name) for node in nodes)
+
+
+def _declared_volumes(state: ClusterState) -> set[str]:
+    """Return the volumes that some service creates if they are missing."""
     mounts = (mount for one in state.services for mount in all_mounts(one.spec.task_template))
-    return not any(mount.source == name and not is_external(mount) for mount in mounts)
+    return {mount.source for mount in mounts if not is_external(mount)}
 
 
 def _missing_text(name: str) -> str:

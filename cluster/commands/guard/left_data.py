@@ -61,6 +61,7 @@ class _Comparison:
     def __init__(self, change: ServiceChange) -> None:
         self._change = change
         self._former = FormerServices(change)
+        self._has_data: dict[tuple[str, str, Storage], bool] = {}  # by service, target and storage
 
     def losses_of(self, service: Service) -> Iterator[Loss]:
         former = self._former.of(service)
@@ -97,7 +98,10 @@ class _Comparison:
         successor = mount_over(mounts, had.target)
         if successor is not None and _has_same_data(state, old, had, new, successor):
             return False
-        return has_written_data(self._change.before, old, had)
+        key = (old.spec.name, had.target, had.storage)
+        if key not in self._has_data:  # many new services may be compared with one old one
+            self._has_data[key] = has_written_data(self._change.before, old, had)
+        return self._has_data[key]
 
     def _is_passed_on(self, had: Mounted, new: Service, mounts: Sequence[Mounted]) -> bool:
         """Whether a service only gives up storage with which another of its stack goes on."""

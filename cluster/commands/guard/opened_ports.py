@@ -7,7 +7,7 @@ A port's *predecessors* are the ports whose limits it must keep: those with its 
 and those that led to the same port of the same program.
 """
 
-from collections.abc import Collection, Iterator, Sequence
+from collections.abc import Callable, Collection, Iterable, Iterator, Sequence
 
 from cluster.commands.guard.port_reach import PortReach, reaches_of
 from cluster.commands.guard.service_change import ServiceChange
@@ -33,7 +33,8 @@ def opened_ports(change: ServiceChange) -> Iterator[Loss]:
     were_open = {
         (spec.name, port) for spec in former for port in open_database_ports(change.before, spec)
     }
-    may_bring_back = change.is_rollback and bool(former)  # a removed stack returns as it was
+    # A removed stack returns as it was.
+    may_bring_back = change.is_rollback and bool(change.running_before)
     for spec in changed:
         closed = closed_database_ports(change.state, spec)
         served = served_ports(program_of(change.state, spec))
@@ -51,28 +52,25 @@ def opened_ports(change: ServiceChange) -> Iterator[Loss]:
 
 
 class _EarlierPorts:
-    """The ports that a stack had before a change."""
+    """The ports that a stack had before a change, indexed so that each lookup is short."""
 
     def __init__(self, change: ServiceChange, former: Sequence[ServiceSpec]) -> None:
         self._change = change
-        self._by_number: dict[tuple[int, str], list[PortReach]] = {}
-        self._by_target: dict[tuple[int, str], list[PortReach]] = {}
-        distinct: set[PortReach] = set()  # a long range may lead to one port of the container
-        for spec in former:
-            for reach in reaches_of(spec):
-                target, published, protocol = reach.port
-                unnumbered = reach._replace(port=reach.port._replace(published=0))
-                if unnumbered not in distinct:
-                    distinct.add(unnumbered)
-                    self._by_target.setdefault((target, protocol), []).append(reach)
-                if published:
-                    self._by_number.setdefault((published, protocol), []).append(reach)
-        self._recorded = _recorded_ports(change)
+        self._former_names = {spec.name for spec in former}
         self._unnamed = {service.spec.name for service in change.unnamed or ()}
         self._wanted = {
             service.spec.name: set(map(numbers_of, as_written(service.spec).ports))
             for service in change.services
         }
+        reaches = [reach for spec in former for reach in reaches_of(spec)]
+        numbered = [reach for reach in reaches if reach.port.published]
+        held = set(map(_number, numbered))
+        freed = (reach for reach in _recorded_ports(change) if _number(reach) not in held)
+        replaced = (reach for reach in reaches if self._is_replaced(reach.service))
+        self._own_numbers = _index(numbered, lambda one: (one.service, _number(one)))
+        self._passed_numbers = _index(filter(self._gives_up, (*numbered, *freed)), _number)
+        self._own_targets = _index(reaches, lambda one: (one.service, _target(one)))
+        self._replaced_targets = _index(replaced, lambda one: (one.repository, _target(one)))
 
     def predecessors(self, reach: PortReach) -> list[list[PortReach]]:
         """Return those with the port's number and those of its program; no group is empty."""
@@ -80,20 +78,16 @@ class _EarlierPorts:
         return [group for group in groups if group]
 
     def _with_number(self, reach: PortReach) -> list[PortReach]:
-        number = (reach.port.published, reach.port.protocol)
-        holders = self._by_number.get(number, [])
-        if own := [one for one in holders if one.service == reach.service]:
+        if own := self._own_numbers.get((reach.service, _number(reach))):
             return own
-        holders = holders or self._recorded.get(number, [])
-        return [one for one in holders if one.service != reach.service and self._gives_up(one)]
+        passed = self._passed_numbers.get(_number(reach), [])
+        return [one for one in passed if one.service != reach.service]
 
     def _of_program(self, reach: PortReach) -> list[PortReach]:
-        leading = self._by_target.get((reach.port.target, reach.port.protocol), [])
-        if self._change.before.service_by_name(reach.service) is not None:
-            return [one for one in leading if one.service == reach.service]
+        if reach.service in self._former_names:
+            return self._own_targets.get((reach.service, _target(reach)), [])
         # A new service is a renamed one if a service with its image leaves the files.
-        same = (one for one in leading if one.repository == reach.repository)
-        return [one for one in same if self._is_replaced(one.service)]
+        return self._replaced_targets.get((reach.repository, _target(reach)), [])
 
     def _gives_up(self, reach: PortReach) -> bool:
         """Whether a service passes a number on; in mode host, two services may both keep one."""
@@ -109,20 +103,35 @@ class _EarlierPorts:
         return is_leaving or change.state.service_by_name(name) is None
 
 
-def _recorded_ports(change: ServiceChange) -> dict[tuple[int, str], list[PortReach]]:
-    """Return the ports of the last revision by their numbers, for a client that may need them.
+def _recorded_ports(change: ServiceChange) -> list[PortReach]:
+    """Return the numbered ports of the last revision, for a client that may need them.
 
     Docker's client frees a number with one request, and gives it to another service with the next.
     """
     if change.unnamed is not None or not change.stack or change.is_rollback:
-        return {}
+        return []
     revisions = change.before.revisions_of(change.stack)
-    ports: dict[tuple[int, str], list[PortReach]] = {}
-    for spec in revisions[-1].services if revisions else ():
-        for reach in reaches_of(spec):
-            if reach.port.published:
-                ports.setdefault((reach.port.published, reach.port.protocol), []).append(reach)
-    return ports
+    specs = revisions[-1].services if revisions else ()
+    return [reach for spec in specs for reach in reaches_of(spec) if reach.port.published]
+
+
+def _index(
+    reaches: Iterable[PortReach], key_of: Callable[[PortReach], object]
+) -> dict[object, list[PortReach]]:
+    """Group ports by a key, and keep one of those that differ only in their service and number."""
+    groups: dict[object, dict[PortReach, PortReach]] = {}
+    for reach in reaches:
+        limit = reach._replace(service="", port=reach.port._replace(published=0))
+        groups.setdefault(key_of(reach), {}).setdefault(limit, reach)
+    return {key: list(group.values()) for key, group in groups.items()}
+
+
+def _number(reach: PortReach) -> tuple[int, str]:
+    return reach.port.published, reach.port.protocol
+
+
+def _target(reach: PortReach) -> tuple[int, str]:
+    return reach.port.target, reach.port.protocol
 
 
 def _opens(change: ServiceChange, reach: PortReach, group: Sequence[PortReach]) -> bool:

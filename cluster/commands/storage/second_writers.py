@@ -52,7 +52,7 @@ def second_writers(
     gained = PathIndex((storage, spec) for spec in specs for storage in _gained(state, spec))
     for old in (one for one in unnamed if not _has_ended(state, one)):
         written = sorted(_written_now(state, old))
-        pairs = ((storage, spec) for storage in written for spec in gained.find(storage))
+        pairs = ((storage, spec) for storage in written for spec in gained.each(storage))
         for storage, spec in pairs:
             if counts(old.spec, spec):
                 yield SecondWriter(old, spec.name, storage)

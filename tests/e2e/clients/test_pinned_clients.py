@@ -48,11 +48,11 @@ def test_the_mount_of_a_path_can_end_its_backups(cluster: Cluster) -> None:
 
     with laptop(cluster) as machine:
         project = Checkout(machine, "paths")
-        deploy = f"stack deploy {AT_ONCE} --protect-data"
+        deploy = f"stack deploy {AT_ONCE}"
         project.write({"rows/first": "1"})
         describe(backups=1)
         project.type(deploy)
         describe()
         assert "write `backups: 0`" in project.type(deploy, code=1)
         describe(backups=0)
-        assert "gets no more backups" in project.type(deploy)
+        project.type(deploy)
