@@ -24,7 +24,7 @@ from msgspec.structs import replace
 
 from stack.engine_api.content_digest import content_digest
 from stack.engine_api.file_comparison import Comparison
-from stack.engine_api.host_paths import OUTDATED_FILES, is_within, overlap
+from stack.engine_api.host_paths import OUTDATED_FILES, is_within, normal_path, overlap
 from stack.engine_api.losses import Loss
 from stack.engine_api.project_files import (
     FILES_LABEL,
@@ -331,7 +331,7 @@ class _Plan:
         labels = self._digests(archive.entries)
         sent = {self._labels_of(one).get(SOURCE_LABEL) for one in running}
         if sent != {labels[SOURCE_LABEL]}:
-            self._edits += self._edits_in(comparison)
+            self._edits += self._edits_in(archive, comparison)
         if archive.overwrite is None:
             if running and all(self._is_as_good(one, labels, comparison) for one in running):
                 return running, None
@@ -341,16 +341,20 @@ class _Plan:
             self._check_copy(archive)
         return [], self._packed(key, archive, labels)
 
-    def _edits_in(self, comparison: Comparison) -> list[str]:
+    def _edits_in(self, archive: Archive, comparison: Comparison) -> list[str]:
         """Return the withheld paths, except those that differ only by what containers wrote.
 
         A volume that began with a node's files has never seen the committed version of a file that
-        a container had changed there. That version is no edit.
+        a container had changed there. That version is no edit. Neither is an empty file, which only
+        keeps Docker from mounting a directory in its place.
         """
+        files = (one for one in archive.entries if one.kind == "file" and one.stored is None)
+        empty = {normal_path(f"{one.top}/{one.path}") for one in files if not one.content}
         unedited = set()
         for path in comparison.never_sent if self._was_on_node() else ():
             local = self._local if self._held.is_file else posixpath.join(self._local, path)
-            if not self._layout.disk.has_untracked(local, ()):
+            is_empty = normal_path(self._layout.relative(local)) in empty
+            if is_empty or not self._layout.disk.has_untracked(local, ()):
                 unedited.add(path)
         return [path for path in comparison.withheld if path not in unedited]
 

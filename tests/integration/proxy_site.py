@@ -113,12 +113,14 @@ class Site:
         caddy = (str(tool("caddy") / "bin/caddy"), "run", "--config", f"{self.top}/caddy.json")
         self.start("caddy", self.https, "env", f"XDG_DATA_HOME={self.top}", *caddy)
 
-    async def deploy(self, http: object, **secrets: str) -> None:
+    async def deploy(self, http: object, *options: str, **secrets: str) -> None:
         for name, text in secrets.items():
             Path(name).write_text(text)
         service = {"image": "i", "secrets": list(secrets), "x-stack": {"http": http}}
         files = {name: {"file": name} for name in secrets}
-        await self.shop(*DEPLOY, file=json.dumps({"services": {"web": service}, "secrets": files}))
+        await self.shop(
+            *DEPLOY, *options, file=json.dumps({"services": {"web": service}, "secrets": files})
+        )
         await self.shop.node.store().update(allocate)
         await self.lead()
 

@@ -70,7 +70,7 @@ async def test_a_protected_domain_admits_only_its_own_passwords(site: Site) -> N
     decrypted = ("--interface", BALANCER, "-HX-Forwarded-Proto: https")
     assert "Www-Authenticate: Basic" in await site.get("http://a.test/", *decrypted)
 
-    await site.deploy([http[0], f"b.test:{port}"], a="ann:new")
+    await site.deploy([http[0], f"b.test:{port}"], "--accept=b.test", a="ann:new")
     assert "HTTP/2 401" in await site.get("https://a.test/", "-ubob:ö:")
     assert received(await site.get("https://a.test/", "-uann:new"))
     assert (

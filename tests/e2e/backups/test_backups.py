@@ -69,7 +69,7 @@ def test_backups_begin_with_a_deployment_survive_kills_and_stay_until_they_are_r
     # a health check that starts with the pause would keep Docker 20.10 from ending it
     assert not [one for one in lines if "kept_" in one and "has reached its limit" in one]
 
-    soak.deploy()
+    soak.deploy(backups=0)
     volumes = soak.docker_dir(soak.source) / "volumes"
     wait_for("the mirrors to go", lambda: not list(volumes.glob("kept_*/.stackyard-mirror-*")))
     cluster.stack("volume", "prune", "--yes")
