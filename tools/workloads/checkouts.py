@@ -76,7 +76,7 @@ class Checkout:
 
         Notes on long pauses are left out, as a busy machine makes any pause long.
         """
-        found = json.loads(self.cluster.stack("cluster", "doctor", "--json", code=None).stdout)
+        found = self.cluster.findings(code=None)
         texts = (f"{one['Text']}: {one.get('Remedy', '')}" for one in found)
         on_pauses = (LESS_LOAD, SHORTER_PAUSES)
         return [text for text in texts if self.name in text and not text.endswith(on_pauses)]

@@ -138,9 +138,9 @@ def test_the_logs_of_a_laptops_databases_do_not_reach_production_and_are_named(
         run_redis_locally(project, tmp_path / "cache", "bgrewriteaof")
         describe("second")
         before = cluster.container_ids()
-        project.deploy("--strict", code=2)
+        project.deploy(code=1)
         assert cluster.container_ids() == before
-        said = project.deploy()
+        said = project.deploy("--accept=./data", "--accept=./cache")
         assert not cluster.container_ids() & before
         assert project.inside("app", python(INSPECTION)).split() == ["ok", "1000"]
         assert keys(project) == 1001

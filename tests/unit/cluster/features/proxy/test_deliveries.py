@@ -115,12 +115,14 @@ async def test_no_command_succeeds_while_the_files_cannot_be_written(
         for command in (
             ("wait", "shop", "--stable", "0"),
             ("service", "update", "--label-add", "a=b", "shop_web"),
-            ("rollback", "shop", "--stable", "0"),
+            ("rollback", "shop", "--stable", "0", "--accept", "a.test"),
             ("service", "rm", "--yes", "shop_web"),
             ("rm", "--yes", "gone"),
         ):
             assert OUTDATED in await shop(*command, code=TIMED_OUT), command
-        assert OUTDATED in await shop(*WAITING, "bare", code=TIMED_OUT, file=site(None))
+        assert OUTDATED in await shop(
+            *WAITING, "bare", "--accept=c.test", code=TIMED_OUT, file=site(None)
+        )
         await shop(*WAITING, "unconcerned")
 
     assert findings(shop.state, manager.clock.now()) == []

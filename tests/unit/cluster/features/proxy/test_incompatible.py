@@ -167,8 +167,10 @@ async def test_no_client_changes_a_domain(blog: Shop) -> None:
     Path("users").write_text("ann:changed")
     assert ADVICE in await blog(*BLOG, code=1, file=site(PROTECTED))
     assert ADVICE in await blog(*DEPLOY, "new", code=1, file=project(web="new.test"))
-    assert ADVICE in await blog("rollback", "--detach", "blog", code=1)
-    assert ADVICE in await blog("service", "rollback", "--detach", "blog_web", code=1)
+    assert ADVICE in await blog("rollback", "--detach", "blog", "--accept=blog.test", code=1)
+    assert ADVICE in await blog(
+        "service", "rollback", "--detach", "blog_web", "--accept=blog.test", code=1
+    )
 
     labels = {EXTENSION_LABEL: json.dumps({"http": [{"name": "new.test", "port": 80}]})}
     version = service(blog, "news_site").meta.version
