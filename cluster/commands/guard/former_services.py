@@ -1,10 +1,7 @@
 """Finds the services that those of a change take the place of, also if they were removed before."""
 
 from cluster.commands.guard.service_change import ServiceChange
-from cluster.model.ids import ServiceId
-from cluster.model.meta import Meta
 from cluster.model.services.service import Service
-from cluster.model.stack import archived_name
 
 
 class FormerServices:
@@ -15,7 +12,11 @@ class FormerServices:
 
     def __init__(self, change: ServiceChange) -> None:
         self._change = change
-        self._removed = _removed_services(change)
+        self._removed = {
+            service.spec.name: service
+            for service in change.recorded_services
+            if change.before.service_by_name(service.spec.name) is None
+        }
 
     def of(self, service: Service) -> Service | None:
         """Return a service as it was; None if it is new."""
@@ -27,18 +28,3 @@ class FormerServices:
         state = self._change.state
         gone = (one for name, one in self._removed.items() if state.service_by_name(name) is None)
         return [*(self._change.unnamed or ()), *gone]
-
-
-def _removed_services(change: ServiceChange) -> dict[str, Service]:
-    if not change.stack:
-        return {}
-    before = change.before
-    history = before.revisions_of(change.stack) or before.revisions_of(archived_name(change.stack))
-    specs = next((one.services for one in reversed(history) if one.services), ())
-    return {
-        spec.name: Service(
-            id=ServiceId(spec.name), meta=Meta(), spec=spec, spec_version=1, follows_storage=True
-        )
-        for spec in specs
-        if before.service_by_name(spec.name) is None
-    }

@@ -51,10 +51,14 @@ class ServiceChange(NamedTuple):
     @property
     def former_services(self) -> list[Service]:
         """The stack's services before the change; for a removed stack, those that it had last."""
-        if services := self._of_stack(self.before):
-            return services
-        revisions = self.before.revisions_of(archived_name(self.stack))
-        last = next((one.services for one in reversed(revisions) if one.services), ())
+        return self._of_stack(self.before) or self.recorded_services
+
+    @property
+    def recorded_services(self) -> list[Service]:
+        """Stand-ins for the services of the stack's last revision, which outlasts its removal."""
+        before = self.before
+        history = before.revisions_of(self.stack) or before.revisions_of(archived_name(self.stack))
+        specs = next((one.services for one in reversed(history) if one.services), ())
         return [
             Service(
                 id=ServiceId(spec.name),
@@ -63,7 +67,7 @@ class ServiceChange(NamedTuple):
                 spec_version=1,
                 follows_storage=True,
             )
-            for spec in last
+            for spec in specs
         ]
 
     @property

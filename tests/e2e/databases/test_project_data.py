@@ -140,7 +140,7 @@ def test_the_logs_of_a_laptops_databases_do_not_reach_production_and_are_named(
         before = cluster.container_ids()
         project.deploy(code=1)
         assert cluster.container_ids() == before
-        said = project.deploy("--accept=./data", "--accept=./cache")
+        said = project.deploy("--accept ./data --accept ./cache")
         assert not cluster.container_ids() & before
         assert project.inside("app", python(INSPECTION)).split() == ["ok", "1000"]
         assert keys(project) == 1001
