@@ -110,6 +110,7 @@ def test_the_reached_release_waits_for_all_nodes_and_falls_only_with_a_manager(
     assert cluster.containers() == containers
 
     go_back(cluster, MANAGER)
+    wait_for("the manager to report its release", lambda: not is_upgraded(cluster, MANAGER))
     cluster.wait_for_node(3, "ready")
     upgrade(cluster, MANAGER)
     cluster.wait_for_node(3, "ready")
