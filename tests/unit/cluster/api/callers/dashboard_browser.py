@@ -33,7 +33,7 @@ class Browser:
             self.set_cookie = answer.headers.get("Set-Cookie", "")
             return answer.status, await answer.json() if answer.content_length else None
 
-    async def token(self, name: str, *stacks: str) -> str:
+    async def token(self, name: str, *stacks: str, allowed: tuple[str, ...] = ()) -> str:
         texts: list[str] = []
 
         def make(tx: Transaction) -> None:
@@ -43,7 +43,7 @@ class Browser:
                 new_id,
                 stacks=stacks,
                 until=Timestamp(0),
-                allowed=(),
+                allowed=allowed,
                 networks=(),
                 read_only=not stacks,
             )

@@ -10,13 +10,15 @@ from typing import Any
 
 import aiohttp
 import pytest
+from msgspec.structs import replace
 
 from cluster.model.ids import ServiceId
 from cluster.model.meta import Meta
 from cluster.model.services.container import ContainerSpec
 from cluster.model.services.service import Service, ServiceSpec, TaskSpec
 from cluster.store.transaction import Transaction
-from stack.engine_api.well_known import CSRF_HEADER, NAMESPACE_LABEL
+from stack.engine_api.extensions import Extensions, HttpRoute, label_text
+from stack.engine_api.well_known import CSRF_HEADER, EXTENSION_LABEL, NAMESPACE_LABEL
 from tests.unit.cluster.api.callers.dashboard_browser import OWN, Browser
 from tests.unit.cluster.api.token_endpoint import accepting_tokens
 
@@ -102,6 +104,32 @@ async def test_a_change_needs_the_csrf_token(browser: Browser) -> None:
     for foreign in ({"Sec-Fetch-Site": "none"}, {"Origin": "https://evil.example"}):
         status, said = await browser("POST", path, headers={**foreign, **known})
         assert (status, said["message"]) == (403, "the request comes from another page")
+
+
+async def test_the_dashboards_rollback_takes_no_password(browser: Browser) -> None:
+    def protect(tx: Transaction) -> None:
+        add_service(tx)
+        [service] = tx.state.services
+        route = HttpRoute(name="shop.test", port=80)
+        previous, present = (
+            replace(
+                service.spec,
+                labels={
+                    NAMESPACE_LABEL: "shop",
+                    EXTENSION_LABEL: label_text(Extensions(http=(one,))),
+                },
+            )
+            for one in (route, replace(route, password="users"))
+        )
+        tx.update(replace(service, spec=present, previous_spec=previous))
+
+    await browser.node.memory.update(protect)
+    await browser.sign_in(await browser.token("ci", "shop", allowed=("http=shop.test",)))
+    [before] = browser.node.memory.view().services
+    path = f"/services/shop_web/update?rollback=previous&version={before.meta.version}"
+    status, said = await browser("POST", path, headers={**OWN, CSRF_HEADER: browser.csrf})
+    assert (status, "--accept shop.test" in said["message"]) == (400, True), said
+    assert list(browser.node.memory.view().services) == [before]
 
 
 async def test_other_pages_cannot_sign_in_or_out(browser: Browser) -> None:
