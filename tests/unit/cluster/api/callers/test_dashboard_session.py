@@ -124,7 +124,9 @@ async def test_the_dashboards_rollback_takes_no_password(browser: Browser) -> No
         tx.update(replace(service, spec=present, previous_spec=previous))
 
     await browser.node.memory.update(protect)
-    await browser.sign_in(await browser.token("ci", "shop", allowed=("http=shop.test",)))
+    await browser.sign_in(
+        await browser.token("ci", "shop", allowed=("http=shop.test", "host-namespaces"))
+    )
     [before] = browser.node.memory.view().services
     path = f"/services/shop_web/update?rollback=previous&version={before.meta.version}"
     status, said = await browser("POST", path, headers={**OWN, CSRF_HEADER: browser.csrf})
