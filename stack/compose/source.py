@@ -115,6 +115,12 @@ class Source(msgspec.Struct, frozen=True):
     env_files: tuple[EnvFile, ...] = ()
     has_chosen_env_files: bool = False  # the user has named them, in place of .env
     has_chosen_files: bool = True  # the user has named them, so none was found by its default name
+    is_run_by_compose: bool = False  # on a server, so its files are those of production
+
+    @property
+    def chosen_env_files(self) -> tuple[str, ...]:
+        """The values of --env-file."""
+        return tuple(file.name for file in self.env_files) if self.has_chosen_env_files else ()
 
 
 def read_source(

@@ -53,7 +53,8 @@ def _lost_values(
         from stack.deploy.inputs.lost_variables import lost_variables  # not for unchanged stacks
 
         yield from lost_variables(client, loaded.reading, services, rebuilt)
-    if loaded.reading.source.has_chosen_env_files:
+    source = loaded.reading.source
+    if source.has_chosen_env_files and not source.is_run_by_compose:
         from stack.deploy.inputs.replaced_env_file import replaced_env_file  # few commands need it
 
         yield from replaced_env_file(loaded.reading, services)

@@ -103,10 +103,9 @@ def own_inputs(reading: Reading) -> DeploymentInputs:
     for file in service_files(reading):
         for variable in filter(file.values.get, file.values):
             of_files.setdefault(file.name, set()).add(variable)
-    chosen = source.env_files if source.has_chosen_env_files else ()
     return DeploymentInputs(
         files=own_names(source),
-        env_files=tuple(_recorded_name(file.name, source) for file in chosen),
+        env_files=tuple(_recorded_name(name, source) for name in source.chosen_env_files),
         variables=tuple(sorted(filter(str.isprintable, variables))),
         service_files={name: tuple(sorted(names)) for name, names in of_files.items()},
     )

@@ -5,10 +5,10 @@ import functools
 import posixpath
 from collections.abc import Callable, Iterable, Iterator, Mapping
 from itertools import takewhile
-from typing import Final, NamedTuple
+from typing import Final
 
 from stack.compose.env_file import read_env_text
-from stack.compose.source import Source, SourceFile
+from stack.compose.source import EnvFile, Source, SourceFile
 from stack.compose.text_encoding import decode_env_text
 from stack.compose.tree import Notice
 from stack.engine_api.host_paths import is_within, normal_path
@@ -57,14 +57,7 @@ _HOME: Final = """getent passwd "$(stat -c %u "$1")" | cut -d : -f 6"""
 _HOME_OF_ROOT: Final = "/root"
 
 
-class ServerFiles(NamedTuple):
-    """The input of the loader, and the files that Compose was given with ``--env-file``."""
-
-    source: Source
-    env_files: tuple[str, ...]
-
-
-def read_server_files(host: Host, labels: Mapping[str, str], mounted: Iterable[str]) -> ServerFiles:
+def read_server_files(host: Host, labels: Mapping[str, str], mounted: Iterable[str]) -> Source:
     """Read a project's files; `mounted` has the sources of its containers' mounts.
 
     No shell adds variables to those of the files, except for HOME and PWD.
@@ -87,11 +80,23 @@ def read_server_files(host: Host, labels: Mapping[str, str], mounted: Iterable[s
     default = posixpath.join(directory, ".env")
     values = {"PWD": directory, "HOME": _home(host, directory, mounted)}
     notices: list[Notice] = []
+    env_files = []
     for file in named or [SourceFile(default, read(default) or b"")]:
         text = decode_env_text(file.content, file.name)
-        values |= read_env_text(text, file.name, values, warn=notices.append)
-    source = Source(named_in(_FILES_LABEL), directory, values, values["HOME"], read, tuple(notices))
-    return ServerFiles(source, tuple(file.name for file in named))
+        found = read_env_text(text, file.name, values, warn=notices.append)
+        values |= found
+        env_files.append(EnvFile(file.name, text, found))
+    return Source(
+        named_in(_FILES_LABEL),
+        directory,
+        values,
+        values["HOME"],
+        read,
+        tuple(notices),
+        tuple(env_files),
+        has_chosen_env_files=bool(named),
+        is_run_by_compose=True,
+    )
 
 
 def _read_file(host: Host, path: str) -> bytes | None:

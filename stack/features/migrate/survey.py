@@ -147,9 +147,7 @@ def survey(host: Host, project: str, shown: Sequence[Json]) -> Survey:
         raise _not_running(host, project, shown)
     newest = max(running, key=lambda one: str(one["Created"]))
     mounts = [mount for container in containers for mount in container.mounts]
-    source, env_files = read_server_files(
-        host, newest["Config"]["Labels"], (one.source for one in mounts)
-    )
+    source = read_server_files(host, newest["Config"]["Labels"], (one.source for one in mounts))
     loaded = load_project(source, project, {container_of(one).service for one in running})
     images = images_of(host, own)
     image_ids = {container: image["Id"] for container, image in images.items()}
@@ -175,7 +173,7 @@ def survey(host: Host, project: str, shown: Sequence[Json]) -> Survey:
         },
         filled=_filled(host, [one for one in containers if not one.is_live]),
         files=tuple(file.name for file in source.files),
-        env_files=env_files,
+        env_files=source.chosen_env_files,
         profiles=profiles_of(loaded, {container_of(one).service for one in running}),
         starters=_starters(host, project, source.directory),
         protection=read_protection(host, running),

@@ -10,6 +10,7 @@ from __future__ import annotations
 
 import re
 import shlex
+import shutil
 from collections.abc import Iterator
 from contextlib import contextmanager
 
@@ -365,6 +366,29 @@ class TestKiosk:
         backups = servers.stack("backup", "ls")
         assert "kiosk_orders" in backups
         assert "kiosk_dir-data" in backups
+
+    @pytest.mark.variant(of="test_the_override_turns_backups_on_from_a_checkout_on_the_laptop")
+    def test_the_laptops_values_do_not_replace_those_of_a_migrated_env_file(
+        self, kiosk: Kiosk
+    ) -> None:
+        servers = kiosk.servers
+        servers.import_image(SMALL, busybox_archive(), ["busybox", "sleep", "1d"])
+        service = f"image: {SMALL}, stop_signal: SIGKILL, env_file: .env, environment: [KEY]"
+        files = {"compose.yaml": f"services: {{app: {{{service}}}}}", ".env": "KEY=test\nLANG=C"}
+        project = ComposeProject(servers, "memo")
+        project.write({**files, "prod.env": "KEY=live"})
+        project.run("docker compose --env-file prod.env up -d")
+        try:
+            project.migrate()
+            checkout = shutil.copytree(project.files, servers.hosts.home / project.name)
+            deploy = f"cd {checkout}; stack deploy --stable 0"
+            assert "--env-file prod.env" in servers.type(deploy, code=1)
+            servers.type(f"{deploy} --env-file prod.env")
+            [(_, _, container)] = project.tasks()
+            assert {"KEY=live", "LANG=C"} <= set(container["Config"]["Env"])
+        finally:
+            project.migrate("--undo", code=None)
+            project.run("docker compose down")
 
     def test_compose_starts_no_second_writer_after_a_migration(
         self, kiosk: Kiosk, customer: Customer

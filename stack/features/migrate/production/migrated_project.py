@@ -51,7 +51,7 @@ class MigratedProject:
         newest = max(live, key=lambda container: container.created_at)
         mounted = [mount.source for container in containers for mount in container.mounts]
         labels = self.inspected[newest.id]["Config"]["Labels"]
-        source, env_files = read_server_files(host, labels, mounted)
+        source = read_server_files(host, labels, mounted)
         paths = [posixpath.join(source.directory, name) for name in _file_names(record, shown)]
         self.path = next((path for path in paths if source.read_file(path) is not None), paths[0])
         self.kept_text = source.read_file(self.path)
@@ -66,7 +66,7 @@ class MigratedProject:
             containers=containers,
             settings={key: settings_of(one) for key, one in self.inspected.items()},
             files=(*(file.name for file in files), self.path),
-            env_files=env_files,
+            env_files=source.chosen_env_files,
             profiles=profiles_of(self.loaded, self._services),
         )
 

@@ -5,11 +5,12 @@ from collections.abc import Mapping
 from pathlib import Path
 
 from stack.compose.loader import load
+from stack.compose.source import Source
 from stack.compose.path_choices import PathChoices
 from stack.features.migrate.containers import PROJECT_LABEL, Container
 from stack.features.migrate.facts import Facts
 from stack.features.migrate.plan import data_files
-from stack.features.migrate.server_files import ServerFiles, read_server_files
+from stack.features.migrate.server_files import read_server_files
 from stack.features.migrate.survey import with_paths
 from stack.hosts.destination import THIS_HOST
 from stack.hosts.host import Host
@@ -31,7 +32,7 @@ def shell(directory: Path, script: str) -> None:
     subprocess.run(["sh", "-ec", script], cwd=directory, check=True, capture_output=True)
 
 
-def files_of(directory: Path, labels: Mapping[str, str]) -> ServerFiles:
+def files_of(directory: Path, labels: Mapping[str, str]) -> Source:
     """Read the files that Compose's labels name, which are given without their prefix."""
     given = {"working_dir": str(directory), **labels}
     return read_server_files(HOST, {f"{PROJECT_LABEL}.{key}": given[key] for key in given}, ())
@@ -39,7 +40,7 @@ def files_of(directory: Path, labels: Mapping[str, str]) -> ServerFiles:
 
 def surveyed(file: Path) -> Facts:
     """The facts of a project whose services all run, in containers that are newer than its files."""
-    compose = load(files_of(file.parent, {"config_files": str(file)}).source, "shop").compose
+    compose = load(files_of(file.parent, {"config_files": str(file)}), "shop").compose
     containers = tuple(
         Container(id=one.name, name=one.name, service=one.name, created_at="9999")
         for one in compose.services

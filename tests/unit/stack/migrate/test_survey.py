@@ -6,6 +6,8 @@ from pathlib import Path
 
 import pytest
 
+from stack.compose.loader import load
+from stack.deploy.inputs.record import own_inputs
 from stack.errors import ComposeError
 from stack.features.migrate import server_files
 from stack.features.migrate.server_disk import ServerDisk
@@ -58,6 +60,17 @@ def test_a_path_that_differs_from_git_is_noticed(project: Path) -> None:
     assert [in_git for _, in_git in found] == ["same", "same", "other", "other"]
 
 
+def test_a_migrated_stack_remembers_the_files_and_variables_that_compose_had(project: Path) -> None:
+    (project / "compose.yml").write_text("services: {web: {image: i, environment: [URL]}}")
+    (project / "prod.env").write_text("KEY=1\nURL=db://${KEY}@db")
+    labels = {"config_files": "compose.yml", "environment_file": str(project / "prod.env")}
+    reading = load(files_of(project, labels), "shop").reading
+    assert reading is not None
+    inputs = own_inputs(reading)
+    assert (inputs.files, inputs.env_files) == (("compose.yml",), ("prod.env",))
+    assert inputs.variables == ("KEY", "URL")
+
+
 @pytest.mark.parametrize("name", ["shop, old", "shop,", "a,,b/c,d", "[a]*\\n 'b'\n"])
 @pytest.mark.parametrize("is_relative", [False, True])
 def test_files_are_found_and_missed_by_their_whole_names(
@@ -71,7 +84,7 @@ def test_files_are_found_and_missed_by_their_whole_names(
         file.touch()
     label = ",".join(file.name if is_relative else str(file) for file in files)
     found = files_of(directory, {"config_files": label, "environment_file": label})
-    assert [one.name for one in found.source.files] == [*found.env_files] == [*map(str, files)]
+    assert [one.name for one in found.files] == [*found.chosen_env_files] == [*map(str, files)]
     files[0].unlink()
     with pytest.raises(ComposeError) as raised:
         files_of(directory, {"config_files": label})
@@ -80,7 +93,7 @@ def test_files_are_found_and_missed_by_their_whole_names(
 
 def test_a_named_pipe_on_the_server_is_read_once(project: Path) -> None:
     with written_once(project / ".env", b"# gr\xfcn\nPW=real 0\n"):
-        source = files_of(project, {"config_files": "state.json"}).source
+        source = files_of(project, {"config_files": "state.json"})
         assert source.environment["PW"] == "real 0"
         assert source.read_file(f"{project}/.env") == b"# gr\xfcn\nPW=real 0\n"
 
@@ -88,7 +101,7 @@ def test_a_named_pipe_on_the_server_is_read_once(project: Path) -> None:
 @pytest.mark.parametrize("script", ["mkdir .env", "ln -s /dev/null .env", "touch .env", "true"])
 def test_a_project_on_the_server_needs_no_variables(project: Path, script: str) -> None:
     shell(project, script)
-    source = files_of(project, {"config_files": "state.json"}).source
+    source = files_of(project, {"config_files": "state.json"})
     assert source.environment.keys() == {"PWD", "HOME"}
 
 
