@@ -7,11 +7,11 @@ class PathChoices(msgspec.Struct, frozen=True, kw_only=True):
     """The options of ``stack deploy`` with these names; paths are relative to the project.
 
     `data_files` is no option. ``stack migrate`` names the single files that hold containers' data
-    there, even if they are text or git tracks them.
+    there, even if they are text or git tracks them. Any other deployment does not know them.
     """
 
     overwrite: tuple[str, ...] = ()
     use_directory: tuple[str, ...] = ()
     use_volume: tuple[str, ...] = ()
     take_over: bool = False
-    data_files: tuple[str, ...] = ()
+    data_files: tuple[str, ...] | None = None

@@ -47,6 +47,7 @@ from stack.project_files.layout import (
 )
 from stack.project_files.line_ends import say_broken_scripts
 from stack.project_files.names import archive_key
+from stack.project_files.node_files import check_replaced, node_labels
 from stack.project_files.own_node import has_others_data, holds_data
 from stack.project_files.two_places import FOR_EVER, passed_over_until
 from stack.project_files.use_index import upwards
@@ -339,6 +340,10 @@ class _Plan:
                 return [], None
         if self._held.is_copy and running:
             self._check_copy(archive)
+        if self._held.is_file and not self._held.is_copy and comparison.content != "written":
+            if archive.overwrite is None:
+                check_replaced(self._layout, self._use, self._local, map(self._labels_of, running))
+            labels |= node_labels(self._layout, self._local)
         return [], self._packed(key, archive, labels)
 
     def _edits_in(self, archive: Archive, comparison: Comparison) -> list[str]:

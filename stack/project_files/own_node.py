@@ -102,7 +102,7 @@ def place_new_volume(layout: Layout, local: str, held: InVolume) -> InVolume:
 
 def holds_data(layout: Layout, local: str) -> bool:
     """Whether a single file is data: a migration says so, or it is binary and differs from git."""
-    if two_places.is_named(layout, local, layout.choices.data_files):
+    if two_places.is_named(layout, local, layout.choices.data_files or ()):
         return True
     return layout.disk.has_untracked(local, ()) and not _is_text(layout.read(local, WRITABLE))
 

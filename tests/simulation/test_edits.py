@@ -102,6 +102,29 @@ def test_a_committed_file_that_was_changed_under_compose_is_no_edit(shop: Shop) 
     assert shop.files(APP)["state"] == "live"
 
 
+@pytest.mark.parametrize("placeholder", ["", "{}"])
+def test_another_checkout_does_not_replace_a_text_file_from_a_node_unasked(
+    shop: Shop, placeholder: str
+) -> None:
+    shop.write({"acme.json": placeholder})
+    laptop = shop.here
+    shop.move("server", machine="h1")
+    for text in ("keys", "edited keys"):
+        shop.write({"acme.json": text})
+        shop.deploy(web=["./acme.json:/acme.json"])
+    shop.here = laptop
+    shop.work_on("laptop")
+    printed = shop.deploy(code=2, web=["./acme.json:/acme.json"])
+    assert shop.archived("web") == {"acme.json": "edited keys"}
+    shop.write({"acme.json": "edited keys"})
+    shop.deploy()
+    shop.write({"acme.json": "other"})
+    shop.follow(printed, "--overwrite")
+    shop.write({"acme.json": "next"})
+    shop.deploy()
+    assert shop.archived("web") == {"acme.json": "next"}
+
+
 def test_a_deleted_file_that_stays_is_named_with_a_command_that_deletes_it(shop: Shop) -> None:
     shop.write({"app/main.py": "1", "app/settings": "1"})
     shop.commit("app")

@@ -5,8 +5,8 @@ from collections.abc import Mapping
 from pathlib import Path
 
 from stack.compose.loader import load
-from stack.compose.source import Source
 from stack.compose.path_choices import PathChoices
+from stack.compose.source import Source
 from stack.features.migrate.containers import PROJECT_LABEL, Container
 from stack.features.migrate.facts import Facts
 from stack.features.migrate.plan import data_files
