@@ -5,6 +5,7 @@ import re
 import pytest
 
 from cluster.locality.homes import homes_of
+from cluster.model.tasks.host_names import first_host_name
 from tests.simulation.shop_checkouts import Shop, shop
 
 __all__ = ["shop"]
@@ -51,6 +52,13 @@ def test_a_missing_external_volume_is_refused(shop: Shop) -> None:
     shop.describe({"data": {"external": True}}, db=["data:/data"])
     assert "--accept data" in shop.deploy(code=1)
     assert not list(shop.cluster.state.services)
+
+
+def test_a_file_may_write_down_the_generated_host_name_of_a_service(shop: Shop) -> None:
+    shop.deploy(mq=["./data:/data"])
+    shop.container_writes("shop_dir-data", ROWS)
+    shop.deploy(code=1, mq={"hostname": "mq", "volumes": ["./data:/data"]})
+    shop.deploy(mq={"hostname": first_host_name(shop.tasks("mq")[0]), "volumes": ["./data:/data"]})
 
 
 def test_another_hostname_on_written_data_is_refused(shop: Shop) -> None:

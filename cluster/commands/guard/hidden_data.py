@@ -30,6 +30,7 @@ from cluster.model.services.service import Service
 from cluster.model.tasks.volume_mounts import has_own_data, is_of_path, mounts_of
 from cluster.store.state import ClusterState
 from stack.engine_api.anonymous_volumes import SERVICE_LABEL, TARGET_LABEL, is_anonymous
+from stack.engine_api.host_names import is_generated
 from stack.engine_api.host_paths import is_within, normal_path
 from stack.engine_api.losses import Loss
 from stack.engine_api.wording import name_some
@@ -144,7 +145,10 @@ def _under_other_host_name(
 ) -> Iterator[Loss]:
     """Yield the data on which a change of ``hostname`` gives a service another name."""
     host_name = old.spec.task_template.container.hostname
-    if new.spec.is_job or host_name == new.spec.task_template.container.hostname:
+    new_name = new.spec.task_template.container.hostname
+    if new.spec.is_job or host_name == new_name:
+        return
+    if not host_name and is_generated(new_name):  # the file writes down the name that it has had
         return
     kept = {one.storage for one in mounted_in(new)}
     had = (one for one in mounted_in(old) if one.storage in kept and not is_for_logs(one.target))
