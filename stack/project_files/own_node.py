@@ -7,6 +7,7 @@ becomes the volume in place. A single file is taken over by a copy, unless it is
 `local` is an absolute path on this machine, and `held` is the volume that stands for it.
 """
 
+import posixpath
 from collections.abc import Collection
 
 from msgspec.structs import replace
@@ -107,10 +108,11 @@ def holds_data(layout: Layout, local: str) -> bool:
     return layout.disk.has_untracked(local, ()) and not _is_text(layout.read(local, WRITABLE))
 
 
-def is_as_given(layout: Layout, local: str, held: InVolume) -> bool:
-    """Whether the volume has only delivered files, and differs from here only in tracked ones.
+def has_only_edits(layout: Layout, local: str, held: InVolume) -> bool:
+    """Whether this node's files differ from the volume only by edits of files that git tracks.
 
-    Then the untracked files on this node are in the volume already.
+    Then its untracked files are in the volume already. Beside the containers' data, an edit is a
+    text that can arrive: Compose's containers would have changed what the cluster's have changed.
     """
     entries = layout.read(local, LARGE).entries
     archive = Archive(entries=entries)
@@ -118,10 +120,15 @@ def is_as_given(layout: Layout, local: str, held: InVolume) -> bool:
         found = layout.cluster.compare(held.name, layout.relative(local), archive)
     except NodeAway:
         return False
-    if found is None or found.content != "given" or not entries:
+    if found is None or not entries:
         return False
     tracked = {one.path for one in entries if one.origin == "tracked"}
-    return tracked.issuperset(found.changed)
+    if not tracked.issuperset(found.changed):
+        return False
+    if found.content != "written":
+        return found.content == "given"
+    edited = (layout.read(posixpath.join(local, path), WRITABLE) for path in found.changed)
+    return not (found.withheld or found.untracked) and all(map(_is_text, edited))
 
 
 def _mark_copied(layout: Layout, local: str, held: InVolume, node: Node) -> InVolume:

@@ -191,11 +191,15 @@ def _choose_volume_or_directory(layout: Layout, local: str, held: InVolume) -> I
         return held
     if known.directory and is_at_home and _has_moved(layout, local, node, known.directory):
         return own_node.place_new_volume(layout, local, held)
+    chosen = layout.choices.use_directory
+    if known.has_data:
+        chosen += layout.choices.use_volume
+    is_comparable = known.content in {"given", "written"}
+    is_chosen = two_places.is_named(layout, local, chosen)
+    if is_comparable and not is_chosen and own_node.has_only_edits(layout, local, held):
+        return held
     if known.has_data:
         return two_places.choose_place(layout, local, held, node, local)
-    is_chosen = two_places.is_named(layout, local, layout.choices.use_directory)
-    if known.content == "given" and not is_chosen and own_node.is_as_given(layout, local, held):
-        return held
     return own_node.place_new_volume(layout, local, held)
 
 

@@ -427,6 +427,24 @@ def test_a_committed_seed_that_compose_has_changed_is_a_second_place(shop: Shop)
     assert "two places have data for ./data" in shop.deploy(code=2)
 
 
+@pytest.mark.parametrize(
+    ("changes", "is_edit"),
+    [({"conf": "2"}, True), ({"conf": "\0"}, False), ({"conf": "2", "rows": "real"}, False)],
+)
+def test_an_uncommitted_edit_on_a_node_arrives_beside_the_data(
+    shop: Shop, changes: dict[str, str], *, is_edit: bool
+) -> None:
+    shop.write({"data/conf": "1", "data/sub/more": "1"})
+    shop.commit("data")
+    shop.work_on("h2")
+    shop.deploy(db=["./data:/data"])
+    shop.container_writes(DATA, {"log": "started"})
+    shop.write(changes, shop.here / "data")
+    assert ("two places have data" in shop.deploy(code=0 if is_edit else 2)) != is_edit
+    shop.deploy(code=0 if is_edit else 2)
+    assert shop.files(DATA) == {"conf": "2" if is_edit else "1", "sub/more": "1", "log": "started"}
+
+
 def beside_changed_seed(shop: Shop) -> None:
     """Give the volume data, and go to a node's checkout in which Compose has changed a file."""
     shop.write({"data/seed": "committed", "data/conf": "1", "data/old": "1"})
