@@ -566,6 +566,9 @@ def test_staging_runs_beside_production_and_gets_its_data(desk: Desk) -> None:
     cluster, page = desk.cluster, "docs/reference/staging.md"
     [compose] = blocks(page, "yaml")
     (desk.directory / "docker-compose.yml").unlink()
+    compose = compose.replace(
+        "  web:\n", "  web:\n    entrypoint: busybox httpd -f\n    init: true\n"
+    )
     (desk.directory / "compose.yaml").write_text(re.sub("image: .*", f"image: {IMAGE}", compose))
     for name, text in zip(("staging", "production"), blocks(page, "ini"), strict=True):
         (desk.directory / f"{name}.env").write_text(text)
