@@ -26,8 +26,9 @@ from stack.engine_api.proxy import HTTP_PORT, HTTPS_PORT
 from stack.engine_api.wording import name_some
 
 _OPENING: Final = {
-    "ufw": "ufw allow {}",
-    "firewalld": "firewall-cmd --permanent --add-port {}; firewall-cmd --reload",
+    "ufw": "ufw allow {port}",
+    "firewalld": "firewall-cmd --permanent --add-port {port}; firewall-cmd --reload",
+    "iptables": "iptables -I INPUT -p {protocol} --dport {number} -j ACCEPT",
 }
 _NAMED_NODES: Final = 3
 
@@ -83,7 +84,9 @@ def firewalled_ports(
 
 def opening_rule(firewall: str, port: str) -> str:
     """Return how to open a port, such as "8080/tcp", in a kind of firewall."""
-    return _OPENING.get(firewall, "open {} in the firewall").format(port)
+    number, _, protocol = port.partition("/")
+    rule = _OPENING.get(firewall, "open {port} in the firewall")
+    return rule.format(port=port, number=number, protocol=protocol)
 
 
 def _unchosen_ports(service: Service) -> Iterator[NewPort]:

@@ -120,7 +120,11 @@ def test_the_hosts_are_added_rebooted_and_uninstalled(hosts: SshHosts) -> None:
         hosts.run(host, f"docker import /root/image.tar {SMALL}")
     (hosts.home / "shop.yml").write_text(SHOP)
     stack(hosts, "node", "update", "--availability", "pause", "h1")
-    stack(hosts, "deploy", "-c", f"{hosts.home}/shop.yml", "--resolve-image", "never", "shop")
+    deploy = ("deploy", "-c", f"{hosts.home}/shop.yml", "--resolve-image", "never", "shop")
+    [rule] = re.findall("add the rule on h1, h2: (.*)", stack(hosts, *deploy, code=1))
+    for host in (1, 2):
+        hosts.run(host, rule)
+    stack(hosts, *deploy)
     stack(hosts, "node", "update", "--availability", "active", "h1")
     assert " 172.28." in wait_for("the page", lambda: page(hosts, 1))
     stack(hosts, "node", "reboot", "--update", "--balancer-wait=0", "--yes", "h1")
