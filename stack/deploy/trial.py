@@ -18,6 +18,7 @@ from stack.deploy.project_losses import project_losses
 from stack.engine.client import EngineClient
 from stack.engine_api.losses import Loss, accept_options, loss_from
 from stack.engine_api.phrases import LOCAL_NETWORK
+from stack.engine_api.project_files import shown_path
 from stack.engine_api.rollout_rules import RolloutFailure
 from stack.errors import EngineError, StackError, Unaccepted
 from stack.translate.stack_spec import StackSpec
@@ -159,10 +160,14 @@ def try_steps(
         return Verdict(warnings=(_NOT_ASKED,), losses=tuple(losses), data_warnings=None)
     # The managers name the version of a secret or config, and the files know its plain name.
     names_in_files = {(step.kind, step.name): base_of(step.request) for step in changes}
+    # The managers do not know yet that these volumes will be made of a node's data.
+    taken = {shown_path(one.path) for one in wanted.take_overs}
     refusals = []
     for refusal in answer["Refusals"]:
-        if loss := refusal.get("Loss"):
-            losses.append(loss_from(loss))
+        if shown := refusal.get("Loss"):
+            loss = loss_from(shown)
+            if loss.kind != "empty" or loss.name not in taken:
+                losses.append(loss)
             continue
         kind = refusal["Kind"]
         name = names_in_files.get((kind, refusal["Name"]), refusal["Name"])

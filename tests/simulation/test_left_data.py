@@ -81,6 +81,20 @@ def test_a_mount_over_anonymous_data_is_refused_unless_that_is_discarded(shop: S
     assert shop.mounts("db") == {"/data": "shop_data"}
 
 
+def test_a_volume_that_is_gone_and_has_a_backup_takes_over_a_nodes_directory(shop: Shop) -> None:
+    mount = {"type": "bind", "source": "./data", "target": "/data", "x-stack": {"backups": 1}}
+    shop.deploy(db=[mount])
+    shop.container_writes("shop_dir-data", ROWS)
+    shop.stack("backup", "run", "shop_dir-data")
+    shop.stack("rm", "shop")
+    shop.stack("volume", "rm", "shop_dir-data")
+    shop.move("server", machine="h1")
+    assert "--accept ./data" in shop.deploy(code=1)
+    shop.write({"data/rows": "by Compose"})
+    shop.deploy()
+    assert shop.files("shop_dir-data") == {"rows": "by Compose"}
+
+
 def test_a_volume_that_is_gone_is_deployed_once_its_backup_is_restored(shop: Shop) -> None:
     with_rows(shop, **{"x-stack": {"backups": 1}})
     shop.stack("backup", "run", "shop_data")
