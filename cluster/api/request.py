@@ -7,14 +7,13 @@ from urllib.parse import quote, unquote, urlencode
 
 from aiohttp import web
 
-from cluster.api.query import strict_flag
 from cluster.api.tokens.token_memory import JSON_COPIES, RequestMemory, slow_after_s
 from cluster.api.transport.http_server import start_stream
 from cluster.api.versions import LEAST_OFFERED, NEWEST
 from cluster.engine.api_version import ApiVersion, split_path
 from cluster.runtime.computation import compute
 from cluster.runtime.task_group import unavailable_after
-from stack.engine_api.losses import ACCEPT_DATA_PARAMETER, ACCEPT_PARAMETER, Consent
+from stack.engine_api.losses import ACCEPT_DATA_PARAMETER, ACCEPT_PARAMETER, OF_DATA, Consent
 from stack.engine_api.well_known import LEASE_HEADER
 
 T = TypeVar("T")
@@ -71,7 +70,8 @@ class ApiRequest:
     def consent(self) -> Consent:
         """The losses that the user accepts."""
         names = frozenset(self.query.get(ACCEPT_PARAMETER, "").split("\n"))
-        return Consent(names, accepts_data=strict_flag(self.query, ACCEPT_DATA_PARAMETER))
+        kinds = self.query.get(ACCEPT_DATA_PARAMETER, "").split(",")
+        return Consent(names, frozenset(kind for kind in OF_DATA if kind in kinds))
 
     def parameter(self, name: str) -> str:
         """Return a part of the path that the route names, decoded."""

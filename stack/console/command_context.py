@@ -60,10 +60,10 @@ def api_client(ctx: click.Context) -> EngineClient:
 
 def consent_of(ctx: click.Context) -> Consent:
     """Return the losses that the running command accepts."""
-    from stack.engine_api.losses import Consent  # as in `new_client`
+    from stack.engine_api.losses import OF_DATA, Consent  # as in `new_client`
 
     names = frozenset(ctx.meta.get(ACCEPTED_NAMES, ()))
-    return Consent(names, accepts_data=ctx.meta.get(PROTECTS_DATA) is False)
+    return Consent(names, OF_DATA if ctx.meta.get(PROTECTS_DATA) is False else frozenset())
 
 
 def command_with(options: str) -> str:

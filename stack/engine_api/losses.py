@@ -29,7 +29,7 @@ OPENING: Final[frozenset[LossKind]] = frozenset({"password", "port"})
 
 ACCEPT_PARAMETER: Final = "accept"
 ACCEPT_DATA_PARAMETER: Final = "acceptDataLoss"
-"""The parameters of a request's query that carry the consent; the first has one name a line."""
+"""The parameters of a query that carry the consent: one name a line, and kinds with commas."""
 
 
 class Loss(NamedTuple):
@@ -53,7 +53,7 @@ class Consent(NamedTuple):
     """The losses that a user has accepted for one command."""
 
     names: frozenset[str] = frozenset()
-    accepts_data: bool = False  # all kinds in `OF_DATA`
+    kinds: frozenset[LossKind] = frozenset()  # of `OF_DATA`, whatever the losses are named
 
     def unaccepted(self, losses: Iterable[Loss]) -> tuple[Loss, ...]:
         """Return the losses that it does not cover, each once."""
@@ -64,14 +64,12 @@ class Consent(NamedTuple):
         query = {}
         if self.names:
             query[ACCEPT_PARAMETER] = "\n".join(sorted(self.names))
-        if self.accepts_data:
-            query[ACCEPT_DATA_PARAMETER] = "true"
+        if self.kinds:
+            query[ACCEPT_DATA_PARAMETER] = ",".join(sorted(self.kinds))
         return query
 
     def _covers(self, loss: Loss) -> bool:
-        if self.accepts_data and loss.kind in OF_DATA:
-            return True
-        return not self.names.isdisjoint((loss.name, *loss.other_names))
+        return loss.kind in self.kinds or not self.names.isdisjoint((loss.name, *loss.other_names))
 
 
 NO_CONSENT: Final = Consent()

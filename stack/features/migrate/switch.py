@@ -7,6 +7,7 @@ the steps of a single project.
 
 import contextlib
 from collections.abc import Collection, Mapping, Sequence
+from typing import Final
 
 from stack.compose.types import Network
 from stack.console.command_context import print_warnings
@@ -17,6 +18,7 @@ from stack.deploy.waiting.converge import list_ended
 from stack.deploy.waiting.deployment_status import last_rollout
 from stack.deploy.waiting.proxy_delivery import specs_of, wait_for_routes
 from stack.deploy.waiting.rollout import RolloutWatch
+from stack.engine_api.losses import LossKind
 from stack.errors import NotConverged, RolledBack, StackError
 from stack.features.migrate import (
     anonymous_data,
@@ -39,6 +41,9 @@ from stack.features.migrate.survey import inspect_containers, survey
 from stack.features.migrate.way_back import break_own_lease, return_to_compose
 from stack.translate.object_names import stack_label
 
+_OF_FORMER_STACK: Final[frozenset[LossKind]] = frozenset({"data", "empty", "backup"})
+"""Such losses compare with a stack that has returned to Compose, which has had the data since."""
+
 
 def migrate(server: Server, *, discards_files: bool) -> None:
     """Migrate the group, unless an earlier run has done that.
@@ -60,6 +65,7 @@ def migrate(server: Server, *, discards_files: bool) -> None:
         )
     if refused:
         raise StackError("\n".join(refused))
+    server.client.consent = server.client.consent._replace(kinds=_OF_FORMER_STACK)
     switches = [ProjectSwitch(server, found, group, shared) for found in surveys]
     try:
         _prepare(switches)

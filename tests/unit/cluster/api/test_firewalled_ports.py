@@ -129,7 +129,7 @@ async def test_a_trial_lists_the_ports_for_which_the_deployment_is_refused(api) 
     assert [one["Loss"]["Name"] for one in tried["Refusals"]] == ["8080", "8081"]
     assert await refused(api, "/stacks/shop/deploy", body) == ["8080", "8081"]
     assert await refused(api, "/stacks/shop/deploy?accept=8080", body) == ["8081"]
-    assert await refused(api, "/stacks/shop/deploy?acceptDataLoss=true", body) == ["8080", "8081"]
+    assert await refused(api, "/stacks/shop/deploy?acceptDataLoss=port", body) == ["8080", "8081"]
 
 
 async def test_only_the_new_port_of_a_running_service_is_asked_about(api, host) -> None:
